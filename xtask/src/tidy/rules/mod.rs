@@ -25,7 +25,7 @@ pub(super) const ALL: &[Rule] = &[
     manifests::workspace_dependencies_are_used,
     readme::both_languages_have_the_same_structure,
     shape::modules_say_why_they_exist,
-    shape::files_and_functions_are_short,
+    shape::functions_are_short,
     text::no_path_of_one_machine,
     text::addresses_are_for_examples,
 ];

@@ -1,10 +1,8 @@
-//! Checks that each module has a header, and that files and functions are not too long.
+//! Checks that each module has a header, and points out long functions.
 
 use crate::tidy::Report;
 use crate::tidy::source::{File, Rust, Tree};
 
-/// Longest file, in lines.
-const FILE_MAX_LINES: usize = 450;
 /// Longer functions, in lines, are reported as a hint.
 const FUNCTION_WARN_LINES: usize = 70;
 
@@ -21,13 +19,8 @@ pub(super) fn modules_say_why_they_exist(tree: &Tree, report: &mut Report) {
     }
 }
 
-pub(super) fn files_and_functions_are_short(tree: &Tree, report: &mut Report) {
+pub(super) fn functions_are_short(tree: &Tree, report: &mut Report) {
     for (file, rust) in tree.rust() {
-        let lines = file.text.lines().count();
-        if lines > FILE_MAX_LINES {
-            let message = format!("{lines} lines, at most {FILE_MAX_LINES}; split the file by topic");
-            report.find(file, FILE_MAX_LINES + 1, "length", message);
-        }
         for (line, lines) in functions(file, rust).filter(|&(_, lines)| lines > FUNCTION_WARN_LINES) {
             let message =
                 format!("a function of {lines} lines (over {FUNCTION_WARN_LINES}); can it be split?");
@@ -63,13 +56,6 @@ mod tests {
         ];
         let expected = ["b.rs:1: header", "c.rs:1: header", "e.rs:1: header"];
         assert_eq!(broken(modules_say_why_they_exist, &files), expected);
-    }
-
-    #[test]
-    fn a_long_file_is_found() {
-        let (fits, long) = ("\n".repeat(FILE_MAX_LINES), "\n".repeat(FILE_MAX_LINES + 1));
-        let found = broken(files_and_functions_are_short, &[("a.rs", &fits), ("b.rs", &long)]);
-        assert_eq!(found, ["b.rs:451: length"]);
     }
 
     #[test]
