@@ -50,9 +50,20 @@ impl RequestHead {
 
     /// Replaces all header lines with this name, which must be in lower case, by a single one.
     pub(crate) fn replace(&mut self, name: &str, new: &[u8]) {
-        let has_name = |line: &Range<usize>| value(&self.0[line.clone()], name).is_some();
-        let old: Vec<_> = self.lines().filter(has_name).collect();
-        old.into_iter().rev().for_each(|line| drop(self.0.drain(line)));
+        let line_end = |bytes: &[u8], start: usize| Some(start + memchr::memchr(b'\n', &bytes[start..])? + 1);
+
+        // Each remaining line moves once, however many lines are removed.
+        let mut start = line_end(&self.0, 0).unwrap_or(0);
+        let mut kept_bytes = start;
+        while let Some(end) = line_end(&self.0, start) {
+            if value(&self.0[start..end], name).is_none() {
+                self.0.copy_within(start..end, kept_bytes);
+                kept_bytes += end - start;
+            }
+            start = end;
+        }
+
+        self.0.truncate(kept_bytes);
         self.push_line(name.as_bytes(), new);
     }
 

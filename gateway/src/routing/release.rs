@@ -90,10 +90,11 @@ impl Mark {
     /// only one.
     pub(crate) fn write(&self, head: &mut RequestHead) {
         let Self { key, value: mark } = self;
-        let others = members(head).filter(|member| value(member, key).is_none());
-        let line = others.fold(format!("{key}={mark}").into_bytes(), |line, other| {
-            [&line, ", ".as_bytes(), other].concat()
-        });
+        let mut line = format!("{key}={mark}").into_bytes();
+        for other in members(head).filter(|member| value(member, key).is_none()) {
+            line.extend_from_slice(b", ");
+            line.extend_from_slice(other);
+        }
         head.replace(BAGGAGE, &line);
     }
 }
@@ -151,5 +152,18 @@ mod tests {
         ] {
             assert_eq!(release().read(&head(&[line])), None, "{line}");
         }
+    }
+
+    /// A quadratic rewrite would copy terabytes here, and run into the timeout of the test runner.
+    #[test]
+    fn a_mark_is_added_to_a_huge_header() {
+        let member = format!("a={}", "b".repeat(40));
+        let members = vec![member.as_str(); 400_000];
+        let mut head = head(&members);
+
+        release().mark(Side::New, None).write(&mut head);
+
+        let expected = format!("kenger-1=new, {}", members.join(", "));
+        assert!(head.values(BAGGAGE).eq([expected.as_bytes()]));
     }
 }

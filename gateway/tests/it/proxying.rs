@@ -265,3 +265,67 @@ fn a_client_cannot_forge_the_headers_of_the_gateway() {
         assert!(!head.contains("192.0.2.6") && !head.contains("transfer_encoding"), "{head}");
     });
 }
+
+#[test]
+fn bytes_that_are_not_utf_8_reach_the_node_unchanged() {
+    run(async {
+        // Responds with the head that it has received.
+        let service = Service::raw(|mut stream| async move {
+            let mut response = b"HTTP/1.1 200 OK\r\n\r\n".to_vec();
+            while stream.read_buf(&mut response).await.unwrap() > 0 && !response.ends_with(b"\r\n\r\n") {}
+            stream.write_all(&response).await.unwrap();
+        })
+        .await;
+        let rig = TestGateway::start(vec![node(service.address, 1)]).await;
+        let mut client = RawClient::connect(rig.address).await;
+
+        // 张三 in GBK.
+        let start = &b"GET /\xd5\xc5?q=\xc8\xfd HTTP/1.1\r\nhost: a\r\ncookie: name=\xd5\xc5\xc8\xfd"[..];
+        client.send([start, b"; kenger_token=secret\r\n\r\n"].concat()).await;
+
+        let received = client.answer().await.body;
+        assert!(received.starts_with(&[start, b"\r\n"].concat()), "{}", received.escape_ascii());
+    });
+}
+
+#[test]
+fn long_heads_may_arrive_in_pieces_in_both_directions() {
+    async fn send_slowly(stream: &mut tokio::net::TcpStream, start: &str) {
+        stream.set_nodelay(true).unwrap();
+        for piece in [start, "\r\nX-Long: ", &"x".repeat(20_000), "\r", "\n", "\r", "\n"] {
+            stream.write_all(piece.as_bytes()).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+    }
+
+    run(async {
+        let service = Service::raw(|mut stream| async move {
+            send_slowly(&mut stream, "HTTP/1.1 103 Early Hints").await;
+            send_slowly(&mut stream, "HTTP/1.1 204 No Content").await;
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        })
+        .await;
+        let rig = TestGateway::start(vec![node(service.address, 1)]).await;
+        let mut client = RawClient::connect(rig.address).await;
+
+        send_slowly(&mut client.stream, "GET / HTTP/1.1\r\nHost: a").await;
+
+        let response = client.answer().await;
+        assert_eq!((response.status, response.header("x-long").map(str::len)), (204, Some(20_000)));
+    });
+}
+
+#[test]
+fn a_405_lists_the_allowed_methods() {
+    run(async {
+        let rig = TestGateway::start(Vec::new()).await;
+        for (address, allowed) in
+            [(rig.address, "GET, HEAD, POST, PUT, DELETE, OPTIONS, PATCH"), (rig.admin, "GET, HEAD")]
+        {
+            let mut client = RawClient::connect(address).await;
+            client.send("TRACE /nodes HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+            let response = client.answer().await;
+            assert_eq!((response.status, response.header("allow")), (405, Some(allowed)));
+        }
+    });
+}

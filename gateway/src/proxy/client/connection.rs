@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::tunnel;
 use crate::proxy::error::ProxyError;
 use crate::proxy::exchange::{After, ClientContext, handle, refuse};
-use crate::proxy::message::{Request, ResponseRules, read_request};
+use crate::proxy::message::{Request, ResponseRules, read_request, should_parse};
 use crate::proxy::stall_timer::Awaited;
 use crate::proxy::stream::Stream;
 use crate::proxy::upstream::UpstreamConnection;
@@ -76,12 +76,10 @@ async fn next_request(context: &ClientContext, client: &mut Stream) -> Result<Op
     let (worker, timer) = (&context.worker, &context.timer);
     let config = &worker.config.client;
     timer.set_awaited(Awaited::Request);
-    // If a part of a head was valid, only the end of a line can complete it.
-    let mut searched = 0;
+    let mut seen_bytes = 0;
     let mut read = |bytes: &[u8]| {
-        let may_be_complete = searched == 0 || memchr::memchr(b'\n', &bytes[searched..]).is_some();
-        searched = bytes.len();
-        if !may_be_complete && searched < config.header_bytes_max {
+        let seen_before = std::mem::replace(&mut seen_bytes, bytes.len());
+        if !should_parse(bytes, seen_before, config.header_bytes_max) {
             return (0, Ok(None));
         }
         match read_request(bytes, config, &context.forwarded, worker.buffers.take_head()) {

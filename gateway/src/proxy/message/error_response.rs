@@ -2,6 +2,7 @@
 
 use super::request::ResponseRules;
 use super::response::{push_connection, push_status};
+use super::target::ALLOWED_METHODS;
 use crate::clock::http_date;
 use crate::head::push_line;
 use crate::proxy::error::ProxyError;
@@ -17,8 +18,10 @@ pub(crate) fn write_error(error: ProxyError, rules: ResponseRules, out: &mut Vec
     push_line(out, b"content-length", body.len().to_string().as_bytes());
     push_line(out, b"date", http_date().as_bytes());
     push_line(out, ERROR_HEADER.as_bytes(), error.code().as_bytes());
-    if matches!(error, ProxyError::NoNode(_)) {
-        push_line(out, b"retry-after", b"1");
+    match error {
+        ProxyError::NoNode(_) => push_line(out, b"retry-after", b"1"),
+        ProxyError::MethodNotAllowed => push_line(out, b"allow", ALLOWED_METHODS),
+        _ => {}
     }
     push_connection(out, rules.keeps_connection, rules);
     out.extend_from_slice(b"\r\n");

@@ -23,11 +23,9 @@ pub(super) enum Field {
     CdnLoop,
     Date,
     ForwardedFor,
-    /// `X-Real-IP`, and those of `X-Forwarded-*` that the gateway sets, except `X-Forwarded-For`.
+    RealIp,
+    /// `Forwarded` and the other `X-Forwarded-*` headers. Any client can send them, and nodes would trust them.
     Forwarding,
-    /// Forwarding headers that the gateway does not set, such as `X-Forwarded-Ssl`. Any client can send them, and nodes would
-    /// believe them.
-    UnsetForwarding,
     /// `Proxy-*` and `Proxy`.
     Proxy,
     /// A service may confuse it with one of the fields above. WSGI, CGI and PHP read `X_Real_IP` as `X-Real-IP`, and some programs
@@ -65,12 +63,10 @@ impl Field {
             b"cookie" => Field::Cookie,
             b"cdn-loop" => Field::CdnLoop,
             b"x-forwarded-for" => Field::ForwardedFor,
-            b"x-real-ip" | b"x-forwarded-host" | b"x-forwarded-port" | b"x-forwarded-proto" => {
-                Field::Forwarding
-            }
-            b"forwarded" => Field::UnsetForwarding,
+            b"x-real-ip" => Field::RealIp,
+            b"forwarded" => Field::Forwarding,
             b"proxy" => Field::Proxy,
-            read if read.starts_with(b"x-forwarded-") => Field::UnsetForwarding,
+            read if read.starts_with(b"x-forwarded-") => Field::Forwarding,
             read if read.starts_with(b"proxy-") => Field::Proxy,
             _ => Field::Other,
         };
@@ -141,7 +137,7 @@ mod tests {
             ("Date", Field::Date),
             ("Transfer-Encoding", Field::TransferEncoding),
             ("proxy-Anything-at-all-however-long", Field::Proxy),
-            ("X-Forwarded-Server", Field::UnsetForwarding),
+            ("X-Forwarded-Server", Field::Forwarding),
             ("accept", Field::Other),
             ("x-forwarded", Field::Other),
             ("content-length2", Field::Other),

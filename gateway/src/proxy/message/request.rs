@@ -4,15 +4,18 @@
 //! smuggling). Such ambiguous requests are always refused.
 
 use std::mem::MaybeUninit;
+use std::sync::LazyLock;
 
 use httparse::{EMPTY_HEADER, Header, Status};
+use kenger_types::api::PAGE_TOKEN_COOKIE;
+use memchr::memmem::Finder;
 
 use super::body::{Body, Encoding, Framing};
-use super::cdn_loop;
 use super::field::{ConnectionOptions, Field, content_length, elements};
-use super::forwarded::{Forwarded, write_head};
+use super::forwarded::{Forwarded, Received};
 use super::target::{Target, is_host};
-use crate::config::ClientConfig;
+use super::{cdn_loop, head_end};
+use crate::config::{ClientConfig, ForwardedTrust};
 use crate::head::RequestHead;
 use crate::proxy::error::ProxyError;
 
@@ -24,6 +27,7 @@ const UPGRADES_NOT_FORWARDED: [&[u8]; 2] = [b"h2c", b"tls"];
 /// More than the lines that the gateway adds to a request, without the host.
 const ADDED_BYTES: usize = 400;
 
+const MALFORMED: ProxyError = ProxyError::BadRequest("the head of the request is malformed");
 const IDEMPOTENT: [&str; 5] = ["GET", "HEAD", "OPTIONS", "PUT", "DELETE"];
 
 /// A request that was read from a client and may be forwarded.
@@ -31,7 +35,7 @@ const IDEMPOTENT: [&str; 5] = ["GET", "HEAD", "OPTIONS", "PUT", "DELETE"];
 pub(crate) struct Request {
     /// The head for the node.
     pub(crate) head: RequestHead,
-    /// The beginning of the body, as a node can read it. Kept for a retry until the node responds, unless it is large.
+    /// The beginning of the body, as a node can read it. Kept until it is sent.
     pub(crate) body_start: Vec<u8>,
     /// The rest of the body.
     pub(crate) body: Body,
@@ -83,6 +87,17 @@ pub(crate) fn read_request(
     forwarded: &Forwarded,
     buffer: Vec<u8>,
 ) -> Result<Option<(usize, Request)>, ProxyError> {
+    parse(bytes, None, config, forwarded, buffer)
+}
+
+/// See [`read_request`]. If `raw_target` is present, it replaces the target in `bytes`.
+fn parse(
+    bytes: &[u8],
+    raw_target: Option<&[u8]>,
+    config: &ClientConfig,
+    forwarded: &Forwarded,
+    buffer: Vec<u8>,
+) -> Result<Option<(usize, Request)>, ProxyError> {
     let mut lines = [const { MaybeUninit::uninit() }; USUAL_LINES_MAX];
     let mut parsed = httparse::Request::new(&mut []);
     let mut status = parsed.parse_with_uninit_headers(bytes, &mut lines);
@@ -96,12 +111,16 @@ pub(crate) fn read_request(
         Ok(Status::Complete(length)) if length <= config.header_bytes_max => length,
         Ok(Status::Partial) if bytes.len() < config.header_bytes_max => return Ok(None),
         Ok(_) | Err(httparse::Error::TooManyHeaders) => return Err(ProxyError::HeadTooLarge),
-        Err(_) => return Err(ProxyError::BadRequest("the head of the request is malformed")),
+        Err(httparse::Error::Token) if parsed.method.is_some() && raw_target.is_none() => {
+            let (masked, target) = mask_target(bytes).ok_or(MALFORMED)?;
+            return parse(&masked, Some(target), config, forwarded, buffer);
+        }
+        Err(_) => return Err(MALFORMED),
     };
     let (Some(method), Some(target), Some(version)) = (parsed.method, parsed.path, parsed.version) else {
-        return Err(ProxyError::BadRequest("the head of the request is malformed"));
+        return Err(MALFORMED);
     };
-    let target = Target::new(method, target)?;
+    let target = Target::new(method, raw_target.unwrap_or(target.as_bytes()))?;
     let facts = Facts::collect(parsed.headers, version == 0)?;
     let mut head = RequestHead::new(buffer);
     head.reserve(length + ADDED_BYTES);
@@ -109,15 +128,30 @@ pub(crate) fn read_request(
     Ok(Some((length, facts.into_request(head, method, &target))))
 }
 
+/// Returns a copy of the head with a letter for each non-ASCII byte of the target, and the original target.
+///
+/// `httparse` requires UTF-8, but some clients send URLs in GBK or Latin-1 without percent-encoding, and nginx
+/// forwards them. The copy has the same length and is subject to all other checks.
+#[cold]
+fn mask_target(bytes: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let mut spaces = memchr::memchr_iter(b' ', bytes);
+    let start = spaces.next()? + 1;
+    let end = spaces.next()?;
+
+    let mut masked = bytes[..head_end::find(bytes, end).unwrap_or(bytes.len())].to_vec();
+    masked[start..end].iter_mut().filter(|byte| !byte.is_ascii()).for_each(|byte| *byte = b'x');
+    Some((masked, &bytes[start..end]))
+}
+
 /// Facts about a request from its header lines.
-pub(super) struct Facts<'a> {
+struct Facts<'a> {
     is_http_1_0: bool,
     framing: Framing,
-    pub(super) host: Option<&'a [u8]>,
+    host: Option<&'a [u8]>,
     /// The `Upgrade` header, if the client asks for another protocol that may be forwarded.
-    pub(super) upgrade: Option<&'a [u8]>,
-    pub(super) connection: ConnectionOptions<'a>,
-    pub(super) accepts_trailers: bool,
+    upgrade: Option<&'a [u8]>,
+    connection: ConnectionOptions<'a>,
+    accepts_trailers: bool,
     awaits_continue: bool,
 }
 
@@ -217,6 +251,71 @@ impl<'a> Facts<'a> {
     }
 }
 
+/// Writes the head of a request for a node.
+fn write_head(
+    head: &mut RequestHead,
+    method: &str,
+    target: &Target<'_>,
+    lines: &[Header<'_>],
+    facts: &Facts<'_>,
+    forwarded: &Forwarded,
+) {
+    let is_trusted = forwarded.trust == ForwardedTrust::Keep;
+    let separator: &[u8] = if matches!(target.path, [b'/' | b'*', ..]) { b" " } else { b" /" };
+    for part in [method.as_bytes(), separator, target.path, b" HTTP/1.1\r\n"] {
+        head.push(part);
+    }
+    let host = target.authority.or(facts.host);
+    if let Some(host) = host {
+        head.push_line(b"host", host);
+    }
+
+    let mut received = Received::default();
+    for Header { name, value } in lines {
+        if facts.connection.names(name) {
+            continue;
+        }
+        match Field::of(name.as_bytes()) {
+            Field::Other | Field::Date | Field::ContentLength | Field::TransferEncoding | Field::CdnLoop => {
+                head.push_line(name.as_bytes(), value);
+            }
+            Field::Cookie => push_cookies(head, name, value),
+            Field::ForwardedFor if forwarded.trust != ForwardedTrust::Replace => {
+                received.add_forwarded_for(value);
+            }
+            field @ (Field::RealIp | Field::Forwarding) if is_trusted => {
+                received.has_real_ip |= field == Field::RealIp;
+                head.push_line(name.as_bytes(), value);
+            }
+            _ => {}
+        }
+    }
+
+    forwarded.write(head, host, &received);
+    head.push_line(b"cdn-loop", cdn_loop::own_name().as_bytes());
+    if let Some(protocols) = facts.upgrade {
+        head.push(b"connection: upgrade\r\n");
+        head.push_line(b"upgrade", protocols);
+    } else if facts.accepts_trailers {
+        head.push(b"connection: te\r\nte: trailers\r\n");
+    }
+}
+
+/// Appends a `Cookie` header without the token of the registry's web page. Browsers send cookies to all ports of a host, so also to
+/// services behind this gateway if the page has the same host name.
+fn push_cookies(head: &mut RequestHead, name: &str, value: &[u8]) {
+    static TOKEN: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(PAGE_TOKEN_COOKIE));
+    if TOKEN.find(value).is_none() {
+        return head.push_line(name.as_bytes(), value);
+    }
+    let pairs = value.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+    let is_other = |pair: &&[u8]| !pair.is_empty() && !pair.starts_with(PAGE_TOKEN_COOKIE.as_bytes());
+    let others: Vec<_> = pairs.filter(is_other).collect();
+    if !others.is_empty() {
+        head.push_line(name.as_bytes(), &others.join(&b"; "[..]));
+    }
+}
+
 fn framing(length: Option<&[u8]>, coding: Option<&[u8]>, is_http_1_0: bool) -> Result<Framing, ProxyError> {
     match (length, coding) {
         (None, None) => Ok(Framing::Length(0)),
@@ -259,92 +358,4 @@ fn may_upgrade(protocols: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-    use crate::config::ForwardedTrust;
-
-    /// Reads a request; `lines` are its header lines.
-    pub(crate) fn read(line: &str, lines: &[&str], trust: ForwardedTrust) -> Result<Request, ProxyError> {
-        let forwarded = Forwarded::new(trust, "192.0.2.1".to_owned(), 18_080);
-        let text =
-            format!("{line}\r\n{}\r\n", lines.iter().map(|line| format!("{line}\r\n")).collect::<String>());
-        let (length, request) =
-            read_request(text.as_bytes(), &ClientConfig::default(), &forwarded, Vec::new())?.unwrap();
-        assert_eq!(length, text.len());
-        Ok(request)
-    }
-
-    pub(crate) fn get(lines: &[&str]) -> Result<Request, ProxyError> {
-        read("GET / HTTP/1.1", &[&["Host: a"], lines].concat(), ForwardedTrust::Append)
-    }
-
-    /// Returns the sorted header lines for the node, without `CDN-Loop`.
-    pub(crate) fn lines(request: &Request) -> Vec<String> {
-        let text = String::from_utf8(request.head.as_bytes().to_vec()).unwrap();
-        let mut lines: Vec<_> =
-            text.lines().skip(1).filter(|line| !line.starts_with("cdn-loop")).map(str::to_owned).collect();
-        lines.sort();
-        lines
-    }
-
-    fn refused(lines: &[&str]) -> &'static str {
-        match read("POST / HTTP/1.1", &[&["Host: a"], lines].concat(), ForwardedTrust::Append) {
-            Err(ProxyError::BadRequest(why)) => why,
-            Err(other) => other.code(),
-            Ok(_) => "forwarded",
-        }
-    }
-
-    #[test]
-    fn requests_with_ambiguous_framing_are_refused() {
-        assert!(refused(&["Content-Length: 5", "Transfer-Encoding: chunked"]).contains("both"));
-        assert!(refused(&["Content-Length: 5", "Content-Length: 5"]).contains("several Content-Length"));
-        assert!(refused(&["Transfer-Encoding: chunked", "Transfer-Encoding: chunked"]).contains("several"));
-        assert!(refused(&["Content-Length: 5, 5"]).contains("whole number"));
-        assert!(refused(&["Connection: close, Content-Length", "Content-Length: 1"]).contains("Connection"));
-        assert!(refused(&["Transfer-Encoding: chunked, identity"]).contains("does not end with"));
-        assert_eq!(refused(&["Transfer-Encoding: gzip, chunked"]), "unsupported_transfer_coding");
-        assert_eq!(refused(&["Content-Length: 5"]), "forwarded");
-        assert_eq!(refused(&["Transfer-Encoding: Chunked"]), "forwarded");
-    }
-
-    #[test]
-    fn a_request_needs_exactly_one_valid_host_except_in_http_1_0() {
-        let check = |version: &str, lines: &[&str]| {
-            read(&format!("GET / HTTP/{version}"), lines, ForwardedTrust::Append).is_ok()
-        };
-        assert!(!check("1.1", &[]) && check("1.0", &[]) && !check("1.0", &["Host: a", "Host: a"]));
-        assert!(check("1.1", &["Host: a"]) && !check("1.1", &["Host: a b"]));
-    }
-
-    #[test]
-    fn only_idempotent_requests_without_a_body_may_be_repeated() {
-        let may = |method: &str, lines: &[&str]| {
-            let lines = [&["Host: a"], lines].concat();
-            read(&format!("{method} / HTTP/1.1"), &lines, ForwardedTrust::Append).unwrap().is_repeatable
-        };
-        assert!(may("GET", &[]) && may("DELETE", &[]) && may("PUT", &["Content-Length: 0"]));
-        assert!(!may("POST", &[]) && !may("PATCH", &[]) && !may("PUT", &["Content-Length: 1"]));
-    }
-
-    #[test]
-    fn an_upgrade_needs_both_headers_and_no_body() {
-        let asks = |lines: &[&str]| get(lines).unwrap().asks_upgrade;
-        let both = ["Connection: keep-alive, Upgrade", "Upgrade: websocket"];
-        assert!(asks(&both) && !asks(&both[1..]) && !asks(&[both[0], both[1], "Content-Length: 3"]));
-        for barred in ["h2c", "h2c,", "x, h2c", " ,\tH2C/1, websocket", "TLS/1.0"] {
-            assert!(!asks(&[both[0], &format!("Upgrade: {barred}")]), "{barred}");
-        }
-        let request = get(&[both[0], "Upgrade: x/1, websocket"]).unwrap();
-        assert!(lines(&request).contains(&"upgrade: x/1, websocket".to_owned()));
-    }
-
-    #[test]
-    fn a_request_is_refused_when_it_has_passed_ten_times() {
-        let passed = |times: usize| vec![cdn_loop::own_name(); times].join(", ");
-        let get =
-            |times| get(&["CDN-Loop: other.example, kenger-0; a=b", &format!("CDN-Loop: {}", passed(times))]);
-        assert!(get(cdn_loop::PASSES_MAX - 1).is_ok());
-        assert_eq!(get(cdn_loop::PASSES_MAX).unwrap_err(), ProxyError::Loop);
-    }
-}
+mod tests;

@@ -16,6 +16,7 @@ const SWITCHING_PROTOCOLS: u16 = 101;
 const NO_CONTENT: u16 = 204;
 const NOT_MODIFIED: u16 = 304;
 const ERRORS_FROM: u16 = 400;
+const UPGRADE_REQUIRED: u16 = 426;
 
 /// The response of a node is not valid HTTP, or too large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +90,9 @@ pub(crate) fn read_response(
 struct Facts<'a> {
     /// The value for the client; there may be one without a body.
     length: Option<&'a [u8]>,
-    upgrade: Option<&'a [u8]>,
+    /// The response has an `Upgrade` header that its status requires (RFC 9110, section 7.8). With any other
+    /// status, the header advertises protocols of the node that the gateway may not support.
+    forwards_upgrade: bool,
     framing: Framing,
     encoding: Encoding,
     keep_alive: Option<Duration>,
@@ -107,7 +110,8 @@ impl<'a> Facts<'a> {
         status: u16,
         rules: ResponseRules,
     ) -> Result<Self, BadResponse> {
-        let (mut length, mut coding, mut upgrade, mut keep_alive) = (None, None, None, None);
+        let (mut length, mut coding, mut keep_alive) = (None, None, None);
+        let mut forwards_upgrade = false;
         let (mut has_date, mut connection) = (false, ConnectionOptions::default());
         for Header { name, value } in lines {
             match Field::of(name.as_bytes()) {
@@ -126,8 +130,8 @@ impl<'a> Facts<'a> {
                 // It was removed from the standard, and means none.
                 Field::TransferEncoding if value.eq_ignore_ascii_case(b"identity") => {}
                 Field::TransferEncoding => coding = Some(*value),
-                Field::Upgrade => upgrade = Some(*value),
-                Field::KeepAlive => keep_alive = keep_alive_timeout(value),
+                Field::Upgrade => forwards_upgrade = matches!(status, SWITCHING_PROTOCOLS | UPGRADE_REQUIRED),
+                Field::KeepAlive => keep_alive = keep_alive_timeout(value).or(keep_alive),
                 Field::Date => has_date = true,
                 Field::Connection => {
                     let all_fit = elements(value).all(|option| connection.add(option));
@@ -136,7 +140,7 @@ impl<'a> Facts<'a> {
                 _ => {}
             }
         }
-        if status == SWITCHING_PROTOCOLS && upgrade.is_none() {
+        if status == SWITCHING_PROTOCOLS && !forwards_upgrade {
             return Err(BadResponse);
         }
         let known_length = length.map(|length| content_length(length).ok_or(BadResponse)).transpose()?;
@@ -162,7 +166,7 @@ impl<'a> Facts<'a> {
         Ok(Self {
             length: length
                 .filter(|_| coding.is_none() && !matches!(status, SWITCHING_PROTOCOLS | NO_CONTENT)),
-            upgrade,
+            forwards_upgrade,
             framing,
             encoding,
             keep_alive,
@@ -201,8 +205,11 @@ fn framing(status: u16, rules: ResponseRules, coding: Option<&[u8]>, length: Opt
 
 /// Reads a value such as `timeout=5, max=100`.
 fn keep_alive_timeout(value: &[u8]) -> Option<Duration> {
-    let seconds = elements(value).find_map(|part| part.strip_prefix(b"timeout="))?;
-    Some(Duration::from_secs(str::from_utf8(seconds).ok()?.parse().ok()?))
+    elements(value).find_map(|parameter| {
+        let (name, seconds) = str::from_utf8(parameter).ok()?.split_once('=')?;
+        let seconds = seconds.trim_ascii().trim_matches('"').parse().ok()?;
+        name.trim_ascii().eq_ignore_ascii_case("timeout").then(|| Duration::from_secs(seconds))
+    })
 }
 
 fn write_head(
@@ -218,6 +225,8 @@ fn write_head(
         let field = Field::of(name.as_bytes());
         if field != Field::ContentLength && !field.is_hop_by_hop() && !facts.connection.names(name) {
             push_line(out, name.as_bytes(), value);
+        } else if field == Field::Upgrade && facts.forwards_upgrade {
+            push_line(out, b"upgrade", value);
         }
     }
     if let Some(length) = facts.length {
@@ -229,12 +238,17 @@ fn write_head(
     if !facts.has_date {
         push_line(out, b"date", http_date().as_bytes());
     }
-    match facts.upgrade.filter(|_| status == SWITCHING_PROTOCOLS) {
-        Some(protocol) => {
-            out.extend_from_slice(b"connection: upgrade\r\n");
-            push_line(out, b"upgrade", protocol);
+    if facts.forwards_upgrade {
+        out.extend_from_slice(b"connection: upgrade");
+        if status != SWITCHING_PROTOCOLS
+            && let Some(option) = connection_option(facts.client_keeps_connection, rules)
+        {
+            out.extend_from_slice(b", ");
+            out.extend_from_slice(option);
         }
-        None => push_connection(out, facts.client_keeps_connection, rules),
+        out.extend_from_slice(b"\r\n");
+    } else {
+        push_connection(out, facts.client_keeps_connection, rules);
     }
     out.extend_from_slice(b"\r\n");
 }
@@ -250,11 +264,13 @@ pub(super) fn push_status(out: &mut Vec<u8>, status: u16, reason: &str, rules: R
 
 /// Appends the `Connection` header that this client needs, if any.
 pub(super) fn push_connection(out: &mut Vec<u8>, keeps_connection: bool, rules: ResponseRules) {
-    if !keeps_connection {
-        out.extend_from_slice(b"connection: close\r\n");
-    } else if rules.is_http_1_0 {
-        out.extend_from_slice(b"connection: keep-alive\r\n");
+    if let Some(option) = connection_option(keeps_connection, rules) {
+        push_line(out, b"connection", option);
     }
+}
+
+fn connection_option(keeps_connection: bool, rules: ResponseRules) -> Option<&'static [u8]> {
+    if keeps_connection { rules.is_http_1_0.then_some(b"keep-alive") } else { Some(b"close") }
 }
 
 #[cfg(test)]
@@ -351,5 +367,30 @@ mod tests {
         ] {
             assert_eq!(read(&format!("{text}\r\n\r\n"), RULES).unwrap_err(), BadResponse, "{text}");
         }
+    }
+
+    #[test]
+    fn the_keep_alive_hint_is_read_in_any_spelling() {
+        for hint in ["max=9, Timeout=1", "timeout = \"1\"", "timeout=1\r\nKeep-Alive: max=9"] {
+            let (head, _) = read(&format!("HTTP/1.1 200 OK\r\nKeep-Alive: {hint}\r\n\r\n"), RULES).unwrap();
+            assert_eq!(head.keep_alive, Some(Duration::from_secs(1)), "{hint}");
+        }
+    }
+
+    #[test]
+    fn a_426_keeps_its_upgrade_header() {
+        let rest = "Connection: Upgrade\r\nUpgrade: websocket\r\nUpgrade: x/2\r\nContent-Length: 0\r\n\r\n";
+        for (rules, connection) in [
+            (RULES, "connection: upgrade"),
+            (ResponseRules { keeps_connection: false, ..RULES }, "connection: upgrade, close"),
+            (ResponseRules { is_http_1_0: true, ..RULES }, "connection: upgrade, keep-alive"),
+        ] {
+            let (head, lines) = read(&format!("HTTP/1.1 426 Upgrade Required\r\n{rest}"), rules).unwrap();
+            assert_eq!(lines[1..], ["upgrade: websocket", "upgrade: x/2", "content-length: 0", connection]);
+            assert!(!head.is_upgrade());
+        }
+
+        let (_, lines) = read(&format!("HTTP/1.1 200 OK\r\n{rest}"), RULES).unwrap();
+        assert_eq!(lines[1..], ["content-length: 0"]);
     }
 }

@@ -2,15 +2,19 @@
 
 use crate::proxy::error::ProxyError;
 
+/// The `Allow` header of a 405 response (RFC 9110, section 15.5.6). Extension methods are forwarded, too.
+pub(super) const ALLOWED_METHODS: &[u8] = b"GET, HEAD, POST, PUT, DELETE, OPTIONS, PATCH";
+
 /// The target of a request.
 pub(super) struct Target<'a> {
-    pub(super) path: &'a str,
+    /// Path and query, in whatever encoding the client uses.
+    pub(super) path: &'a [u8],
     /// The authority of a complete URL. It replaces the `Host` header of the client (RFC 9112, section 3.2.2).
-    pub(super) authority: Option<&'a str>,
+    pub(super) authority: Option<&'a [u8]>,
 }
 
 impl<'a> Target<'a> {
-    pub(super) fn new(method: &str, target: &'a str) -> Result<Self, ProxyError> {
+    pub(super) fn new(method: &str, target: &'a [u8]) -> Result<Self, ProxyError> {
         match method {
             "CONNECT" => {
                 return Err(ProxyError::BadRequest("CONNECT is not supported: this is not a forward proxy"));
@@ -20,19 +24,17 @@ impl<'a> Target<'a> {
             _ => {}
         }
         // A fragment is not part of a request.
-        let target = target.split('#').next().unwrap_or_default();
-        if target.starts_with('/') || (target == "*" && method == "OPTIONS") {
+        let target = &target[..memchr::memchr(b'#', target).unwrap_or(target.len())];
+        if target.starts_with(b"/") || (target == b"*" && method == "OPTIONS") {
             return Ok(Self { path: target, authority: None });
         }
         // The node gets only the path, whatever the scheme is.
-        let url = target
-            .split_once("://")
-            .filter(|(scheme, _)| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-        let Some((_, rest)) = url else {
+        let scheme_bytes = target.iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
+        let Some(rest) = target[scheme_bytes..].strip_prefix(b"://") else {
             return Err(ProxyError::BadRequest("the target of the request is neither a path nor a URL"));
         };
-        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        if !is_host(authority.as_bytes()) {
+        let (authority, path) = rest.split_at(memchr::memchr2(b'/', b'?', rest).unwrap_or(rest.len()));
+        if !is_host(authority) {
             return Err(ProxyError::BadRequest("the URL of the request has no valid host"));
         }
         Ok(Self { path, authority: Some(authority) })
@@ -60,8 +62,11 @@ mod tests {
 
     #[test]
     fn the_target_is_a_path_for_the_node() {
-        let read =
-            |method, target| Target::new(method, target).ok().map(|target| (target.path, target.authority));
+        let text = |bytes| str::from_utf8(bytes).unwrap();
+        let read = |method, target: &'static str| {
+            let target = Target::new(method, target.as_bytes()).ok()?;
+            Some((text(target.path), target.authority.map(text)))
+        };
         for (method, sent, path, authority) in [
             ("GET", "/x?y=<z>", "/x?y=<z>", None),
             ("GET", "/x#y", "/x", None),
