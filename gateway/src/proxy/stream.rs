@@ -17,8 +17,8 @@ use tokio::net::TcpStream;
 const READ_BYTES_MAX: usize = 128 << 10;
 /// Copying fewer bytes behind a head costs less than a vectored write.
 const COPIED_BYTES_MAX: usize = 8 << 10;
-/// At least this much room is there when a head is continued.
-const CONTINUED_BYTES_MIN: usize = 4 << 10;
+/// Size of each further read of an incomplete head. The space is zeroed first, so it must not grow with the head.
+const CONTINUED_READ_BYTES: usize = 4 << 10;
 
 /// Most spare buffers for heads.
 const SPARE_HEADS_MAX: usize = 1_024;
@@ -117,8 +117,7 @@ impl Stream {
         // Allocates no memory before there are bytes.
         ready!(self.tcp.poll_read_ready(cx))?;
         let before = self.unused.len();
-        let room = before.clamp(CONTINUED_BYTES_MIN, READ_BYTES_MAX);
-        self.unused.resize(before + room, 0);
+        self.unused.resize(before + CONTINUED_READ_BYTES, 0);
         let mut read = ReadBuf::new(&mut self.unused[before..]);
         let polled = Pin::new(&mut self.tcp).poll_read(cx, &mut read);
         let count = read.filled().len();
@@ -192,12 +191,6 @@ impl Stream {
     pub(crate) fn is_being_read(&mut self) -> bool {
         let before = std::mem::replace(&mut self.unacknowledged, unacknowledged(&self.tcp));
         self.unacknowledged < before || (before == 0 && self.unacknowledged > 0)
-    }
-
-    /// Returns whether the other side closed the connection before any of the last `count` sent bytes arrived, so that its program
-    /// cannot have read them. Must be called at the end of the stream: this would have acknowledged them.
-    pub(crate) fn was_closed_before_last(&self, count: usize) -> bool {
-        !self.has_unsent() && unacknowledged(&self.tcp) >= count
     }
 
     /// Closes this direction when the other side has accepted all bytes. Ready with `false` if the connection is broken.

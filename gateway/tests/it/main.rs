@@ -17,6 +17,7 @@ mod errors;
 mod handover;
 mod health;
 mod interim_responses;
+mod keep_alive;
 mod lifecycle;
 mod proxying;
 mod registry_api;

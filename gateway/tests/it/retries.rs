@@ -7,7 +7,6 @@ use std::time::Duration;
 use http::Response;
 use http_body_util::BodyExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use crate::support::service::full;
@@ -120,11 +119,17 @@ fn a_request_is_not_repeated_after_the_response_has_begun() {
 #[test]
 fn no_request_fails_if_the_node_has_closed_an_idle_connection() {
     run(async {
+        let has_closed = Arc::new(Notify::new());
+        let closed = Arc::clone(&has_closed);
         // Responds once and then closes the connection without an announcement.
-        let service = Service::raw(|mut stream| async move {
-            let mut buffer = [0; 4096];
-            let _ = stream.read(&mut buffer).await;
-            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await;
+        let service = Service::raw(move |mut stream| {
+            let closed = Arc::clone(&closed);
+            async move {
+                let _ = stream.read(&mut [0; 4096]).await;
+                let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await;
+                drop(stream);
+                closed.notify_one();
+            }
         })
         .await;
         let rig = TestGateway::start(vec![node(service.address, 1)]).await;
@@ -132,7 +137,7 @@ fn no_request_fails_if_the_node_has_closed_an_idle_connection() {
         for _ in 0..20 {
             client.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").await;
             assert_eq!(client.answer().await.text(), "ok");
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            has_closed.notified().await;
         }
         assert_eq!(service.connections(), 20);
     });
@@ -243,70 +248,51 @@ fn no_request_fails_if_the_node_closes_a_connection_when_it_is_reused() {
     });
 }
 
-/// Reads a request, and returns its body.
-#[cfg(target_os = "linux")]
-async fn read_body(stream: &mut TcpStream) -> Option<String> {
-    let mut bytes = Vec::new();
-    while stream.read_buf(&mut bytes).await.ok()? > 0 {
-        let text = std::str::from_utf8(&bytes).unwrap();
-        let Some((head, body)) = text.split_once("\r\n\r\n") else { continue };
-        let length = head.lines().find_map(|line| line.strip_prefix("Content-Length: "));
-        if body.len() == length.map_or(0, |length| length.parse().unwrap()) {
-            return Some(body.to_owned());
-        }
-    }
-    None
-}
-
-#[cfg(target_os = "linux")]
 #[test]
-fn a_post_is_repeated_only_if_the_node_cannot_have_got_it() {
+fn a_post_that_crosses_the_fin_of_the_node_is_not_retried() {
     run(async {
         let close = Arc::new(Notify::new());
         let closing = Arc::clone(&close);
-        // Returns the body of the first request of each connection. The second one never arrives, and the node closes the
-        // connection.
+        // Responds to the first request of a connection. Then a packet filter keeps the next request in transit
+        // until the node has sent its FIN. A retransmission can still deliver it.
         let service = Service::raw(move |mut stream| {
             let closing = Arc::clone(&closing);
             async move {
-                let Some(body) = read_body(&mut stream).await else { return };
+                let _ = stream.read(&mut [0; 4096]).await;
                 // The instruction "return 0 bytes of each packet".
                 let drop_all = socket2::SockFilter::new(0x06, 0, 0, 0);
                 socket2::SockRef::from(&stream).attach_filter(&[drop_all]).unwrap();
-                let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len());
-                let _ = stream.write_all(format!("{head}{body}").as_bytes()).await;
+                let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nKeep-Alive: timeout=60\r\n\r\n").await;
+
                 closing.notified().await;
+                stream.shutdown().await.unwrap();
+                socket2::SockRef::from(&stream).detach_filter().unwrap();
+                let _ = stream.read_to_end(&mut Vec::new()).await;
             }
         })
         .await;
-        // The bytes of the body that the client sends with the head, after it, and when the node has closed the connection.
-        for (bytes, status) in [
-            ([0, 0, 0], 200),
-            ([4, 0, 0], 200),
-            ([0, 4, 0], 200),
-            ([0, 0, 4], 200),
-            ([3, 2, 4], 200),
-            ([100_000, 0, 0], 502),
+
+        for request in [
+            "POST / HTTP/1.1\r\nHost: a\r\n\r\n",
+            "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody",
+            "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\npart",
+            "PATCH / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n",
+            "LOCK / HTTP/1.1\r\nHost: a\r\n\r\n",
         ] {
             let rig = TestGateway::start(vec![node(service.address, 1)]).await;
             let mut client = RawClient::connect(rig.address).await;
             client.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
-            assert_eq!(client.answer().await.status, 200);
-            let body: String = ('0'..='9').cycle().take(bytes.iter().sum()).collect();
-            let (with_head, rest) = body.split_at(bytes[0]);
-            let (after_head, at_last) = rest.split_at(bytes[1]);
-            let head = format!("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", body.len());
-            client.send(format!("{head}{with_head}")).await;
+            assert_eq!(client.answer().await.status, 204);
+
+            client.send(request).await;
             eventually("the idle connection is used", async || {
                 rig.metric("upstream_reuses_total", "").await == 1.0
             })
             .await;
-            client.send(after_head).await;
-            close.notify_waiters();
-            client.send(at_last).await;
-            let answer = client.answer().await;
-            assert_eq!(answer.status, status, "{bytes:?}");
-            assert!(status != 200 || answer.text() == body, "{bytes:?}");
+            close.notify_one();
+
+            assert_eq!(client.answer().await.error_code(), Some("upstream_disconnected"), "{request}");
+            assert_eq!(rig.metric("retries_total", "").await, 0.0, "{request}");
         }
     });
 }

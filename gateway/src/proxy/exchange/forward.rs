@@ -5,8 +5,8 @@
 //! budget. A retry after a failed attempt to connect is free if the next node is not known to be unreachable,
 //! because it adds no load.
 //!
-//! If an idle connection turns out to be closed, this says nothing about the node. The request is then sent
-//! to the same node over a new connection.
+//! If an idle connection turns out to be closed, this says nothing about the node. Under the same conditions,
+//! the request is then sent to the same node over a new connection.
 //!
 //! Each result is recorded at the endpoint. All workers share it, and send no further requests to a node that
 //! refuses or breaks connections.
@@ -305,13 +305,13 @@ async fn send_to(
             Err(why @ NoResponse::ClientGone) => return Err(FailedAttempt { why, retry: None }),
         };
         let Relay { upstream, may_have_arrived, .. } = relay;
-        let UpstreamConnection { usage, .. } = *upstream;
         let may_repeat = !may_have_arrived || (request.is_repeatable && error == ProxyError::Disconnected);
         // The node has closed the idle connection, perhaps at the moment when the request was sent.
         let is_stale = was_idle && error == ProxyError::Disconnected;
         if is_stale && may_have_arrived {
-            worker.pool.record_failed_reuse(usage.endpoint.id);
+            worker.pool.record_failed_reuse(&upstream, began);
         }
+        let UpstreamConnection { usage, .. } = *upstream;
         if is_stale && may_repeat {
             counters.retries[RetryReason::Stale as usize].increment();
             picked = PickedConnection::New(usage);

@@ -12,7 +12,9 @@ use tokio::time::Instant;
 use super::attempts::{ABANDONED_AFTER, AttemptOutcome};
 use super::context::ClientContext;
 use crate::proxy::error::ProxyError;
-use crate::proxy::message::{BadResponse, Body, BrokenBody, Request, ResponseHead, read_response};
+use crate::proxy::message::{
+    BadResponse, Body, BrokenBody, Request, ResponseHead, read_response, should_parse,
+};
 use crate::proxy::stall_timer::Awaited;
 use crate::proxy::stream::Stream;
 use crate::proxy::upstream::UpstreamConnection;
@@ -22,8 +24,6 @@ use crate::routing::Endpoint;
 const INTERIM_BYTES_MAX: usize = 64 << 10;
 /// After this many reads, other connections of the worker have their turn. One read may have 128 KiB.
 const READS_PER_TURN: usize = 4;
-/// The beginning of a body is kept until the node responds, or until it is larger than this.
-const KEPT_BODY_BYTES_MAX: usize = 16 << 10;
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
 pub(super) struct Relay<'a> {
@@ -35,10 +35,9 @@ pub(super) struct Relay<'a> {
     is_new_connection: bool,
     /// The time when the head of the request was read.
     began: Instant,
-    /// A part of the request may have reached the node, which may have processed it.
+    /// The kernel has accepted part of the request, so the node may process it. Nothing that happens later
+    /// proves otherwise: a node that has sent a FIN may still be reading (RFC 9293, section 3.6.1).
     pub(super) may_have_arrived: bool,
-    /// The number of bytes sent, if all of them are kept and can be sent again.
-    kept_bytes: Option<usize>,
     /// False if the node has closed its connection. It may have responded before that.
     node_reads: bool,
     interim_bytes: usize,
@@ -79,7 +78,6 @@ impl<'a> Relay<'a> {
             is_new_connection,
             began,
             may_have_arrived: false,
-            kept_bytes: None,
             node_reads: true,
             interim_bytes: 0,
         }
@@ -92,9 +90,6 @@ impl<'a> Relay<'a> {
         self.may_have_arrived = true;
         let responded = poll_fn(|cx| self.poll_head(cx)).await;
         self.context.timer.set_awaited(Awaited::Other);
-        if responded.is_ok() {
-            (self.kept_bytes, self.request.body_start) = (None, Vec::new());
-        }
         responded
     }
 
@@ -126,17 +121,14 @@ impl<'a> Relay<'a> {
     fn begin(&mut self) -> io::Result<()> {
         let Self { context, client, upstream, request, .. } = self;
         upstream.prepare_for_body(request.body_bytes);
-        let length = context.worker.buffers.prepare(|out| {
+        context.worker.buffers.prepare(|out| {
             out.extend_from_slice(request.head.as_bytes());
             out.extend_from_slice(b"\r\n");
-            let length = out.len() + request.body_start.len();
-            upstream.stream.send(out, &request.body_start).map(|()| length)
+            upstream.stream.send(out, &request.body_start)
         })?;
-        if request.body_start.len() <= KEPT_BODY_BYTES_MAX {
-            self.kept_bytes = Some(length);
-        } else {
-            request.body_start = Vec::new();
-        }
+        // From here on, a request with a body is never retried.
+        request.body_start = Vec::new();
+
         if std::mem::take(&mut request.awaits_continue) && !request.body.is_complete() {
             // If the client is gone, reading from it returns the error.
             let _ = client.send(&mut CONTINUE.to_vec(), &[]);
@@ -183,8 +175,12 @@ impl<'a> Relay<'a> {
         let mut rules = request.client;
         rules.is_sending = !request.body.is_complete();
         rules.keeps_connection &= !worker.is_stopping.get();
+        let seen_bytes = node.unused().len();
         let mut begin = |bytes: &[u8], out: &mut Vec<u8>| {
             let config = &worker.config.upstream;
+            if !should_parse(bytes, seen_bytes, config.header_bytes_max) {
+                return Ok((0, None));
+            }
             let (used, head) = read_response(bytes, config, rules, request.asks_upgrade, out)?;
             let Some(mut head) = head else {
                 *interim_bytes += used;
@@ -213,11 +209,7 @@ impl<'a> Relay<'a> {
                 Err(BadResponse) => (0, Err(ProxyError::BadResponse)),
             }
         }));
-        Poll::Ready(received.unwrap_or(Some(Err(ProxyError::Disconnected))).unwrap_or_else(|| {
-            // The end of the stream.
-            self.may_have_arrived = !self.kept_bytes.is_some_and(|bytes| node.was_closed_before_last(bytes));
-            Err(ProxyError::Disconnected)
-        }))
+        Poll::Ready(received.ok().flatten().unwrap_or(Err(ProxyError::Disconnected)))
     }
 
     fn poll_bodies(&mut self, cx: &mut Context<'_>, response: &mut ResponseHead) -> Poll<Result<(), Failed>> {
@@ -227,8 +219,7 @@ impl<'a> Relay<'a> {
                 return Poll::Ready(Err(Failed::Receiver));
             }
             let node = &mut self.upstream.stream;
-            let forwarded =
-                poll_forward(cx, self.context, &mut response.body, node, self.client, Stream::send);
+            let forwarded = poll_forward(cx, self.context, &mut response.body, node, self.client);
             if let failed @ Poll::Ready(Err(_)) = forwarded {
                 return failed;
             }
@@ -263,27 +254,8 @@ impl<'a> Relay<'a> {
         if !self.node_reads {
             return Poll::Ready(Ok(()));
         }
-        let Self { context, client, upstream, request, kept_bytes, .. } = self;
-        let Request { body, body_start, .. } = &mut **request;
-        let send = |node: &mut Stream, first: &mut Vec<u8>, then: &[u8]| {
-            let length = first.len() + then.len();
-            if body_start.len() + length > KEPT_BODY_BYTES_MAX {
-                (*kept_bytes, *body_start) = (None, Vec::new());
-            } else if kept_bytes.is_some() {
-                body_start.extend_from_slice(first);
-                body_start.extend_from_slice(then);
-            }
-            let sent = node.send(first, then);
-            match &sent {
-                Ok(()) => *kept_bytes = kept_bytes.map(|kept| kept + length),
-                // The node has closed the connection before.
-                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
-                // It may have read a part. The next read would report only the end of the stream.
-                Err(_) => *kept_bytes = None,
-            }
-            sent
-        };
-        match ready!(poll_forward(cx, context, body, client, &mut upstream.stream, send)) {
+        let Self { context, client, upstream, request, .. } = self;
+        match ready!(poll_forward(cx, context, &mut request.body, client, &mut upstream.stream)) {
             Ok(()) => {}
             Err(Failed::Sender) => return Poll::Ready(Err(BrokenBody)),
             Err(_) => self.node_reads = false,
@@ -341,7 +313,6 @@ fn poll_forward(
     body: &mut Body,
     from: &mut Stream,
     to: &mut Stream,
-    mut send: impl FnMut(&mut Stream, &mut Vec<u8>, &[u8]) -> io::Result<()>,
 ) -> Poll<Result<(), Failed>> {
     let (buffers, timer) = (&context.worker.buffers, &context.timer);
     for _ in 0..READS_PER_TURN {
@@ -353,7 +324,7 @@ fn poll_forward(
         }
         let mut forward = |bytes: &[u8]| {
             buffers.prepare(|out| match body.forward(bytes, out) {
-                Ok((used, unchanged)) => (used, send(to, out, unchanged).map_err(|_| Failed::Receiver)),
+                Ok((used, unchanged)) => (used, to.send(out, unchanged).map_err(|_| Failed::Receiver)),
                 Err(BrokenBody) => (0, Err(Failed::Sender)),
             })
         };
@@ -369,7 +340,7 @@ fn poll_forward(
             Ok(None) => {
                 let ended = buffers.prepare(|out| {
                     body.end(out).map_err(|BrokenBody| Failed::Sender)?;
-                    send(to, out, &[]).map_err(|_| Failed::Receiver)
+                    to.send(out, &[]).map_err(|_| Failed::Receiver)
                 });
                 return Poll::Ready(ended);
             }

@@ -76,6 +76,11 @@ impl UpstreamConnection {
         self.idle_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
+    /// Returns how long the connection had been idle when the node closed it, or an upper bound of that time.
+    pub(super) fn idle_until_closed(&self, now: Instant) -> Duration {
+        self.idle_for(now).saturating_sub(time_since_fin(&self.stream.tcp).unwrap_or_default())
+    }
+
     /// Must be called when the connection goes into the pool.
     pub(super) fn set_idle(&mut self, now: Instant) {
         self.idle_since = Some(now);
@@ -111,4 +116,32 @@ fn limit_unacknowledged(tcp: &TcpStream, limit: Option<Duration>) -> io::Result<
     #[cfg(not(target_os = "linux"))]
     let _ = (tcp, limit);
     Ok(())
+}
+
+/// Returns the time since the peer closed an idle connection, or `None` if it is open or was reset. No task
+/// waits on idle connections, so only the kernel knows: the FIN is the last segment with an ACK.
+#[cfg(target_os = "linux")]
+fn time_since_fin(tcp: &TcpStream) -> Option<Duration> {
+    use std::os::fd::AsRawFd;
+
+    use nix::libc::{IPPROTO_TCP, TCP_INFO, getsockopt, socklen_t, tcp_info};
+
+    /// From `netinet/tcp.h`.
+    const TCP_CLOSE_WAIT: u8 = 8;
+
+    // SAFETY: the structure consists of integers.
+    let mut info: tcp_info = unsafe { std::mem::zeroed() };
+    let mut length = socklen_t::try_from(size_of::<tcp_info>()).ok()?;
+    // SAFETY: the descriptor is open, and the call writes at most `length` bytes.
+    let result = unsafe {
+        getsockopt(tcp.as_raw_fd(), IPPROTO_TCP, TCP_INFO, (&raw mut info).cast(), &raw mut length)
+    };
+
+    (result == 0 && info.tcpi_state == TCP_CLOSE_WAIT)
+        .then(|| Duration::from_millis(info.tcpi_last_ack_recv.into()))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn time_since_fin(_: &TcpStream) -> Option<Duration> {
+    None
 }

@@ -55,11 +55,16 @@ impl Pool {
         loop {
             let mut upstream = pool.idle.pop_back()?;
             if upstream.is_known_to_be_closed() || (!is_repeatable && upstream.is_closed()) {
+                pool.keep_alive.record_closed(upstream.idle_until_closed(Instant::now()));
                 continue;
             }
             if !is_repeatable {
                 let now = Instant::now();
                 if !pool.keep_alive.is_safe(upstream.idle_for(now), now) {
+                    // The last one stays, to show whether the node really closes connections this early.
+                    if pool.idle.is_empty() && pool.keep_alive.is_observed() {
+                        pool.idle.push_back(upstream);
+                    }
                     return None;
                 }
             }
@@ -73,11 +78,11 @@ impl Pool {
         endpoint_pool(&mut self.endpoints.borrow_mut(), endpoint).keep_alive.announce(timeout);
     }
 
-    /// Records that a node has closed a reused connection after it may have got the request.
-    pub(crate) fn record_failed_reuse(&self, endpoint: EndpointId) {
-        if let Some(pool) = self.endpoints.borrow_mut().get_mut(&endpoint) {
-            pool.keep_alive.record_failed_reuse(Instant::now());
-        }
+    /// Records that a node closed a reused connection instead of responding to the request sent at `sent_at`.
+    pub(crate) fn record_failed_reuse(&self, upstream: &UpstreamConnection, sent_at: Instant) {
+        let mut endpoints = self.endpoints.borrow_mut();
+        let pool = endpoint_pool(&mut endpoints, &upstream.usage.endpoint);
+        pool.keep_alive.record_failed_reuse(upstream.idle_for(sent_at), Instant::now());
     }
 
     /// Keeps a connection whose response was read to the end.
@@ -109,13 +114,7 @@ impl Pool {
             if is_name {
                 pool.addresses = self.dialer.recent_addresses(&pool.endpoint.host);
             }
-            let mut idle = std::mem::take(&mut pool.idle);
-            idle.retain(|upstream| {
-                !upstream.is_known_to_be_closed()
-                    && upstream.idle_for(now) < self.config.idle_timeout
-                    && pool.has_address(upstream.ip)
-            });
-            pool.idle = idle;
+            pool.sweep(self.config.idle_timeout, now);
             let must_remember = is_name || !pool.keep_alive.is_default(now);
             pool.endpoint.is_live() && (must_remember || !pool.idle.is_empty())
         });
@@ -169,6 +168,25 @@ fn endpoint_pool<'a>(
 }
 
 impl EndpointPool {
+    /// Updates the estimate of the keep-alive timeout, and drops the connections that are no longer usable.
+    fn sweep(&mut self, idle_timeout: Duration, now: Instant) {
+        let mut connections = std::mem::take(&mut self.idle);
+        connections.retain(|upstream| {
+            if upstream.is_known_to_be_closed() {
+                self.keep_alive.record_closed(upstream.idle_until_closed(now));
+                return false;
+            }
+
+            let idle = upstream.idle_for(now);
+            self.keep_alive.record_open(idle);
+            // A connection that was used since the previous sweep is still in demand.
+            let is_retired =
+                self.keep_alive.retire_after().is_some_and(|after| idle >= after.max(SWEEP_INTERVAL));
+            !is_retired && idle < idle_timeout && self.has_address(upstream.ip)
+        });
+        self.idle = connections;
+    }
+
     /// Returns whether connections to this address may be kept.
     fn has_address(&self, ip: IpAddr) -> bool {
         self.addresses.as_ref().is_none_or(|addresses| addresses.contains(&ip))
