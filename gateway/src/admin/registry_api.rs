@@ -3,6 +3,7 @@
 //! The gateway runs beside the services and knows the members. A client that sends its requests to the admin API does
 //! not notice when a member is down. Requests carry the client's token, and never the gateway's.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use http::header::{
     TRANSFER_ENCODING, UPGRADE, VIA,
 };
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -27,6 +28,7 @@ use kenger_types::address::is_local_host;
 use kenger_types::api::path;
 use kenger_types::limits::{BODY_MAX_BYTES, WAIT_MAX_MS};
 use kenger_types::{ApiError, ErrorCode};
+use serde::de::IgnoredAny;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -129,6 +131,7 @@ impl RegistryApi {
         let place = Place { _permits: permits, in_progress };
         let mut failures = Vec::new();
         let mut refusal = None;
+        let mut may_be_applied = false;
         for member in self.order() {
             match follow(&member, &head, &body).await {
                 // Nothing was done, and another member may be able to do it.
@@ -138,15 +141,19 @@ impl RegistryApi {
                 Ok(response) => return Ok(into_response(response, place)),
                 Err(Failure { reason, is_unknown }) => {
                     failures.push(format!("{member}: {reason}"));
-                    if is_unknown && !is_repeatable(&head, &body) {
-                        let message = format!(
-                            "{}; the change may have been made, or may still be made",
-                            failures.join("; ")
-                        );
-                        return Err(ApiError::new(ErrorCode::OutcomeUnknown, message));
+                    may_be_applied |= is_unknown && !head.method.is_safe();
+                    if may_be_applied && !is_idempotent_write(&head, &body) {
+                        break;
                     }
                 }
             }
+        }
+
+        // A 503 would tell the client that nothing was done.
+        if may_be_applied {
+            let message =
+                format!("{}; the change may have been made, or may still be made", failures.join("; "));
+            return Err(ApiError::new(ErrorCode::OutcomeUnknown, message));
         }
         refusal.map(|response| into_response(response, place)).ok_or_else(|| {
             let message = format!("no member of the registry has answered: {}", failures.join("; "));
@@ -199,9 +206,10 @@ fn api_path(head: &Parts) -> &str {
     path.strip_prefix("/ui").unwrap_or(path)
 }
 
-fn is_repeatable(head: &Parts, body: &Bytes) -> bool {
-    let has_condition = || body.windows(11).any(|part| part == b"if_revision");
-    head.method == Method::GET || (REPEATABLE.contains(&api_path(head)) && !has_condition())
+fn is_idempotent_write(head: &Parts, body: &[u8]) -> bool {
+    // The body is parsed, because a JSON key may contain escapes.
+    let fields = || serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(body);
+    REPEATABLE.contains(&api_path(head)) && fields().is_ok_and(|fields| !fields.contains_key("if_revision"))
 }
 
 /// Sends the request to a member, and follows its redirects to the leader. Many clients would lose their token on the

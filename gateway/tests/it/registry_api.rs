@@ -73,8 +73,16 @@ fn a_write_is_sent_again_only_if_that_does_no_harm() {
         let unknown = post(&gateway, "/api/upstream/node/weight", "{}").await;
         assert_eq!(unknown.status, 504, "{}", unknown.text());
         assert!(unknown.text().contains("outcome_unknown"));
-        let conditional = post(&gateway, "/api/upstream/node/register", r#"{"if_revision": 0}"#).await;
-        assert_eq!(conditional.status, 504);
+        for conditional in [r#"{"if_revision": 0}"#, r#"{"if\u005frevision": 0}"#] {
+            assert_eq!(post(&gateway, "/api/upstream/node/register", conditional).await.status, 504);
+        }
+
+        // A later member that does nothing cannot vouch for the first one.
+        let without_leader = member(503).await;
+        for second in [without_leader.address, dead_address()] {
+            let gateway = self::gateway(&[dying.address, second]).await;
+            assert_eq!(post(&gateway, "/api/upstream/node/deregister", "{}").await.status, 504);
+        }
     });
 }
 
