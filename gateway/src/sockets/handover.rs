@@ -5,7 +5,7 @@
 //! the listening sockets, and the old one finishes its requests and ends.
 
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixStream};
@@ -84,7 +84,7 @@ impl Predecessor {
 }
 
 fn ask(admin: SocketAddr, is_successor: bool) -> io::Result<(Predecessor, Vec<TcpListener>)> {
-    let stream = UnixStream::connect_addr(&name(admin)?)?;
+    let stream = connect(admin)?;
     match check_user(&stream)?.pid() {
         OTHER_CONTAINER => return Err(io::Error::other("it runs in another container")),
         1 if !is_successor => {
@@ -95,6 +95,19 @@ fn ask(admin: SocketAddr, is_successor: bool) -> io::Result<(Predecessor, Vec<Tc
     stream.set_read_timeout(Some(READY_TIMEOUT))?;
     let sockets = receive(&stream)?;
     Ok((Predecessor(stream), sockets))
+}
+
+/// Connects to the offer of a running gateway. The offer is named after the bound address, which is `[::]` if
+/// systemd has passed a dual-stack socket for `0.0.0.0`.
+fn connect(admin: SocketAddr) -> io::Result<UnixStream> {
+    match UnixStream::connect_addr(&name(admin)?) {
+        Err(error)
+            if error.kind() == io::ErrorKind::ConnectionRefused && admin.ip() == Ipv4Addr::UNSPECIFIED =>
+        {
+            connect((Ipv6Addr::UNSPECIFIED, admin.port()).into())
+        }
+        connected => connected,
+    }
 }
 
 fn is_disconnect(error: io::ErrorKind) -> bool {

@@ -7,11 +7,12 @@ mod bind;
 mod handover;
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use socket2::SockRef;
 
 use crate::config::Config;
 use crate::error::RunError;
@@ -53,10 +54,7 @@ impl Sockets {
         let mut listeners = Vec::new();
         for listener in &config.listeners {
             let address = listener.address;
-            let sockets = match take(&mut inherited, address) {
-                sockets if sockets.is_empty() => bind(address, config.workers),
-                sockets => Ok(sockets),
-            };
+            let sockets = take_or_bind(&mut inherited, address, config.workers);
             let purpose = || format!("the namespace {}", listener.namespace);
             listeners.push(sockets.map_err(|source| RunError::Bind {
                 address,
@@ -65,10 +63,8 @@ impl Sockets {
             })?);
         }
         let address = config.admin;
-        let admin = match take(&mut inherited, address).pop() {
-            Some(socket) => Ok(socket),
-            None => bind(address, 1).and_then(|mut sockets| sockets.pop().ok_or(io::ErrorKind::Other.into())),
-        };
+        let admin = take_or_bind(&mut inherited, address, 1)
+            .and_then(|mut sockets| sockets.pop().ok_or(io::ErrorKind::Other.into()));
         let purpose = "the admin API (`--admin`)".to_owned();
         let admin = admin.map_err(|source| RunError::Bind { address, purpose, source })?;
         for socket in inherited {
@@ -101,15 +97,47 @@ pub(crate) fn distribute(sockets: &[TcpListener], workers: usize) -> io::Result<
 /// Returns whether the configuration has the addresses of all these sockets. If not, the running gateway has
 /// another purpose, and the operator forgot to give the new one an admin address of its own.
 fn has_all_addresses(config: &Config, sockets: &[TcpListener]) -> bool {
-    let is_configured = |address: SocketAddr| {
-        config.admin == address || config.listeners.iter().any(|listener| listener.address == address)
-    };
-    sockets.iter().all(|socket| socket.local_addr().is_ok_and(is_configured))
+    sockets.iter().all(|socket| {
+        listens_on(socket, config.admin)
+            || config.listeners.iter().any(|listener| listens_on(socket, listener.address))
+    })
 }
 
-/// Removes the sockets with this address from the list and returns them.
-fn take(sockets: &mut Vec<TcpListener>, address: SocketAddr) -> Vec<TcpListener> {
-    sockets.extract_if(.., |socket| socket.local_addr().is_ok_and(|own| own == address)).collect()
+/// Returns whether an inherited socket can serve a configured address. For `ListenStream=PORT`, systemd passes a
+/// dual-stack socket on `[::]:PORT`, which includes `0.0.0.0:PORT`. A wildcard socket never stands in for a specific
+/// address: that would expose, for example, an admin API that is meant for loopback.
+fn listens_on(socket: &TcpListener, address: SocketAddr) -> bool {
+    let Ok(bound) = socket.local_addr() else { return false };
+    let is_dual_stack =
+        || bound.ip() == Ipv6Addr::UNSPECIFIED && matches!(SockRef::from(socket).only_v6(), Ok(false));
+    bound == address
+        || (bound.port() == address.port() && address.ip() == Ipv4Addr::UNSPECIFIED && is_dual_stack())
+}
+
+/// Takes the inherited sockets for an address, or binds `count` new ones if there are none.
+fn take_or_bind(
+    inherited: &mut Vec<TcpListener>,
+    address: SocketAddr,
+    count: usize,
+) -> io::Result<Vec<TcpListener>> {
+    let taken: Vec<_> = inherited.extract_if(.., |socket| listens_on(socket, address)).collect();
+    if !taken.is_empty() {
+        return Ok(taken);
+    }
+
+    bind(address, count).map_err(|error| {
+        let mut others = inherited.iter().filter_map(|socket| socket.local_addr().ok());
+        match others.find(|other| other.port() == address.port()) {
+            Some(other) if error.kind() == io::ErrorKind::AddrInUse => {
+                let message = format!(
+                    "the port is held by the inherited socket {other}; configure that address, or restart the \
+                     gateway (with `ListenStream={address}` if it has a systemd socket unit)"
+                );
+                io::Error::new(error.kind(), message)
+            }
+            _ => error,
+        }
+    })
 }
 
 /// Returns the sockets that systemd has passed to this process. Only the first call returns any.
@@ -149,5 +177,15 @@ mod tests {
             assert_eq!((counts.len(), counts.iter().sum::<usize>()), (workers, workers.max(3)));
             assert!(counts.iter().all(|count| *count > 0), "{counts:?}");
         }
+    }
+
+    #[test]
+    fn a_wildcard_socket_does_not_stand_in_for_a_specific_address() {
+        let mut inherited = bind("0.0.0.0:0".parse().unwrap(), 1).unwrap();
+        let port = inherited[0].local_addr().unwrap().port();
+
+        let error = take_or_bind(&mut inherited, (Ipv4Addr::LOCALHOST, port).into(), 1).unwrap_err();
+
+        assert!(error.to_string().contains(&format!("ListenStream=127.0.0.1:{port}")), "{error}");
     }
 }
