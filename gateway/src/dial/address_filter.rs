@@ -118,4 +118,11 @@ mod tests {
         let forbidden = Some(BarredAddress::Forbidden(ForbiddenAddress::LinkLocal));
         assert_eq!(barred(&[], &["0.0.0.0/0"], "169.254.169.254:80"), forbidden);
     }
+
+    #[test]
+    fn link_local_and_unspecified_addresses_are_always_rejected() {
+        for address in ["169.254.169.254:80", "[::ffff:169.254.169.254]:80", "0.0.0.0:80", "[::]:80"] {
+            assert!(matches!(barred(&[], &[], address), Some(BarredAddress::Forbidden(_))), "{address}");
+        }
+    }
 }

@@ -16,16 +16,13 @@ fn requests_are_not_sent_to_forbidden_addresses() {
     run(async {
         let rig = TestGateway::start(Vec::new()).await;
         let (own, admin) = (rig.address, rig.admin);
-        let metadata = SocketAddr::from(([169, 254, 169, 254], 80));
+        // Only loopback, in case the filter fails. Its unit tests cover the other addresses.
         for barred in [
             node(own, 1),
             at("localhost", own),
             at("::ffff:127.0.0.1", own),
             node(admin, 1),
-            node(metadata, 1),
-            at("::ffff:169.254.169.254", metadata),
-            at("0.0.0.0", admin),
-            at("0xa9fea9fe", metadata),
+            at("0x7f000001", admin),
         ] {
             rig.registry.put(barred.clone());
             rig.caught_up().await;

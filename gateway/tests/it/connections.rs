@@ -245,6 +245,8 @@ fn a_node_may_register_by_name() {
         named.host = "localhost".parse().unwrap();
         let rig = TestGateway::with(vec![named.clone()], |config| {
             config.proxy.upstream.connect_timeout = Duration::from_secs(1);
+            // Some name servers return an address for any name.
+            config.node_networks = vec!["127.0.0.0/8".parse().unwrap()];
         })
         .await;
         let mut client = RawClient::connect(rig.address).await;

@@ -118,7 +118,7 @@ async fn nodes(member: &str, namespace: &str) -> Vec<Value> {
 
 /// Registers an unreachable node, with a time to live longer than the test.
 pub(crate) async fn register_silent_node(member: &str, namespace: &str, port: u16) {
-    let body = json!({"ns": namespace, "host": "192.0.2.1", "port": port, "ttl_seconds": 3_600});
+    let body = json!({"ns": namespace, "host": "127.0.0.254", "port": port, "ttl_seconds": 3_600});
     let url = format!("{member}/api/upstream/node/register");
     let answer = client().post(url).bearer_auth(TOKEN).json(&body).send().await.unwrap();
     assert_eq!(answer.status(), 200);

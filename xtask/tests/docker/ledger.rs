@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use crate::compose::{Member, Project, TOKEN};
 
 const NAMESPACE: &str = "ledger";
-/// An address for documentation. No gateway serves this namespace, so nothing connects to it.
-const HOST: &str = "192.0.2.1";
+/// No gateway serves this namespace, so nothing connects to it.
+const HOST: &str = "127.0.0.1";
 /// Longer than the test: these nodes send no heartbeats.
 const TTL_SECONDS: u32 = 3_600;
 /// Attempts of one write. The cluster may elect a new leader meanwhile.
