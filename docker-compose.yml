@@ -9,7 +9,9 @@
 x-kenger: &kenger
   image: ${KENGER_IMAGE:-kenger:local}
   build: .
-  restart: unless-stopped
+  # Not `unless-stopped`: Docker counts `docker kill --signal HUP` as a manual stop, and would not start the
+  # container after a reboot.
+  restart: always
   # The programs write only to the volume.
   read_only: true
   cap_drop: [ALL]
