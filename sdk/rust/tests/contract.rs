@@ -65,6 +65,7 @@ async fn writes_follow_the_contract() {
     check("node_weight", async |client, body| client.set_weight(&body).await).await;
     check("node_drain", async |client, body| client.drain(&body).await).await;
     check("gateway_report", async |client, body| client.report_gateway(&body).await).await;
+    check("gateway_forget", async |client, body| client.forget_gateway(&body).await).await;
     check("node_update", async |client, body| client.update_node(&body).await).await;
     check("node_delete", async |client, body| client.delete_node(&body).await).await;
     check("config_add", async |client, body| client.add_config(&body).await).await;
@@ -133,6 +134,11 @@ async fn calls_about_gateways_follow_the_contract() {
     let gateways = client(&[&member]).gateways().await.unwrap();
     assert_eq!(serde_json::to_value(gateways).unwrap(), response["data"]);
     assert_eq!(member.seen()[0].target, list["path"].as_str().unwrap());
+
+    let response = &list["valid"][1]["response"];
+    let member = Member::answering(json_reply(200, response)).await;
+    let gateways = client(&[&member]).gateways_with_diagnostics().await.unwrap();
+    assert_eq!(serde_json::to_value(gateways).unwrap(), response["data"]);
 
     let wait = golden("gateway_wait");
     let (web, second) = ("web".parse().unwrap(), std::time::Duration::from_secs(1));

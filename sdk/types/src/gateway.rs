@@ -5,13 +5,16 @@
 //! costs nothing, and a late one is ignored.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Deref;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::latency::Latencies;
 use crate::places::Places;
-use crate::{ClusterId, GatewayName, NamespaceName, Node, NodeId, ProcessId, Revision};
+use crate::{ClusterId, GatewayName, HealthPath, NamespaceName, Node, NodeId, ProcessId, Revision};
 
 /// Body of `gateway/report`. Unlike in other requests, unknown fields are allowed: the gateway may run a later release
 /// than the members.
@@ -201,7 +204,8 @@ pub struct DrainingNode {
 pub enum GatewayStatus {
     /// It reports.
     Reporting,
-    /// Its reports have stopped. It may still route by its last revision.
+    /// Its reports have stopped, or it follows [another cluster](Diagnostics::foreign_cluster). It may still route by its
+    /// last revision.
     Silent,
     /// It cannot report: its token has the role `read`, it is older than Kenger 0.2, or it polls `sync`. Its revision is
     /// the last revision that was sent to it.
@@ -270,4 +274,132 @@ pub struct Delay {
     pub gateway: GatewayName,
     /// The reason, for people.
     pub reason: String,
+}
+
+/// Problems of a gateway that need an operator. Members and gateways before release 0.4 neither send nor read them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Diagnostics {
+    /// The gateway follows this other cluster and rejects all changes. Set by the registry, and ignored in reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign_cluster: Option<ClusterId>,
+    /// At most [`Diagnostics::INEFFECTIVE_CHECKS_MAX`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ineffective_checks: Vec<IneffectiveCheck>,
+}
+
+impl Diagnostics {
+    /// Maximum number of ineffective checks in one report.
+    pub const INEFFECTIVE_CHECKS_MAX: usize = 50;
+
+    /// Explains [`Diagnostics::foreign_cluster`] and its remedy. The text continues the name of the gateway.
+    pub fn rejection(&self) -> Option<String> {
+        let cluster = self.foreign_cluster?;
+        Some(format!(
+            "follows cluster {cluster} and rejects this one; if this cluster replaces it, run `kengerctl cluster \
+             replaces {cluster}` after the services have registered, otherwise correct the gateway's --registry"
+        ))
+    }
+}
+
+/// A health check that cannot detect a broken node: no node of the version has ever returned the expected status, so the
+/// gateway accepts any status below 500.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct IneffectiveCheck {
+    /// The namespace of the nodes.
+    pub ns: NamespaceName,
+    /// The path that the gateway requests.
+    pub path: HealthPath,
+    /// The status that the nodes return.
+    pub status: u16,
+    /// The status that the gateway expects.
+    pub expected_status: u16,
+}
+
+impl IneffectiveCheck {
+    /// Describes a check of `path` that returns `status` instead of `expected_status`.
+    pub fn new(ns: NamespaceName, path: HealthPath, status: u16, expected_status: u16) -> Self {
+        Self { ns, path, status, expected_status }
+    }
+}
+
+impl fmt::Display for IneffectiveCheck {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { path, status, expected_status, .. } = self;
+        let remedy = match status {
+            200..300 => "set the gateway's health_expected_status",
+            300..400 => "exempt the path from redirects",
+            400 | 421 => "accept the node's address in the Host header (Django: ALLOWED_HOSTS)",
+            401 | 403 => "exempt the path from authentication",
+            _ => "add the path to the service",
+        };
+        write!(
+            f,
+            "ineffective health check: {path} returns {status} instead of {expected_status}, so a broken node can \
+             pass; {remedy}, or set another health path"
+        )
+    }
+}
+
+/// A [`GatewayReport`] or a [`Gateway`] with its diagnostics. In JSON, the fields of both are in one object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct WithDiagnostics<T> {
+    /// The report or the gateway.
+    #[serde(flatten)]
+    pub inner: T,
+    /// Its problems.
+    #[serde(flatten)]
+    pub diagnostics: Diagnostics,
+}
+
+impl<T> From<T> for WithDiagnostics<T> {
+    fn from(inner: T) -> Self {
+        Self { inner, diagnostics: Diagnostics::default() }
+    }
+}
+
+impl<T> Deref for WithDiagnostics<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.inner
+    }
+}
+
+// Not derived, because `flatten` cannot read maps with numeric keys, such as `Latencies`.
+impl<'de, T: DeserializeOwned> Deserialize<'de> for WithDiagnostics<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let object = serde_json::Value::deserialize(deserializer)?;
+        let diagnostics = Diagnostics::deserialize(&object).map_err(D::Error::custom)?;
+        let inner = T::deserialize(object).map_err(D::Error::custom)?;
+        Ok(Self { inner, diagnostics })
+    }
+}
+
+/// Body of `gateway/forget`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct GatewayForget {
+    /// The name in `gateway/list`.
+    pub gateway: GatewayName,
+}
+
+impl GatewayForget {
+    /// Selects the dead processes of the gateway with this name.
+    pub fn new(gateway: GatewayName) -> Self {
+        Self { gateway }
+    }
+}
+
+/// Response of `gateway/forget`. Both numbers are 0 if the name is unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ForgetOutcome {
+    /// The number of dead processes that were removed.
+    pub forgotten: u64,
+    /// The number of processes with the same name that were kept, because they are running.
+    pub running: u64,
 }

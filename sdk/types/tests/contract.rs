@@ -16,7 +16,9 @@ use kenger_types::api::{
 use kenger_types::cluster::{ClusterReplaces, ClusterStatus};
 use kenger_types::config::ConfigEntry;
 use kenger_types::feed::{BookmarkEvent, ChangeEvent, EventName, LeaderEvent, NodeCause, SnapshotEvent};
-use kenger_types::gateway::{DrainProgress, Gateway, GatewayReport, Propagation};
+use kenger_types::gateway::{
+    DrainProgress, ForgetOutcome, Gateway, GatewayForget, GatewayReport, Propagation, WithDiagnostics,
+};
 use kenger_types::rollout::Rollout;
 use kenger_types::{ApiError, ClusterId, Envelope, ErrorCode, Namespace, Node, SyncEnvelope};
 use serde::Serialize;
@@ -144,8 +146,9 @@ fn heartbeat_bodies_follow_the_contract() {
 #[test]
 fn gateway_bodies_follow_the_contract() {
     check::<GatewayReport, Envelope<()>>("gateway_report", path::GATEWAY_REPORT);
-    check::<NoBody, Envelope<Vec<Gateway>>>("gateway_list", path::GATEWAY_LIST);
+    check::<NoBody, Envelope<Vec<WithDiagnostics<Gateway>>>>("gateway_list", path::GATEWAY_LIST);
     check::<NoBody, Envelope<Propagation>>("gateway_wait", path::GATEWAY_WAIT);
+    check::<GatewayForget, Envelope<ForgetOutcome>>("gateway_forget", path::GATEWAY_FORGET);
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! Calls about gateways, and calls to a gateway's own admin API.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use kenger_types::api::path;
-use kenger_types::gateway::{Gateway, GatewayReport, Propagation};
+use kenger_types::gateway::{
+    ForgetOutcome, Gateway, GatewayForget, GatewayReport, Propagation, WithDiagnostics,
+};
 use kenger_types::{Host, NamespaceName, Port, Revision, Wait, Weight};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -16,6 +19,8 @@ use crate::Error;
 const NODES: &str = "/nodes";
 /// Includes the state of the gateway's connection to the registry.
 const CONFIG: &str = "/config";
+/// Additional time for `gateway/forget`, in which the registry checks that the gateway is dead.
+const FORGET_WAIT: Duration = Duration::from_secs(5);
 
 /// A node in a gateway's routing table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +64,23 @@ impl Client {
         Ok(self.call(&Call::get(path::GATEWAY_LIST).query("refresh", Some(true))).await?.data)
     }
 
+    /// As [`Client::gateways`], with the problems of each gateway.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn gateways_with_diagnostics(&self) -> Result<Vec<WithDiagnostics<Gateway>>, Error> {
+        Ok(self.call(&Call::get(path::GATEWAY_LIST)).await?.data)
+    }
+
+    /// Removes a dead gateway, so that waits and drains no longer depend on it. Idempotent.
+    ///
+    /// # Errors
+    /// See [`Error`]. The code is `conflict` if the gateway is running, or if the leader is older than release 0.4.
+    pub async fn forget_gateway(&self, body: &GatewayForget) -> Result<ForgetOutcome, Error> {
+        let call = Call::post(path::GATEWAY_FORGET, body, Repeat::Idempotent)?;
+        Ok(self.call(&call.wait(FORGET_WAIT)).await?.data)
+    }
+
     /// Waits until every gateway of a namespace routes by a revision, for at most `wait`. Without a revision, it is the
     /// present one of the registry; without a namespace, all gateways count.
     ///
@@ -79,6 +101,17 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn report_gateway(&self, report: &GatewayReport) -> Result<(), Error> {
+        self.report_gateway_with_diagnostics(&report.clone().into()).await
+    }
+
+    /// As [`Client::report_gateway`], with the problems that the gateway has found.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn report_gateway_with_diagnostics(
+        &self,
+        report: &WithDiagnostics<GatewayReport>,
+    ) -> Result<(), Error> {
         let call = Call::post(path::GATEWAY_REPORT, report, Repeat::Idempotent)?;
         self.call::<IgnoredAny>(&call).await.map(drop)
     }

@@ -75,6 +75,9 @@ pub mod path {
     pub const GATEWAY_LIST: &str = "/api/upstream/gateway/list";
     /// `GET`: waits until all gateways route by a revision, as [`Propagation`](crate::gateway::Propagation).
     pub const GATEWAY_WAIT: &str = "/api/upstream/gateway/wait";
+    /// `POST` [`GatewayForget`](crate::gateway::GatewayForget), responds with a
+    /// [`ForgetOutcome`](crate::gateway::ForgetOutcome).
+    pub const GATEWAY_FORGET: &str = "/api/upstream/gateway/forget";
     /// `GET` [`ClusterStatus`](crate::cluster::ClusterStatus).
     pub const CLUSTER_STATUS: &str = "/api/cluster/status";
     /// `POST` [`ClusterReplaces`](crate::cluster::ClusterReplaces).
