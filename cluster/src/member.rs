@@ -16,8 +16,8 @@ use futures_util::future::BoxFuture;
 use kenger_state::{Command, NodeRecord, Schema, State};
 use kenger_types::api::{NodeAddress, RolloutNow};
 use kenger_types::cluster::{ClusterStatus, MemberProgress};
-use kenger_types::gateway::{Delay, Gateway, GatewayReport};
-use kenger_types::{ClusterId, MemberId, NamespaceName, NodeId, Revision, Timestamp};
+use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
+use kenger_types::{ClusterId, GatewayName, MemberId, NamespaceName, NodeId, Revision, Timestamp};
 use tokio::sync::{OnceCell, watch};
 
 use crate::backup::{Backup, BackupHead, Schedule, Seed};
@@ -206,7 +206,7 @@ impl Member {
     ///
     /// # Errors
     /// There is no leader, or it knows too many gateways already.
-    pub async fn report_gateway(&self, report: GatewayReport) -> Result<(), ReadError> {
+    pub async fn report_gateway(&self, report: WithDiagnostics<GatewayReport>) -> Result<(), ReadError> {
         self.parts().gateways.report(report).await
     }
 
@@ -219,8 +219,16 @@ impl Member {
     ///
     /// # Errors
     /// No leader answered.
-    pub async fn gateways(&self) -> Result<Vec<Gateway>, ReadError> {
+    pub async fn gateways(&self) -> Result<Vec<WithDiagnostics<Gateway>>, ReadError> {
         self.parts().gateways.list().await
+    }
+
+    /// Removes the dead processes of a gateway. Returns `None` if the leader is older than release 0.4.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn forget_gateway(&self, name: &GatewayName) -> Result<Option<ForgetOutcome>, ReadError> {
+        self.parts().gateways.forget(name).await
     }
 
     /// Asks all gateways for reports, and waits for them for a moment. Does nothing while a member runs an earlier release.

@@ -26,7 +26,7 @@ const GATEWAY: Access = Access::Role(Role::Gateway);
 const ADMIN: Access = Access::Role(Role::Admin);
 const CONFIG: Access = Access::Config;
 
-static ROUTES: [(&str, Access, RequestKind, Handler); 51] = [
+static ROUTES: [(&str, Access, RequestKind, Handler); 52] = [
     (path::NAMESPACE_LIST, READ, RequestKind::Read, || get(namespace::list)),
     (path::NAMESPACE_ADD, ADMIN, RequestKind::Write, || post(namespace::add)),
     (path::NAMESPACE_UPDATE, ADMIN, RequestKind::Write, || post(namespace::update)),
@@ -52,6 +52,7 @@ static ROUTES: [(&str, Access, RequestKind, Handler); 51] = [
     (path::GATEWAY_REPORT, GATEWAY, RequestKind::Heartbeat, || post(gateway::report)),
     (path::GATEWAY_LIST, READ, RequestKind::Read, || get(gateway::list)),
     (path::GATEWAY_WAIT, READ, RequestKind::Poll, || get(gateway::wait)),
+    (path::GATEWAY_FORGET, ADMIN, RequestKind::Write, || post(gateway::forget)),
     (path::CLUSTER_STATUS, READ, RequestKind::Read, || get(cluster::status)),
     (path::CLUSTER_REPLACES, ADMIN, RequestKind::Write, || post(cluster::replaces)),
     (path::BACKUP, ADMIN, RequestKind::Read, || get(backup::backup)),

@@ -1,8 +1,10 @@
 //! Warnings at the top of each view, with what to do.
 
-use kenger_types::Share;
+use std::collections::{BTreeMap, BTreeSet};
+
 use kenger_types::cluster::{ClusterStatus, MemberStatus, Outage};
-use kenger_types::gateway::GatewayStatus;
+use kenger_types::gateway::{GatewayStatus, IneffectiveCheck};
+use kenger_types::{NamespaceName, Share};
 use maud::{Markup, html};
 
 use crate::format::{join, version_text};
@@ -11,36 +13,84 @@ use crate::model::{Figures, Service, Viewer};
 
 /// Fewer nodes may fall silent at once by chance.
 const SILENT_MIN: u64 = 2;
+/// Maximum number of ineffective health checks in one view.
+const INEFFECTIVE_CHECKS_MAX: usize = 10;
 
-/// Returns all warnings, the most important first. `services`: the namespaces that may have silent nodes.
-pub(crate) fn alerts(viewer: &Viewer, figures: &Figures, services: &[Service]) -> Markup {
+/// Returns all warnings, the most important first. `services`: the namespaces that may have silent nodes. `only`: the
+/// namespace of the view, if it shows a single one.
+pub(crate) fn alerts(
+    viewer: &Viewer,
+    figures: &Figures,
+    services: &[Service],
+    only: Option<&NamespaceName>,
+) -> Markup {
     let language = viewer.language;
     let mut texts = Vec::new();
     if let Some(status) = &figures.cluster {
         texts.extend(status.outage().map(|outage| describe(language, status, &outage)));
         texts.extend(status.members.iter().filter_map(|member| warning(language, status, member)));
     }
+    texts.extend(foreign_clusters(language, figures));
     for service in services {
         match silence(language, service) {
             Some(text) => texts.push(text),
             None => texts.extend(lost_versions(language, service)),
         }
     }
-    let silent = figures.gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Silent);
+    let silent = figures.gateways.iter().filter(|gateway| {
+        gateway.status == GatewayStatus::Silent && gateway.diagnostics.foreign_cluster.is_none()
+    });
     let silent: Vec<&str> = silent.map(|gateway| gateway.name.as_str()).collect();
     if !silent.is_empty() {
         let names = join(language, silent);
         texts.push(say!(
             language,
-            "No reports from the gateway {names}. It may still route by its last revision. Check its process, and its connection to the members.",
-            "网关 {names} 停止上报，它可能仍按最后的修订号转发请求。请检查它的进程，以及它到成员的连接。"
+            "No reports from the gateway {names}. It may still route by its last revision. Check its process, and its connection to the members. \
+             If it is dead, remove it with `kengerctl gateway forget`.",
+            "网关 {names} 停止上报，它可能仍按最后的修订号转发请求。请检查它的进程，以及它到成员的连接。如果它已停止运行，请用 `kengerctl gateway forget` 移除。"
         ));
     }
+
+    let checks = figures.gateways.iter().flat_map(|gateway| &gateway.diagnostics.ineffective_checks);
+    let checks: BTreeSet<_> = checks.filter(|check| only.is_none_or(|ns| check.ns == *ns)).collect();
+    texts.extend(checks.iter().take(INEFFECTIVE_CHECKS_MAX).map(|check| ineffective_check(language, check)));
+
     html! {
         @if texts.is_empty() { (summary(language, figures)) } @else {
             ul.alerts { @for text in texts { li { (text) } } }
         }
     }
+}
+
+/// Returns a warning for each other cluster that gateways follow.
+fn foreign_clusters(language: Language, figures: &Figures) -> impl Iterator<Item = String> {
+    let mut followers: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for gateway in figures.gateways.iter() {
+        if let Some(cluster) = gateway.diagnostics.foreign_cluster {
+            followers.entry(cluster).or_default().push(gateway.name.as_str());
+        }
+    }
+
+    followers.into_iter().map(move |(cluster, names)| {
+        let names = join(language, names);
+        say!(
+            language,
+            "The gateway {names} follows cluster {cluster} and rejects all changes of this one. If this cluster replaces it, run \
+             `kengerctl cluster replaces {cluster}` after the services have registered. Otherwise correct the gateway's `--registry`.",
+            "网关 {names} 跟随的是集群 {cluster}，不接受本集群的任何变更。如果本集群用于取代它，请在服务注册完成后运行 \
+             `kengerctl cluster replaces {cluster}`；否则请更正网关的 `--registry`。"
+        )
+    })
+}
+
+fn ineffective_check(language: Language, check: &IneffectiveCheck) -> String {
+    let IneffectiveCheck { ns, path, status, expected_status, .. } = check;
+    say!(
+        language,
+        "Namespace {ns} has an {check}.",
+        "{ns} 的健康检查无效：{path} 返回 {status} 而不是 {expected_status}，故障节点也可能通过检查。请确保该路径存在、\
+         无需认证、不会重定向，并接受以节点地址作为 Host（Django：ALLOWED_HOSTS），或改用其他健康检查路径。"
+    )
 }
 
 /// Describes a cluster without problems.

@@ -1,7 +1,7 @@
 //! The members and the gateways.
 
 use kenger_types::cluster::{ClusterStatus, MemberRole, MemberStatus};
-use kenger_types::gateway::{Gateway, GatewayStatus};
+use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::text::bytes;
 use maud::{Markup, html};
 
@@ -72,13 +72,17 @@ pub(crate) fn gateways(viewer: &Viewer, figures: &Figures) -> Markup {
     }
 }
 
-fn gateway_row(language: Language, gateway: &Gateway) -> Markup {
+fn gateway_row(language: Language, gateway: &WithDiagnostics<Gateway>) -> Markup {
     let (revision, lag) = (gateway.revision, gateway.lag);
     let (class, state) = match (gateway.status, lag) {
+        _ if gateway.diagnostics.foreign_cluster.is_some() => {
+            ("bad", say!(language, "rejects this cluster", "拒绝本集群"))
+        }
         (GatewayStatus::Silent, _) => {
             ("bad", say!(language, "silent, last revision {revision}", "停止上报，最后的修订号 {revision}"))
         }
         (_, 0) => ("good", say!(language, "revision {revision}, current", "修订号 {revision}，最新")),
+        _ if revision.0 == 0 => ("held", say!(language, "not synchronized yet", "尚未同步")),
         (_, _) => {
             ("held", say!(language, "revision {revision}, {lag} behind", "修订号 {revision}，落后 {lag}"))
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kenger_types::api::RolloutNow;
 use kenger_types::cluster::ClusterStatus;
 use kenger_types::feed::Change;
-use kenger_types::gateway::Gateway;
+use kenger_types::gateway::{Gateway, WithDiagnostics};
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::traffic::{Rates, VersionRate};
 use kenger_types::{Namespace, NamespaceName, Node, Timestamp};
@@ -33,7 +33,7 @@ pub struct Viewer {
 pub struct Figures {
     /// `None` for a moment after the start of the member.
     pub cluster: Option<Arc<ClusterStatus>>,
-    pub gateways: Arc<Vec<Gateway>>,
+    pub gateways: Arc<Vec<WithDiagnostics<Gateway>>>,
     pub rates: Arc<Rates>,
     pub history: Arc<History>,
     /// The present figures of active rollouts.

@@ -44,7 +44,7 @@ pub fn overview(
     flagged: &[Service],
 ) -> Vec<Part> {
     vec![
-        Part::new("alerts", alerts(viewer, figures, flagged)),
+        Part::new("alerts", alerts(viewer, figures, flagged, None)),
         Part::new("rollouts", rollouts(viewer, figures, flagged)),
         Part::new("namespaces", namespaces(viewer, figures, services)),
         Part::new("changes", changes(viewer, figures.changes.iter())),
@@ -63,7 +63,7 @@ pub fn namespace(
     let (flagged, versions) = (std::slice::from_ref(service), Versions::of(service, figures));
     let own = figures.changes.iter().filter(|change| change.change.namespace() == service.name());
     vec![
-        Part::new("alerts", alerts(viewer, figures, flagged)),
+        Part::new("alerts", alerts(viewer, figures, flagged, Some(service.name()))),
         Part::new("rollouts", rollouts(viewer, figures, flagged)),
         Part::new("traffic", traffic(viewer, figures, service, &versions)),
         Part::new("graphs", graphs(viewer.language, figures, service, &versions)),

@@ -8,14 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kenger_types::api::RolloutNow;
-use kenger_types::gateway::{Delay, Gateway, GatewayReport};
+use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
 use kenger_types::{GatewayName, NamespaceName, Revision};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::message::{Answer, Condition, Key, KnownReader, Question, Reader};
-use super::table::{GATEWAYS_MAX, GatewayTable, StepReports};
+use super::table::{GATEWAYS_MAX, GatewayTable, SILENT_AFTER, StepReports, milliseconds};
 use crate::error::ReadError;
 use crate::leader::{LeadTerm, Leader, LeaderCall};
 use crate::peer::{PeerAddress, Purpose, Request, Response};
@@ -49,6 +49,17 @@ const LIST_REFUSALS_MAX: usize = 4;
 
 /// A new leader may not know all gateways. They connect to it and report within this time.
 const FIRST_REPORTS_WITHIN: Duration = Duration::from_secs(3);
+
+/// Before a gateway is forgotten, it is asked for this many reports, with this time for each. A gateway that has no feed
+/// reconnects at least once a second.
+const LIVENESS_PROBES: usize = 2;
+const LIVENESS_PROBE_WAIT: Duration = Duration::from_millis(750);
+
+/// Longest wait for the followers to forget a gateway. Shorter than [`ANSWER_TIMEOUT`].
+const FORGET_SHARE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The error with which leaders before release 0.4 reject [`Question::Forget`] begins with this.
+const FORGET_UNSUPPORTED: &str = "unknown variant `forget`";
 
 /// Knows the gateways on the leader, and asks the leader on other members. Dropping it ends its tasks.
 pub(crate) struct GatewayKeeper {
@@ -116,15 +127,15 @@ impl GatewayKeeper {
     ///
     /// # Errors
     /// There is no leader, or it knows too many gateways already.
-    pub(crate) async fn report(&self, report: GatewayReport) -> Result<(), ReadError> {
-        self.shared.ask(&Question::Report(report)).await.map(drop)
+    pub(crate) async fn report(&self, report: WithDiagnostics<GatewayReport>) -> Result<(), ReadError> {
+        self.shared.ask(&Question::Report(Box::new(report))).await.map(drop)
     }
 
     /// Lists the gateways. Asks them for new reports, which arrive later.
     ///
     /// # Errors
     /// There is no leader.
-    pub(crate) async fn list(&self) -> Result<Vec<Gateway>, ReadError> {
+    pub(crate) async fn list(&self) -> Result<Vec<WithDiagnostics<Gateway>>, ReadError> {
         let (mut gateways, mut after) = (Vec::new(), None);
         loop {
             let Answer::Gateways(part, last) = self.shared.ask(&Question::List(after)).await? else {
@@ -144,6 +155,39 @@ impl GatewayKeeper {
     /// There is no leader.
     pub(crate) async fn refresh(&self) -> Result<(), ReadError> {
         self.shared.ask(&Question::Refresh).await.map(drop)
+    }
+
+    /// Removes the dead processes of a gateway. Returns `None` if the leader's release cannot do so.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub(crate) async fn forget(&self, name: &GatewayName) -> Result<Option<ForgetOutcome>, ReadError> {
+        let Some(first) = self.forget_silent(name, SILENT_AFTER).await? else { return Ok(None) };
+        if first.running == 0 {
+            return Ok(Some(first));
+        }
+
+        // A process that has reported recently may have died since.
+        let env = &self.shared.leader.env;
+        let began = env.now();
+        for _ in 0..LIVENESS_PROBES {
+            self.refresh().await?;
+            tokio::time::sleep(LIVENESS_PROBE_WAIT).await;
+        }
+
+        let Some(mut outcome) = self.forget_silent(name, env.now() - began).await? else { return Ok(None) };
+        outcome.forgotten += first.forgotten;
+        Ok(Some(outcome))
+    }
+
+    async fn forget_silent(
+        &self,
+        name: &GatewayName,
+        silent_for: Duration,
+    ) -> Result<Option<ForgetOutcome>, ReadError> {
+        let question = Question::Forget { name: name.clone(), silent_ms: milliseconds(silent_for) };
+        let attempt = |leader| async { forget_outcome(self.shared.ask_once(leader, &question).await) };
+        self.shared.leader.until_answered(attempt).await
     }
 
     /// Returns the present figures of all active rollouts.
@@ -220,14 +264,14 @@ impl GatewayKeeper {
 impl Shared {
     /// Answers a question on the leader.
     async fn ask(&self, question: &Question) -> Result<Answer, ReadError> {
-        self.leader
-            .until_answered(|leader| async {
-                match leader {
-                    Leader::This => self.answer(question).await,
-                    Leader::Other(address) => self.ask_member(&address, question).await,
-                }
-            })
-            .await
+        self.leader.until_answered(|leader| self.ask_once(leader, question)).await
+    }
+
+    async fn ask_once(&self, leader: Leader, question: &Question) -> Result<Answer, ReadError> {
+        match leader {
+            Leader::This => self.answer(question).await,
+            Leader::Other(address) => self.ask_member(&address, question).await,
+        }
     }
 
     async fn ask_member(&self, address: &PeerAddress, question: &Question) -> Result<Answer, ReadError> {
@@ -255,7 +299,13 @@ impl Shared {
         }
         match question {
             Question::Report(report) => {
-                let has_room = lock(&self.table).report(report.clone(), now);
+                let mut report = WithDiagnostics::clone(report);
+                // A revision that this leader has not reached may belong to another history, for example after the only member
+                // was started from an old copy of its directory.
+                if report.revision > self.state.load().revision() {
+                    report.inner.revision = Revision(0);
+                }
+                let has_room = lock(&self.table).report(report, now);
                 self.changed.send_replace(());
                 if has_room { Ok(Answer::Noted) } else { Err(ReadError::TooMany(GATEWAYS_MAX)) }
             }
@@ -281,6 +331,16 @@ impl Shared {
             Question::Refresh => {
                 self.refresh(now).await;
                 Ok(Answer::Noted)
+            }
+            Question::Forget { name, silent_ms } => {
+                let outcome = lock(&self.table).forget(name, Duration::from_millis(*silent_ms), now);
+                if outcome.forgotten > 0 {
+                    tracing::info!(gateway = %name, "an operator has removed a dead gateway");
+                    self.changed.send_replace(());
+                    // A follower that misses this gets the list again within `SHARE_INTERVAL`.
+                    let _ = timeout(FORGET_SHARE_TIMEOUT, self.share(now)).await;
+                }
+                Ok(Answer::Forgotten(outcome))
             }
             Question::Known(_) => Ok(Answer::Noted),
         }
@@ -381,13 +441,17 @@ impl Shared {
             };
             let now = self.leader.env.now();
             self.complete_at(term, now);
-            let question = Question::Known(lock(&self.table).known(now));
-            let others = self.leader.observer.others();
-            join_all(others.iter().map(|address| self.ask_member(address, &question))).await;
+            self.share(now).await;
             if let Ok(Err(_)) = timeout_at(now + SHARE_INTERVAL, lead.changed()).await {
                 return;
             }
         }
+    }
+
+    async fn share(&self, now: Instant) {
+        let question = Question::Known(lock(&self.table).known(now));
+        let others = self.leader.observer.others();
+        join_all(others.iter().map(|address| self.ask_member(address, &question))).await;
     }
 
     /// Sends notes to the leader, those of a short time in one message.
@@ -403,10 +467,39 @@ impl Shared {
     }
 }
 
+/// Returns `None` if the leader does not know the question, so that it is not retried.
+fn forget_outcome(answer: Result<Answer, ReadError>) -> Result<Option<ForgetOutcome>, ReadError> {
+    match answer {
+        Ok(Answer::Forgotten(outcome)) => Ok(Some(outcome)),
+        Ok(_) => Err(unexpected()),
+        Err(ReadError::NoLeader(reason)) if reason.starts_with(FORGET_UNSUPPORTED) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn unexpected() -> ReadError {
     ReadError::NoLeader("the leader answered another question".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_that_cannot_forget_is_not_mistaken_for_a_missing_leader() {
+        #[derive(Debug, serde::Deserialize)]
+        enum OldQuestion {
+            Refresh,
+        }
+        let question = Question::Forget { name: "edge".parse().unwrap(), silent_ms: 0 };
+        let error =
+            serde_json::from_slice::<OldQuestion>(&serde_json::to_vec(&question).unwrap()).unwrap_err();
+
+        assert_eq!(forget_outcome(Err(ReadError::NoLeader(error.to_string()))), Ok(None));
+        assert!(forget_outcome(Err(ReadError::NoLeader("this member does not lead".to_owned()))).is_err());
+    }
 }

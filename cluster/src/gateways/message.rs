@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::api::RolloutNow;
-use kenger_types::gateway::{Delay, Gateway, GatewayReport};
-use kenger_types::{GatewayName, NamespaceName, NodeId, ProcessId, Revision};
+use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
+use kenger_types::{ClusterId, GatewayName, NamespaceName, NodeId, ProcessId, Revision};
 use serde::{Deserialize, Serialize};
 
 /// Identifies a gateway by its name and process. Clients that have not named themselves differ by their namespaces, because
@@ -26,10 +26,13 @@ pub struct Reader {
     pub process: Option<ProcessId>,
     /// Empty: all.
     pub namespaces: BTreeSet<NamespaceName>,
-    /// The last revision that was sent to it.
+    /// The last revision that was sent to it; 0 unless it accepts the data of this cluster.
     pub revision: Revision,
     /// It polls, so that a single request does not make it a gateway.
     pub polls: bool,
+    /// It follows this other cluster. A leader of release 0.3 ignores the field, and waits because `revision` is 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign_cluster: Option<ClusterId>,
 }
 
 /// A gateway that the leader knows.
@@ -71,7 +74,7 @@ pub struct Draining {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Question {
     /// Records the report of a gateway.
-    Report(GatewayReport),
+    Report(Box<WithDiagnostics<GatewayReport>>),
     /// Records which revisions were sent to clients that cannot report.
     Readers(Vec<Reader>),
     /// Asks for some gateways, those after this one.
@@ -86,6 +89,8 @@ pub(super) enum Question {
     Refresh,
     /// Asks for the figures of all active rollouts. Since schema v3.
     Rollouts,
+    /// Removes the processes of a gateway that have been silent for this time. Since release 0.4.
+    Forget { name: GatewayName, silent_ms: u64 },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -94,8 +99,9 @@ pub(super) enum Answer {
     Noted,
     Known(Vec<KnownReader>),
     /// With the last one, if there are more.
-    Gateways(Vec<Gateway>, Option<Key>),
+    Gateways(Vec<WithDiagnostics<Gateway>>, Option<Key>),
     /// With the number of gateways that meet the condition.
     Delays(u64, Vec<Delay>),
     Rollouts(BTreeMap<NamespaceName, RolloutNow>),
+    Forgotten(ForgetOutcome),
 }

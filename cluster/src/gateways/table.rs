@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::time::Duration;
 
-use kenger_types::gateway::{Delay, Gateway, GatewayReport, GatewayStatus, NamespaceTraffic, StepTraffic};
-use kenger_types::{GatewayName, NamespaceName, ProcessId, Revision};
+use kenger_types::gateway::{
+    Delay, Diagnostics, ForgetOutcome, Gateway, GatewayReport, GatewayStatus, NamespaceTraffic, StepTraffic,
+    WithDiagnostics,
+};
+use kenger_types::{ClusterId, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::Instant;
 
 use super::message::{Condition, Draining, Key, KnownReader, Reader};
@@ -20,7 +23,7 @@ pub(super) const GATEWAYS_MAX: usize = 1_000;
 const LIST_PART: usize = 24;
 
 /// A gateway is silent after this time: it has missed two reports.
-const SILENT_AFTER: Duration = Duration::from_secs(25);
+pub(super) const SILENT_AFTER: Duration = Duration::from_secs(25);
 
 /// A silent gateway is forgotten after this time. Until then it may route by its last revision.
 const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
@@ -66,6 +69,9 @@ pub(super) struct GatewayTable {
     gateways: BTreeMap<Key, Known>,
     /// Processes that have sent their last report. Notes and reports that come later are ignored.
     stopped: BTreeMap<ProcessId, Instant>,
+    /// Processes that used to report until an operator removed them, with the time of the last note. The feed to a dead machine
+    /// stays open for minutes, and notes about it must not bring the gateway back.
+    forgotten: BTreeMap<ProcessId, Instant>,
 }
 
 #[derive(Debug)]
@@ -81,7 +87,7 @@ struct Known {
 #[derive(Debug)]
 enum Source {
     /// Its own reports.
-    Reports { last: Box<GatewayReport>, rate: Rate },
+    Reports { last: Box<WithDiagnostics<GatewayReport>>, rate: Rate },
     /// Notes of the members that have sent it data.
     Notes {
         /// The revisions that were sent, with their times.
@@ -92,11 +98,14 @@ enum Source {
     },
     /// The previous leader.
     Leader { polls: bool, reports: bool },
+    /// Its requests, which name this other cluster. It applies no change of ours.
+    Foreign(ClusterId),
 }
 
 impl GatewayTable {
     /// Records a report. Returns false if there is no room for another gateway.
-    pub(super) fn report(&mut self, report: GatewayReport, now: Instant) -> bool {
+    pub(super) fn report(&mut self, report: impl Into<WithDiagnostics<GatewayReport>>, now: Instant) -> bool {
+        let report = report.into();
         let key =
             Key { name: report.gateway.clone(), process: Some(report.process), namespaces: BTreeSet::new() };
         if report.stopped {
@@ -154,11 +163,21 @@ impl GatewayTable {
     /// frozen or disconnected gateway may not have reached its routing tables.
     pub(super) fn note(&mut self, reader: Reader, now: Instant) {
         let key = reader.key();
-        let Reader { namespaces, revision, polls, .. } = reader;
+        let Reader { namespaces, revision, polls, foreign_cluster, .. } = reader;
         let is_stopped = key.process.is_some_and(|process| self.stopped.contains_key(&process));
         if is_stopped || !self.has_room(&key, true, now) {
             return;
         }
+        if let Some(cluster) = foreign_cluster {
+            let source = Source::Foreign(cluster);
+            self.gateways.insert(key, Known { namespaces, revision: Revision(0), heard_at: now, source });
+            return;
+        }
+        if let Some(noted_at) = key.process.and_then(|process| self.forgotten.get_mut(&process)) {
+            *noted_at = now;
+            return;
+        }
+
         let mut sent = VecDeque::new();
         let mut is_repeated = !polls;
         match self.gateways.get_mut(&key).map(|known| &mut known.source) {
@@ -167,7 +186,7 @@ impl GatewayTable {
                 sent = std::mem::take(before);
                 is_repeated = true;
             }
-            Some(Source::Leader { .. }) => is_repeated = true,
+            Some(Source::Leader { .. } | Source::Foreign(_)) => is_repeated = true,
             None => {}
         }
         if sent.back().is_none_or(|(at, _)| now - *at >= SENT_INTERVAL) {
@@ -180,28 +199,44 @@ impl GatewayTable {
         self.gateways.insert(key, Known { namespaces, revision, heard_at: now, source });
     }
 
+    /// Removes the processes with this name that have not been heard from for `silent_for`.
+    pub(super) fn forget(&mut self, name: &GatewayName, silent_for: Duration, now: Instant) -> ForgetOutcome {
+        self.expire(now);
+        let mut outcome = ForgetOutcome::default();
+        self.gateways.retain(|key, known| {
+            if key.name != *name {
+                return true;
+            }
+            if now - known.heard_at < silent_for {
+                outcome.running += 1;
+                return true;
+            }
+
+            if known.reports() && self.forgotten.len() < GATEWAYS_MAX {
+                self.forgotten.extend(key.process.map(|process| (process, now)));
+            }
+            outcome.forgotten += 1;
+            false
+        });
+        outcome
+    }
+
     /// Replaces everything by what the leader knows.
     pub(super) fn adopt(&mut self, readers: &[KnownReader], now: Instant) {
         let adopted =
             readers.iter().take(2 * GATEWAYS_MAX).map(|KnownReader { reader, reports, heard_ms_ago }| {
-                let Reader { namespaces, revision, polls, .. } = reader.clone();
+                let Reader { namespaces, revision, polls, foreign_cluster, .. } = reader.clone();
                 let heard_at = now.checked_sub(Duration::from_millis(*heard_ms_ago)).unwrap_or(now);
-                (
-                    reader.key(),
-                    Known {
-                        namespaces,
-                        revision,
-                        heard_at,
-                        source: Source::Leader { polls, reports: *reports },
-                    },
-                )
+                let source =
+                    foreign_cluster.map_or(Source::Leader { polls, reports: *reports }, Source::Foreign);
+                (reader.key(), Known { namespaces, revision, heard_at, source })
             });
         self.gateways = adopted.collect();
     }
 
     /// Returns the gateways for [`GatewayTable::adopt`].
     pub(super) fn known(&mut self, now: Instant) -> Vec<KnownReader> {
-        self.forget(now);
+        self.expire(now);
         let counted = self.gateways.iter().filter(|(_, known)| known.is_gateway());
         let reader = |(key, known): (&Key, &Known)| KnownReader {
             reader: Reader {
@@ -210,8 +245,9 @@ impl GatewayTable {
                 namespaces: known.namespaces.clone(),
                 revision: known.revision,
                 polls: known.polls(),
+                foreign_cluster: known.foreign_cluster(),
             },
-            reports: matches!(known.source, Source::Reports { .. } | Source::Leader { reports: true, .. }),
+            reports: known.reports(),
             heard_ms_ago: milliseconds(now - known.heard_at),
         };
         counted.map(reader).collect()
@@ -224,14 +260,16 @@ impl GatewayTable {
         after: Option<&Key>,
         newest: Revision,
         now: Instant,
-    ) -> (Vec<Gateway>, Option<Key>) {
-        self.forget(now);
+    ) -> (Vec<WithDiagnostics<Gateway>>, Option<Key>) {
+        self.expire(now);
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut rest =
             self.gateways.range((start, Bound::Unbounded)).filter(|(_, known)| known.is_gateway()).peekable();
         let (mut gateways, mut last) = (Vec::new(), None);
         while let Some((key, known)) = rest.next_if(|_| gateways.len() < LIST_PART) {
-            gateways.push(known.view(&key.name, newest, now));
+            let mut gateway = WithDiagnostics::from(known.view(&key.name, newest, now));
+            gateway.diagnostics = known.diagnostics(now);
+            gateways.push(gateway);
             last = Some(key);
         }
         let has_more = rest.peek().is_some();
@@ -240,7 +278,7 @@ impl GatewayTable {
 
     /// Returns the number of gateways that meet the condition, and the other gateways.
     pub(super) fn delays(&mut self, condition: &Condition, now: Instant) -> (u64, Vec<Delay>) {
-        self.forget(now);
+        self.expire(now);
         let (mut done, mut delays) = (0, Vec::new());
         if [true, false].into_iter().any(|is_noted| self.count(is_noted) >= GATEWAYS_MAX) {
             let reason = format!("there may be more than the {GATEWAYS_MAX} that the registry knows");
@@ -278,7 +316,7 @@ impl GatewayTable {
                     reports.silent += u32::from(is_missed);
                     continue;
                 }
-                Source::Notes { .. } | Source::Leader { .. } => {
+                Source::Notes { .. } | Source::Leader { .. } | Source::Foreign(_) => {
                     reports.unable += 1;
                     continue;
                 }
@@ -295,18 +333,19 @@ impl GatewayTable {
         if self.gateways.contains_key(key) || self.gateways.len() < GATEWAYS_MAX {
             return true;
         }
-        self.forget(now);
+        self.expire(now);
         self.count(is_noted) < GATEWAYS_MAX
     }
 
     fn count(&self, is_noted: bool) -> usize {
         self.gateways
             .values()
-            .filter(|known| matches!(known.source, Source::Notes { .. }) == is_noted)
+            .filter(|known| matches!(known.source, Source::Notes { .. } | Source::Foreign(_)) == is_noted)
             .count()
     }
 
-    fn forget(&mut self, now: Instant) {
+    fn expire(&mut self, now: Instant) {
+        self.forgotten.retain(|_, noted_at| now - *noted_at < GATEWAY_FORGOTTEN_AFTER);
         self.gateways.retain(|_, known| {
             let limit = if known.polls() { POLLER_FORGOTTEN_AFTER } else { GATEWAY_FORGOTTEN_AFTER };
             now - known.heard_at < limit
@@ -317,9 +356,31 @@ impl GatewayTable {
 impl Known {
     fn polls(&self) -> bool {
         match self.source {
-            Source::Reports { .. } => false,
+            Source::Reports { .. } | Source::Foreign(_) => false,
             Source::Notes { polls, .. } | Source::Leader { polls, .. } => polls,
         }
+    }
+
+    fn reports(&self) -> bool {
+        matches!(self.source, Source::Reports { .. } | Source::Leader { reports: true, .. })
+    }
+
+    fn foreign_cluster(&self) -> Option<ClusterId> {
+        if let Source::Foreign(cluster) = self.source { Some(cluster) } else { None }
+    }
+
+    /// A silent gateway has no diagnostics, because they may be out of date.
+    fn diagnostics(&self, now: Instant) -> Diagnostics {
+        let mut diagnostics = Diagnostics::default();
+        if self.is_silent(now) {
+            return diagnostics;
+        }
+
+        diagnostics.foreign_cluster = self.foreign_cluster();
+        if let Source::Reports { last, .. } = &self.source {
+            diagnostics.ineffective_checks.clone_from(&last.diagnostics.ineffective_checks);
+        }
+        diagnostics
     }
 
     /// A client that has polled once may be a person with curl.
@@ -338,12 +399,13 @@ impl Known {
     fn view(&self, name: &GatewayName, newest: Revision, now: Instant) -> Gateway {
         let report = match &self.source {
             Source::Reports { last, rate } => Some((last, rate)),
-            Source::Notes { .. } | Source::Leader { .. } => None,
+            Source::Notes { .. } | Source::Leader { .. } | Source::Foreign(_) => None,
         };
         Gateway {
             name: name.clone(),
             status: match &self.source {
                 _ if self.is_silent(now) => GatewayStatus::Silent,
+                Source::Foreign(_) => GatewayStatus::Silent,
                 Source::Notes { .. } => GatewayStatus::Unable,
                 Source::Reports { .. } | Source::Leader { .. } => GatewayStatus::Reporting,
             },
@@ -367,21 +429,32 @@ impl Known {
 
     /// Returns the reason why this gateway does not meet the condition, or `None` if it does.
     fn delay(&self, condition: &Condition, now: Instant) -> Option<String> {
-        let Condition { revision, draining, .. } = condition;
-        if self.revision < *revision {
+        let reason = self.unmet(condition, now)?;
+        if self.is_silent(now) {
             let seconds = (now - self.heard_at).as_secs();
-            let reason = match &self.source {
-                _ if self.is_silent(now) => format!("silent for {seconds} s; if it has ended, ignore it"),
-                Source::Reports { .. } => "has not reported the change yet".to_owned(),
-                Source::Notes { polls: true, .. } => "has not polled since the change".to_owned(),
-                Source::Notes { polls: false, .. } => "the change was not sent to it yet".to_owned(),
-                Source::Leader { .. } => "has not reported to the new leader yet".to_owned(),
-            };
-            return Some(reason);
+            return Some(format!(
+                "silent for {seconds} s; if it is dead, remove it with `kengerctl gateway forget`"
+            ));
         }
-        let draining = draining.as_ref()?;
+        Some(reason)
+    }
+
+    /// As [`Known::delay`], according to what was last heard from the gateway.
+    fn unmet(&self, condition: &Condition, now: Instant) -> Option<String> {
+        let Condition { revision, draining, .. } = condition;
+        let is_behind = self.revision < *revision;
         match &self.source {
-            Source::Reports { last, .. } => reported_use(last, *draining),
+            Source::Foreign(_) => self.diagnostics(self.heard_at).rejection(),
+            _ if !is_behind && draining.is_none() => None,
+            _ if self.revision == Revision(0) && !self.polls() => {
+                Some("has not accepted the state of this cluster yet; its log has the reason".to_owned())
+            }
+            Source::Reports { .. } if is_behind => Some("has not reported the change yet".to_owned()),
+            Source::Reports { last, .. } => reported_use(last, (*draining)?),
+            Source::Notes { polls: true, .. } if is_behind => {
+                Some("has not polled since the change".to_owned())
+            }
+            Source::Notes { .. } if is_behind => Some("the change was not sent to it yet".to_owned()),
             Source::Notes { sent, .. } => {
                 let since =
                     sent.iter().find(|(_, sent)| sent >= revision).map_or(self.heard_at, |(at, _)| *at);
@@ -408,7 +481,7 @@ fn reported_use(report: &GatewayReport, draining: Draining) -> Option<String> {
     }
 }
 
-fn milliseconds(time: Duration) -> u64 {
+pub(super) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -41,7 +41,8 @@ pub(crate) fn gateway(client: &Client, headers: &HeaderMap, filter: &FeedFilter)
 }
 
 fn reader(name: GatewayName, process: Option<ProcessId>, filter: &FeedFilter, polls: bool) -> Reader {
-    Reader { name, process, namespaces: filter.selected().cloned().collect(), revision: Revision(0), polls }
+    let namespaces = filter.selected().cloned().collect();
+    Reader { name, process, namespaces, revision: Revision(0), polls, foreign_cluster: None }
 }
 
 fn by_address(client: &Client, headers: &HeaderMap) -> GatewayName {

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::extract::{RawQuery, State};
+use axum::extract::{RawQuery, Request, State};
 use axum::response::Response;
-use kenger_cluster::Condition;
 use kenger_cluster::state::State as Registry;
-use kenger_types::gateway::{Delay, Gateway, GatewayReport, NamespaceTraffic, Propagation};
+use kenger_cluster::{Condition, Reader};
+use kenger_types::gateway::{
+    Delay, Diagnostics, Gateway, GatewayForget, GatewayReport, NamespaceTraffic, Propagation, WithDiagnostics,
+};
 use kenger_types::limits::{REPORT_MAX_BYTES, REPORT_MAX_VERSIONS};
 use kenger_types::{ErrorCode, GatewayName, NamespaceName, Revision, Wait};
 use tokio::time::Instant;
@@ -15,7 +17,7 @@ use tokio::time::Instant;
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::wire::json::Json;
+use crate::wire::json::{self, Json};
 use crate::wire::query::Query;
 use crate::wire::response;
 
@@ -26,8 +28,19 @@ const LIST_WAIT: Duration = Duration::from_millis(300);
 pub(crate) async fn report(
     State(api): State<Api>,
     caller: Caller,
-    Json(mut report): Json<GatewayReport>,
+    request: Request,
 ) -> Result<Response, HttpError> {
+    // Parsed in two parts, so that an error names its field.
+    let body = json::body(request).await?;
+    let mut report: GatewayReport = json::parse(&body)?;
+    let diagnostics: Diagnostics = json::parse(&body)?;
+
+    diagnostics.ineffective_checks.iter().try_for_each(|check| caller.check(&check.ns))?;
+    if diagnostics.ineffective_checks.len() > Diagnostics::INEFFECTIVE_CHECKS_MAX {
+        let message = format!("must not have more than {} entries", Diagnostics::INEFFECTIVE_CHECKS_MAX);
+        return Err(HttpError::invalid("ineffective_checks", message));
+    }
+
     report.namespaces.keys().try_for_each(|name| caller.check(name))?;
     if report.namespaces.is_empty() {
         // That means all, and cannot be more than the token allows.
@@ -43,6 +56,9 @@ pub(crate) async fn report(
         );
         return Err(HttpError::invalid("namespaces", message));
     }
+
+    let mut report = WithDiagnostics::from(report);
+    report.diagnostics = diagnostics;
     let mut json = Vec::new();
     response::write_json(&report, &mut json);
     if json.len() > REPORT_MAX_BYTES {
@@ -51,10 +67,49 @@ pub(crate) async fn report(
     }
     let cluster_id = api.cluster_id()?;
     if report.cluster_id != cluster_id {
+        note_other_cluster(&api, report.inner).await?;
         return Err(HttpError::invalid("cluster_id", format!("this is cluster {cluster_id}")));
     }
     api.member().report_gateway(report).await?;
     Ok(response::ok(()))
+}
+
+/// Records a gateway whose report is about another cluster: clients must wait for it until it follows this one or stops.
+async fn note_other_cluster(api: &Api, report: GatewayReport) -> Result<(), HttpError> {
+    if report.stopped {
+        return Ok(api.member().report_gateway(report.into()).await?);
+    }
+
+    let is_replaced = api.member().state().replaced_clusters().contains(&report.cluster_id);
+    api.member().note_reader(Reader {
+        name: report.gateway,
+        process: Some(report.process),
+        namespaces: report.namespaces.into_keys().collect(),
+        revision: Revision(0),
+        polls: false,
+        foreign_cluster: (!is_replaced).then_some(report.cluster_id),
+    });
+    Ok(())
+}
+
+/// Removes a dead gateway.
+pub(crate) async fn forget(
+    State(api): State<Api>,
+    caller: Caller,
+    Json(GatewayForget { gateway, .. }): Json<GatewayForget>,
+) -> Result<Response, HttpError> {
+    caller.check_unscoped()?;
+    let Some(outcome) = api.member().forget_gateway(&gateway).await? else {
+        let message = "the leader runs a release before 0.4, which cannot forget gateways; upgrade it, or transfer \
+                       leadership to an upgraded member";
+        return Err(HttpError::new(ErrorCode::Conflict, message));
+    };
+
+    if outcome.forgotten == 0 && outcome.running > 0 {
+        let message = format!("gateway {gateway:?} is still running and may forward requests; stop it first");
+        return Err(HttpError::new(ErrorCode::Conflict, message));
+    }
+    Ok(response::ok(outcome))
 }
 
 /// Lists the gateways that serve a namespace of the caller.
@@ -76,11 +131,12 @@ pub(crate) async fn list(
 }
 
 /// Removes what the caller may not see: gateways, namespaces and nodes that its token is not valid for.
-pub(crate) fn restrict(gateways: &mut Vec<Gateway>, state: &Registry, caller: &Caller) {
+pub(crate) fn restrict(gateways: &mut Vec<WithDiagnostics<Gateway>>, state: &Registry, caller: &Caller) {
     if !caller.is_scoped() {
         return;
     }
-    gateways.retain_mut(|gateway| {
+    gateways.retain_mut(|WithDiagnostics { inner: gateway, diagnostics, .. }| {
+        diagnostics.ineffective_checks.retain(|check| caller.allows(&check.ns));
         let serves_all = gateway.namespaces.is_empty();
         gateway.namespaces.retain(|name, _| caller.allows(name));
         gateway.nodes.retain(|node| state.node_by_id(node.id).is_some_and(|node| caller.allows(&node.ns)));

@@ -88,6 +88,10 @@ async fn check_gateways(api: &Api, services: &[Replacement]) -> Result<(), HttpE
         reporting.any(|gateway| gateway.namespaces.contains_key(ns))
     };
     let Some(ns) = services.iter().map(|service| &service.ns).find(|ns| !reports(ns)) else { return Ok(()) };
+    let mut serving = gateways.iter().filter(|gateway| gateway.namespaces.contains_key(ns));
+    if let Some((name, rejection)) = serving.find_map(|it| Some((&it.name, it.diagnostics.rejection()?))) {
+        return Err(HttpError::new(ErrorCode::Conflict, format!("gateway {name} {rejection}")));
+    }
     let message = format!(
         "no gateway reports figures for {ns}, so that nobody would notice a failure; start a gateway for \
          {ns}, see `kengerctl gateway list`, or start a manual rollout (`--manual`)"

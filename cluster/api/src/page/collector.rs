@@ -114,6 +114,8 @@ impl Collector {
             self.figures.rollouts = rollouts;
         }
         let Ok(Ok(gateways)) = gateways else { return };
+        self.figures.gateways = Arc::new(gateways.clone());
+        let gateways: Vec<_> = gateways.into_iter().map(|gateway| gateway.inner).collect();
         let (now, state) = (Instant::now(), member.state());
         // Reports can name namespaces that do not exist.
         let existing = |mut rates: Rates| {
@@ -129,6 +131,5 @@ impl Collector {
                 self.point_due += INTERVAL;
             }
         }
-        self.figures.gateways = Arc::new(gateways);
     }
 }

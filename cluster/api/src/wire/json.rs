@@ -1,5 +1,6 @@
 //! JSON bodies. An error names the wrong field, or the place in the text.
 
+use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
 use http_body_util::BodyExt;
 use kenger_types::ErrorCode;
@@ -14,10 +15,15 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, _state: &S) -> Result<Self, HttpError> {
-        let body = request.into_body().collect().await;
-        let body = body.map_err(|e| HttpError::new(ErrorCode::Internal, format!("reading the body: {e}")))?;
-        parse(&body.to_bytes()).map(Self)
+        parse(&body(request).await?).map(Self)
     }
+}
+
+/// Returns a body that has arrived already.
+pub(crate) async fn body(request: Request) -> Result<Bytes, HttpError> {
+    let body = request.into_body().collect().await;
+    let body = body.map_err(|e| HttpError::new(ErrorCode::Internal, format!("reading the body: {e}")))?;
+    Ok(body.to_bytes())
 }
 
 /// Parses a JSON object.

@@ -11,7 +11,7 @@ const REGISTER: u8 = 2;
 const GATEWAY: u8 = 3;
 const ADMIN: u8 = 4;
 
-const NEEDED: [(&str, &str, u8); 39] = [
+const NEEDED: [(&str, &str, u8); 40] = [
     ("GET", "/api/upstream/namespace/list", READ),
     ("POST", "/api/upstream/namespace/add", ADMIN),
     ("POST", "/api/upstream/namespace/update", ADMIN),
@@ -36,6 +36,7 @@ const NEEDED: [(&str, &str, u8); 39] = [
     ("POST", "/api/upstream/gateway/report", GATEWAY),
     ("GET", "/api/upstream/gateway/list", READ),
     ("GET", "/api/upstream/gateway/wait", READ),
+    ("POST", "/api/upstream/gateway/forget", ADMIN),
     ("GET", "/api/cluster/status", READ),
     ("POST", "/api/cluster/replaces", ADMIN),
     ("GET", "/api/cluster/backup", ADMIN),

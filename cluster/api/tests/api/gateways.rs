@@ -175,3 +175,93 @@ async fn a_gateway_without_namespaces_serves_at_most_those_of_its_token() {
     assert_eq!(wait(&server, "ns=bank").await["complete"], true, "it cannot hold up other namespaces");
     server.stop().await;
 }
+
+const OTHER_CLUSTER: &str = "000000000000000000000000000000aa";
+
+async fn listed(server: &Server) -> Value {
+    server.get("/api/upstream/gateway/list").await.data().clone()
+}
+
+/// Waits until the dashboard in this language contains the text.
+async fn until_shown(server: &Server, language: &str, text: &str) {
+    let page = || answer(server.request(Method::GET, "/ui/").header("accept-language", language));
+    until(text, || async { page().await.text.contains(text) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_of_another_history_has_applied_nothing() {
+    let servers = started().await;
+    let [one, two, three] = &servers[..] else { panic!() };
+    let watch = || one.request(Method::GET, "/api/upstream/watch?ns=web");
+    let foreign = watch().header("x-kenger-gateway", format!("{PROCESS} edge"));
+    Events::open(foreign.header("x-kenger-cluster", OTHER_CLUSTER)).await.expect("bookmark").await;
+    until("it is listed", || async { listed(two).await[0]["foreign_cluster"] == OTHER_CLUSTER }).await;
+
+    let remedy = format!("kengerctl cluster replaces {OTHER_CLUSTER}");
+    let drain = three.post("/api/upstream/node/drain", json!({"ns": "web", "host": "h", "port": 1})).await;
+    let rollout = three.post("/api/upstream/rollout/start", json!({"ns": "web", "to": "v2"})).await;
+    for response in [wait(three, "ns=web").await.to_string(), drain.text, rollout.text] {
+        assert!(response.contains(&remedy), "{response}");
+    }
+    until_shown(two, "en", &remedy).await;
+    until_shown(two, "zh-CN", "拒绝本集群").await;
+
+    let last = json!({
+        "gateway": "edge", "process": PROCESS, "seq": 9, "cluster_id": OTHER_CLUSTER, "revision": 1,
+        "version": "0.3.0", "uptime_ms": 1, "namespaces": {}, "stopped": true
+    });
+    assert_eq!(two.post("/api/upstream/gateway/report", last).await.field(), "cluster_id");
+    assert_eq!(listed(two).await, json!([]), "it has stopped");
+
+    // A gateway of release 0.1 disconnects after the first event, and another one is ahead of this cluster.
+    Events::open(watch().header("user-agent", "kenger-sdk-rust/0.1.0")).await.snapshot().await;
+    report(two, 1, &json!(9_999_999_999_999_u64), json!({"process": "1".repeat(32)})).await;
+    until("both are listed", || async { listed(two).await[1].is_object() }).await;
+    assert_eq!(wait(three, "ns=web").await["gateways"], 0);
+    for server in servers {
+        server.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_gateway_stays_forgotten_after_a_failover() {
+    let mut servers = started().await;
+    let leader = servers.iter().position(|server| server.member.leadership().is_leader).unwrap();
+    let leader = servers.remove(leader);
+    for name in ["a", "b", "c"] {
+        report(&leader, 1, &json!(1), json!({"gateway": name, "process": name.repeat(32)})).await;
+    }
+
+    // The first removal also tells the followers about the other two.
+    for (name, forgotten) in [("a", 1), ("b", 1), ("b", 0)] {
+        let response = servers[0].post("/api/upstream/gateway/forget", json!({"gateway": name})).await;
+        assert_eq!(response.data(), &json!({"forgotten": forgotten, "running": 0}));
+    }
+    leader.stop().await;
+
+    let left = listed(&servers[0]).await;
+    assert_eq!((&left[0]["name"], &left[1]), (&json!("c"), &Value::Null));
+    for server in servers {
+        server.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ineffective_checks_are_shown_to_those_who_may_see_their_namespace() {
+    let tokens = vec![token(ADMIN, Role::Admin, &[]), token("shop-token", Role::Admin, &["shop"])];
+    let server = one(Options { tokens, ..Options::default() }).await;
+    server.post("/api/upstream/namespace/add", json!({"name": "web"})).await.data();
+    let checks = json!([{"ns": "web", "path": "/up", "status": 401, "expected_status": 200}]);
+    report(&server, 1, &json!(1), json!({"namespaces": {}, "ineffective_checks": checks})).await;
+
+    assert_eq!(listed(&server).await[0]["ineffective_checks"], checks);
+    until_shown(&server, "en", "/up returns 401 instead of 200").await;
+    until_shown(&server, "zh-CN", "/up 返回 401 而不是 200").await;
+
+    let scoped =
+        answer(server.bare(Method::GET, "/api/upstream/gateway/list").bearer_auth("shop-token")).await;
+    assert_eq!(scoped.data()[0]["ineffective_checks"], Value::Null);
+    let forget = server.bare(Method::POST, "/api/upstream/gateway/forget").json(&json!({"gateway": "edge"}));
+    assert_eq!(answer(forget.bearer_auth("shop-token")).await.error(), "permission_denied");
+    server.stop().await;
+}

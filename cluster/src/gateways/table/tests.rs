@@ -34,7 +34,14 @@ fn report(process: u128, seq: u64, revision: u64, uptime: Duration) -> GatewayRe
 
 fn reader(name: &str, revision: u64, polls: bool) -> Reader {
     let name = name.parse().unwrap();
-    Reader { name, process: None, namespaces: BTreeSet::new(), revision: Revision(revision), polls }
+    Reader {
+        name,
+        process: None,
+        namespaces: BTreeSet::new(),
+        revision: Revision(revision),
+        polls,
+        foreign_cluster: None,
+    }
 }
 
 fn routes_by(revision: u64) -> Condition {
@@ -51,7 +58,7 @@ fn reasons(table: &mut GatewayTable, condition: &Condition, now: Instant) -> Vec
 }
 
 /// Returns all parts of the list. `newest` is the revision of the registry.
-fn list(table: &mut GatewayTable, newest: u64, now: Instant) -> Vec<Gateway> {
+fn list(table: &mut GatewayTable, newest: u64, now: Instant) -> Vec<WithDiagnostics<Gateway>> {
     let (mut gateways, mut after) = table.list(None, Revision(newest), now);
     while after.is_some() {
         let (part, last) = table.list(after.as_ref(), Revision(newest), now);
@@ -85,7 +92,7 @@ fn a_silent_gateway_is_named_and_later_forgotten() {
     table.report(report(1, 1, 4, SECOND), now);
     assert_eq!(
         reasons(&mut table, &routes_by(5), now + 40 * SECOND),
-        ["silent for 40 s; if it has ended, ignore it"]
+        ["silent for 40 s; if it is dead, remove it with `kengerctl gateway forget`"]
     );
     // The system of a frozen gateway takes data for it.
     let sent = Reader { process: Some(ProcessId(1)), ..reader("edge", 5, false) };
@@ -239,4 +246,38 @@ fn requests_are_counted_per_second() {
         table.report(report(1, seq, 1, SECOND), now + u32::try_from(seq).unwrap() * SECOND);
     }
     assert_eq!(list(&mut table, 1, now + 30 * SECOND)[0].requests_per_second, Some(100.0));
+}
+
+#[test]
+fn a_gateway_that_has_moved_to_another_cluster_meets_no_condition_on_any_leader() {
+    let (mut table, now) = start();
+    table.report(report(1, 1, 5, SECOND), now);
+    let edge = Reader { process: Some(ProcessId(1)), ..reader("edge", 5, false) };
+    table.note(Reader { foreign_cluster: Some(ClusterId(2)), ..edge }, now);
+    let mut next = GatewayTable::default();
+    next.adopt(&table.known(now), now);
+
+    let remedy = format!("`kengerctl cluster replaces {}`", ClusterId(2));
+    for table in [&mut table, &mut next] {
+        for condition in [routes_by(0), routes_by(5), drained(5, true)] {
+            assert!(reasons(table, &condition, now + 20 * SECOND)[0].contains(&remedy));
+        }
+        assert!(reasons(table, &routes_by(5), now + 30 * SECOND)[0].contains("gateway forget"));
+    }
+}
+
+#[test]
+fn a_forgotten_gateway_returns_by_a_report_but_not_by_its_open_feed() {
+    let (mut table, now) = start();
+    table.report(report(1, 1, 4, 60 * SECOND), now);
+    let later = now + 5 * SECOND;
+    table.report(report(2, 1, 5, 60 * SECOND), later);
+
+    let outcome = table.forget(&"edge".parse().unwrap(), 2 * SECOND, later);
+    assert_eq!((outcome.forgotten, outcome.running), (1, 1));
+    table.note(Reader { process: Some(ProcessId(1)), ..reader("edge", 5, false) }, later);
+    assert_eq!(table.delays(&routes_by(5), later), (1, Vec::new()));
+
+    table.report(report(1, 2, 4, 65 * SECOND), later);
+    assert_eq!(reasons(&mut table, &routes_by(5), later), ["has not reported the change yet"]);
 }

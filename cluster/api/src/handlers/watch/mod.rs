@@ -6,8 +6,7 @@ use axum::Extension;
 use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use axum::response::Response;
-use kenger_cluster::FeedFilter;
-use kenger_cluster::state::State as Registry;
+use kenger_cluster::{FeedFilter, Reader};
 use kenger_types::api::header;
 use kenger_types::{ClusterId, ErrorCode, Revision};
 
@@ -74,11 +73,14 @@ async fn open(
         api.member().wait_for_first_revision().await;
     }
     let cluster_id = api.cluster_id()?;
-    let after = match followed_cluster(&headers)? {
-        Some(followed) if followed != cluster_id => after_of_other_cluster(&api.member().state(), followed),
-        _ => after,
-    };
-    let gateway = reader::gateway(&client, &headers, &filter);
+    let state = api.member().state();
+    let other_cluster = followed_cluster(&headers)?.filter(|followed| *followed != cluster_id);
+    let foreign_cluster = other_cluster.filter(|other| !state.replaced_clusters().contains(other));
+    // The revision of another cluster is meaningless here. If this cluster has replaced it, the subscriber gets a snapshot.
+    // Otherwise it gets a bookmark with the id of this cluster and gives up, so that its attempts do not cost a snapshot each.
+    let after = if other_cluster.is_some() { foreign_cluster.map(|_| state.revision()) } else { after };
+    let gateway =
+        reader::gateway(&client, &headers, &filter).map(|gateway| Reader { foreign_cluster, ..gateway });
     let subscription = api.member().subscribe(after, filter);
     // Until the stream ends, it counts against the caller's limit, and its connection counts as in use.
     let held = (place, client.activity.in_use());
@@ -119,13 +121,6 @@ fn followed_cluster(headers: &HeaderMap) -> Result<Option<ClusterId>, HttpError>
     let Some(value) = headers.get(FOLLOWED_CLUSTER) else { return Ok(None) };
     let text = value.to_str().unwrap_or("");
     text.parse().map(Some).map_err(|e| HttpError::invalid(header::CLUSTER, e))
-}
-
-/// Chooses the cursor of a subscriber that followed another cluster: its own revision is meaningless here.
-/// If this cluster has replaced the other one, the subscriber gets a snapshot. Otherwise it gets a bookmark
-/// with the id of this cluster and gives up, so that its attempts do not cost a snapshot each.
-fn after_of_other_cluster(state: &Registry, followed: ClusterId) -> Option<Revision> {
-    (!state.replaced_clusters().contains(&followed)).then(|| state.revision())
 }
 
 /// Returns a redirect if another member is the leader.

@@ -27,6 +27,9 @@ use crate::wire::{events, response};
 /// An idle stream sends a bookmark this often.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A gateway of release 0.1 does not name the cluster that it follows. If it rejects this one, it disconnects within this time.
+const REJECTS_WITHIN: Duration = Duration::from_secs(1);
+
 /// Keeps an idle connection open (HTML standard, "Server-sent events").
 const COMMENT: Bytes = Bytes::from_static(b":\n\n");
 
@@ -82,6 +85,7 @@ pub(super) struct EventStream {
     /// The subscriber, if it is a gateway, and the time of the next note about it.
     gateway: Option<Reader>,
     note_due: Instant,
+    opened_at: Instant,
     _held: (Reservation, InUse),
 }
 
@@ -111,6 +115,7 @@ impl EventStream {
             wants_report: false,
             gateway,
             note_due: Instant::now(),
+            opened_at: Instant::now(),
             _held: held,
         }
     }
@@ -243,6 +248,9 @@ impl EventStream {
             && now >= self.note_due
         {
             self.note_due = now + BOOKMARK_INTERVAL;
+            let may_reject = gateway.process.is_none() && now - self.opened_at < REJECTS_WITHIN;
+            let revision =
+                if may_reject || gateway.foreign_cluster.is_some() { Revision(0) } else { revision };
             self.api.member().note_reader(Reader { revision, ..gateway.clone() });
         }
         event
