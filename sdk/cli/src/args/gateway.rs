@@ -1,6 +1,7 @@
 //! The command `gateway`.
 
 use clap::Subcommand;
+use kenger_types::GatewayName;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GatewayCommand {
@@ -14,4 +15,15 @@ unable to report has a token with the role read, is older than Kenger 0.2, or po
 Example: kengerctl gateway list"
     )]
     List,
+    /// Remove a dead gateway, so that --wait and `node drain` no longer wait for it
+    #[command(after_help = "\
+A gateway that was killed stays in the list for ten minutes, because the registry cannot tell it from
+one that is partitioned and still forwards requests. Make sure that it has stopped. A gateway that
+responds to the registry is not removed, and one that reports again reappears.
+
+Example: kengerctl gateway forget edge-1:8081")]
+    Forget {
+        /// The name in `kengerctl gateway list`
+        name: GatewayName,
+    },
 }

@@ -1,8 +1,10 @@
 //! The command `gateway`, and the option `--wait`.
 
+use std::collections::BTreeSet;
+
 use kenger_sdk::Client;
-use kenger_types::gateway::{Delay, Gateway, GatewayStatus};
-use kenger_types::{NamespaceName, Wait};
+use kenger_types::gateway::{Delay, Gateway, GatewayForget, GatewayStatus, WithDiagnostics};
+use kenger_types::{GatewayName, NamespaceName, Wait};
 
 use crate::args::{GatewayCommand, WaitOption};
 use crate::error::CommandError;
@@ -13,16 +15,48 @@ pub(super) async fn run(
     command: GatewayCommand,
     output: Output,
 ) -> Result<(), CommandError> {
-    let GatewayCommand::List = command;
-    let gateways = client.gateways().await?;
+    match command {
+        GatewayCommand::List => list(client, output).await,
+        GatewayCommand::Forget { name } => forget(client, name, output).await,
+    }
+}
+
+async fn forget(client: &Client, name: GatewayName, output: Output) -> Result<(), CommandError> {
+    let outcome = client.forget_gateway(&GatewayForget::new(name.clone())).await?;
+    if outcome.forgotten == 0 {
+        return Err(CommandError::NotFound(format!(
+            "the registry knows no gateway {name:?}; `kengerctl gateway list` lists all"
+        )));
+    }
+
+    output.done(&outcome, || match outcome.running {
+        0 => format!("gateway {name:?} forgotten"),
+        running => format!("dead processes of gateway {name:?} forgotten; {running} still running"),
+    })
+}
+
+async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
+    let gateways = client.gateways_with_diagnostics().await?;
     if gateways.is_empty() && !output.is_json() {
         output.remark("the registry knows no gateways; they report within ten seconds after their start");
         return Ok(());
     }
-    output.answer(&gateways, || text(&gateways))
+    output.answer(&gateways, || text(&gateways))?;
+
+    for gateway in &gateways {
+        if let Some(rejection) = gateway.diagnostics.rejection() {
+            output.remark(&format!("{} {rejection}", gateway.name));
+        }
+    }
+    let checks: BTreeSet<_> =
+        gateways.iter().flat_map(|gateway| &gateway.diagnostics.ineffective_checks).collect();
+    for check in checks {
+        output.remark(&format!("namespace {:?}: {check}", check.ns));
+    }
+    Ok(())
 }
 
-fn text(gateways: &[Gateway]) -> String {
+fn text(gateways: &[WithDiagnostics<Gateway>]) -> String {
     let titles = [
         "GATEWAY",
         "STATUS",
@@ -38,11 +72,13 @@ fn text(gateways: &[Gateway]) -> String {
     for gateway in gateways {
         let names: Vec<&str> = gateway.namespaces.keys().map(AsRef::as_ref).collect();
         let rate = gateway.requests_per_second.map_or_else(String::new, |rate| format!("{rate:.1}"));
+        // Revision 0: the gateway has applied nothing of this cluster's history.
+        let if_known = |number: u64| if gateway.revision.0 == 0 { String::new() } else { number.to_string() };
         table.row(vec![
             gateway.name.to_string(),
-            status(gateway.status).to_owned(),
-            gateway.revision.to_string(),
-            gateway.lag.to_string(),
+            status(gateway).to_owned(),
+            if_known(gateway.revision.0),
+            if_known(gateway.lag),
             rate,
             if names.is_empty() { "all".to_owned() } else { names.join(",") },
             age(gateway.heard_ms_ago / 1_000),
@@ -53,8 +89,9 @@ fn text(gateways: &[Gateway]) -> String {
     table.render()
 }
 
-fn status(status: GatewayStatus) -> &'static str {
-    match status {
+fn status(gateway: &WithDiagnostics<Gateway>) -> &'static str {
+    match gateway.status {
+        _ if gateway.diagnostics.foreign_cluster.is_some() => "rejects this cluster",
         GatewayStatus::Reporting => "reporting",
         GatewayStatus::Silent => "silent",
         GatewayStatus::Unable => "unable to report",
@@ -84,8 +121,31 @@ pub(super) async fn confirm(
     Ok(())
 }
 
+/// Fails if a gateway of one of these namespaces rejects this cluster, and therefore ignores their rollout.
+pub(super) async fn check_rollout_is_followed(
+    client: &Client,
+    namespaces: &[&NamespaceName],
+) -> Result<(), CommandError> {
+    let mut gateways = client.gateways_with_diagnostics().await?;
+    gateways.retain(|gateway| {
+        gateway.namespaces.is_empty() || namespaces.iter().any(|ns| gateway.namespaces.contains_key(*ns))
+    });
+
+    let rejecting: Vec<_> = gateways
+        .iter()
+        .filter_map(|it| Some(Delay { gateway: it.name.clone(), reason: it.diagnostics.rejection()? }))
+        .collect();
+    if rejecting.is_empty() { Ok(()) } else { Err(unconfirmed("the rollout has no effect on", &rejecting)) }
+}
+
 /// Returns the error that names the gateways.
 pub(super) fn unconfirmed(what: &str, gateways: &[Delay]) -> CommandError {
-    let names = gateways.iter().map(|Delay { gateway, reason }| format!("\n  {gateway}: {reason}"));
-    CommandError::Unconfirmed(format!("{what}{}", names.collect::<String>()))
+    let mut lines = vec![what.to_owned()];
+    lines.extend(gateways.iter().map(|Delay { gateway, reason }| format!("{gateway}: {reason}")));
+
+    // The registry names no remedy for a gateway that died only seconds ago.
+    if gateways.iter().any(|delay| !delay.reason.contains("`kengerctl ")) {
+        lines.push("if a gateway is dead, remove it with `kengerctl gateway forget NAME`".to_owned());
+    }
+    CommandError::Unconfirmed(lines.join("\n  "))
 }

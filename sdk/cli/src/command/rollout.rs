@@ -11,6 +11,7 @@ use kenger_types::rollout::{ANSWERS_MIN, Evidence, Replacement, Rollout, Rollout
 use kenger_types::traffic::percent;
 use kenger_types::{NamespaceName, NodeStatus, Revision};
 
+use super::gateway::check_rollout_is_followed;
 use super::top::requests_per_second;
 use super::{consistency, find_namespace, remark_staleness};
 use crate::args::{RolloutCommand, RolloutStartArgs, ServiceTarget};
@@ -292,8 +293,13 @@ async fn wait(
         // Meanwhile, another one may have begun.
         let id = *id.get_or_insert(latest.id);
         let rollout = found.rollouts.into_iter().find(|rollout| rollout.id == id).unwrap_or(latest);
-        if shown.as_ref() != Some(&rollout) {
+        let has_changed = shown.as_ref() != Some(&rollout);
+        if has_changed {
             output.line(&rollout, || format!("{}  {}", rollout.changed_at, summary(&rollout)))?;
+        }
+        if rollout.state == RolloutState::Done || (has_changed && rollout.state.is_active()) {
+            let namespaces: Vec<_> = iter::once(ns).chain(&rollout.with).collect();
+            check_rollout_is_followed(client, &namespaces).await?;
         }
         match rollout.state {
             RolloutState::Done => return Ok(()),
