@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::limits::{CONFIG_VALUE_MAX_BYTES, CONFIG_VALUE_MAX_DEPTH};
-use crate::{ConfigId, ConfigKey, Description, Invalid, Revision, Timestamp};
+use crate::{ConfigId, ConfigKey, Description, Invalid, Revision, Timestamp, parse};
 
 /// The key whose value is a list of tokens. Each of them has the role `admin`.
 pub const API_TOKENS: &str = "api_tokens";
@@ -62,10 +62,8 @@ impl FromStr for ValueType {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        [ValueType::Str, ValueType::Int, ValueType::Float, ValueType::Bool, ValueType::Json]
-            .into_iter()
-            .find(|value_type| value_type.as_str() == text)
-            .ok_or_else(|| Invalid(format!("{text:?} is not one of str, int, float, bool, json")))
+        let types = [ValueType::Str, ValueType::Int, ValueType::Float, ValueType::Bool, ValueType::Json];
+        parse::keyword(text, &types.map(|value_type| (value_type.as_str(), value_type)))
     }
 }
 
@@ -92,14 +90,12 @@ impl ConfigValue {
             }
             (ValueType::Str, Value::Number(_) | Value::Bool(_)) => Some(value.to_string().into()),
             (ValueType::Int, Value::Number(number)) => number.as_i64().map(Value::from),
-            (ValueType::Int, Value::String(text)) => text.trim().parse::<i64>().ok().map(Value::from),
+            (ValueType::Int, Value::String(text)) => parse::integer::<i64>(text).map(Value::from),
             (ValueType::Float, Value::Number(number)) => number.as_f64().map(Value::from),
             (ValueType::Float, Value::String(text)) => {
-                text.trim().parse::<f64>().ok().filter(|number| number.is_finite()).map(Value::from)
+                parse::trim(text).parse::<f64>().ok().filter(|number| number.is_finite()).map(Value::from)
             }
-            (ValueType::Bool, Value::String(text)) => {
-                text.trim().to_ascii_lowercase().parse::<bool>().ok().map(Value::from)
-            }
+            (ValueType::Bool, Value::String(text)) => parse::boolean(text).ok().map(Value::from),
             _ => None,
         };
         let Some(converted) = converted else {

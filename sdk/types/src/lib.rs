@@ -41,6 +41,7 @@ pub mod log;
 pub mod metadata;
 pub mod name;
 pub mod number;
+pub mod parse;
 pub mod places;
 pub mod rollout;
 pub mod silence;
@@ -49,6 +50,7 @@ pub mod text;
 pub mod time;
 pub mod traffic;
 mod unique_keys;
+pub mod version_check;
 pub mod view;
 
 pub use address::{ForbiddenAddress, Network, check_node_address};
@@ -79,3 +81,9 @@ impl std::fmt::Display for Invalid {
 }
 
 impl std::error::Error for Invalid {}
+
+impl From<Invalid> for String {
+    fn from(error: Invalid) -> String {
+        error.0
+    }
+}

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::Invalid;
 use crate::limits::{
     CONFIG_KEY_MAX_BYTES, DESCRIPTION_MAX_BYTES, FIELD_NAME_MAX_BYTES, GATEWAY_NAME_MAX_BYTES,
     HEALTH_PATH_DEFAULT, HEALTH_PATH_MAX_BYTES, HOST_MAX_BYTES, METADATA_VALUE_MAX_BYTES, NAME_MAX_BYTES,
 };
+use crate::{Invalid, parse};
 
 macro_rules! text {
     ($(#[$doc:meta])* $name:ident, $read:path) => {
@@ -160,7 +160,7 @@ impl ServiceVersion {
     /// # Errors
     /// It is not a valid version.
     pub fn from_label(label: &str) -> Result<Self, Invalid> {
-        if label == NO_VERSION { "" } else { label }.parse()
+        if parse::is_keyword(label, NO_VERSION) { "" } else { parse::trim(label) }.parse()
     }
 }
 

@@ -6,11 +6,11 @@ use std::str::FromStr;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::Invalid;
 use crate::limits::{TTL_SECONDS_MAX, TTL_SECONDS_MIN, WEIGHT_DEFAULT, WEIGHT_MAX};
+use crate::{Invalid, parse};
 
 macro_rules! bounded {
-    ($(#[$doc:meta])* $name:ident, $inner:ty, $read:ident, $what:literal, $min:expr, $max:expr) => {
+    ($(#[$doc:meta])* $name:ident, $inner:ty, $read:ident, $what:literal, $min:expr, $max:expr $(, with_unit: $with_unit:path)?) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name($inner);
@@ -47,8 +47,9 @@ macro_rules! bounded {
             type Err = Invalid;
 
             fn from_str(text: &str) -> Result<Self, Invalid> {
-                let number: i64 = text.parse().map_err(|_| Self::rule(&format_args!("{text:?}")))?;
-                number.try_into()
+                let number = parse::integer::<i64>(text).ok_or_else(|| Self::rule(&format_args!("{text:?}")));
+                $(let number = number.or_else(|_| $with_unit(text).map(i64::from));)?
+                number?.try_into()
             }
         }
 
@@ -82,8 +83,15 @@ macro_rules! bounded {
                     fn visit_f64<E: de::Error>(self, number: f64) -> Result<$name, E> {
                         Err(E::custom($name::rule(&format_args!("the fraction {number:?}"))))
                     }
+
+                    $(fn visit_str<E: de::Error>(self, text: &str) -> Result<$name, E> {
+                        self.visit_i64($with_unit(text).map_err(E::custom)?.into())
+                    })?
                 }
 
+                if deserializer.is_human_readable() {
+                    return deserializer.deserialize_any(AnyNumber);
+                }
                 deserializer.$read(AnyNumber)
             }
         }
@@ -117,13 +125,14 @@ bounded!(
 );
 bounded!(
     /// A node's time to live: the seconds without a heartbeat after which it goes offline. 1 to 86400 (one
-    /// day).
+    /// day). Also parsed from a duration such as `2m`.
     TtlSeconds,
     u32,
     deserialize_u32,
     "a time to live in seconds",
     TTL_SECONDS_MIN,
-    TTL_SECONDS_MAX
+    TTL_SECONDS_MAX,
+    with_unit: parse::seconds
 );
 
 impl Default for Weight {

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ROLLOUT_MAX_STEPS;
-use crate::{Invalid, NamespaceName, Revision, ServiceVersion, Share, Timestamp};
+use crate::{Invalid, NamespaceName, Revision, ServiceVersion, Share, Timestamp, parse};
 
 /// A step needs this many answers of the new version. If none of them failed, the failure rate is below 1%.
 pub const ANSWERS_MIN: u64 = 300;
@@ -63,7 +63,7 @@ impl FromStr for Steps {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        text.split(',').map(|share| share.trim().parse()).collect::<Result<Vec<Share>, _>>()?.try_into()
+        parse::list::<Share>(text)?.try_into()
     }
 }
 

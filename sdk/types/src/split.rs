@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::SPLIT_MAX_VERSIONS;
 use crate::unique_keys::read_map;
-use crate::{FieldName, Invalid, RuleValue, ServiceVersion};
+use crate::{FieldName, Invalid, RuleValue, ServiceVersion, parse};
 
 /// Stands for all versions that a split does not list.
 pub const OTHER_VERSIONS: &str = "*";
@@ -69,7 +69,8 @@ impl FromStr for Share {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        let number = text.strip_suffix('%').unwrap_or(text);
+        let text = parse::trim(text);
+        let number = text.strip_suffix(['%', '％']).unwrap_or(text).trim_end();
         let percent = number.parse::<f64>().map_err(|_| Self::rule(&format_args!("{text:?}")))?;
         Self::from_percent(percent)
     }
@@ -107,6 +108,10 @@ impl<'de> Deserialize<'de> for Share {
             fn visit_u64<E: de::Error>(self, number: u64) -> Result<Share, E> {
                 let percent = u16::try_from(number).map_err(|_| E::custom(Share::rule(&number)))?;
                 self.visit_f64(f64::from(percent))
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Share, E> {
+                text.parse().map_err(E::custom)
             }
 
             fn visit_f64<E: de::Error>(self, percent: f64) -> Result<Share, E> {
@@ -223,9 +228,13 @@ impl FromStr for RequestKey {
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
         match text.split_once(':') {
-            Some(("header", name)) => Ok(Self::Header(name.parse()?)),
-            Some(("cookie", name)) => Ok(Self::Cookie(name.parse()?)),
-            None if text == "address" => Ok(Self::Address),
+            Some((kind, name)) if parse::is_keyword(kind, "header") => {
+                Ok(Self::Header(parse::trim(name).parse()?))
+            }
+            Some((kind, name)) if parse::is_keyword(kind, "cookie") => {
+                Ok(Self::Cookie(parse::trim(name).parse()?))
+            }
+            None if parse::is_keyword(text, "address") => Ok(Self::Address),
             _ => Err(Invalid(format!("{text:?} is not header:NAME, cookie:NAME or address"))),
         }
     }
@@ -262,7 +271,11 @@ impl FromStr for SplitRule {
                 "{text:?} is not KEY=VALUE=VERSION, such as header:x-canary=always=v2"
             )));
         };
-        Ok(Self { key: key.parse()?, value: value.parse()?, version: version.parse()? })
+        Ok(Self {
+            key: key.parse()?,
+            value: parse::trim(value).parse()?,
+            version: ServiceVersion::from_label(version)?,
+        })
     }
 }
 

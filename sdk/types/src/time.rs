@@ -6,8 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use crate::Invalid;
 use crate::limits::WAIT_MAX_MS;
+use crate::{Invalid, parse};
 
 /// A time of the registry's wall clock, in JSON `"2026-01-02T03:04:05.678Z"`.
 ///
@@ -94,7 +94,7 @@ impl FromStr for Wait {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        let time = humantime::parse_duration(text).ok().filter(|time| *time <= Self::MAX.0);
+        let time = parse::duration(text).ok().filter(|time| *time <= Self::MAX.0);
         let max = Self::MAX.0.as_secs();
         time.map(Self)
             .ok_or_else(|| Invalid(format!("{text:?} is not a duration of at most {max} s, like 30s")))

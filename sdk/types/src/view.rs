@@ -1,14 +1,15 @@
 //! Namespaces and nodes as the API returns them.
 
 use std::fmt;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::rollout::Rollout;
 use crate::{
-    Description, HealthPath, Host, Metadata, NamespaceId, NamespaceName, NodeId, Port, Revision, Split,
-    Timestamp, TtlSeconds, Weight, Zone,
+    Description, HealthPath, Host, Invalid, Metadata, NamespaceId, NamespaceName, NodeId, Port, Revision,
+    Split, Timestamp, TtlSeconds, Weight, Zone, parse,
 };
 
 /// The state of a node's heartbeats.
@@ -20,6 +21,14 @@ pub enum NodeStatus {
     /// Heartbeats are missing. The node takes no traffic, unless most of its namespace is offline (see
     /// [`silence`](crate::silence)). If they stay away, the node is deleted, by default after 120 s.
     Offline,
+}
+
+impl FromStr for NodeStatus {
+    type Err = Invalid;
+
+    fn from_str(text: &str) -> Result<Self, Invalid> {
+        parse::keyword(text, &[("online", Self::Online), ("offline", Self::Offline)])
+    }
 }
 
 impl fmt::Display for NodeStatus {

@@ -1,7 +1,8 @@
 //! Requests about rollouts.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::parse::SecondsVisitor;
 use crate::rollout::{Evidence, Replacement, Rollout, RolloutSettings, Steps};
 use crate::{NamespaceName, Revision, ServiceVersion};
 
@@ -25,13 +26,13 @@ pub struct RolloutStart {
     #[serde(default)]
     pub steps: Steps,
     /// See [`RolloutSettings::step_seconds`]; also for the next fields.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "seconds", skip_serializing_if = "Option::is_none")]
     pub step_seconds: Option<u32>,
     /// See [`RolloutSettings::bake_seconds`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "seconds", skip_serializing_if = "Option::is_none")]
     pub bake_seconds: Option<u32>,
     /// See [`RolloutSettings::warm_up_seconds`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "seconds", skip_serializing_if = "Option::is_none")]
     pub warm_up_seconds: Option<u32>,
     /// See [`RolloutSettings::manual`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -86,6 +87,10 @@ impl RolloutStart {
             hold_new: self.hold_new,
         }
     }
+}
+
+fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
+    from.deserialize_any(SecondsVisitor)
 }
 
 /// Body of `rollout/pause`, `resume`, `promote` and `abort`. If the rollout belongs to a release of several services, the request

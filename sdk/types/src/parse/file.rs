@@ -1,0 +1,66 @@
+//! Text files as editors and shells save them. Errors never quote the content, which may be a secret.
+
+use std::borrow::Cow;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use super::scalar::BYTE_ORDER_MARK;
+use crate::Invalid;
+
+/// Maximum size of a file with settings, a token, a secret or a configuration value.
+pub const FILE_MAX_BYTES: u64 = 1 << 20;
+
+/// Reads a file and [`decode`]s it.
+///
+/// # Errors
+/// The file is unreadable, too large, or not text. The message starts with the path.
+pub fn read_text(path: impl AsRef<Path>) -> Result<String, Invalid> {
+    let path = path.as_ref();
+    let bytes = File::open(path).and_then(read_bytes).map_err(|error| Invalid(error.to_string()));
+    let text = bytes.and_then(|bytes| decode(&bytes).map(Cow::into_owned));
+    text.map_err(|error| Invalid(format!("{}: {error}", path.display())))
+}
+
+/// Reads a file or a pipe to its end.
+///
+/// # Errors
+/// Reading fails, or there are more than [`FILE_MAX_BYTES`].
+pub fn read_bytes(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    source.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_MAX_BYTES {
+        let message = format!("exceeds the maximum size of {FILE_MAX_BYTES} bytes");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark (the output of `>` in Windows PowerShell), and removes the
+/// byte order mark.
+///
+/// # Errors
+/// The bytes have another encoding.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Invalid> {
+    match bytes {
+        [0xff, 0xfe, 0, 0, ..] => Err(Invalid("UTF-32, which is not supported; save it as UTF-8".to_owned())),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes).map(Cow::Owned),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes).map(Cow::Owned),
+        _ => match str::from_utf8(bytes) {
+            Ok(text) => Ok(text.trim_start_matches(BYTE_ORDER_MARK).into()),
+            Err(error) => {
+                let offset = error.valid_up_to();
+                let line = bytes[..offset].split(|byte| *byte == b'\n').count();
+                Err(Invalid(format!("not UTF-8 from byte {offset} on (line {line}); save it as UTF-8")))
+            }
+        },
+    }
+}
+
+fn decode_utf16(bytes: &[u8], code_unit: fn([u8; 2]) -> u16) -> Result<String, Invalid> {
+    let (units, remainder) = bytes.as_chunks();
+    match char::decode_utf16(units.iter().copied().map(code_unit)).collect() {
+        Ok(text) if remainder.is_empty() => Ok(text),
+        _ => Err(Invalid("not valid UTF-16; save it as UTF-8".to_owned())),
+    }
+}

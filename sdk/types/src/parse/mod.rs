@@ -1,0 +1,28 @@
+//! The syntax of values that people write: one parser for each kind of value, shared by flags, environment
+//! variables, files, the API and the dashboard. `docs/settings.md` describes the syntax for users.
+//!
+//! All parsers ignore surrounding whitespace and byte order marks. They reject ambiguous input instead of
+//! guessing.
+//!
+//! ```
+//! use kenger_types::parse;
+//!
+//! assert_eq!(parse::duration("1m30s"), parse::duration("90"));
+//! assert_eq!(parse::size("64KiB"), Ok(65_536));
+//! assert!(parse::duration("5M").is_err(), "minutes or months?");
+//! ```
+
+mod address;
+mod duration;
+mod file;
+mod list;
+mod scalar;
+mod token;
+
+pub use address::{host_port, socket_address, split_host_port};
+pub(crate) use duration::SecondsVisitor;
+pub use duration::{duration, seconds};
+pub use file::{FILE_MAX_BYTES, decode, read_bytes, read_text};
+pub use list::{items, list, pairs};
+pub use scalar::{boolean, integer, is_keyword, keyword, size, trim};
+pub use token::{TOKEN_MAX_BYTES, token, token_file};
