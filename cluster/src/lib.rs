@@ -42,4 +42,4 @@ pub use leader::Leadership;
 pub use lease::LeaseStats;
 pub use member::{Member, MemberStats};
 pub use outcome::{Committed, HeartbeatOutcome};
-pub use peer::MemberChange;
+pub use peer::{MemberChange, normalize_secret};

@@ -18,6 +18,7 @@ use thiserror::Error;
 
 use super::frame::{self, FrameReader, FrameWriter};
 use super::identity::{PeerAddress, PeerIdentity};
+use super::secret::Secret;
 use crate::codec::Kind;
 use crate::env::Env;
 
@@ -39,9 +40,13 @@ pub(crate) enum Purpose {
     Lease,
 }
 
-/// The nonce of a member that introduces itself after the handshake begins with these bytes. The other 24 are
-/// random. Version 0.1 does not introduce itself, and its nonces are random throughout.
+/// The nonce of a member that introduces itself after the handshake begins with these bytes. Version 0.1
+/// does not introduce itself, and its nonces are random throughout.
 const INTRODUCES: [u8; 8] = *b"kenger 2";
+
+/// Follows [`INTRODUCES`] in the nonce of a member that normalizes the [`Secret`]. The other 20 bytes are random.
+/// If the nonce of an older release matches by chance, at worst that one connection attempt fails.
+const NORMALIZES_SECRET: [u8; 4] = *b"norm";
 
 /// The first frame of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +63,10 @@ impl Hello {
     /// Returns true if the caller introduces itself after the handshake.
     pub(super) fn introduces(&self) -> bool {
         self.nonce.starts_with(&INTRODUCES)
+    }
+
+    fn normalizes_secret(&self) -> bool {
+        self.nonce[INTRODUCES.len()..].starts_with(&NORMALIZES_SECRET)
     }
 }
 
@@ -121,18 +130,13 @@ enum Role {
 
 type Proof = [u8; 32];
 
-/// The peer secret. Has no `Debug`, so that it is never logged.
-#[derive(Clone)]
-pub(super) struct Secret(std::sync::Arc<[u8]>);
+/// One form of the [`Secret`].
+struct Key<'a>(&'a [u8]);
 
-impl Secret {
-    pub(super) fn new(bytes: &[u8]) -> Self {
-        Self(bytes.into())
-    }
-
+impl Key<'_> {
     #[expect(clippy::expect_used, reason = "HMAC takes keys of any length")]
     fn prove(&self, role: Role, hello: &[u8], challenge: &[u8]) -> Proof {
-        let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC takes keys of any length");
+        let mut mac = Hmac::<Sha256>::new_from_slice(self.0).expect("HMAC takes keys of any length");
         let role: &[u8] = match role {
             Role::Asking => b"kenger peer asks",
             Role::Answering => b"kenger peer answers",
@@ -174,11 +178,12 @@ pub(super) async fn ask(
     let challenge_frame = frame::receive(reader).await?;
     let challenge: Challenge = frame::unseal(Kind::PeerChallenge, &challenge_frame)?;
     let proof: Proof = frame::unseal(Kind::PeerProof, &frame::receive(reader).await?)?;
-    if !secret.check(&proof, Role::Answering, &hello, &challenge_frame) {
-        return Err(denied("the other side does not know the peer secret".to_owned()));
-    }
+    let key = [Key(&secret.normalized), Key(&secret.verbatim)]
+        .into_iter()
+        .find(|key| key.check(&proof, Role::Answering, &hello, &challenge_frame))
+        .ok_or_else(|| denied("the other side does not know the peer secret".to_owned()))?;
     // The verdict comes before the checks on this side, because the other side has the better error message.
-    let proof = secret.prove(Role::Asking, &hello, &challenge_frame);
+    let proof = key.prove(Role::Asking, &hello, &challenge_frame);
     frame::send(writer, frame::seal(Kind::PeerProof, &proof)?).await?;
     let verdict: Verdict = frame::unseal(Kind::PeerVerdict, &frame::receive(reader).await?)?;
     if let Verdict::Refused(denial) = verdict {
@@ -215,14 +220,15 @@ pub(super) async fn answer<'a>(
 ) -> io::Result<Answering<'a>> {
     let hello_frame = frame::receive(reader).await?;
     let hello: Hello = frame::unseal(Kind::PeerHello, &hello_frame)?;
+    let key = Key(if hello.normalizes_secret() { &secret.normalized } else { &secret.verbatim });
     let challenge = Challenge { nonce: nonce(env), identity };
     let challenge = frame::seal(Kind::PeerChallenge, &challenge)?;
     frame::send(writer, challenge.clone()).await?;
-    let proof = secret.prove(Role::Answering, &hello_frame, &challenge);
+    let proof = key.prove(Role::Answering, &hello_frame, &challenge);
     frame::send(writer, frame::seal(Kind::PeerProof, &proof)?).await?;
 
     let proof: Proof = frame::unseal(Kind::PeerProof, &frame::receive(reader).await?)?;
-    if !secret.check(&proof, Role::Asking, &hello_frame, &challenge) {
+    if !key.check(&proof, Role::Asking, &hello_frame, &challenge) {
         return Err(denied(format!(
             "a peer that calls itself member {} does not know the peer secret",
             hello.from.member
@@ -257,6 +263,7 @@ fn nonce(env: &Env) -> [u8; 32] {
     for part in random.chunks_exact_mut(8) {
         part.copy_from_slice(&env.random_u64().to_be_bytes());
     }
+    random[..NORMALIZES_SECRET.len()].copy_from_slice(&NORMALIZES_SECRET);
     nonce
 }
 
@@ -299,4 +306,73 @@ pub(super) fn samples() -> Vec<crate::codec::golden::Sample> {
         Sample::new("refused", Kind::PeerVerdict, &refused),
     ];
     hellos.into_iter().chain(others).chain(ends).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FORMS: [&str; 3] = ["two\nlines", "\u{feff}two\nlines", "two\r\nlines\r\n"];
+    const IDENTITY: PeerIdentity =
+        PeerIdentity { cluster: None, member: MemberId(1), incarnation: Incarnation(1) };
+
+    /// Returns the caller's end of a connection to a member with this secret.
+    fn connect(secret: Secret) -> (FrameReader, FrameWriter) {
+        let (near, far) = tokio::io::duplex(frame::HANDSHAKE_FRAME_MAX_BYTES);
+        tokio::spawn(async move {
+            let (mut reader, mut writer) = frame::split(Box::new(far));
+            answer(&Env::system(), &secret, IDENTITY, (&mut reader, &mut writer)).await?.accept().await
+        });
+        frame::split(Box::new(near))
+    }
+
+    async fn call(caller: &[u8], callee: Secret) -> io::Result<Remote> {
+        let (mut reader, mut writer) = connect(callee);
+        let to = PeerAddress { member: IDENTITY.member, address: String::new(), incarnation: None };
+        let halves = (&mut reader, &mut writer);
+        ask(&Env::system(), &Secret::new(caller), IDENTITY, &to, Purpose::Probe, halves).await
+    }
+
+    #[tokio::test]
+    async fn byte_order_marks_and_line_endings_do_not_change_the_secret() {
+        for caller in FORMS.map(str::as_bytes) {
+            for callee in FORMS.map(str::as_bytes) {
+                call(caller, Secret::new(callee)).await.unwrap();
+            }
+            assert!(call(caller, Secret::new(b"two lines")).await.is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_member_of_release_0_3_is_called_with_the_verbatim_secret() {
+        for form in FORMS.map(str::as_bytes) {
+            call(form, Secret { normalized: form.into(), verbatim: form.into() }).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_member_of_release_0_3_calls_with_the_verbatim_secret() -> io::Result<()> {
+        let hello = Hello {
+            nonce: *b"kenger 2 and 24 bytes of chance.",
+            purpose: Purpose::Probe,
+            from: IDENTITY,
+            to_member: IDENTITY.member,
+            to_incarnation: None,
+        };
+        let hello = frame::seal(Kind::PeerHello, &hello)?;
+
+        for form in FORMS.map(str::as_bytes) {
+            let (mut reader, mut writer) = connect(Secret::new(form));
+            frame::send(&mut writer, hello.clone()).await?;
+            let challenge = frame::receive(&mut reader).await?;
+            let proof = frame::unseal(Kind::PeerProof, &frame::receive(&mut reader).await?)?;
+            assert!(Key(form).check(&proof, Role::Answering, &hello, &challenge));
+
+            let proof = Key(form).prove(Role::Asking, &hello, &challenge);
+            frame::send(&mut writer, frame::seal(Kind::PeerProof, &proof)?).await?;
+            let verdict: Verdict = frame::unseal(Kind::PeerVerdict, &frame::receive(&mut reader).await?)?;
+            assert_eq!(verdict, Verdict::Accepted);
+        }
+        Ok(())
+    }
 }

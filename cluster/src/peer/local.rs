@@ -9,9 +9,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{self, FrameReader, FrameWriter};
-use super::handshake::{self, Denial, End, Purpose, Remote, Secret};
+use super::handshake::{self, Denial, End, Purpose, Remote};
 use super::identity::{LocalIdentity, PeerAddress, PeerIdentity};
 use super::introduction;
+use super::secret::Secret;
 use super::starts::{Refusal, StartId, Starts};
 use crate::env::Env;
 

@@ -7,7 +7,7 @@
 //! requests, and the other answers them in any order. An error shows whether the request can have been acted
 //! on ([`CallError::nothing_happened`]).
 //!
-//! Modules import each other in one direction: `frame`, `identity` ← `handshake`, `starts` ← `message`,
+//! Modules import each other in one direction: `frame`, `identity`, `secret` ← `handshake`, `starts` ← `message`,
 //! `introduction` ← `connection`, `local`, `addresses` ← `peers` (calls other members), `server` (answers them).
 //!
 //! Imported by `raft`, `leader`, `membership`, `lease` and `member`.
@@ -23,6 +23,7 @@ mod introduction;
 mod local;
 mod message;
 mod peers;
+mod secret;
 mod server;
 mod starts;
 #[cfg(test)]
@@ -40,5 +41,6 @@ pub(crate) use message::{
     MemberReport, ProbeAnswer, Request, Response, SnapshotChunk, SnapshotHead, StateDifference,
 };
 pub(crate) use peers::Peers;
+pub use secret::normalize_secret;
 pub(crate) use server::{Admission, BoxAnswer, BoxDecision, Server, Service};
 pub(crate) use starts::{Refusal, RunningRaft, Starts};
