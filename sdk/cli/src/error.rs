@@ -174,6 +174,12 @@ impl From<Error> for CommandError {
     }
 }
 
+impl From<kenger_types::Invalid> for CommandError {
+    fn from(error: kenger_types::Invalid) -> Self {
+        Self::Usage(error.0)
+    }
+}
+
 impl From<io::Error> for CommandError {
     fn from(error: io::Error) -> Self {
         match error.kind() {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use kenger_types::{Host, Invalid, Port};
+use kenger_types::{Invalid, parse};
 
 /// The address of a member's HTTP API: `http://HOST:PORT`, with an IPv6 address in brackets. Parsing also
 /// accepts `HOST:PORT`.
@@ -42,26 +42,20 @@ impl FromStr for Endpoint {
                 "{text:?} is not an address like http://192.0.2.1:5000 or http://[::1]:5000: {why}"
             ))
         };
-        if text.trim().contains(char::is_whitespace) {
+        let text = parse::trim(text);
+        if text.contains(char::is_whitespace) {
             return Err(invalid("separate several addresses by commas"));
         }
         let rest = match text.split_once("://") {
             None => text,
-            Some(("http", rest)) => rest,
-            Some(("https", _)) => return Err(invalid("TLS is not supported yet")),
+            Some((scheme, rest)) if parse::is_keyword(scheme, "http") => rest,
+            Some((scheme, _)) if parse::is_keyword(scheme, "https") => {
+                return Err(invalid("TLS is not supported yet"));
+            }
             Some(_) => return Err(invalid("the scheme must be http")),
         };
         let rest = rest.strip_suffix('/').unwrap_or(rest);
-        let (host, port) = rest.rsplit_once(':').ok_or_else(|| invalid("the port is missing"))?;
-        let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        if bracketed.is_none() && host.contains(':') {
-            return Err(invalid("an IPv6 address needs brackets, followed by a port"));
-        }
-        let host: Host = bracketed.unwrap_or(host).parse().map_err(|Invalid(why)| invalid(&why))?;
-        if bracketed.is_some() && !host.as_str().contains(':') {
-            return Err(invalid("brackets are for IPv6 addresses only"));
-        }
-        let port: Port = port.parse().map_err(|Invalid(why)| invalid(&why))?;
+        let (host, port) = parse::host_port(rest).map_err(|Invalid(why)| invalid(&why))?;
         Ok(Self { authority: host.authority(port).into() })
     }
 }

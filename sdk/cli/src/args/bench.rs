@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kenger_sdk::Endpoint;
-use kenger_types::NamespaceName;
 use kenger_types::limits::HEARTBEAT_BATCH_MAX_NODES;
+use kenger_types::{NamespaceName, TtlSeconds, parse};
+
+use super::values::List;
 
 /// The longest duration of a benchmark.
 const DURATION_MAX: Duration = Duration::from_secs(600);
@@ -31,8 +33,8 @@ pub(crate) struct BenchOptions {
     #[arg(long, global = true)]
     pub(crate) keep: bool,
     /// Process ids of members on this machine, to report their CPU time
-    #[arg(long, global = true, value_delimiter = ',', value_name = "PID,…")]
-    pub(crate) pids: Vec<u32>,
+    #[arg(long, global = true, value_parser = parse::list::<u32>, value_name = "PID,…")]
+    pub(crate) pids: Vec<List<u32>>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -98,8 +100,8 @@ pub(crate) enum ClusterBench {
     #[command(after_help = "Example: kengerctl bench route --ns edge --gateways http://127.0.0.1:18080")]
     Route {
         /// Addresses of the gateways
-        #[arg(long, required = true, value_delimiter = ',', value_name = "URL,…")]
-        gateways: Vec<Endpoint>,
+        #[arg(long, required = true, value_parser = parse::list::<Endpoint>, value_name = "URL,…")]
+        gateways: Vec<List<Endpoint>>,
         /// Number of further nodes in the namespace, which have the weight 0
         #[arg(long, default_value_t = 1_000, value_parser = nodes)]
         nodes: u32,
@@ -116,9 +118,9 @@ pub(crate) enum ClusterBench {
         /// Number of connections, each with one request at a time
         #[arg(long, default_value_t = 64, value_parser = connections)]
         clients: usize,
-        /// Seconds until the nodes go offline; they get no heartbeats
-        #[arg(long, default_value_t = 86_400, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=86_400))]
-        ttl: u32,
+        /// Time until the nodes go offline; they get no heartbeats
+        #[arg(long, default_value = "1d", value_name = "TIME")]
+        ttl: TtlSeconds,
         /// Only delete the nodes of an earlier `bench load`
         #[arg(long)]
         cleanup: bool,
@@ -128,8 +130,8 @@ pub(crate) enum ClusterBench {
 #[derive(Debug, Args)]
 pub(crate) struct HttpArgs {
     /// Addresses of the servers; the connections are spread over them
-    #[arg(long, required = true, value_delimiter = ',', value_name = "URL,…")]
-    pub(crate) targets: Vec<Endpoint>,
+    #[arg(long, required = true, value_parser = parse::list::<Endpoint>, value_name = "URL,…")]
+    pub(crate) targets: Vec<List<Endpoint>>,
     /// Path of the requests
     #[arg(long, default_value = "/")]
     pub(crate) path: String,
@@ -149,7 +151,7 @@ pub(crate) struct HttpArgs {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let duration = parse::duration(text)?;
     match duration {
         d if d.is_zero() || d > DURATION_MAX => {
             Err(format!("must be greater than 0 and at most {} s", DURATION_MAX.as_secs()))
@@ -159,8 +161,8 @@ fn duration(text: &str) -> Result<Duration, String> {
 }
 
 fn within(text: &str, max: usize) -> Result<usize, String> {
-    match text.parse() {
-        Ok(n) if (1..=max).contains(&n) => Ok(n),
+    match parse::integer(text) {
+        Some(n) if (1..=max).contains(&n) => Ok(n),
         _ => Err(format!("must be an integer from 1 to {max}")),
     }
 }

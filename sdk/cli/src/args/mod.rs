@@ -10,12 +10,13 @@ mod rollout;
 mod split;
 mod values;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser, Subcommand};
 use clap_complete::Shell;
 use kenger_sdk::Client;
-use kenger_types::{NamespaceName, Revision};
+use kenger_types::{NamespaceName, Revision, parse};
 
 use crate::error::{CommandError, EXIT_CODES};
 use crate::output::{Format, Output};
@@ -28,6 +29,7 @@ pub(crate) use namespace::{NsCommand, NsUpdateArgs};
 pub(crate) use node::{NodeCommand, NodeListArgs, NodeRegisterArgs, NodeUpdateArgs};
 pub(crate) use rollout::{RolloutCommand, RolloutStartArgs, ServiceTarget};
 pub(crate) use split::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
+use values::List;
 pub(crate) use values::{Address, OrDefault, Stale, WaitOption};
 
 const EXAMPLES: &str = "\
@@ -53,6 +55,7 @@ pub struct Cli {
 const ENDPOINTS_VARIABLE: &str = "KENGER_ENDPOINTS";
 const ENDPOINT_DEFAULT: &str = "http://127.0.0.1:5000";
 const TOKEN_VARIABLE: &str = "KENGER_TOKEN";
+const TOKEN_FILE_VARIABLE: &str = "KENGER_TOKEN_FILE";
 
 /// The options of all commands. Their variables are not read by clap, which would then show them as arguments
 /// in the usage line of every error.
@@ -61,25 +64,29 @@ const TOKEN_VARIABLE: &str = "KENGER_TOKEN";
 pub(crate) struct Global {
     /// API addresses of members, separated by commas; if one does not answer, the next one is tried
     /// [env: KENGER_ENDPOINTS] [default: http://127.0.0.1:5000]
-    #[arg(short, long, global = true, value_name = "URL,…", value_delimiter = ',')]
-    endpoints: Vec<String>,
+    #[arg(short, long, global = true, value_name = "URL,…", value_parser = parse::list::<String>)]
+    endpoints: Vec<List<String>>,
     /// Token for the registry; safer in the variable, because other users of this machine can see options
     /// [env: KENGER_TOKEN]
     #[arg(long, global = true, value_name = "TOKEN")]
     token: Option<String>,
+    /// File that contains the token [env: KENGER_TOKEN_FILE]
+    #[arg(long, global = true, value_name = "FILE")]
+    token_file: Option<PathBuf>,
     /// Output format: table, wide (a table with more columns) or json
     #[arg(
         short,
         long,
         global = true,
         value_enum,
+        ignore_case = true,
         default_value_t,
         value_name = "FORMAT",
         hide_possible_values = true
     )]
     output: Format,
     /// Time limit for a request, including attempts at other members; does not end `watch`
-    #[arg(long, global = true, default_value = "10s", value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, global = true, default_value = "10s", value_name = "TIME", value_parser = parse::duration)]
     timeout: Duration,
     /// Print only the answer, and no remarks
     #[arg(short, long, global = true, action = ArgAction::SetTrue)]
@@ -93,21 +100,34 @@ impl Global {
             return Err(CommandError::Usage("--timeout must be greater than 0".to_owned()));
         }
         let mut builder = match self.endpoints.is_empty() {
-            false => Client::builder().endpoints(&self.endpoints),
+            false => Client::builder().endpoints(self.endpoints.concat()),
             true => {
                 let listed = variable(ENDPOINTS_VARIABLE).unwrap_or_else(|| ENDPOINT_DEFAULT.to_owned());
-                Client::builder().endpoints(listed.split(','))
+                Client::builder().endpoints(parse::items(&listed))
             }
         };
-        if let Some(token) = self.token() {
+        if let Some(token) = self.token()? {
             builder = builder.token(token);
         }
         Ok(builder.timeout(self.timeout).build()?)
     }
 
-    /// Returns the token, for requests that do not go through the client.
-    pub(crate) fn token(&self) -> Option<String> {
-        self.token.clone().filter(|token| !token.is_empty()).or_else(|| variable(TOKEN_VARIABLE))
+    /// Returns the token. As in `kenger run`, flags take precedence over variables, and within each, a token
+    /// over a token file.
+    pub(crate) fn token(&self) -> Result<Option<String>, CommandError> {
+        let flags = (self.token.clone().filter(|token| !token.is_empty()), self.token_file.clone());
+        let variables = (variable(TOKEN_VARIABLE), variable(TOKEN_FILE_VARIABLE).map(PathBuf::from));
+
+        for (token, file) in [flags, variables] {
+            if let Some(token) = token {
+                return Ok(Some(parse::token(&token)?.to_owned()));
+            }
+            if let Some(file) = file {
+                let token = parse::token_file(file);
+                return token.map(Some).map_err(|error| CommandError::Usage(format!("token file {error}")));
+            }
+        }
+        Ok(None)
     }
 
     pub(crate) fn output(&self) -> Output {
@@ -117,7 +137,8 @@ impl Global {
 
 /// Reads an environment variable. An empty one counts as not set.
 fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
+    let value = parse::trim(&std::env::var_os(name)?.to_string_lossy()).to_owned();
+    (!value.is_empty()).then_some(value)
 }
 
 #[derive(Debug, Subcommand)]
@@ -162,6 +183,7 @@ pub(crate) enum Command {
     #[command(after_help = "Example, in ~/.bashrc: source <(kengerctl completions bash)")]
     Completions {
         /// Name of the shell
+        #[arg(ignore_case = true)]
         shell: Shell,
     },
 }
@@ -169,7 +191,8 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {
     /// Names of namespaces [default: all]
-    pub(crate) ns: Vec<NamespaceName>,
+    #[arg(value_parser = parse::list::<NamespaceName>)]
+    pub(crate) ns: Vec<List<NamespaceName>>,
     /// Time between two tables
     #[arg(long, default_value = "1s", value_name = "TIME", value_parser = interval)]
     pub(crate) interval: Duration,
@@ -180,15 +203,15 @@ pub(crate) struct TopArgs {
 
 /// Reads a time of at least a second: gateways report only as often.
 fn interval(text: &str) -> Result<Duration, String> {
-    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let time = parse::duration(text)?;
     if time < Duration::from_secs(1) { Err("the shortest interval is 1s".to_owned()) } else { Ok(time) }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct WatchArgs {
     /// Show only these namespaces, separated by commas
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
-    pub(crate) ns: Vec<NamespaceName>,
+    #[arg(long, value_name = "NAME,…", value_parser = parse::list::<NamespaceName>)]
+    pub(crate) ns: Vec<List<NamespaceName>>,
     /// Start with the changes after this revision instead of the present state
     #[arg(long, value_name = "REVISION")]
     pub(crate) since: Option<Revision>,

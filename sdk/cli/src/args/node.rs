@@ -2,9 +2,9 @@
 
 use clap::{Args, Subcommand};
 use kenger_sdk::Endpoint;
-use kenger_types::{HealthPath, NamespaceName, NodeStatus, TtlSeconds, Weight, Zone};
+use kenger_types::{HealthPath, NamespaceName, NodeStatus, TtlSeconds, Weight, Zone, parse};
 
-use super::values::{Address, Condition, OrDefault, Stale, WaitOption};
+use super::values::{Address, Condition, List, OrDefault, Stale, WaitOption};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
@@ -92,7 +92,7 @@ pub(crate) struct NodeListArgs {
     /// Show only this namespace
     pub(crate) ns: Option<NamespaceName>,
     /// Show only nodes with this status: online or offline
-    #[arg(long, value_name = "STATUS", value_parser = status)]
+    #[arg(long, value_name = "STATUS")]
     pub(crate) status: Option<NodeStatus>,
     /// Show only nodes with this version in their metadata
     #[arg(long, value_name = "VERSION", id = "node_version")]
@@ -118,11 +118,11 @@ pub(crate) struct NodeRegisterArgs {
     /// Path of the node's health checks [default: the namespace's]
     #[arg(long, value_name = "PATH")]
     pub(crate) health_path: Option<HealthPath>,
-    /// Metadata of the node, such as version=v2; can be repeated
-    #[arg(short, long = "meta", value_name = "KEY=VALUE", value_parser = pair)]
-    pub(crate) metadata: Vec<(String, String)>,
-    /// Seconds without a heartbeat until the node goes offline [default: the cluster's]
-    #[arg(long, value_name = "SECONDS")]
+    /// Metadata of the node, such as version=v2,team=a; can be repeated
+    #[arg(short, long = "meta", value_name = "KEY=VALUE,…", value_parser = parse::pairs)]
+    pub(crate) metadata: Vec<List<(String, String)>>,
+    /// Time without a heartbeat until the node goes offline [default: the cluster's]
+    #[arg(long, value_name = "TIME")]
     pub(crate) ttl: Option<TtlSeconds>,
     /// Availability zone or machine room of the node
     #[arg(long, value_name = "NAME")]
@@ -147,29 +147,16 @@ pub(crate) struct NodeUpdateArgs {
     #[arg(long, value_name = "PATH|default")]
     pub(crate) health_path: Option<OrDefault<HealthPath>>,
     /// New metadata, which replaces all old metadata; can be repeated
-    #[arg(short, long = "meta", value_name = "KEY=VALUE", value_parser = pair)]
-    pub(crate) metadata: Vec<(String, String)>,
+    #[arg(short, long = "meta", value_name = "KEY=VALUE,…", value_parser = parse::pairs)]
+    pub(crate) metadata: Vec<List<(String, String)>>,
     /// Remove all metadata
     #[arg(long, conflicts_with = "metadata")]
     pub(crate) no_meta: bool,
-    /// Seconds without a heartbeat until the node goes offline; `default` for the cluster's
-    #[arg(long, value_name = "SECONDS|default")]
+    /// Time without a heartbeat until the node goes offline; `default` for the cluster's
+    #[arg(long, value_name = "TIME|default")]
     pub(crate) ttl: Option<OrDefault<TtlSeconds>>,
     #[command(flatten)]
     pub(crate) condition: Condition,
     #[command(flatten)]
     pub(crate) wait: WaitOption,
-}
-
-fn status(text: &str) -> Result<NodeStatus, String> {
-    match text {
-        "online" => Ok(NodeStatus::Online),
-        "offline" => Ok(NodeStatus::Offline),
-        _ => Err("must be online or offline".to_owned()),
-    }
-}
-
-fn pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("must have the form KEY=VALUE")?;
-    Ok((key.to_owned(), value.to_owned()))
 }

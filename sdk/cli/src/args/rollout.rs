@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kenger_types::rollout::Steps;
-use kenger_types::{Invalid, NamespaceName, ServiceVersion};
+use kenger_types::{Invalid, NamespaceName, ServiceVersion, parse};
 
 use super::values::{self, Condition, Stale};
 
@@ -27,7 +27,7 @@ pub(crate) enum RolloutCommand {
         /// Name of the namespace
         ns: NamespaceName,
         /// Give up after this time, with exit code 75; the rollout continues
-        #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = parse::duration)]
         deadline: Option<Duration>,
     },
     /// Keep the present share for now; failures still bring the old version back
@@ -95,13 +95,13 @@ pub(crate) struct RolloutStartArgs {
     #[arg(long, value_name = "PERCENT,…", default_value = "1,5,25,50,100")]
     pub(crate) steps: Steps,
     /// Shortest time of a step [default: 1m]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     pub(crate) step_time: Option<Duration>,
     /// Time in the last step, in which the old version still gets some requests to compare with [default: 10m]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     pub(crate) bake_time: Option<Duration>,
     /// Ignore slow responses for this time after the beginning of a step [default: 20s]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     pub(crate) warm_up: Option<Duration>,
     /// Wait for `rollout promote` before each step
     #[arg(long)]

@@ -4,9 +4,9 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand};
 use kenger_types::split::{RequestKey, SplitRule};
-use kenger_types::{Invalid, NamespaceName, ServiceVersion, Share};
+use kenger_types::{Invalid, NamespaceName, ServiceVersion, Share, parse};
 
-use super::values::{self, Condition, Stale, WaitOption};
+use super::values::{self, Condition, List, Stale, WaitOption};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SplitCommand {
@@ -48,8 +48,8 @@ pub(crate) struct SplitSetArgs {
     pub(crate) ns: NamespaceName,
     /// Versions, as in the metadata `version` of the nodes, with their parts of the traffic. One version without a part
     /// gets the rest. `*` stands for all versions that are not listed
-    #[arg(required = true, value_delimiter = ',', value_name = "VERSION=PERCENT")]
-    pub(crate) shares: Vec<VersionShare>,
+    #[arg(required = true, value_parser = parse::list::<VersionShare>, value_name = "VERSION=PERCENT")]
+    pub(crate) shares: Vec<List<VersionShare>>,
     /// Send requests with the same value to the same version: header:NAME, cookie:NAME, address, or none
     /// [default: unchanged]
     #[arg(long, value_name = "KEY")]
@@ -80,6 +80,10 @@ impl FromStr for VersionShare {
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let (version, share) = match text.rsplit_once('=') {
             Some((version, share)) => (version, Some(share.parse()?)),
+            // `v2:5%`, or the second half of `v2=0,5%`, would otherwise be a version that gets the rest.
+            None if text.ends_with(['%', '％']) => {
+                return Err(Invalid(format!("{text:?} is not VERSION=PERCENT, such as v2=0.5%")));
+            }
             None => (text, None),
         };
         Ok(Self { version: values::version(version)?, share })
@@ -94,6 +98,6 @@ impl FromStr for StickyKey {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        if text == "none" { Ok(Self(None)) } else { text.parse().map(Some).map(Self) }
+        if parse::is_keyword(text, "none") { Ok(Self(None)) } else { text.parse().map(Some).map(Self) }
     }
 }

@@ -4,7 +4,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use clap::Args;
-use kenger_types::{Host, Invalid, Port, Revision, ServiceVersion};
+use kenger_types::{Host, Invalid, Port, Revision, ServiceVersion, parse};
+
+/// The comma-separated items of one argument. The alias keeps clap from treating them as separate values.
+pub(crate) type List<T> = Vec<T>;
 
 #[derive(Debug, Args)]
 pub(crate) struct Condition {
@@ -43,22 +46,9 @@ impl FromStr for Address {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        let example = "write 192.0.2.17:8080 or [fd00::7]:8080";
-        if text.contains("://") {
-            return Err(Invalid(format!("a node is an address, not a URL; {example}")));
-        }
-        let Some((host, port)) = text.rsplit_once(':') else {
-            return Err(Invalid(format!("the port is missing; {example}")));
-        };
-        let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-            Some(inner) if inner.contains(':') => inner,
-            Some(_) => return Err(Invalid(format!("brackets are for IPv6 addresses only; {example}"))),
-            None if host.contains(':') => {
-                return Err(Invalid(format!("an IPv6 address needs brackets; {example}")));
-            }
-            None => host,
-        };
-        Ok(Self { host: host.parse()?, port: port.parse()? })
+        let (host, port) = parse::host_port(text)
+            .map_err(|error| Invalid(format!("{error}; write 192.0.2.17:8080 or [fd00::7]:8080")))?;
+        Ok(Self { host, port })
     }
 }
 
@@ -88,7 +78,7 @@ impl<T: FromStr<Err = Invalid>> FromStr for OrDefault<T> {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        if text == "default" {
+        if parse::is_keyword(text, "default") {
             return Ok(OrDefault::Default);
         }
         text.parse()

@@ -22,7 +22,7 @@ pub(super) async fn run(
     show_progress: bool,
 ) -> Result<Report, CommandError> {
     let mut workers = Vec::with_capacity(load.clients);
-    for (worker, endpoint) in (0_u64..).zip(load.targets.iter().cycle()).take(load.clients) {
+    for (worker, endpoint) in (0_u64..).zip(load.targets.iter().flatten().cycle()).take(load.clients) {
         let (target, path, body) = (endpoint.clone(), load.path.clone(), load.body.clone());
         // Reports an invalid path. The same path cannot fail later, so `ok` below hides no error.
         plain(&target, &path, None)?;

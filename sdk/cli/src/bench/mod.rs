@@ -33,7 +33,7 @@ pub(crate) async fn run(
     let show_progress = output.wants_progress();
     let command = match args.command {
         BenchCommand::Http(args) => {
-            let report = http::run(args, &Members::new(client, pids)?, show_progress).await?;
+            let report = http::run(args, &Members::new(client, pids.concat())?, show_progress).await?;
             return show(&report, output);
         }
         BenchCommand::Cluster(command) => command,
@@ -46,7 +46,7 @@ pub(crate) async fn run(
             format!("namespace {:?} {what_happened}", bench.ns)
         });
     }
-    let members = Members::new(client, pids)?;
+    let members = Members::new(client, pids.concat())?;
     // The first request, so that a wrong token or a missing leader is one error and not thousands of failed
     // operations.
     let created = match command {
@@ -99,10 +99,10 @@ async fn measure(
             watch::run(bench, members, watch::Load { watchers, changes, from_leader }).await
         }
         ClusterBench::Route { gateways, nodes, changes } => {
-            route::run(bench, members, route::Load { gateways, nodes, changes }).await
+            route::run(bench, members, route::Load { gateways: gateways.concat(), nodes, changes }).await
         }
         ClusterBench::Load { nodes, clients, ttl, .. } => {
-            load::run(bench, members, nodes, clients, ttl).await
+            load::run(bench, members, nodes, clients, ttl.get()).await
         }
     }
 }

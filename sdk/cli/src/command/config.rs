@@ -1,24 +1,21 @@
 //! The command `config`.
 
-use std::fs::File;
-use std::io::{Read, stdin};
+use std::io::stdin;
 use std::path::Path;
 
 use kenger_sdk::{Client, ConfigQuery, WatchOptions};
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
 use kenger_types::config::{ConfigEntry, ValueType};
 use kenger_types::limits::{CONFIG_MAX_ENTRIES, CONFIG_VALUE_MAX_BYTES};
-use kenger_types::{ConfigKey, Revision};
+use kenger_types::{ConfigKey, Invalid, Revision, parse};
 use serde_json::{Value, json};
 
 use super::{consistency, remark_staleness, watch};
 use crate::args::{ConfigCommand, ConfigSetArgs};
 use crate::clock;
 use crate::error::CommandError;
+use crate::output::config_value::{excerpt, text};
 use crate::output::{Output, Table, since};
-
-/// Characters of a value that a table shows.
-const SHOWN_MAX_CHARS: usize = 40;
 
 pub(super) async fn run(client: &Client, command: ConfigCommand, output: Output) -> Result<(), CommandError> {
     match command {
@@ -63,7 +60,7 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
     let before = client.config_entry(&key).await?;
     let value_type = value_type.or(before.as_ref().map(|entry| entry.value_type)).unwrap_or(ValueType::Str);
     let value = match value_type {
-        ValueType::Json => serde_json::from_str(&text)
+        ValueType::Json => serde_json::from_str(parse::trim(&text))
             .map_err(|error| CommandError::Usage(format!("the value is not JSON: {error}")))?,
         // The registry reads the text as the type.
         _ => Value::String(text),
@@ -85,17 +82,19 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
 
 /// Reads a file, or standard input for `-`.
 fn read(file: &Path) -> Result<String, CommandError> {
-    let failed = |error| CommandError::Usage(format!("{}: {error}", file.display()));
-    let from: Box<dyn Read> = match file.to_str() {
-        Some("-") => Box::new(stdin()),
-        _ => Box::new(File::open(file).map_err(failed)?),
+    let text = match file.to_str() {
+        Some("-") => read_stdin().map_err(|error| Invalid(format!("standard input: {error}")))?,
+        _ => parse::read_text(file)?,
     };
-    let mut text = String::new();
-    from.take(CONFIG_VALUE_MAX_BYTES as u64 + 1).read_to_string(&mut text).map_err(failed)?;
     if text.len() > CONFIG_VALUE_MAX_BYTES {
         return Err(CommandError::Usage(format!("a value has at most {CONFIG_VALUE_MAX_BYTES} bytes")));
     }
     Ok(text)
+}
+
+fn read_stdin() -> Result<String, Invalid> {
+    let bytes = parse::read_bytes(stdin()).map_err(|error| Invalid(error.to_string()))?;
+    parse::decode(&bytes).map(String::from)
 }
 
 async fn list(client: &Client, key: Option<String>, stale: bool, output: Output) -> Result<(), CommandError> {
@@ -132,17 +131,4 @@ fn table(entries: &[ConfigEntry], wide: bool) -> String {
         table.row(row);
     }
     table.render()
-}
-
-/// Returns text as it is, and other values as JSON.
-fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
-/// Returns the beginning of a value, for one line.
-pub(super) fn excerpt(value: &Value) -> String {
-    let text = text(value);
-    let first = text.lines().next().unwrap_or_default();
-    let excerpt: String = first.chars().take(SHOWN_MAX_CHARS).collect();
-    if excerpt.len() < text.len() { excerpt + "…" } else { excerpt }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_sdk::{Client, Consistency, NodeQuery};
 use kenger_types::api::{SplitClear, SplitSet};
+use kenger_types::name::version_label;
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::{Namespace, NamespaceName, Node, NodeStatus, ServiceVersion, Share, Shares, Split};
 use serde::Serialize;
@@ -42,7 +43,7 @@ async fn set(client: &Client, args: SplitSetArgs, output: Output) -> Result<(), 
         sticky: sticky.map(|StickyKey(key)| key),
         rules: (no_rules || !rules.is_empty()).then_some(rules),
         if_revision: condition.if_revision,
-        ..SplitSet::new(ns, complete(shares)?)
+        ..SplitSet::new(ns, complete(shares.concat())?)
     };
     check_nodes(client, &body).await?;
     let changed = client.set_split(&body).await?;
@@ -61,9 +62,13 @@ async fn check_nodes(client: &Client, body: &SplitSet) -> Result<(), CommandErro
     if nodes.is_empty() || nodes.iter().any(has_share) {
         return Ok(());
     }
+    let online: BTreeSet<_> =
+        nodes.iter().map(|node| version_label(node.metadata.version().unwrap_or_default())).collect();
     Err(CommandError::Conflict(format!(
-        "no version with a share has a node online in {:?}, so all nodes would serve; start a node first, or correct the version",
-        body.ns
+        "no version with a share has a node online in {:?}, so all nodes would serve; start a node first, or \
+         correct the version (online: {})",
+        body.ns,
+        Vec::from_iter(online).join(", ")
     )))
 }
 
@@ -171,13 +176,21 @@ impl SplitState {
         table.render() + &sticky.chain(rules).collect::<String>()
     }
 
-    /// Reports versions whose share goes to others, because they have no nodes.
+    /// Reports shares and rules that have no effect, because their version has no nodes.
     fn warn(&self, output: Output) {
         for VersionState { version, share, online, .. } in &self.versions {
             let has_share = share.is_some_and(|share| share > Share::NONE);
             if has_share && *online == 0 && version.as_str() != OTHER_VERSIONS {
                 output.remark(&format!(
                     "no node of version {version:?} is online; until then, the others get its share"
+                ));
+            }
+        }
+        for rule in &self.split.rules {
+            if !self.versions.iter().any(|state| state.version == rule.version && state.online > 0) {
+                let version = &rule.version;
+                output.remark(&format!(
+                    "the rule {rule} has no effect until a node of version {version:?} is online"
                 ));
             }
         }

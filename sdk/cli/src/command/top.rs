@@ -17,7 +17,8 @@ use crate::error::CommandError;
 use crate::output::{Output, Table, count};
 
 pub(super) async fn run(client: &Client, args: TopArgs, output: Output) -> Result<(), CommandError> {
-    for ns in &args.ns {
+    let namespaces = args.ns.concat();
+    for ns in &namespaces {
         find_namespace(client, ns, false).await?;
     }
     let started = Instant::now();
@@ -28,7 +29,7 @@ pub(super) async fn run(client: &Client, args: TopArgs, output: Output) -> Resul
         ticks.tick().await;
         let gateways = client.refreshed_gateways().await?;
         let rates = last.update(&gateways, started.elapsed());
-        let shown = rates.into_iter().filter(|(ns, _)| args.ns.is_empty() || args.ns.contains(ns));
+        let shown = rates.into_iter().filter(|(ns, _)| namespaces.is_empty() || namespaces.contains(ns));
         let shown: Vec<_> = shown.flat_map(|(ns, versions)| rows(ns, versions)).collect();
         let reporting = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting).count();
         output.screen(&shown, || format!("{}from {}", text(&shown), count(reporting as u64, "gateway")))?;

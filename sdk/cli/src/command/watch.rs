@@ -6,9 +6,9 @@ use kenger_types::feed::{Change, ChangeEvent, NodeCause, SnapshotEvent};
 use kenger_types::{ErrorCode, NamespaceName, Revision};
 use serde::Serialize;
 
-use super::config::excerpt;
 use crate::args::WatchArgs;
 use crate::error::CommandError;
+use crate::output::config_value::excerpt;
 use crate::output::{Output, count};
 
 /// A line of the JSON output: an event of the feed with its name.
@@ -21,7 +21,7 @@ enum Line<'a> {
 
 pub(super) async fn run(client: &Client, args: WatchArgs, output: Output) -> Result<(), CommandError> {
     let options = WatchOptions {
-        namespaces: args.ns,
+        namespaces: args.ns.concat(),
         from_leader: args.from_leader,
         last_revision: args.since,
         stale: args.stale.stale,

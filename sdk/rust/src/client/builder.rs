@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use kenger_types::Invalid;
+use kenger_types::{Invalid, parse};
 use reqwest::header::HeaderValue;
 
 use super::{Client, Inner};
@@ -102,8 +102,8 @@ impl ClientBuilder {
     /// [`Error::Config`] if there is no endpoint, an endpoint is invalid, or the token cannot be sent in a
     /// header.
     pub fn build(self) -> Result<Client, Error> {
-        let parse = |text: &String| text.trim().parse::<Endpoint>();
-        let endpoints = self.endpoints.iter().map(parse).collect::<Result<Vec<_>, Invalid>>();
+        let endpoints =
+            self.endpoints.iter().map(|text| text.parse::<Endpoint>()).collect::<Result<Vec<_>, Invalid>>();
         let mut endpoints = endpoints.map_err(|Invalid(why)| Error::Config(why))?;
         let mut seen = std::collections::HashSet::new();
         endpoints.retain(|endpoint| seen.insert(endpoint.clone()));
@@ -137,11 +137,7 @@ impl ClientBuilder {
 }
 
 fn authorization(token: &str) -> Result<HeaderValue, Error> {
-    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(Error::Config(
-            "a token consists of printable ASCII characters without spaces, and is not empty".to_owned(),
-        ));
-    }
+    let token = parse::token(token).map_err(|Invalid(why)| Error::Config(why))?;
     let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
         .map_err(|_| Error::Config("the token cannot stand in a header".to_owned()))?;
     value.set_sensitive(true);

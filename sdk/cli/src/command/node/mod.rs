@@ -53,7 +53,7 @@ async fn register(client: &Client, args: NodeRegisterArgs, output: Output) -> Re
     let body = NodeRegister {
         weight: args.weight,
         health_path: args.health_path,
-        metadata: metadata(args.metadata)?,
+        metadata: metadata(args.metadata.concat())?,
         ttl_seconds: args.ttl,
         zone: args.zone,
         if_revision: args.condition.if_revision,
@@ -147,7 +147,11 @@ async fn drain(
 }
 
 async fn update(client: &Client, args: NodeUpdateArgs, output: Output) -> Result<(), CommandError> {
-    let pairs = if args.no_meta || !args.metadata.is_empty() { Some(metadata(args.metadata)?) } else { None };
+    let pairs = if args.no_meta || !args.metadata.is_empty() {
+        Some(metadata(args.metadata.concat())?)
+    } else {
+        None
+    };
     let node = find(client, args.ns, &args.address).await?;
     let body = NodeUpdate {
         weight: args.weight.map(OrDefault::value),
