@@ -17,7 +17,7 @@ use clap::Args;
 use kenger_sdk::{Client, KeepOptions, RegistrationPhase, RegistrationStatus};
 use kenger_types::api::NodeRegister;
 use kenger_types::metadata::VERSION_KEY;
-use kenger_types::{Host, Metadata, NamespaceName, Port, Weight};
+use kenger_types::{Host, Metadata, NamespaceName, Port, Weight, parse};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -46,7 +46,7 @@ pub(crate) struct DemoServiceArgs {
     #[arg(long, default_value = "100")]
     weight: Weight,
     /// The address to listen on
-    #[arg(long, value_name = "ADDRESS:PORT")]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse::socket_address)]
     listen: SocketAddr,
     /// The host to register; by default the address to listen on
     #[arg(long)]
@@ -55,7 +55,7 @@ pub(crate) struct DemoServiceArgs {
     #[arg(long, default_value = "demo")]
     namespace: NamespaceName,
     /// The URLs of the members, separated by commas
-    #[arg(long, value_delimiter = ',', required = true)]
+    #[arg(long, required = true)]
     registry: Vec<String>,
     /// A file with the token of the registry
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
@@ -136,14 +136,10 @@ async fn ready(State(service): State<Arc<Service>>) -> (StatusCode, &'static str
 
 fn client(args: &DemoServiceArgs) -> Result<Client, BoxError> {
     let token = match &args.token_file {
-        Some(file) => {
-            let text =
-                std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
-            Some(text.trim().to_owned())
-        }
+        Some(file) => Some(parse::token_file(file)?),
         None => args.token.clone(),
     };
-    let builder = Client::builder().endpoints(args.registry.iter().cloned());
+    let builder = Client::builder().endpoints(args.registry.iter().flat_map(|list| parse::items(list)));
     Ok(token.into_iter().fold(builder, |builder, token| builder.token(token)).build()?)
 }
 

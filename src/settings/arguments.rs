@@ -7,6 +7,7 @@ use std::marker::PhantomData;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use kenger_types::parse;
 
 use super::gateway::Gateway;
 use super::member::Member;
@@ -59,7 +60,7 @@ impl<P: Program> Arguments<P> {
         let mut environment = source::environment();
         let path = self.file.clone().or_else(|| environment.remove(&file_variable::<P>()));
         let file = path.map_or(Ok(BTreeMap::new()), |path| {
-            file::read(&path).map_err(|error| Mistakes(vec![format!("config: {path}: {error}")]))
+            file::read(parse::trim(&path)).map_err(|error| Mistakes(vec![format!("config: {error}")]))
         })?;
         load::<P>(Given { flags: self.flags.clone(), environment, file })
     }

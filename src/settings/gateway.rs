@@ -1,22 +1,22 @@
 //! Settings of `kenger gateway`.
 
 use std::collections::HashSet;
-use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use kenger_api::token;
 use kenger_gateway::Config;
 use kenger_gateway::config::{ATTEMPTS_MAX, ForwardedTrust, HealthConfig, ListenerConfig, ProxyConfig};
 use kenger_sdk::Endpoint;
 use kenger_types::NamespaceName;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
+use kenger_types::parse::socket_address;
 use serde::Deserialize;
 
 use super::program::Program;
 use super::reader::source::Source;
-use super::reader::{Reader, parse};
+use super::reader::{Reader, is_off, parse};
+use super::token;
 
 const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(86_400);
 const WORKERS_MAX: usize = 1_024;
@@ -26,8 +26,6 @@ const HEADER_BYTES: RangeInclusive<usize> = 8 << 10..=1 << 20;
 const HEADER_LINES: RangeInclusive<usize> = 100..=10_000;
 /// The cache of all gateways of a directory in release 0.1.
 const CACHE_FILE_BEFORE: &str = "kenger-gateway.cache";
-/// Turns the cache off.
-const OFF: &str = "off";
 
 /// `kenger gateway`.
 #[derive(Debug, Clone)]
@@ -50,7 +48,9 @@ impl Program for Gateway {
         r.group("Addresses");
         config.listeners = listeners(r);
         config.admin =
-            r.setting("admin").help("Address of the admin API").or(config.admin, "IP:PORT", address);
+            r.setting("admin")
+                .help("Address of the admin API")
+                .or(config.admin, "IP:PORT", |text| Ok(socket_address(text)?));
 
         r.group("Registry");
         config.name = r
@@ -84,7 +84,7 @@ impl Program for Gateway {
         client.header_bytes_max = r
             .setting("header_bytes_max")
             .help("Largest head of a request or a response, in bytes")
-            .number(HEADER_BYTES, client.header_bytes_max);
+            .size(HEADER_BYTES, client.header_bytes_max);
         client.header_lines_max = r
             .setting("header_lines_max")
             .help("Most header lines of a request or a response")
@@ -95,10 +95,6 @@ impl Program for Gateway {
     }
 }
 
-fn address(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| format!("{text:?} is not IP:PORT, such as 127.0.0.1:8081 or [::]:8081"))
-}
-
 fn listeners(r: &mut Reader) -> Vec<ListenerConfig> {
     let listener = |text: &str| {
         let (address_text, namespace) = text
@@ -106,7 +102,7 @@ fn listeners(r: &mut Reader) -> Vec<ListenerConfig> {
             .ok_or_else(|| format!("{text:?} is not IP:PORT=NAMESPACE, such as 0.0.0.0:18080=web"))?;
         let namespace = namespace.trim().parse::<NamespaceName>();
         let namespace = namespace.map_err(|error| format!("{text:?}: {error}"))?;
-        Ok(ListenerConfig { address: address(address_text.trim())?, namespace })
+        Ok(ListenerConfig { address: socket_address(address_text)?, namespace })
     };
     let listeners = r
         .setting("listen")
@@ -143,14 +139,12 @@ fn registry(r: &mut Reader, config: &mut Config) {
     if !endpoints.is_empty() {
         config.registry.endpoints = endpoints;
     }
-    config.registry.token = r
-        .setting("token")
-        .help(
-            "Token for the registry, with the role gateway. Other processes of the machine can see a \
-             flag: prefer the variable or the file",
-        )
-        .secret()
-        .optional("TOKEN", |text| token::check(text).map(|()| text.to_owned()));
+    config.registry.token = token::read(
+        r,
+        "KENGER_GATEWAY_TOKEN",
+        "Registry token with the gateway role. Flags are visible to other processes: prefer the variable or a \
+         file",
+    );
     // Several gateways may be started in one directory.
     let default_file = config.listeners.first().map_or_else(String::new, |listener| {
         let ip = listener.address.ip().to_string().replace(':', "_");
@@ -167,7 +161,7 @@ fn registry(r: &mut Reader, config: &mut Config) {
             "" => Err("must not be empty; off turns the cache off".to_owned()),
             path => Ok(path.to_owned()),
         });
-    config.cache_file = (file != OFF).then(|| PathBuf::from(file));
+    config.cache_file = (!is_off(&file)).then(|| PathBuf::from(file));
     if r.source("cache_file") == Source::Default {
         config.cache_file_before = Some(PathBuf::from(CACHE_FILE_BEFORE));
     }
@@ -196,7 +190,7 @@ fn health(r: &mut Reader, default: &HealthConfig) -> HealthConfig {
         panic_percent: r
             .setting("health_panic_percent")
             .help("Percentage of healthy weight in a namespace below which unhealthy nodes get requests, too")
-            .number(0..=100, default.panic_percent),
+            .percent(default.panic_percent),
         slow_start: r
             .setting("slow_start")
             .help("Time until a node that joins others gets its full share of requests; 0s for at once")

@@ -1,5 +1,7 @@
 //! Settings of the log, which all programs have.
 
+use kenger_types::parse;
+
 use super::reader::Reader;
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
@@ -45,16 +47,37 @@ pub(super) fn read(r: &mut Reader) -> LogConfig {
     }
 }
 
-/// Checks the levels, because the filter's own parser takes a misspelt level for the name of a module.
+/// Validates and normalizes a filter, because `tracing-subscriber` takes an unknown level for a module name.
 fn filter(text: &str) -> Result<String, String> {
-    for directive in text.split(',').map(str::trim) {
-        let (module, level) = directive.split_once('=').unwrap_or(("kenger", directive));
-        let is_module = module
-            .split("::")
-            .all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_'));
-        if !LEVELS.contains(&level) || !is_module {
-            return Err(format!("{directive:?} is neither one of {} nor MODULE=LEVEL", LEVELS.join(", ")));
-        }
+    let directives = parse::items(text).map(|text| {
+        directive(text)
+            .ok_or_else(|| format!("{text:?} is neither one of {} nor MODULE=LEVEL", LEVELS.join(", ")))
+    });
+    Ok(directives.collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+fn directive(text: &str) -> Option<String> {
+    let Some((module, name)) = text.split_once('=') else { return level(text).map(str::to_owned) };
+    let module = parse::trim(module);
+    let is_identifier =
+        |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+    module.split("::").all(is_identifier).then_some(format!("{module}={}", level(name)?))
+}
+
+fn level(text: &str) -> Option<&'static str> {
+    // The name in Python and syslog.
+    if parse::is_keyword(text, "warning") {
+        return Some("warn");
     }
-    Ok(text.to_owned())
+    LEVELS.into_iter().find(|level| parse::is_keyword(text, level))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_is_normalized() {
+        assert_eq!(filter("WARNING, kenger::run = Debug,").unwrap(), "warn,kenger::run=debug");
+    }
 }

@@ -4,7 +4,8 @@ mod address;
 mod tokens;
 
 use std::cmp::Ordering;
-use std::fs;
+use std::error::Error;
+use std::fs::File;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,11 +16,12 @@ use kenger_cluster::config::{Compaction, LeaseTimes, StaticMember, StoreKind, Ti
 use kenger_cluster::{Env, MemberConfig};
 use kenger_sdk::Endpoint;
 use kenger_types::limits::WEIGHT_MAX;
+use kenger_types::parse::{decode, read_bytes};
 use kenger_types::{Host, MemberId, Weight};
 
 use super::program::Program;
 use super::reader::source::Source;
-use super::reader::{Reader, parse};
+use super::reader::{Reader, is_off, non_empty, parse};
 use address::MemberTable;
 
 /// The secret of members that trust every peer. It is the same in all releases, and not empty, because a member
@@ -138,16 +140,12 @@ fn secrets(r: &mut Reader) -> (Option<String>, Option<String>) {
              Other processes of the machine can see a flag: prefer a file or the variable",
         )
         .secret()
-        .optional("SECRET", text);
+        .optional("SECRET", non_empty);
     let secret_file = r
         .setting("peer_secret_file")
         .help("File with the peer secret. White space around it is ignored")
-        .optional("FILE", text);
+        .optional("FILE", non_empty);
     (secret, secret_file)
-}
-
-fn text(text: &str) -> Result<String, String> {
-    if text.is_empty() { Err("must not be empty".to_owned()) } else { Ok(text.to_owned()) }
 }
 
 /// Reads the settings of the API. Also returns its address, and whether it serves clients without a token.
@@ -166,7 +164,7 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
         .switch(default.auto_create_namespace);
 
     r.group("Access");
-    let mut written = tokens::read(r);
+    let (mut written, token_file) = tokens::read(r);
     let is_open = r
         .setting("insecure_no_auth")
         .help("Accept all clients without a token and all peers without a secret, only for trying out")
@@ -177,6 +175,7 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
         .help("Serve /metrics without a token")
         .reloaded()
         .switch(default.metrics_without_token);
+    tokens::add_from_file(r, &mut written, token_file, is_open);
     tokens::ignore_variable_of_clients(
         r,
         &mut written,
@@ -186,7 +185,10 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
     if is_open && !tokens.is_empty() {
         r.wrong("insecure_no_auth", "tokens are given, too, but would not be checked: remove one of both");
     }
-    if !is_open && tokens.is_empty() && !r.is_wrong("tokens") && !r.is_wrong("insecure_no_auth") {
+    if !is_open
+        && tokens.is_empty()
+        && !["tokens", "token_file", "insecure_no_auth"].iter().any(|key| r.is_wrong(key))
+    {
         r.wrong("token", "give at least one token; only --insecure-no-auth needs none");
     }
     let registration = registration(r);
@@ -219,7 +221,7 @@ fn registration(r: &mut Reader) -> RegistrationLimits {
         .setting("register_metadata_bytes_max")
         .help("Most metadata of all nodes in a namespace together, in bytes")
         .reloaded()
-        .number(0..=u64::MAX, 4 << 20);
+        .size(0..=u64::MAX, 4 << 20);
     let weight_max = Weight::try_from(i64::from(weight_max)).unwrap_or(Weight::MAX);
     RegistrationLimits { hosts, weight_max, nodes_max, metadata_bytes_max }
 }
@@ -229,7 +231,7 @@ fn storage(r: &mut Reader) -> (PathBuf, StoreKind, Compaction, usize) {
     let data_dir = r
         .setting("data_dir")
         .help("Directory for all data of this member, on a local disk. Each member needs its own")
-        .optional("DIR", text);
+        .optional("DIR", non_empty);
     if data_dir.is_none() {
         r.wrong("data_dir", "is needed: the directory for all data of this member");
     }
@@ -261,12 +263,13 @@ fn backups(r: &mut Reader) -> Option<Schedule> {
     let directory = r
         .setting("backup_dir")
         .help("Write backups of the whole state to this directory. Members may share it")
-        .optional("DIR", text);
+        .optional("DIR", non_empty);
     let interval = r.setting("backup_interval").help("Time between two backups").time(BACKUP_INTERVALS, DAY);
     let keep = r
         .setting("backup_keep")
         .help("Backups of this member that are kept. Older ones are removed")
         .number(1..=BACKUPS_MAX, 7);
+    let directory = directory.filter(|directory| !is_off(directory));
     directory.map(|directory| Schedule { directory: directory.into(), interval, keep })
 }
 
@@ -389,8 +392,8 @@ fn peer_secret(
             return Vec::new();
         }
         (Some(secret), file) if file.is_none() || order == Ordering::Greater => ("peer_secret", secret),
-        (_, Some(path)) => match fs::read_to_string(&path) {
-            Ok(secret) => ("peer_secret_file", secret.trim().to_owned()),
+        (_, Some(path)) => match read_secret(&path) {
+            Ok(secret) => ("peer_secret_file", secret),
             Err(error) => {
                 r.wrong("peer_secret_file", &format!("{path}: {error}"));
                 return Vec::new();
@@ -412,4 +415,12 @@ fn peer_secret(
         r.wrong(key, &format!("must have {min} to {max} bytes, not {}", secret.len()));
     }
     secret.into_bytes()
+}
+
+/// Keeps a UTF-8 byte order mark, which is part of the secret for peers of release 0.3 and earlier. The
+/// handshake ignores it between newer members.
+fn read_secret(path: &str) -> Result<String, Box<dyn Error>> {
+    let bytes = read_bytes(File::open(path)?)?;
+    let text = str::from_utf8(&bytes).map(Into::into).or_else(|_| decode(&bytes))?;
+    Ok(text.trim().to_owned())
 }

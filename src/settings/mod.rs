@@ -17,6 +17,7 @@ mod reader;
 #[cfg(test)]
 mod reference;
 mod run;
+mod token;
 
 pub(crate) use arguments::Arguments;
 pub(crate) use gateway::Gateway;

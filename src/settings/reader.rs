@@ -6,17 +6,22 @@ pub(super) mod names;
 pub(super) mod setting;
 pub(super) mod source;
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-use humantime::parse_duration;
+use kenger_types::{Share, parse};
 use serde::de::DeserializeOwned;
 
 use names::nearest;
 use setting::{InForce, Kind, Setting};
 use source::{Content, Given, Source, Value};
+
+/// A duration without a unit that is this many times the default was probably meant as milliseconds, the unit of
+/// such settings in etcd and OpenResty.
+const IMPLAUSIBLE_SECONDS_FACTOR: u32 = 50;
 
 /// Reads one configuration. The caller must ask for each setting exactly once, whatever the values of the
 /// others are. Otherwise flags and help text would lack some settings.
@@ -222,14 +227,49 @@ impl Entry<'_> {
         self.read(name, parse, default)
     }
 
+    /// Reads `KEY=VALUE` pairs. The file may have them as a table of strings.
+    pub(super) fn pairs(mut self) -> Vec<(String, String)> {
+        self.setting.kind = Kind::Repeated;
+        self.values.retain(|value| !matches!(&value.content, Content::Table(table) if table.is_empty()));
+        let text = |table: BTreeMap<String, String>| {
+            let pairs = table.iter().map(|(key, value)| format!("{key}={}", value.replace(',', "\\,")));
+            // The space keeps a backslash at the end of a value from escaping the separator.
+            pairs.collect::<Vec<_>>().join(" , ")
+        };
+        self.tables(text).read("LIST", |text| Ok(parse::pairs(text)?), None).concat()
+    }
+
     pub(super) fn time(self, allowed: RangeInclusive<Duration>, default: Duration) -> Duration {
         let parse = |text: &str| {
-            parse_duration(text).ok().filter(|time| allowed.contains(time)).ok_or_else(|| {
-                let (min, max) = (time_text(*allowed.start()), time_text(*allowed.end()));
-                format!("{text:?} is not a time from {min} to {max}, like 500ms, 30s or 2m")
-            })
+            let time = duration(text, &allowed)?;
+            let has_unit = text.ends_with(char::is_alphabetic);
+            if !has_unit && !default.is_zero() && time >= default * IMPLAUSIBLE_SECONDS_FACTOR {
+                return Err(format!("{text:?} is ambiguous: write {text}ms or {text}s"));
+            }
+            Ok(time)
         };
         self.read("TIME", parse, Some(time_text(default))).pop().unwrap_or(default)
+    }
+
+    /// Reads a number of bytes.
+    pub(super) fn size<N>(self, allowed: RangeInclusive<N>, default: N) -> N
+    where
+        N: Copy + Display + TryFrom<u64> + PartialOrd,
+    {
+        self.or(default, "SIZE", |text| {
+            N::try_from(parse::size(text)?).ok().filter(|size| allowed.contains(size)).ok_or_else(|| {
+                format!("{text:?} is not a size from {} to {} bytes", allowed.start(), allowed.end())
+            })
+        })
+    }
+
+    /// Reads a whole percentage.
+    pub(super) fn percent<N: Display + TryFrom<u16>>(self, default: N) -> N {
+        self.or(default, "PERCENT", |text| {
+            let share = text.parse::<Share>().ok().filter(|share| share.get().is_multiple_of(100));
+            let percent = share.and_then(|share| N::try_from(share.get() / 100).ok());
+            percent.ok_or_else(|| format!("{text:?} is not a whole percentage from 0 to 100"))
+        })
     }
 
     pub(super) fn number<N>(self, allowed: RangeInclusive<N>, default: N) -> N
@@ -237,7 +277,7 @@ impl Entry<'_> {
         N: Copy + Display + FromStr + PartialOrd,
     {
         self.or(default, "N", |text| {
-            text.parse().ok().filter(|number| allowed.contains(number)).ok_or_else(|| {
+            parse::integer(text).filter(|number| allowed.contains(number)).ok_or_else(|| {
                 format!("{text:?} is not a whole number from {} to {}", allowed.start(), allowed.end())
             })
         })
@@ -246,24 +286,16 @@ impl Entry<'_> {
     /// Reads `true` or `false`. The flag can stand alone for `true`.
     pub(super) fn switch(mut self, default: bool) -> bool {
         self.setting.kind = Kind::Switch;
-        self.or(default, "true|false", |text| match text {
-            // Release 0.1 had `on` and `off` for gateways.
-            "true" | "on" => Ok(true),
-            "false" | "off" => Ok(false),
-            _ => Err(format!("{text:?} is neither true nor false")),
-        })
+        self.or(default, "true|false", |text| Ok(parse::boolean(text)?))
     }
 
     /// Reads one of the names in `choices`.
     pub(super) fn choice<T: Copy + PartialEq>(self, choices: &[(&str, T)], default: T) -> T {
-        let names = |separator| choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(separator);
-        let parse = |text: &str| {
-            let found = choices.iter().find(|(name, _)| *name == text).map(|(_, choice)| *choice);
-            found.ok_or_else(|| format!("{text:?} is not one of {}", names(", ")))
-        };
+        let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
+        let parse = |text: &str| Ok(parse::keyword(text, choices)?);
         let default_name =
             choices.iter().find(|(_, choice)| *choice == default).map(|(name, _)| (*name).into());
-        self.read(&names("|"), parse, default_name).pop().unwrap_or(default)
+        self.read(&names.join("|"), parse, default_name).pop().unwrap_or(default)
     }
 
     /// Returns the values of all sources as they were written. The caller must pass the values in force to
@@ -292,9 +324,9 @@ impl Entry<'_> {
                 continue;
             };
             let parts =
-                if setting.kind == Kind::List { text.split(',').collect() } else { vec![text.as_str()] };
+                if setting.kind == Kind::List { parse::items(text).collect() } else { vec![text.as_str()] };
             for part in parts {
-                let part = if setting.is_secret { part } else { part.trim() };
+                let part = if setting.is_secret { part } else { parse::trim(part) };
                 // `source::environment` writes this character in place of bytes that are not UTF-8.
                 let is_text = !part.contains(char::REPLACEMENT_CHARACTER);
                 match if is_text { parse(part) } else { Err("is not UTF-8".to_owned()) } {
@@ -305,7 +337,7 @@ impl Entry<'_> {
             }
         }
         if let Some(first) = winners.first() {
-            if setting.kind != Kind::List && winners.len() > 1 {
+            if matches!(setting.kind, Kind::One | Kind::Switch) && winners.len() > 1 {
                 reader.report(setting.key, "takes one value, not a list", Some(&first.place));
             }
             let text = if setting.is_secret { "…".to_owned() } else { texts.join(",") };
@@ -348,6 +380,27 @@ fn joined(values: &[Value]) -> String {
 fn time_text(time: Duration) -> String {
     humantime::format_duration(time).to_string().replace(' ', "")
 }
+
+/// Parses a duration within a range.
+pub(super) fn duration(text: &str, allowed: &RangeInclusive<Duration>) -> Result<Duration, String> {
+    let duration = parse::duration(text)?;
+    if !allowed.contains(&duration) {
+        let min = time_text(*allowed.start());
+        let max = time_text(*allowed.end());
+        return Err(format!("{text:?} is not a duration from {min} to {max}"));
+    }
+    Ok(duration)
+}
+
+pub(super) fn non_empty(text: &str) -> Result<String, String> {
+    if text.is_empty() { Err("must not be empty".to_owned()) } else { Ok(text.to_owned()) }
+}
+
+/// Returns true if a path disables its feature: `cache_file = false` does not name a file.
+pub(super) fn is_off(path: &str) -> bool {
+    ["off", "false", "no", "none"].iter().any(|keyword| parse::is_keyword(path, keyword))
+}
+
 /// Parses a value whose type has good error messages.
 pub(super) fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error: T::Err| error.to_string())

@@ -1,12 +1,9 @@
 //! Settings of `kenger run`. The names of most variables come from `kengerkit`, the Python client.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use humantime::parse_duration;
-use kenger_api::token;
 use kenger_sdk::Endpoint;
 use kenger_types::api::NodeRegister;
 use kenger_types::metadata::VERSION_KEY;
@@ -14,9 +11,12 @@ use kenger_types::{HealthPath, Host, Metadata, NamespaceName, Port, Weight, Zone
 
 use super::program::Program;
 use super::reader::source::Source;
-use super::reader::{Reader, parse};
+use super::reader::{Reader, duration, parse};
+use super::token;
 
 const REGISTRY_DEFAULT: &str = "http://127.0.0.1:5000";
+const HEARTBEAT_INTERVALS: RangeInclusive<Duration> =
+    Duration::from_millis(1)..=Duration::from_secs(7 * 86_400);
 const DRAIN_DEFAULT: Duration = Duration::from_secs(5);
 const DRAIN_TIMES: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3_600);
 
@@ -80,13 +80,15 @@ impl Program for Run {
             )
             .default_text("that of the namespace, `/api/status` unless changed")
             .optional("PATH", parse);
-        let version =
-            r.setting("version").help("Version of the program, for canary release").optional("VERSION", text);
+        let version = r
+            .setting("version")
+            .help("Version of the program, for canary release")
+            .optional("VERSION", parse::<String>);
         let meta = r
             .setting("meta")
             .variable("KENGER_REGISTRY_METADATA")
             .help("More metadata, as KEY=VALUE separated by commas. The flag can be repeated")
-            .list("LIST", pair);
+            .pairs();
         let zone = r.setting("zone").help("Availability zone or machine room").optional("ZONE", parse);
 
         let (registry, token) = registry(r);
@@ -94,7 +96,7 @@ impl Program for Run {
             .setting("heartbeat_interval")
             .help("Time from one heartbeat to the next. A number without a unit means seconds")
             .default_text("a third of the node's time to live")
-            .optional("TIME", interval);
+            .optional("TIME", |text| duration(text, &HEARTBEAT_INTERVALS));
         let drain = r
             .setting("drain")
             .variable("KENGER_REGISTRY_DRAIN_TIMEOUT")
@@ -103,7 +105,7 @@ impl Program for Run {
                  without a unit means seconds",
             )
             .default_text("5s")
-            .optional("TIME", drain_time)
+            .optional("TIME", |text| duration(text, &DRAIN_TIMES))
             .unwrap_or(DRAIN_DEFAULT);
 
         for (key, example) in [("namespace", "web"), ("port", "8080")] {
@@ -111,7 +113,12 @@ impl Program for Run {
                 r.wrong(key, &format!("is needed, such as {example}"));
             }
         }
-        let mut pairs: BTreeMap<_, _> = meta.into_iter().collect();
+        let mut pairs = BTreeMap::new();
+        for (key, value) in meta {
+            if pairs.insert(key.clone(), value).is_some() {
+                r.warnings.push(format!("meta has the key {key:?} twice; the last value is used"));
+            }
+        }
         pairs.extend(version.map(|version| (VERSION_KEY.to_owned(), version)));
         let metadata = Metadata::try_from(pairs).map_err(|error| r.wrong("meta", &error.to_string())).ok();
         Some(RunConfig {
@@ -139,53 +146,14 @@ fn registry(r: &mut Reader) -> (Vec<Endpoint>, Option<String>) {
         .help("API addresses of the members, separated by commas, such as http://192.0.2.1:5000")
         .default_text(REGISTRY_DEFAULT)
         .list("LIST", parse::<Endpoint>);
-    let token = r
-        .setting("token")
-        .variable("KENGER_TOKEN")
-        .help(
-            "Token for the registry, with the role register. Other processes of the machine can see a \
-             flag, and the program gets the variable: prefer a file",
-        )
-        .secret()
-        .optional("TOKEN", checked_token);
-    let token_file = r
-        .setting("token_file")
-        .variable("KENGER_TOKEN_FILE")
-        .help("File with the token, read once at the start. White space around it is ignored")
-        .optional("FILE", |path| {
-            let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-            checked_token(text.trim())
-        });
+    let token = token::read(
+        r,
+        "KENGER_TOKEN",
+        "Registry token with the register role. Flags are visible to other processes, and the program inherits \
+         the variable: prefer a file",
+    );
     if registry.is_empty() {
         registry.extend(parse::<Endpoint>(REGISTRY_DEFAULT));
     }
-    (registry, if r.source("token_file") > r.source("token") { token_file } else { token })
-}
-
-fn text(text: &str) -> Result<String, String> {
-    Ok(text.to_owned())
-}
-
-fn pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or_else(|| format!("{text:?} is not KEY=VALUE"))?;
-    Ok((key.to_owned(), value.to_owned()))
-}
-
-fn checked_token(text: &str) -> Result<String, String> {
-    token::check(text).map(|()| text.to_owned())
-}
-
-/// `kengerkit` reads numbers of seconds from the same variables.
-fn time(text: &str) -> Option<Duration> {
-    text.parse().map(Duration::from_secs).ok().or_else(|| parse_duration(text).ok())
-}
-
-fn interval(text: &str) -> Result<Duration, String> {
-    let interval = time(text).filter(|interval| !interval.is_zero());
-    interval.ok_or_else(|| format!("{text:?} is not a time above zero, like 10 or 10s"))
-}
-
-fn drain_time(text: &str) -> Result<Duration, String> {
-    let time = time(text).filter(|time| DRAIN_TIMES.contains(time));
-    time.ok_or_else(|| format!("{text:?} is not a time up to one hour, like 5 or 5s"))
+    (registry, token)
 }

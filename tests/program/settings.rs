@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::support::{EXIT_UNAVAILABLE, EXIT_USAGE, kenger, text};
+use crate::support::{EXIT_UNAVAILABLE, EXIT_USAGE, encodings, kenger, text};
 
 const OK: i32 = 0;
 
 /// Arguments that are enough for a valid configuration.
 const SERVE: &[&str] = &["serve", "--data-dir", "/nonexistent/kenger", "--token", "geheim-token"];
 const GATEWAY: &[&str] = &["gateway", "--listen", "127.0.0.1:18080=demo"];
+const RUN: &[&str] = &["run", "--ns", "web", "--port", "8080"];
 
 struct Output {
     code: i32,
@@ -51,7 +52,7 @@ struct File {
 }
 
 impl File {
-    fn new(contents: &str) -> Self {
+    fn new(contents: &(impl AsRef<[u8]> + ?Sized)) -> Self {
         let directory = TempDir::new().unwrap();
         let path = directory.path().join("kenger.toml");
         std::fs::write(&path, contents).unwrap();
@@ -80,8 +81,8 @@ const WRONG_VALUES: &[(&[&str], &str, &str, &str)] = &[
     (SERVE, "store", "mysql", "store: \"mysql\" is not one of sled, redb"),
     (SERVE, "peer-secret", "short", "peer_secret: must have 16 to 4096 bytes, not 5"),
     (SERVE, "peer-secret-file", "/nonexistent/secret", "peer_secret_file: /nonexistent/secret: No such file"),
-    (SERVE, "heartbeat-interval", "100", "heartbeat_interval: \"100\" is not a time from 10ms to 1m"),
-    (SERVE, "heartbeat-interval", "-1s", "heartbeat_interval: \"-1s\" is not a time"),
+    (SERVE, "heartbeat-interval", "100", "heartbeat_interval: \"100\" is not a duration from 10ms to 1m"),
+    (SERVE, "heartbeat-interval", "-1s", "heartbeat_interval: \"-1s\" is not a duration"),
     (
         SERVE,
         "election-timeout-min",
@@ -94,7 +95,7 @@ const WRONG_VALUES: &[(&[&str], &str, &str, &str)] = &[
         "500ms",
         "election_timeout_max: 500ms is not longer than election_timeout_min",
     ),
-    (SERVE, "node-ttl", "0s", "node_ttl: \"0s\" is not a time from 100ms to 7days, like 500ms, 30s or 2m"),
+    (SERVE, "node-ttl", "0s", "node_ttl: \"0s\" is not a duration from 100ms to 7days"),
     (SERVE, "node-delete-after", "30s", "node_delete_after: 30s is not longer than node_ttl, 30s"),
     (SERVE, "lease-tick", "30s", "lease_tick: 30s is not shorter than node_ttl, 30s"),
     (SERVE, "snapshot-after-entries", "0", "snapshot_after_entries: \"0\" is not a whole number from 1"),
@@ -107,7 +108,7 @@ const WRONG_VALUES: &[(&[&str], &str, &str, &str)] = &[
         "10001",
         "register_weight_max: \"10001\" is not a whole number from 0 to 10000",
     ),
-    (SERVE, "auto-create-namespace", "yes", "auto_create_namespace: \"yes\" is neither true nor false"),
+    (SERVE, "auto-create-namespace", "maybe", "auto_create_namespace: \"maybe\" is neither true nor false"),
     (SERVE, "tokens", "a,with space", "tokens: a token has"),
     (SERVE, "log-format", "xml", "log_format: \"xml\" is not one of text, json"),
     (GATEWAY, "log-level", "loud", "log_level: \"loud\" is neither one of off, error,"),
@@ -122,8 +123,11 @@ const WRONG_VALUES: &[(&[&str], &str, &str, &str)] = &[
     (GATEWAY, "workers", "0", "workers: \"0\" is not a whole number from 1 to 1024"),
     (GATEWAY, "attempts-max", "9", "attempts_max: \"9\" is not a whole number from 1 to 8"),
     (GATEWAY, "forwarded", "maybe", "forwarded: \"maybe\" is not one of append, keep, replace"),
-    (GATEWAY, "health-checks", "yes", "health_checks: \"yes\" is neither true nor false"),
-    (GATEWAY, "health-interval", "5", "health_interval: \"5\" is not a time from 1ms to 1day"),
+    (GATEWAY, "health-checks", "maybe", "health_checks: \"maybe\" is neither true nor false"),
+    (GATEWAY, "health-interval", "2000", "health_interval: \"2000\" is ambiguous: write 2000ms or 2000s"),
+    (GATEWAY, "slow-start", "5M", "slow_start: \"5M\" is ambiguous"),
+    (GATEWAY, "header-bytes-max", "2M", "header_bytes_max: \"2M\" is not a size from"),
+    (GATEWAY, "token-file", "/nonexistent/token", "token_file: /nonexistent/token: No such file"),
     (GATEWAY, "health-timeout", "6s", "health_timeout: 6s is longer than health_interval, 5s"),
 ];
 
@@ -151,9 +155,7 @@ fn all_mistakes_are_reported_together_with_their_places() {
     let output =
         run(&["serve", "--node-ttl", "soon", "--config", file.path()], &[("KENGER_FEED_RING", "-1")]);
     assert_eq!(output.code, EXIT_USAGE, "{}", output.errors);
-    output.reports(
-        "node_ttl: \"soon\" is not a time from 100ms to 7days, like 500ms, 30s or 2m (flag --node-ttl)",
-    );
+    output.reports("node_ttl: \"soon\" is not a duration such as 500ms, 30s or 1h30m (flag --node-ttl)");
     output.reports(
         "feed_ring: \"-1\" is not a whole number from 1 to 1000000 (environment variable KENGER_FEED_RING)",
     );
@@ -179,6 +181,16 @@ fn a_setting_has_the_same_name_and_syntax_as_flag_as_variable_and_in_the_file() 
         serve("register_hosts", "10.0.0.0/8,*.example", "[\"10.0.0.0/8\", \"*.example\"]"),
         serve("members", "1=a:1@a:2", "[{ id = 1, peer = \"a:1\", api = \"a:2\" }]"),
         gateway("health_interval", "10s", "\"10s\""),
+        serve("node_ttl", "60", "60"),
+        serve("log_level", "INFO", "\"INFO\""),
+        serve("store", "Redb", "\"Redb\""),
+        serve("feed_ring", "10_000", "\"10_000\""),
+        serve("metrics_without_token", "1", "1"),
+        serve("members", "1=a:1@http://a:2", "[{ id = 1, peer = \"a:1\", api = \"http://a:2\" }]"),
+        gateway("header_bytes_max", "64KiB", "\"64KiB\""),
+        gateway("health_panic_percent", "30%", "\"30%\""),
+        gateway("admin", "localhost:8081", "\"localhost:8081\""),
+        (RUN, "KENGER_REGISTRY_", "version", "1.10", "1.10"),
         gateway("workers", "3", "3"),
         gateway("health_checks", "false", "false"),
         gateway("registry", "http://a:1,http://b:1", "[\"http://a:1\", \"http://b:1\"]"),
@@ -194,6 +206,45 @@ fn a_setting_has_the_same_name_and_syntax_as_flag_as_variable_and_in_the_file() 
         with_file.shows(&format!("{key} = {value} ({})", file.line(1)));
         assert_eq!((with_flag.code, with_variable.code, with_file.code), (OK, OK, OK));
     }
+}
+
+#[test]
+fn all_commands_read_files_in_all_encodings() {
+    for (settings, secret) in encodings("log_level = 'warn'").iter().zip(&encodings("geheim-geheim-geheim")) {
+        let settings = File::new(settings);
+        let secret = File::new(secret);
+        let serve = ["serve", "--data-dir", "d", "--peer-secret-file", secret.path()];
+        for valid in [&serve, GATEWAY, RUN] {
+            let output = check(valid, &["--config", settings.path(), "--token-file", secret.path()], &[]);
+            output.shows(&format!("log_level = warn ({})", settings.line(1)));
+        }
+    }
+}
+
+#[test]
+fn all_commands_accept_a_token_with_a_trailing_newline() {
+    for valid in [SERVE, GATEWAY, RUN] {
+        let output = check(valid, &["--token", "geheim\r\n"], &[]);
+        assert_eq!(output.code, OK, "{}", output.errors);
+    }
+}
+
+#[test]
+fn the_token_file_of_a_client_does_not_add_an_admin_token() {
+    let file = File::new("geheim-client\n");
+    let variables = [("KENGER_TOKEN_FILE", file.path())];
+    let output = check(SERVE, &[], &variables);
+    output.shows("tokens is not set");
+    output.reports("KENGER_TOKEN_FILE is ignored");
+
+    let alone = check(&["serve", "--data-dir", "d"], &[], &variables);
+    alone.shows(&format!("tokens = \"token-1\", role admin ({})", file.path()));
+}
+
+#[test]
+fn metadata_may_be_a_table() {
+    let file = File::new("meta = { dn = 'cn=a,ou=b' }\n");
+    check(RUN, &["--config", file.path()], &[]).shows(&format!(r"meta = dn=cn=a\,ou=b ({})", file.line(1)));
 }
 
 #[test]
@@ -371,11 +422,11 @@ fn kenger_run_has_the_variables_of_kengerkit_and_kengerctl() {
     }
 
     let file = File::new("geheim-file\n");
-    let flags = ["--token-file", file.path(), "--meta", "a=1,b", "--heartbeat-interval", "0"];
+    let flags = ["--token-file", file.path(), "--meta", "b", "--heartbeat-interval", "0"];
     let output = check(&["run"], &flags, &variables);
     assert_eq!(output.code, EXIT_USAGE);
     output.reports("meta: \"b\" is not KEY=VALUE (flag --meta)");
-    output.reports("heartbeat_interval: \"0\" is not a time above zero, like 10 or 10s");
+    output.reports("heartbeat_interval: \"0\" is not a duration from 1ms");
     assert_eq!(output.errors.lines().count(), 3, "{}", output.errors);
 }
 

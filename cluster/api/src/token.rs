@@ -5,12 +5,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use kenger_types::NamespaceName;
+use kenger_types::{NamespaceName, parse};
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
 
-/// Limits the length of the header line.
-pub const TOKEN_MAX_BYTES: usize = 512;
 /// Each request is compared with all tokens.
 pub const TOKENS_MAX: usize = 1_000;
 
@@ -52,10 +50,8 @@ impl FromStr for Role {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        [Role::Read, Role::Register, Role::Gateway, Role::Admin]
-            .into_iter()
-            .find(|role| role.as_str() == text)
-            .ok_or_else(|| format!("{text:?} is not one of read, register, gateway, admin"))
+        let roles = [Role::Read, Role::Register, Role::Gateway, Role::Admin];
+        Ok(parse::keyword(text, &roles.map(|role| (role.as_str(), role)))?)
     }
 }
 
@@ -73,6 +69,7 @@ impl FromStr for TokenHash {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || "a SHA-256 has 64 hexadecimal digits".to_owned();
+        let text = parse::trim(text);
         if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return Err(wrong());
         }
@@ -148,26 +145,6 @@ pub(crate) fn find<'a, T: AsRef<Token>>(tokens: &'a [T], presented: &[u8]) -> Op
         return None;
     }
     tokens.get(usize::try_from(index).ok()?)
-}
-
-/// Checks a token in plain text. The error message does not contain it.
-///
-/// # Errors
-/// The token is empty, too long, or not valid in a header.
-pub fn check(token: &str) -> Result<(), String> {
-    match token.len() {
-        0 => return Err("a token must not be empty".to_owned()),
-        n if n > TOKEN_MAX_BYTES => {
-            return Err(format!("a token has at most {TOKEN_MAX_BYTES} bytes, this one has {n}"));
-        }
-        _ => {}
-    }
-    if token.bytes().all(|b| b.is_ascii_graphic()) {
-        Ok(())
-    } else {
-        Err("a token has only printable ASCII characters without spaces, because it is sent in a header"
-            .to_owned())
-    }
 }
 
 #[cfg(test)]

@@ -1,21 +1,21 @@
 //! Addresses of members.
 
 use kenger_cluster::config::StaticMember;
-use kenger_types::{Host, MemberId, Port};
+use kenger_sdk::Endpoint;
+use kenger_types::{Host, MemberId, Port, parse};
 use serde::Deserialize;
 
 /// Checks `HOST:PORT` to listen on. Port 0 takes any free port, for tests.
 pub(super) fn listen(text: &str) -> Result<String, String> {
-    let (_, port) = split(text)?;
-    if port != "0" {
-        port.parse::<Port>().map_err(|error| format!("{text:?}: {error}"))?;
+    match split(text)? {
+        (_, "0") => Ok(text.to_owned()),
+        (_, port) => with_port(text, port),
     }
-    Ok(text.to_owned())
 }
 
 /// Returns true for an address that means all addresses of the machine. Nothing can be reached by it.
 pub(super) fn is_wildcard(text: &str) -> bool {
-    split(text).is_ok_and(|(host, _)| host == "0.0.0.0" || host == "::")
+    split(text).is_ok_and(|(host, _)| host.address().is_some_and(|ip| ip.is_unspecified()))
 }
 
 /// Returns the same port at another host.
@@ -26,24 +26,26 @@ pub(super) fn at_host(listen: &str, host: &Host) -> String {
 
 fn reachable(text: &str) -> Result<String, String> {
     let (host, port) = split(text)?;
-    port.parse::<Port>().map_err(|error| format!("{text:?}: {error}"))?;
     if is_wildcard(text) {
         return Err(format!("{text:?}: other machines cannot reach {host}"));
     }
-    Ok(text.to_owned())
+    with_port(text, port)
 }
 
-fn split(text: &str) -> Result<(&str, &str), String> {
-    let (host, port) = text.rsplit_once(':').ok_or_else(|| format!("{text:?} is not HOST:PORT"))?;
-    let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(v6) if v6.contains(':') => v6,
-        None if !host.contains(':') => host,
-        _ => {
-            return Err(format!("{text:?} is not HOST:PORT (write an IPv6 address in brackets: [::1]:5000)"));
-        }
-    };
-    host.parse::<Host>().map_err(|error| format!("{text:?}: {error}"))?;
-    Ok((host, port))
+/// Also accepts the URL that clients use.
+fn reachable_api(text: &str) -> Result<String, String> {
+    if text.contains("://") { reachable(text.parse::<Endpoint>()?.authority()) } else { reachable(text) }
+}
+
+/// Validates the port of an address. The host keeps its spelling, which the stored membership has.
+fn with_port(text: &str, port: &str) -> Result<String, String> {
+    let host_and_colon = parse::trim(text).strip_suffix(port).unwrap_or_default();
+    let port: Port = port.parse().map_err(|error| format!("{text:?}: {error}"))?;
+    Ok(format!("{host_and_colon}{port}"))
+}
+
+fn split(text: &str) -> Result<(Host, &str), String> {
+    parse::split_host_port(text).map_err(|error| format!("{text:?} is not HOST:PORT: {error}"))
 }
 
 /// A member in the file.
@@ -70,13 +72,13 @@ pub(super) fn member(text: &str) -> Result<StaticMember, String> {
     Ok(StaticMember {
         id: member_id(id).map_err(|error| format!("{text:?}: {error}"))?,
         peer: reachable(peer).map_err(|error| format!("{text:?}: peer {error}"))?,
-        api: reachable(api).map_err(|error| format!("{text:?}: api {error}"))?,
+        api: reachable_api(api).map_err(|error| format!("{text:?}: api {error}"))?,
     })
 }
 
 pub(super) fn member_id(text: &str) -> Result<MemberId, String> {
-    match text.parse() {
-        Ok(id) if id >= MemberId(1) => Ok(id),
+    match parse::integer(text) {
+        Some(id) if id >= MemberId(1) => Ok(id),
         _ => Err(format!("{text:?} is not a whole number from 1")),
     }
 }
@@ -125,10 +127,9 @@ mod tests {
         {
             assert_eq!(listen(good).as_deref(), Ok(good));
         }
-        for bad in [
-            "", "5000", ":5000", "a:", "a:b", "a:70000", "a:-1", "::1:80", "[::1]", "[a]:80", "a b:80",
-            "a:80 ",
-        ] {
+        for bad in
+            ["", "5000", ":5000", "a:", "a:b", "a:70000", "a:-1", "::1:80", "[::1]", "[a]:80", "a b:80"]
+        {
             assert!(listen(bad).is_err(), "{bad:?}");
         }
     }

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kenger_api::token::{self, Role, TOKENS_MAX, Token, TokenHash};
-use kenger_types::NamespaceName;
+use kenger_api::token::{Role, TOKENS_MAX, Token, TokenHash};
+use kenger_types::{NamespaceName, parse};
 use serde::Deserialize;
 
-use crate::settings::reader::Reader;
 use crate::settings::reader::source::{Content, Source, Value};
+use crate::settings::reader::{Reader, non_empty};
 
 const ONE: &str = "token";
+const FILE: &str = "token_file";
 const SEVERAL: &str = "tokens";
 /// Longest name, in bytes.
 const NAME_MAX_BYTES: usize = 64;
@@ -35,7 +36,8 @@ struct TokenTable {
     token: Option<String>,
 }
 
-pub(super) fn read(r: &mut Reader) -> Vec<Written> {
+/// Returns the tokens of all sources, and the path of the token file.
+pub(super) fn read(r: &mut Reader) -> (Vec<Written>, Option<String>) {
     let one = r
         .setting(ONE)
         .help(
@@ -53,14 +55,42 @@ pub(super) fn read(r: &mut Reader) -> Vec<Written> {
         )
         .reloaded()
         .all_sources("LIST");
+    let file = r
+        .setting(FILE)
+        .help(
+            "File that contains an admin token. Clients also read KENGER_TOKEN_FILE, so the variable is \
+             ignored if any other token is configured",
+        )
+        .reloaded()
+        .optional("FILE", non_empty);
     let one = one.into_iter().map(|value| Written { key: ONE, value });
     let several = several.into_iter().flat_map(split).map(|value| Written { key: SEVERAL, value });
-    one.chain(several).collect()
+    (one.chain(several).collect(), file)
+}
+
+/// Adds the token in the token file. `KENGER_TOKEN_FILE` may be set for a client, whose token must not become an
+/// admin token, so it counts only if the member could not start without it.
+pub(super) fn add_from_file(r: &mut Reader, written: &mut Vec<Written>, path: Option<String>, is_open: bool) {
+    let Some(path) = path else { return };
+    let source = r.source(FILE);
+    if source == Source::Environment && (is_open || !written.is_empty()) {
+        let reason = if is_open { "of insecure_no_auth" } else { "other tokens are configured" };
+        r.warnings.push(format!("KENGER_TOKEN_FILE is ignored because {reason}"));
+        return;
+    }
+
+    match parse::token_file(&path) {
+        Ok(token) => {
+            let value = Value { content: Content::Text(token), source, place: path };
+            written.push(Written { key: SEVERAL, value });
+        }
+        Err(error) => r.wrong(FILE, &error.0),
+    }
 }
 
 fn split(value: Value) -> Vec<Value> {
     let Content::Text(text) = &value.content else { return vec![value] };
-    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let parts = parse::items(text).filter(|part| !part.is_empty());
     parts.map(|part| Value { content: Content::Text(part.to_owned()), ..value.clone() }).collect()
 }
 
@@ -123,9 +153,13 @@ pub(super) fn check(r: &mut Reader, mut written: Vec<Written>) -> Vec<Arc<Token>
 
 /// Returns a token that allows everything, as each token of the original Kenger does (`docs/from-nginx.md`).
 fn from_text(text: &str, number: usize) -> Result<Token, Vec<String>> {
-    token::check(text).map_err(|mistake| vec![mistake])?;
-    let (name, hash) = (format!("token-{number}"), TokenHash::of(text.as_bytes()));
+    let hash = hash(text).map_err(|mistake| vec![mistake])?;
+    let name = format!("token-{number}");
     Ok(Token { name, role: Role::Admin, namespaces: BTreeSet::new(), allows_config: false, hash })
+}
+
+fn hash(text: &str) -> Result<TokenHash, String> {
+    Ok(TokenHash::of(parse::token(text)?.as_bytes()))
 }
 
 fn from_table(table: toml::Table) -> Result<Token, Vec<String>> {
@@ -140,14 +174,15 @@ fn from_table(table: toml::Table) -> Result<Token, Vec<String>> {
     }
     let role = role.parse().map_err(|error| mistakes.push(format!("role: {error}"))).ok();
     let namespaces = namespaces.iter().filter_map(|name| {
-        name.parse::<NamespaceName>()
+        parse::trim(name)
+            .parse::<NamespaceName>()
             .map_err(|error| mistakes.push(format!("namespaces: {name:?}: {error}")))
             .ok()
     });
     let namespaces = namespaces.collect();
     let hash = match (sha256, token) {
         (Some(digits), None) => digits.parse().map_err(|error| format!("sha256: {error}")),
-        (None, Some(text)) => token::check(&text).map(|()| TokenHash::of(text.as_bytes())),
+        (None, Some(text)) => hash(&text),
         _ => Err("give either token or sha256".to_owned()),
     };
     match (role, hash) {

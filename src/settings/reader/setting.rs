@@ -33,6 +33,8 @@ pub(crate) enum Kind {
     Switch,
     /// The flag can be repeated.
     List,
+    /// Like a list, but the setting's parser splits each value.
+    Repeated,
 }
 
 /// A value that is in force. Secrets are replaced.
@@ -54,7 +56,7 @@ impl Setting {
         match self.kind {
             Kind::One => flag,
             Kind::Switch => flag.num_args(0..=1).default_missing_value("true"),
-            Kind::List => flag.action(ArgAction::Append),
+            Kind::List | Kind::Repeated => flag.action(ArgAction::Append),
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use kenger_types::parse;
+
 /// Begins the names of all environment variables.
 pub(crate) const PREFIX: &str = "KENGER_";
 
@@ -70,5 +72,5 @@ pub(crate) fn environment() -> BTreeMap<String, String> {
         let name = name.into_string().ok().filter(|name| name.starts_with(PREFIX))?;
         Some((name, value.to_string_lossy().into_owned()))
     });
-    variables.filter(|(_, value)| !value.is_empty()).collect()
+    variables.filter(|(_, value)| !parse::trim(value).is_empty()).collect()
 }

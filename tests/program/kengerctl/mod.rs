@@ -8,6 +8,7 @@ mod members;
 mod registry;
 mod rollout;
 mod split;
+mod values;
 mod watch;
 
 use std::process::Stdio;

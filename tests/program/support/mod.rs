@@ -54,3 +54,14 @@ pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
         std::thread::sleep(Duration::from_millis(20));
     }
 }
+
+/// Returns a line of text as Unix and Windows programs save it.
+pub(crate) fn encodings(line: &str) -> [Vec<u8>; 4] {
+    let windows = format!("\u{feff}{line}\r\n");
+    [
+        format!("{line}\n").into_bytes(),
+        windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        windows.into_bytes(),
+    ]
+}

@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use kenger_cluster::state::ConfigRecord;
 use kenger_types::config::{API_TOKENS, ValueType};
+use kenger_types::parse;
 use serde_json::Value;
 
-use crate::token::{self, Role, TOKENS_MAX, Token, TokenHash};
+use crate::token::{Role, TOKENS_MAX, Token, TokenHash};
 
 /// Distinguishes a hash from a token, which may have 64 hexadecimal digits, too.
 const HASH_PREFIX: &str = "sha256:";
@@ -28,11 +29,8 @@ pub(crate) fn hashed(value_type: ValueType, value: Value) -> Result<Value, Strin
     }
     let hashed = items.iter().enumerate().map(|(i, item)| {
         let text = item.as_str().ok_or_else(|| format!("[{i}] is not a string"))?;
-        if let Some(hash) = parse_hash(text) {
-            return Ok(hash);
-        }
-        token::check(text).map_err(|error| format!("[{i}]: {error}"))?;
-        Ok(TokenHash::of(text.as_bytes()))
+        let token = parse::token(text).map_err(|error| format!("[{i}]: {error}"))?;
+        Ok(parse_hash(token).unwrap_or_else(|| TokenHash::of(token.as_bytes())))
     });
     hashed.map(|hash| hash.map(|hash| format!("{HASH_PREFIX}{hash:x}"))).collect()
 }

@@ -32,7 +32,7 @@ pub(crate) async fn list(
 ) -> Result<Response, HttpError> {
     let query = Query::parse(query.as_deref(), &["ns", "status", "version", "consistency"])?;
     let requested = query.namespaces()?;
-    let status = status(&query)?;
+    let status = query.value("status")?;
     let stale = query.is_stale()?;
     let filter = caller.filter(requested.clone())?;
     api.prepare_read(stale).await?;
@@ -45,15 +45,6 @@ pub(crate) async fn list(
     let response =
         response::json(response::body(rendered(api.member().clone(), state.clone(), nodes, last_heard)));
     Ok(api.mark_stale(stale, response::with_revision(response, state.revision())))
-}
-
-fn status(query: &Query) -> Result<Option<NodeStatus>, HttpError> {
-    match query.text("status") {
-        None => Ok(None),
-        Some("online") => Ok(Some(NodeStatus::Online)),
-        Some("offline") => Ok(Some(NodeStatus::Offline)),
-        Some(other) => Err(HttpError::invalid("status", format!("{other:?} is neither online nor offline"))),
-    }
 }
 
 fn select(

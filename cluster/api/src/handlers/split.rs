@@ -5,6 +5,8 @@ use axum::response::Response;
 use kenger_cluster::state::{Command, NamespaceKey};
 use kenger_types::api::{SplitClear, SplitSet};
 use kenger_types::limits::SPLIT_MAX_RULES;
+use kenger_types::version_check::VersionCheck;
+use kenger_types::{ErrorCode, Invalid, NamespaceName};
 
 use super::namespace::propose;
 use crate::access::Caller;
@@ -22,6 +24,10 @@ pub(crate) async fn set(
         let message = format!("a split has at most {SPLIT_MAX_RULES} rules, this one has {count}");
         return Err(HttpError::invalid("rules", message));
     }
+
+    api.prepare_read(false).await?;
+    check_versions(&api, &ns, |check| check.split(&shares, rules.as_deref().unwrap_or_default()))?;
+
     let key = NamespaceKey::Name(ns);
     change(&api, Command::SetSplit { key, shares, sticky, rules, if_revision }).await
 }
@@ -33,6 +39,22 @@ pub(crate) async fn clear(
 ) -> Result<Response, HttpError> {
     caller.check(&ns)?;
     change(&api, Command::ClearSplit { key: NamespaceKey::Name(ns), if_revision }).await
+}
+
+/// Rejects mistyped versions before a command is proposed: the rules of `apply` are fixed for a released schema.
+pub(super) fn check_versions(
+    api: &Api,
+    ns: &NamespaceName,
+    check: impl FnOnce(&VersionCheck<'_>) -> Result<(), Invalid>,
+) -> Result<(), HttpError> {
+    let state = api.member().state();
+    // `apply` reports a missing namespace.
+    let Some(namespace) = state.namespace(ns) else { return Ok(()) };
+
+    let nodes = state.nodes_of(namespace.id).map(|node| (&node.metadata, node.status, node.weight()));
+    let current = namespace.split.as_ref().map(|split| &split.shares);
+    check(&VersionCheck::new(nodes, current))
+        .map_err(|error| HttpError::new(ErrorCode::Conflict, format!("{ns}: {error}")))
 }
 
 /// Returns the namespace after the change.

@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(parse("since=7"), Ok(None));
         assert_eq!(parse(""), Ok(None));
         assert_eq!(parse("wait=30s"), Err("since".to_owned()));
-        for wrong in ["wait=30&since=1", "wait=301s&since=1", "wait=-1s&since=1", "wait=&since=1"] {
+        for wrong in ["wait=3M&since=1", "wait=301s&since=1", "wait=-1s&since=1", "wait=&since=1"] {
             assert_eq!(parse(wrong), Err("wait".to_owned()), "{wrong}");
         }
         assert_eq!(parse("wait=1s&since=x"), Err("since".to_owned()));

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::str::FromStr;
 
-use kenger_types::NamespaceName;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
+use kenger_types::{NamespaceName, parse};
 
 use crate::error::HttpError;
 
@@ -46,8 +46,7 @@ impl Query {
     /// `?ns=a,b`
     pub(crate) fn namespaces(&self) -> Result<Option<BTreeSet<NamespaceName>>, HttpError> {
         let Some(text) = self.text("ns") else { return Ok(None) };
-        let names = text.split(',').map(|name| name.parse().map_err(|e| HttpError::invalid("ns", e)));
-        let names: BTreeSet<_> = names.collect::<Result<_, _>>()?;
+        let names = BTreeSet::from_iter(parse::list(text).map_err(|e| HttpError::invalid("ns", e))?);
         if names.len() > FILTER_MAX_NAMESPACES {
             return Err(HttpError::invalid(
                 "ns",
@@ -64,12 +63,8 @@ impl Query {
 
     /// Reads a parameter with two possible values. Returns true if it has the value `other`.
     pub(crate) fn choice(&self, name: &str, default: &str, other: &str) -> Result<bool, HttpError> {
-        match self.text(name) {
-            None => Ok(false),
-            Some(text) if text == default => Ok(false),
-            Some(text) if text == other => Ok(true),
-            Some(text) => Err(HttpError::invalid(name, format!("{text:?} is neither {default} nor {other}"))),
-        }
+        let Some(text) = self.text(name) else { return Ok(false) };
+        parse::keyword(text, &[(default, false), (other, true)]).map_err(|e| HttpError::invalid(name, e))
     }
 }
 

@@ -127,7 +127,7 @@ async fn each_path_names_the_wrong_field() {
         ("/api/upstream/rollout/list?state=running", "state"),
         ("/api/upstream/rollout/list?ns=a%2Fb", "ns"),
         ("/api/upstream/sync?wait=5s", "since"),
-        ("/api/upstream/sync?since=1&wait=5", "wait"),
+        ("/api/upstream/sync?since=1&wait=5M", "wait"),
         ("/api/upstream/sync?since=1&wait=1h", "wait"),
         ("/api/upstream/sync?since=x", "since"),
         ("/api/upstream/sync?ns=a&ns=b", "ns"),

@@ -174,6 +174,8 @@ async fn the_request_of_each_action_is_valid_and_its_command_names_the_same_valu
     // The version that lost is held, and the others share the rest by their weights.
     let split = page(&server, "/ui/action?ns=web&do=split").await.text;
     assert!(split.contains("split set web '*=100%' v2=0%</code>"), "{split}");
+    let typo = page(&server, "/ui/action?ns=web&do=start&to=V2").await.text;
+    assert!(typo.contains("did you mean &quot;v2&quot;?") && !typo.contains("/ui/api"), "{typo}");
     let wrong = page(&server, "/ui/action?ns=web&do=split&share.v1=90&share.v2=20").await.text;
     assert!(wrong.contains("not to 110%") && !wrong.contains("/ui/api"), "{wrong}");
     assert_eq!(page(&server, "/ui/action?ns=web&do=weight&node=h:9").await.status, 404);

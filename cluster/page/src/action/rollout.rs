@@ -53,6 +53,7 @@ impl Scope<'_> {
         let to = ServiceVersion::from_label(self.field("to").ok_or_else(missing)?).map_err(text)?;
         let (from, steps) =
             (ServiceVersion::from_label(from).map_err(text)?, steps.parse::<Steps>().map_err(text)?);
+        self.version_check().rollout(Some(&from), &to)?;
         let (new, old) = (to.label(), from.label());
         if new == old {
             return Err(say!(language, "{new} cannot replace itself.", "{new} 不能替换自己。"));

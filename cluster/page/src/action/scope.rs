@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kenger_types::version_check::VersionCheck;
 use kenger_types::{NamespaceName, Node, NodeId, NodeStatus, ServiceVersion, Weight, traffic};
 use maud::Markup;
 use serde::Serialize;
@@ -47,6 +48,12 @@ impl Scope<'_> {
 
     pub(super) fn field(&self, name: &str) -> Option<&str> {
         self.fields.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+    }
+
+    /// Returns the check that the API applies to the confirmed request.
+    pub(super) fn version_check(&self) -> VersionCheck<'_> {
+        let nodes = self.nodes.iter().map(|node| (&node.metadata, node.status, node.weight));
+        VersionCheck::new(nodes, self.service.namespace.split.as_ref().map(|split| &split.shares))
     }
 
     /// Returns the sum of the weights of each version's online nodes. `changed`: a node that has another weight.

@@ -121,6 +121,7 @@ impl Scope<'_> {
             false => shares.try_into(),
         };
         let shares = shares.map_err(text)?;
+        self.version_check().split(&shares, &[])?;
         let serves = |node: &Node| {
             let version = node.metadata.version().unwrap_or_default();
             node.status == NodeStatus::Online && shares.of(version) > Share::NONE
