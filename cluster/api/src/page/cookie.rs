@@ -55,12 +55,13 @@ fn name(cluster: Option<ClusterId>) -> String {
     cluster.map_or_else(|| PAGE_TOKEN_COOKIE.to_owned(), |cluster| format!("{PAGE_TOKEN_COOKIE}_{cluster}"))
 }
 
-/// Returns the value of a cookie.
+/// Returns the value of a cookie. The header is read as bytes, because it also carries the cookies of other
+/// applications on the host, in any encoding.
 fn read(headers: &HeaderMap, name: &str) -> Option<String> {
-    let pairs = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut pairs = pairs.flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    let (_, value) = pairs.find(|(other, _)| *other == name)?;
-    let (value, _) = form_urlencoded::parse(value.as_bytes()).next()?;
+    let mut pairs =
+        headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let value = pairs.find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+    let (value, _) = form_urlencoded::parse(value).next()?;
     Some(Cow::into_owned(value))
 }
 
@@ -117,5 +118,21 @@ mod tests {
         let cookie = set_token(token.as_bytes(), Some(CLUSTER)).unwrap();
         let pair = cookie.to_str().unwrap().split(';').next().unwrap().to_owned();
         assert_eq!(converted("/ui/", &[("cookie", &pair)]).1.as_deref(), Some(token));
+    }
+
+    #[test]
+    fn other_cookies_may_contain_any_bytes() {
+        for other in
+            ["name=张三".as_bytes(), b"\xd5\xc5=\xc8\xfd", b"nameless", b"a=\"b", b"kenger_language_2=en"]
+        {
+            let own = format!("; {}=secret;kenger_language=zh-CN; ", name(Some(CLUSTER)));
+            let cookies = [other, own.as_bytes(), other].concat();
+            let mut request = Request::builder().uri(ROOT).header(COOKIE, cookies).body(()).unwrap();
+
+            as_client_request(&mut request, Some(CLUSTER));
+
+            assert_eq!(request.headers()[API_TOKEN], "secret");
+            assert_eq!(Some(language(request.headers())), Language::from_tag("zh-CN"));
+        }
     }
 }
