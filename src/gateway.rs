@@ -1,5 +1,6 @@
 //! `kenger gateway`: runs a gateway, and replaces its process at SIGHUP.
 
+mod program_path;
 mod successors;
 
 use std::pin::pin;

@@ -12,13 +12,14 @@ use nix::unistd::Pid;
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
+use super::program_path;
 use crate::exit;
 
 /// Makes a new process take over the listeners of the running gateway.
 const FLAG: &str = "--successor";
 
 pub(super) struct Successors {
-    /// Determined at the start. After an upgrade, the kernel would return the path of the deleted old program.
+    /// Determined at the start. After an upgrade, the path no longer leads to the running program.
     program: io::Result<PathBuf>,
     /// Each task returns the id and the status of an ended process. Processes are killed when this is dropped.
     waiting: JoinSet<(Pid, io::Result<ExitStatus>)>,
@@ -27,7 +28,7 @@ pub(super) struct Successors {
 
 impl Successors {
     pub(super) fn new() -> Self {
-        Self { program: std::env::current_exe(), waiting: JoinSet::new(), running: HashSet::new() }
+        Self { program: program_path::as_invoked(), waiting: JoinSet::new(), running: HashSet::new() }
     }
 
     /// Starts this program again with the same arguments and environment.

@@ -1,5 +1,7 @@
 //! Tests `kenger gateway`: metrics, a new registry, and new settings without a failed request.
 
+mod supervision;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -253,4 +255,27 @@ async fn a_gateway_ends_if_the_process_that_replaced_it_was_killed() {
     });
     let ended = ended.await.expect("it ends");
     assert!(!ended.success(), "{ended}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_405_of_the_registry_lists_the_allowed_methods() {
+    let registry = Cluster::start(1).await;
+    let gateway = Gateway::start(&registry, free_address()).await;
+    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+
+    for address in [gateway.registry, gateway.admin] {
+        for (method, path, allowed) in [
+            ("GET", "/api/upstream/heartbeat", "POST"),
+            ("GET", "/ui/api/upstream/heartbeat", "POST"),
+            ("GET", "/ui/login", "POST"),
+            ("DELETE", "/ui/", "GET,HEAD"),
+            ("PURGE", "/", "GET,HEAD"),
+        ] {
+            let url = format!("http://{address}{path}");
+            let response =
+                client.request(method.parse().unwrap(), &url).bearer_auth(TOKEN).send().await.unwrap();
+            assert_eq!(response.status(), 405, "{method} {url}");
+            assert_eq!(response.headers()["allow"], allowed, "{method} {url}");
+        }
+    }
 }
