@@ -27,7 +27,7 @@ const INTRODUCTION_LIMIT: Duration = Duration::from_millis(500);
 /// this time.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Introduces this member to the others, and reports its position.
 pub(crate) struct PositionReports {
@@ -81,6 +81,8 @@ impl PositionReports {
                 }
                 Ok(_) => {
                     reported.insert(other.member, position);
+                    // On a slow link, an election would otherwise begin with four round trips for a connection.
+                    self.peers.connect_in_background(other, Purpose::Control);
                 }
                 Err(_) => {}
             }

@@ -19,8 +19,9 @@ use super::local::LocalMember;
 use super::message::{Request, Response};
 use crate::config::StaticMember;
 
-/// Connecting and the handshake may take this long.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a whole connection attempt. The first one after a start takes up to seven round trips and four fsyncs.
+/// Both members finish their fsyncs even if it times out, so the next attempt gets further.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause after the first failed connection. Each further failure doubles it.
 const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -92,6 +93,12 @@ impl Peers {
         self.link(to, purpose).connection().await.map(drop)
     }
 
+    /// Starts to open a connection, unless there is one.
+    pub(crate) fn connect_in_background(&self, to: &PeerAddress, purpose: Purpose) {
+        let link = self.link(to, purpose);
+        tokio::spawn(async move { drop(link.connection().await) });
+    }
+
     /// Closes a connection that no longer answers, so that the next request opens a new one.
     pub(crate) fn close(&self, to: &PeerAddress, purpose: Purpose) {
         let link = self.link(to, purpose);
@@ -142,7 +149,7 @@ impl Link {
     }
 
     /// Returns the connection, and opens it if necessary. All callers share one attempt, which continues
-    /// after they have given up, because Raft's heartbeats wait for less time than a handshake may take.
+    /// after they have given up, because some requests wait for less time than a handshake may take.
     async fn connection(self: &Arc<Self>) -> Outcome {
         let mut attempt = {
             let mut state = self.lock();

@@ -29,6 +29,9 @@ use crate::env::{BoxStream, Listener};
 /// A peer must prove the secret within this time.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Timeout of the whole admission. After the proof, this member may probe the peer's address and wait for its disk.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Most connections without a proof of the secret. For a further one, the oldest is closed.
 pub(super) const HANDSHAKES_MAX: usize = 128;
 
@@ -159,21 +162,23 @@ impl Server {
             newcomer.activity.recognize();
         }
         let admitted = tokio::select! {
-            admitted = timeout(HANDSHAKE_TIMEOUT, self.admit(reader, writer, address, &newcomer.activity)) => admitted,
+            admitted = timeout(ADMISSION_TIMEOUT, self.admit(reader, writer, address, &newcomer.activity)) => admitted,
             () = newcomer.activity.closing() => return None,
         };
-        match admitted {
-            Ok(Ok(admitted)) => return Some(admitted),
+        match admitted.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(admitted) => return Some(admitted),
             // The peer has proved the secret. The cause is probably a wrong configuration.
-            Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 tracing::warn!(target: THROTTLED, "{address} was refused: {error}");
             }
             // TCP health checks close the connection at once.
-            Ok(Err(error)) if is_end(&error) => tracing::debug!("{address} has left: {error}"),
-            Ok(Err(error)) => {
+            Err(error) if is_end(&error) => tracing::debug!("{address} has left: {error}"),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                tracing::warn!(target: THROTTLED, "{address} did not finish its handshake in time");
+            }
+            Err(error) => {
                 tracing::warn!(target: THROTTLED, "{address} does not speak the protocol of members: {error}");
             }
-            Err(_) => tracing::warn!(target: THROTTLED, "{address} did not finish its handshake in time"),
         }
         None
     }
@@ -187,7 +192,8 @@ impl Server {
     ) -> io::Result<Admitted> {
         let LocalMember { env, secret, identity, starts, .. } = &*self.local;
         let halves = (&mut *reader, &mut *writer);
-        let answering = handshake::answer(env, secret, identity.peer_identity(), halves).await?;
+        let answering = handshake::answer(env, secret, identity.peer_identity(), halves);
+        let answering = timeout(HANDSHAKE_TIMEOUT, answering).await??;
         let _proved = activity.in_use();
         self.remember(address.ip());
         let mut admitted = self.admission.admit(&answering.hello).await;

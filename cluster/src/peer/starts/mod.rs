@@ -105,7 +105,7 @@ pub(crate) struct Starts {
     /// All starts of this data directory, with the current one.
     own: HashSet<StartId>,
     log: LogStore,
-    peers: Arc<KnownPeers>,
+    peers: KnownPeers,
     took_part: AtomicBool,
     running: OnceLock<RunningRaft>,
     fatal: Arc<FirstFatalError>,
@@ -141,7 +141,6 @@ impl Starts {
             StartError::Store(format!("the list of the other members cannot be read: {error}"))
         })?;
         let (me, took_part, running) = (identity.member(), AtomicBool::new(false), OnceLock::new());
-        let peers = Arc::new(peers);
         Ok(Self { me, current, own, log, peers, took_part, running, fatal })
     }
 

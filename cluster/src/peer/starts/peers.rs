@@ -1,8 +1,10 @@
 //! Remembers the last start and position of each other member, in memory and in the store.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
 use kenger_types::{Incarnation, MemberId};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -29,17 +31,20 @@ impl StoredPeer {
     }
 }
 
+/// Ends when a start is durable. No connection of that start is used earlier.
+type Stored = Shared<BoxFuture<'static, Result<(), String>>>;
+
+#[derive(Clone)]
 struct Known {
     peer: StoredPeer,
     /// Cancelled when a later start is accepted.
     valid: CancellationToken,
+    stored: Stored,
 }
 
 pub(super) struct KnownPeers {
     /// In the order in which their starts were accepted.
     known: Mutex<Vec<Known>>,
-    /// Held while a start is stored, so that no connection relies on it before it is durable.
-    accepting: tokio::sync::Mutex<()>,
     stop: CancellationToken,
 }
 
@@ -49,8 +54,12 @@ impl KnownPeers {
             Some(bytes) => codec::decode(Kind::KnownPeers, bytes)?,
             None => Vec::new(),
         };
-        let known = peers.into_iter().map(|peer| Known { peer, valid: stop.child_token() }).collect();
-        Ok(Self { known: Mutex::new(known), accepting: tokio::sync::Mutex::default(), stop })
+        let stored = std::future::ready(Ok(())).boxed().shared();
+        let known = peers
+            .into_iter()
+            .map(|peer| Known { peer, valid: stop.child_token(), stored: stored.clone() })
+            .collect();
+        Ok(Self { known: Mutex::new(known), stop })
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Known>> {
@@ -61,52 +70,41 @@ impl KnownPeers {
         self.lock().iter().find(|known| known.peer.is(peer)).map(|known| known.peer.remembered)
     }
 
-    /// Stores a start of another member, and closes the connections of the start before it.
+    /// Stores a start of another member, and closes the connections of the start before it. The starts of several members
+    /// can share one sync.
     pub(super) async fn accept(
-        self: &Arc<Self>,
-        log: &LogStore,
-        peer: &PeerIdentity,
-        start: StartId,
-    ) -> io::Result<CancellationToken> {
-        let (peers, log, peer) = (Arc::clone(self), log.clone(), *peer);
-        // In a task of its own, because the caller may give up while the start is stored.
-        let accepting = tokio::spawn(async move { peers.store(&log, &peer, start).await });
-        accepting.await.map_err(io::Error::other)?
-    }
-
-    async fn store(
         &self,
         log: &LogStore,
         peer: &PeerIdentity,
         start: StartId,
     ) -> io::Result<CancellationToken> {
-        let _turn = self.accepting.lock().await;
-        if let Some(valid) = self.accepted(peer, start) {
-            return Ok(valid);
-        }
-        let (stored, valid, earlier) = {
-            let mut known = self.lock();
-            let position = known.iter().find(|known| known.peer.is(peer));
-            let position = position.map(|known| known.peer.remembered.position).unwrap_or_default();
-            let earlier: Vec<_> = known.extract_if(.., |known| known.peer.member == peer.member).collect();
-            let excess = (known.len() + 1).saturating_sub(PEERS_MAX);
-            known.drain(..excess);
-            let remembered = Remembered { start, position };
-            let peer = StoredPeer { member: peer.member, incarnation: peer.incarnation, remembered };
-            let valid = self.stop.child_token();
-            known.push(Known { peer, valid: valid.clone() });
-            // Queued under the lock, so that no older list replaces a newer one in the store.
-            (log.put_peers(encode(&known)?), valid, earlier)
-        };
-        stored.await?;
-        earlier.iter().for_each(|earlier| earlier.valid.cancel());
+        let Known { valid, stored, .. } = self.insert(log, peer, start)?;
+        stored.await.map_err(io::Error::other)?;
         Ok(valid)
     }
 
-    fn accepted(&self, peer: &PeerIdentity, start: StartId) -> Option<CancellationToken> {
-        let known = self.lock();
-        let known = known.iter().find(|known| known.peer.is(peer))?;
-        (known.peer.remembered.start == start).then(|| known.valid.clone())
+    fn insert(&self, log: &LogStore, peer: &PeerIdentity, start: StartId) -> io::Result<Known> {
+        let mut known = self.lock();
+        let position = match known.iter().find(|known| known.peer.is(peer)) {
+            Some(same) if same.peer.remembered.start == start => return Ok(same.clone()),
+            Some(earlier) => earlier.peer.remembered.position,
+            None => Position::default(),
+        };
+
+        for earlier in known.extract_if(.., |known| known.peer.member == peer.member) {
+            earlier.valid.cancel();
+        }
+        let excess = (known.len() + 1).saturating_sub(PEERS_MAX);
+        known.drain(..excess);
+
+        let remembered = Remembered { start, position };
+        let peer = StoredPeer { member: peer.member, incarnation: peer.incarnation, remembered };
+        // Queued under the lock, so that no older list replaces a newer one in the store.
+        let stored = log.put_peers(encode(known.iter().map(|known| &known.peer).chain([&peer]))?);
+        let stored = stored.map(|result| result.map_err(|error| error.to_string())).boxed().shared();
+        let added = Known { peer, valid: self.stop.child_token(), stored };
+        known.push(added.clone());
+        Ok(added)
     }
 
     /// Remembers the position of another member, without a sync.
@@ -118,8 +116,9 @@ impl KnownPeers {
             return;
         }
         noted.peer.remembered.position = further;
-        // Queued under the lock, as in `store`.
-        let written = encode(&known).and_then(|encoded| log.put_peers_later(encoded));
+        // Queued under the lock, as in `insert`.
+        let written =
+            encode(known.iter().map(|known| &known.peer)).and_then(|encoded| log.put_peers_later(encoded));
         if let Err(error) = written {
             tracing::debug!("the position of member {} was not stored: {error}", peer.member);
         }
@@ -134,7 +133,7 @@ pub(crate) fn samples() -> Vec<crate::codec::golden::Sample> {
     vec![crate::codec::golden::Sample::new("known_peers", Kind::KnownPeers, &peers)]
 }
 
-fn encode(known: &[Known]) -> io::Result<Vec<u8>> {
-    let peers: Vec<_> = known.iter().map(|known| &known.peer).collect();
+fn encode<'a>(peers: impl Iterator<Item = &'a StoredPeer>) -> io::Result<Vec<u8>> {
+    let peers: Vec<_> = peers.collect();
     Ok(codec::encode(Kind::KnownPeers, &peers)?)
 }
