@@ -1,7 +1,7 @@
 //! Finds out who leads, from Raft's metrics and the last contact with a leader.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use kenger_types::MemberId;
@@ -10,7 +10,7 @@ use openraft::ServerState;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use openraft::vote::RaftLeaderId;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::contact::LeaderContact;
@@ -34,6 +34,8 @@ pub(crate) struct Observer {
     contact: Arc<LeaderContact>,
     /// This member transfers leadership, and no longer counts as the leader whatever Raft reports.
     steps_down: Arc<AtomicBool>,
+    /// The last term in which this member has asked another one to take over, or 0.
+    resigned_term: Arc<AtomicU64>,
     /// This member has applied everything again that it had applied before its restart. Until then it may be
     /// behind its own earlier answers, and names no leader, so that clients read from other members.
     has_recovered: Arc<AtomicBool>,
@@ -48,7 +50,16 @@ impl Observer {
         contact: Arc<LeaderContact>,
     ) -> Self {
         let metrics = raft.metrics();
-        Self { me, env, timing, metrics, contact, steps_down: Arc::default(), has_recovered: Arc::default() }
+        Self {
+            me,
+            env,
+            timing,
+            metrics,
+            contact,
+            steps_down: Arc::default(),
+            resigned_term: Arc::default(),
+            has_recovered: Arc::default(),
+        }
     }
 
     /// Returns this member's id.
@@ -74,7 +85,13 @@ impl Observer {
         self.steps_down.store(true, Ordering::SeqCst);
     }
 
-    /// Lets this member count as the leader again, now if the transfer has failed, or when it is elected later.
+    /// Ends this member's leadership of `term` for good. A transfer cancels the followers' leases, and may succeed after
+    /// this member has stopped waiting for it.
+    pub(super) fn resign(&self, term: LeadTerm) {
+        self.resigned_term.store(term.0, Ordering::SeqCst);
+    }
+
+    /// Lets this member count as the leader again: now if no transfer was started, or when it is elected later.
     pub(crate) fn may_lead_again(&self) {
         self.steps_down.store(false, Ordering::SeqCst);
     }
@@ -149,6 +166,7 @@ impl Observer {
     fn lead_of(&self, metrics: &Metrics) -> Option<LeadTerm> {
         let leads = metrics.state == ServerState::Leader
             && has_applied_earlier_terms(metrics)
+            && metrics.current_term.0 != self.resigned_term.load(Ordering::SeqCst)
             && !self.steps_down.load(Ordering::SeqCst);
         leads.then_some(LeadTerm(metrics.current_term.0))
     }
@@ -178,6 +196,19 @@ impl Observer {
         let metrics = self.metrics.borrow_watched();
         self.lead_of(&metrics) == Some(term)
             && self.quorum_age(&metrics).is_some_and(|age| age < self.timing.quorum_trust())
+    }
+
+    /// Waits for [`Observer::quorum_is_fresh`] while a response that renews the lease may be in flight. If a round trip
+    /// takes more than half of the lease, the lease expires briefly before each response.
+    pub(crate) async fn wait_for_fresh_quorum(&self, term: LeadTerm) {
+        let mut metrics = self.metrics.clone();
+        let Some(age) = self.quorum_age(&metrics.borrow_and_update()) else { return };
+        let renewed = async {
+            while self.lead() == Some(term) && !self.quorum_is_fresh(term) && metrics.changed().await.is_ok()
+            {
+            }
+        };
+        let _ = timeout((2 * self.timing.quorum_trust()).saturating_sub(age), renewed).await;
     }
 
     /// Returns the time since the last request was *sent* that a quorum has answered. `None` if this member

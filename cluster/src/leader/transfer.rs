@@ -7,31 +7,33 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant, ServerState};
 use tokio::time::timeout;
 
-use crate::config::Timing;
+use super::call::LeaderCall;
+use super::leadership::LeadTerm;
 use crate::peer::{PeerAddress, Peers, Purpose, Request};
-use crate::raft::Raft;
+use crate::raft::{ElectionGate, Raft};
 use crate::raft_types::Metrics;
 
 /// Most members that are tried, one after the other.
 const CANDIDATES_MAX: usize = 2;
 
 /// A candidate may take this long to answer that it runs.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(300);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Transfers leadership to `to`, or to the voter with the longest log, and waits until this member no longer leads.
 /// Returns false if no other member took over in time. Does nothing on a follower or in a cluster with one voter.
 pub(crate) async fn transfer_leadership(
     raft: &Raft,
-    peers: &Peers,
-    timing: &Timing,
+    leader: &LeaderCall,
+    elections: &ElectionGate,
     to: Option<MemberId>,
 ) -> bool {
+    let LeaderCall { peers, timing, observer, .. } = leader;
     let mut metrics = raft.metrics();
     let seen = metrics.borrow_and_update().clone();
     if seen.state != ServerState::Leader {
         return true;
     }
-    let candidates = to.map_or_else(|| candidates(&seen, timing.election_timeout_min), |to| vec![to.0]);
+    let candidates = to.map_or_else(|| candidates(&seen, timing.election_timeout_max), |to| vec![to.0]);
     for candidate in candidates.into_iter().take(CANDIDATES_MAX) {
         // Raft sends no heartbeats during a transfer. A transfer to a member that is stopping as well would
         // fail and leave the cluster without a leader for an election timeout.
@@ -39,6 +41,8 @@ pub(crate) async fn transfer_leadership(
             continue;
         }
         tracing::info!(to = candidate, "transferring leadership");
+        observer.resign(LeadTerm(seen.current_term.0));
+        let sync_allowance = elections.pause_for_transfer();
         if raft.trigger().transfer_leader(candidate).await.is_err() {
             return false;
         }
@@ -49,7 +53,7 @@ pub(crate) async fn transfer_leadership(
                 }
             }
         };
-        if timeout(timing.election_timeout_max, stepped_down).await.is_ok() {
+        if timeout(timing.election_timeout_max + sync_allowance, stepped_down).await.is_ok() {
             return true;
         }
     }
@@ -64,22 +68,20 @@ async fn is_running(candidate: u64, metrics: &Metrics, peers: &Peers) -> bool {
 }
 
 /// Returns the other voters that have answered a heartbeat within `limit`, the one with the longest log
-/// first.
+/// first, and among equal ones the one that responded last.
 fn candidates(metrics: &Metrics, limit: Duration) -> Vec<u64> {
     let (Some(replication), Some(heartbeat)) = (&metrics.replication, &metrics.heartbeat) else {
         return Vec::new();
     };
-    let has_answered = |id: &u64| {
-        let last = heartbeat.get(id).and_then(Option::as_ref);
-        last.is_some_and(|last| last.elapsed() < limit)
-    };
     let voters = metrics.membership_config.membership().voter_ids();
     let mut candidates: Vec<_> = voters
-        .filter(|id| *id != metrics.id && has_answered(id))
-        .map(|id| {
-            (replication.get(&id).and_then(|matched| matched.as_ref().map(|log_id| log_id.index())), id)
+        .filter(|id| *id != metrics.id)
+        .filter_map(|id| {
+            let acknowledged = **heartbeat.get(&id)?.as_ref().filter(|last| last.elapsed() < limit)?;
+            let matched = replication.get(&id)?.map(|log_id| log_id.index());
+            Some((matched, acknowledged, id))
         })
         .collect();
     candidates.sort_unstable();
-    candidates.into_iter().rev().map(|(_, id)| id).collect()
+    candidates.into_iter().rev().map(|(.., id)| id).collect()
 }

@@ -25,6 +25,11 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     /// recently that no other member can have been elected since. False if in doubt.
     fn quorum_is_fresh(&self, term: LeadTerm) -> bool;
 
+    /// Waits briefly if [`Cluster::quorum_is_fresh`] may be about to become true. Guarantees nothing.
+    fn wait_for_fresh_quorum(&self, _term: LeadTerm) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Proposes on this member in `term`. The command is never forwarded, and is not appended if the term is
     /// over by then. After a success it is applied, and the sessions have observed it. Bounded in time.
     fn propose_in_term(
@@ -57,6 +62,10 @@ impl Cluster for RaftCluster {
 
     fn quorum_is_fresh(&self, term: LeadTerm) -> bool {
         self.leader.observer.quorum_is_fresh(term)
+    }
+
+    fn wait_for_fresh_quorum(&self, term: LeadTerm) -> BoxFuture<'_, ()> {
+        Box::pin(self.leader.observer.wait_for_fresh_quorum(term))
     }
 
     fn propose_in_term(

@@ -43,7 +43,10 @@ impl Recorder {
         }
         let outcomes = liveness.into_iter().map(outcome).collect::<Result<_, _>>()?;
         // Checked last: a recorded heartbeat counts only if no other member can have begun to lead before.
-        self.confirm(session)?;
+        if self.confirm(session).is_err() {
+            self.cluster.wait_for_fresh_quorum(session.term).await;
+            self.confirm(session)?;
+        }
         Ok(outcomes)
     }
 

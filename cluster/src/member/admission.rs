@@ -24,7 +24,7 @@ impl Admission for PeerAdmission {
                 // Raft's connections wait until the other members could check this member's data directory.
                 self.0.introduced.cancelled().await;
             }
-            Ok(Box::new(PeerSession::new(Arc::clone(&self.0), hello.from)) as Box<dyn Service>)
+            Ok(Box::new(PeerSession::new(Arc::clone(&self.0), hello.from, hello.purpose)) as Box<dyn Service>)
         })
     }
 

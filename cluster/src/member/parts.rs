@@ -66,7 +66,7 @@ impl Parts {
         self.leader.observer.step_down();
         let _paused = self.keeper.pause();
         let _ = timeout(DRAIN_BEFORE_TRANSFER, self.proposer.drained()).await;
-        transfer_leadership(&self.replica.raft, &self.replica.peers, &self.config.timing, to).await
+        transfer_leadership(&self.replica.raft, &self.leader, &self.replica.elections, to).await
     }
 
     /// Returns true if this member leads, and the cluster has removed this data directory.
@@ -112,7 +112,7 @@ impl Parts {
             self.leader.observer.may_lead_again();
         }
         let next = leaders.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != me));
-        let next = timeout(self.config.timing.election_timeout_max, next).await.ok().and_then(Result::ok);
+        let next = timeout(self.config.timing.leader_wait, next).await.ok().and_then(Result::ok);
         let next =
             next.and_then(|now| now.leader.as_ref().map(|leader| leader.id)).filter(|_| is_transferred);
         let next = next.ok_or_else(|| {

@@ -13,7 +13,9 @@ use crate::env::Env;
 use crate::error::StartError;
 use crate::fatal::FirstFatalError;
 use crate::peer::{LocalIdentity, LocalMember, Peers, Starts};
-use crate::raft::{self, Machine, MachineStats, PeerNetwork, Raft, StateHandle};
+use crate::raft::{
+    self, ElectionGate, HeartbeatResponder, Machine, MachineStats, PeerNetwork, Raft, StateHandle,
+};
 use crate::storage::{self, Opened};
 
 /// This member's copy of the replicated state, with everything that keeps it up to date.
@@ -24,6 +26,8 @@ pub(super) struct Replica {
     pub(super) store: Opened,
     pub(super) peers: Peers,
     pub(super) raft: Raft,
+    pub(super) elections: Arc<ElectionGate>,
+    pub(super) heartbeats: Arc<HeartbeatResponder>,
     pub(super) state: StateHandle,
     pub(super) machine_stats: Arc<MachineStats>,
 }
@@ -66,11 +70,14 @@ impl Replica {
         let local = LocalMember::new(env.clone(), &config.peer_secret, identity, starts, stop.clone());
         let local = Arc::new(local);
         let peers = Peers::new(Arc::clone(&local), config.members.clone());
-        let network = PeerNetwork::new(env.clone(), peers.clone());
+        let elections =
+            Arc::new(ElectionGate::new(env.clone(), config.id, &config.timing, store.log_store.clone()));
+        let network = PeerNetwork::new(env.clone(), peers.clone(), Arc::clone(&elections));
         let me = (config.id, local.identity.incarnation());
         let raft = raft::start(env, me, raft_config, network, store.log_store.clone(), machine).await?;
         compare_incarnation(&raft, &local.identity);
-        Ok(Self { local, seed, store, peers, raft, state, machine_stats })
+        let heartbeats = Arc::new(HeartbeatResponder::new(env.clone(), raft.clone()));
+        Ok(Self { local, seed, store, peers, raft, elections, heartbeats, state, machine_stats })
     }
 }
 

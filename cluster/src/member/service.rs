@@ -6,25 +6,26 @@ use std::sync::Arc;
 use kenger_types::MemberId;
 use kenger_types::log::THROTTLED;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 
 use super::incoming_snapshot::IncomingSnapshot;
 use super::parts::Parts;
 use crate::config::{StaticMember, format_members};
 use crate::feed::FeedFilter;
-use crate::peer::{BoxAnswer, PeerIdentity, ProbeAnswer, Request, Response, Service};
+use crate::peer::{BoxAnswer, PeerIdentity, ProbeAnswer, Purpose, Request, Response, Service};
 use crate::raft_types::TypeConfig;
 
 /// One connection of another member.
 pub(super) struct PeerSession {
     parts: Arc<Parts>,
     from: PeerIdentity,
+    purpose: Purpose,
     snapshot: Arc<IncomingSnapshot>,
 }
 
 impl PeerSession {
-    pub(super) fn new(parts: Arc<Parts>, from: PeerIdentity) -> Self {
-        Self { parts, from, snapshot: Arc::default() }
+    pub(super) fn new(parts: Arc<Parts>, from: PeerIdentity, purpose: Purpose) -> Self {
+        Self { parts, from, purpose, snapshot: Arc::default() }
     }
 }
 
@@ -33,14 +34,14 @@ impl Service for PeerSession {
         let parts = Arc::clone(&self.parts);
         let snapshot = Arc::clone(&self.snapshot);
         let (raft, from) = (parts.replica.raft.clone(), self.from.member);
+        let purpose = self.purpose;
         match request {
             Request::Probe(asked) => answer(async move { Response::Probe(parts.probe(from, &asked)) }),
-            Request::Append(append) => answer(async move { parts.append(append).await }),
-            Request::Vote(vote) => answer(async move { or_refused(raft.vote(vote).await, Response::Vote) }),
-            Request::PreVote(vote) => {
-                answer(async move { or_refused(raft.pre_vote(vote).await, Response::Vote) })
-            }
+            Request::Append(append) => answer(async move { parts.append(append, purpose).await }),
+            Request::Vote(vote) => answer(async move { parts.vote(vote).await }),
+            Request::PreVote(vote) => answer(async move { parts.pre_vote(vote).await }),
             Request::TransferLeader(request) => answer(async move {
+                parts.replica.elections.pause_for_transfer();
                 or_refused(raft.handle_transfer_leader(request).await, Response::TransferLeader)
             }),
             Request::SnapshotBegin(head) => answer(async move { snapshot.begin(&parts, head).await }),
@@ -114,15 +115,34 @@ impl Parts {
         ProbeAnswer { incarnation, cluster, initialized, members: self.config.members.clone() }
     }
 
+    async fn vote(&self, request: VoteRequest<TypeConfig>) -> Response {
+        if !request.leadership_transfer {
+            self.replica.elections.wait_for_earlier_lease().await;
+        }
+        or_refused(self.replica.raft.vote(request).await, Response::Vote)
+    }
+
+    async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Response {
+        // Checked after Raft, where the request may have been queued behind a vote. A pre-vote changes no state.
+        let response = or_refused(self.replica.raft.pre_vote(request).await, Response::Vote);
+        or_refused(self.replica.elections.check_pre_vote(), |()| response)
+    }
+
     /// Passes an append to Raft, unless the leader lacks entries that this member has applied.
-    async fn append(&self, append: AppendEntriesRequest<TypeConfig>) -> Response {
+    async fn append(&self, append: AppendEntriesRequest<TypeConfig>, purpose: Purpose) -> Response {
         if let Err(refusal) = self.replica.local.starts.check_history(&append) {
             return Response::Refused(refusal.to_string());
         }
         let (vote, at) = (append.vote, self.leader.env.now());
         // Recorded before Raft answers, because it syncs the entries first, which may take long.
         self.contact.arrived(&vote, at);
-        match self.replica.raft.append_entries(append).await {
+
+        let response = if purpose == Purpose::Control && append.entries.is_empty() {
+            self.replica.heartbeats.respond(append).await
+        } else {
+            self.replica.raft.append_entries(append).await
+        };
+        match response {
             Ok(response) => {
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     self.contact.accepted(vote, at);

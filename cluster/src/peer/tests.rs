@@ -18,6 +18,7 @@ use super::{
     Server, Service,
 };
 use crate::error::ReadError;
+use crate::storage::LogStore;
 
 pub(crate) const SECRET: &[u8] = b"secret";
 const LIMIT: Duration = Duration::from_secs(20);
@@ -67,13 +68,14 @@ impl Service for Serving {
 /// A member that calls others.
 pub(crate) struct Side {
     pub(crate) peers: Peers,
+    pub(crate) log: LogStore,
     _directory: TempDir,
 }
 
 pub(crate) fn caller(member: u64, secret: &[u8]) -> Side {
     let directory = tempfile::tempdir().unwrap();
     let process = Process::start(member, secret, directory.path());
-    Side { peers: process.peers(), _directory: directory }
+    Side { peers: process.peers(), log: process.store.log_store, _directory: directory }
 }
 
 /// Serves member 2 until the token is cancelled.

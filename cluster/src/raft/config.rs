@@ -67,7 +67,7 @@ pub(crate) fn config(timing: &Timing, compaction: &Compaction) -> Result<Arc<Con
 /// before an election is twice as long.
 struct Election {
     lease: Duration,
-    /// Shortest random time. It also limits the duration of a vote, so it must not become too short.
+    /// Shortest random time. A pre-vote round is restarted after it, so it should exceed a round trip.
     timeout_min: Duration,
 }
 

@@ -1,15 +1,19 @@
-//! openraft over Kenger's log store, state machine and connections: its settings, start, network and
-//! snapshots.
+//! openraft over Kenger's log store, state machine and connections: its settings, start, network,
+//! elections, heartbeats and snapshots.
 //!
 //! Imported by `leader`, `membership` and `member`.
 
 pub(crate) mod compaction;
 mod config;
+mod election;
+mod heartbeat;
 mod machine;
 mod network;
 mod start;
 
 pub(crate) use config::config;
+pub(crate) use election::ElectionGate;
+pub(crate) use heartbeat::HeartbeatResponder;
 pub(crate) use machine::{ApplySink, Machine, MachineStats, Raft, StateHandle};
 pub(crate) use network::PeerNetwork;
 pub(crate) use start::{begin_with, start, why_ended};

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,23 +13,27 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::time::{Instant, timeout_at};
 
+use super::election::ElectionGate;
 use crate::env::Env;
 use crate::peer::{
     CallError, PeerAddress, Peers, PendingAnswer, Purpose, Request, Response, SnapshotChunk, SnapshotHead,
 };
-use crate::raft_types::{LogId, MemberNode, TypeConfig};
+use crate::raft_types::{LogId, MemberNode, RPC_TIMEOUT, TypeConfig};
 use crate::storage::SnapshotFile;
 
 /// Most appends to one member without an answer.
 const APPENDS_IN_FLIGHT_MAX: usize = 32;
 
 /// A member may take this long to answer an append, because it syncs the entries first.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum number of retries of a vote request whose connection was lost.
+const VOTE_RETRIES_MAX: usize = 3;
 
 const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
@@ -39,17 +44,19 @@ const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct PeerNetwork {
     env: Env,
     peers: Peers,
+    elections: Arc<ElectionGate>,
 }
 
 impl PeerNetwork {
-    pub(crate) fn new(env: Env, peers: Peers) -> Self {
-        Self { env, peers }
+    pub(crate) fn new(env: Env, peers: Peers, elections: Arc<ElectionGate>) -> Self {
+        Self { env, peers, elections }
     }
 
     fn peer(&self, target: u64, node: &MemberNode, appends_over: Purpose) -> RaftPeer {
         RaftPeer {
             env: self.env.clone(),
             peers: self.peers.clone(),
+            elections: Arc::clone(&self.elections),
             address: PeerAddress::of(target, node),
             appends_over,
         }
@@ -68,10 +75,12 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     }
 }
 
-/// Sends Raft's requests to one member.
+/// Sends Raft's requests to one member. Except for snapshots, it ignores the timeouts that openraft suggests, which are
+/// too short for slow links and disks (`raft_types/runtime.rs`).
 pub(crate) struct RaftPeer {
     env: Env,
     peers: Peers,
+    elections: Arc<ElectionGate>,
     address: PeerAddress,
     /// The connection for appends. Heartbeats are appends without entries, and have their own.
     appends_over: Purpose,
@@ -82,15 +91,10 @@ impl RaftPeer {
         self.peers.call(&self.address, purpose, &request, limit).await
     }
 
-    async fn ask_for_vote(
-        &self,
-        request: Request,
-        limit: Duration,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let asked = request.name();
-        match self.call(Purpose::Control, request, limit).await? {
+    async fn ask_for_vote(&self, request: &Request) -> Result<VoteResponse<TypeConfig>, CallError> {
+        match self.peers.call(&self.address, Purpose::Control, request, RPC_TIMEOUT).await? {
             Response::Vote(response) => Ok(response),
-            other => Err(mismatch(asked, &other).into()),
+            other => Err(mismatch(request.name(), &other)),
         }
     }
 
@@ -160,10 +164,10 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
     async fn append_entries(
         &mut self,
         append: Append,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let request = Request::Append(append);
-        match self.call(self.appends_over, request, option.soft_ttl()).await? {
+        match self.call(self.appends_over, request, APPEND_TIMEOUT).await? {
             Response::Append(response) => Ok(response),
             other => Err(mismatch("append", &other).into()),
         }
@@ -186,20 +190,30 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         Box::pin(std::future::ready(Ok(results)))
     }
 
+    /// A connection is closed if it stays silent, which also happens while the voter waits for a slow disk. A vote
+    /// request is idempotent, so it is retried then.
     async fn vote(
         &mut self,
         vote: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_for_vote(Request::Vote(vote), option.soft_ttl()).await
+        let request = Request::Vote(vote);
+        let mut retries = 0;
+        loop {
+            match self.ask_for_vote(&request).await {
+                Err(CallError::Lost(_)) if retries < VOTE_RETRIES_MAX => retries += 1,
+                result => return Ok(result?),
+            }
+        }
     }
 
     async fn pre_vote(
         &mut self,
         vote: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_for_vote(Request::PreVote(vote), option.soft_ttl()).await
+        self.elections.check_pre_vote().map_err(|reason| CallError::NotSent(reason.to_owned()))?;
+        Ok(self.ask_for_vote(&Request::PreVote(vote)).await?)
     }
 
     async fn full_snapshot(
@@ -215,14 +229,20 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         }
     }
 
+    /// The target waits one election timeout for its log to be synced, which is too short for a slow disk. So the request
+    /// is retried, until openraft drops this future after [`RPC_TIMEOUT`].
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        match self.call(Purpose::Control, Request::TransferLeader(request), option.soft_ttl()).await? {
-            Response::TransferLeader(response) => Ok(response),
-            other => Err(mismatch("transfer leader", &other).into()),
+        let request = Request::TransferLeader(request);
+        loop {
+            match self.peers.call(&self.address, Purpose::Control, &request, RPC_TIMEOUT).await? {
+                Response::TransferLeader(Err(TransferLeaderError::LogNotFlushed { .. })) => {}
+                Response::TransferLeader(response) => return Ok(response),
+                other => return Err(mismatch("transfer leader", &other).into()),
+            }
         }
     }
 }

@@ -12,6 +12,7 @@ use openraft::impls::leader_id_adv::LeaderId;
 use openraft::vote::RaftVote;
 use openraft::{Membership, Snapshot};
 
+use super::heartbeat;
 use super::machine::{Machine, Raft};
 use super::network::PeerNetwork;
 use crate::env::Env;
@@ -35,6 +36,7 @@ pub(crate) async fn start(
         // Raft's task answers this after it has published its first metrics.
         raft.is_initialized().await?;
         tokio::spawn(elect_only_if_named(raft.clone(), id, incarnation));
+        tokio::spawn(heartbeat::refresh_queued(raft.clone()));
         Ok::<Raft, Fatal<TypeConfig>>(raft)
     });
     starting.await.map_err(|error| StartError::Raft(error.to_string()))

@@ -21,7 +21,7 @@ mod tests;
 mod writer;
 
 pub(crate) use data_dir::{LOCK_FILE, check, has_store, lock};
-pub(crate) use log::{LogStore, Position};
+pub(crate) use log::{LogStore, Position, VoteSync};
 pub(crate) use open::{Opened, open};
 pub(crate) use reserve::RESERVE_FILE;
 #[cfg(test)]

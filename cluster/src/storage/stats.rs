@@ -11,6 +11,7 @@ const SYNC_BUCKETS_MS: [u64; 9] = [1, 3, 10, 30, 60, 100, 300, 1_000, 3_000];
 pub(crate) struct StorageStats {
     syncs: AtomicU64,
     sync_micros: AtomicU64,
+    last_sync_micros: AtomicU64,
     /// Syncs by duration: as [`SYNC_BUCKETS_MS`], and one for longer ones.
     sync_buckets: [AtomicU64; SYNC_BUCKETS_MS.len() + 1],
     appended_entries: AtomicU64,
@@ -30,6 +31,10 @@ impl StorageStats {
     /// Returns the total duration of the syncs.
     pub(crate) fn sync_time(&self) -> Duration {
         Duration::from_micros(self.sync_micros.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn last_sync_time(&self) -> Duration {
+        Duration::from_micros(self.last_sync_micros.load(Ordering::Relaxed))
     }
 
     /// Returns the number of syncs by their duration, each with the upper bound. The last bound is `Duration::MAX`.
@@ -71,7 +76,9 @@ impl StorageStats {
         self.syncs.fetch_add(1, Ordering::Relaxed);
         let bucket = SYNC_BUCKETS_MS.partition_point(|bound| Duration::from_millis(*bound) < took);
         self.sync_buckets[bucket].fetch_add(1, Ordering::Relaxed);
-        self.sync_micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.sync_micros.fetch_add(micros, Ordering::Relaxed);
+        self.last_sync_micros.store(micros, Ordering::Relaxed);
         self.appended_entries.fetch_add(entries, Ordering::Relaxed);
         self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
     }

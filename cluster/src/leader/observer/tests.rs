@@ -62,6 +62,7 @@ fn restarted(last: Option<u64>) -> (Observer, FakeRaft) {
         metrics: receiver,
         contact,
         steps_down: Arc::default(),
+        resigned_term: Arc::default(),
         has_recovered: Arc::default(),
     };
     tokio::spawn(observer.clone().recover(CancellationToken::new()));

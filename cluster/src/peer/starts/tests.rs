@@ -28,7 +28,7 @@ pub(crate) fn sample() -> Remembered {
 pub(crate) struct Process {
     pub(crate) local: Arc<LocalMember>,
     fatal: Arc<FirstFatalError>,
-    store: Opened,
+    pub(crate) store: Opened,
 }
 
 impl Process {

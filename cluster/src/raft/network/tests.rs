@@ -13,6 +13,7 @@ use openraft::vote::RaftVote;
 use tokio::sync::watch;
 
 use super::*;
+use crate::config::Timing;
 use crate::peer::tests::{SECRET, caller, serve};
 use crate::peer::{Admission, BoxAnswer, BoxDecision, Hello, Service};
 use crate::raft_types::Term;
@@ -80,8 +81,15 @@ fn entry(index: u64) -> EntryOf<TypeConfig> {
 async fn answers(follower: &Follower, appends: Vec<Append>) -> Vec<Option<LogId>> {
     let (address, stop) = serve(Arc::new(follower.clone())).await;
     let side = caller(1, SECRET);
-    let mut peer =
-        RaftPeer { env: Env::system(), peers: side.peers.clone(), address, appends_over: Purpose::Log };
+    let elections =
+        Arc::new(ElectionGate::new(Env::system(), MemberId(1), &Timing::default(), side.log.clone()));
+    let mut peer = RaftPeer {
+        env: Env::system(),
+        peers: side.peers.clone(),
+        elections,
+        address,
+        appends_over: Purpose::Log,
+    };
     let option = RPCOption::new(Duration::from_secs(20));
     let answers = peer.stream_append(stream::iter(appends), option).await.unwrap();
     let answers = answers.map(|answer| answer.unwrap().unwrap()).collect().await;

@@ -9,4 +9,4 @@ mod tail;
 
 pub(crate) use position::Position;
 pub(super) use recovery::{Recovered, recover};
-pub(crate) use store::LogStore;
+pub(crate) use store::{LogStore, VoteSync};

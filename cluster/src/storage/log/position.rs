@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::raft_types::{LogId, Vote};
 
 /// Both values are durable and never decrease. So a directory with a lower position than before is an old copy or has
-/// lost writes.
+/// lost writes. The exception is the `committed` flag of the vote, which is synced later.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) vote: Option<Vote>,

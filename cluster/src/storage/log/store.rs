@@ -1,12 +1,14 @@
 //! Writes the log for Raft.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend};
+use tokio::time::Instant;
 
 use super::position::Position;
 use super::reader::LogReader;
@@ -20,10 +22,20 @@ use crate::storage::snapshot::SnapshotPointer;
 use crate::storage::stats::StorageStats;
 use crate::storage::writer::Writer;
 
+/// The last sync of a vote since the store was opened.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum VoteSync {
+    #[default]
+    Never,
+    InProgress,
+    Finished(Instant),
+}
+
 /// The log and the vote. Clones share them.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: SharedLog,
+    vote_sync: Arc<Mutex<VoteSync>>,
     writer: Writer,
     stats: Arc<StorageStats>,
     fatal: FatalStoreError,
@@ -43,7 +55,7 @@ impl LogStore {
         }
         let in_snapshot = snapshot.as_ref().and_then(SnapshotPointer::last_log_id);
         let log = SharedLog::new(Log { tail, purged, vote, committed, in_snapshot });
-        Self { log, writer, stats, fatal }
+        Self { log, vote_sync: Arc::default(), writer, stats, fatal }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Log) -> T) -> T {
@@ -51,6 +63,19 @@ impl LogStore {
         let outcome = change(&mut log);
         self.stats.set_log(log.tail.len(), log.tail.bytes());
         outcome
+    }
+
+    pub(crate) fn vote_sync(&self) -> VoteSync {
+        *self.vote_sync.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_vote_sync(&self, state: VoteSync) {
+        *self.vote_sync.lock().unwrap_or_else(PoisonError::into_inner) = state;
+    }
+
+    /// Returns the duration of the last sync of any kind, or zero before the first.
+    pub(crate) fn last_sync_time(&self) -> Duration {
+        self.stats.last_sync_time()
     }
 
     /// Returns the position of the data directory. Only synced entries count.
@@ -64,7 +89,9 @@ impl LogStore {
     pub(crate) fn is_behind(&self, position: &Position) -> bool {
         let log = self.log.lock();
         let last = log.tail.last().max(log.purged).max(log.in_snapshot);
-        position.vote > log.vote || position.committed > last
+        // The `committed` flag of a vote may be lost in a crash, see `save_vote`.
+        let candidate = |vote: Option<Vote>| vote.map(|vote| vote.leader_id);
+        candidate(position.vote) > candidate(log.vote) || position.committed > last
     }
 
     /// Returns whether this member has applied another entry at the index of `theirs`, which another member has
@@ -112,11 +139,25 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         LogReader { log: self.log.clone() }
     }
 
+    /// Returns when the term and the candidate are durable.
+    ///
+    /// openraft saves a vote again, with the `committed` flag, when its candidate has won. The flag promises nothing: no
+    /// vote ranks between the two, and the leader's next message sets it again. It is written with the next sync, because
+    /// Raft handles no heartbeats during this call, and a new leader with a slow disk would be deposed immediately.
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let bytes = codec::encode(Kind::Vote, vote)?;
-        if !mutant::is(Mutant::ForgetVote) {
+        let is_same_candidate = self.log.lock().vote.is_some_and(|saved| saved.leader_id == vote.leader_id);
+
+        if mutant::is(Mutant::ForgetVote) {
+            // The vote stays in memory.
+        } else if is_same_candidate {
+            self.writer.put_meta_later(MetaKey::Vote, bytes)?;
+        } else {
+            self.set_vote_sync(VoteSync::InProgress);
             self.writer.put_meta(MetaKey::Vote, bytes).await?;
+            self.set_vote_sync(VoteSync::Finished(Instant::now()));
         }
+
         self.log.lock().vote = Some(*vote);
         Ok(())
     }

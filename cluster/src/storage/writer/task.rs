@@ -42,8 +42,11 @@ pub(super) async fn run(mut thread: StorageThread, disk: Arc<dyn Disk>, wake: Ar
         let mut batch = Batch::default();
         let is_idle = first.is_none();
         let is_written = thread.write_batch(first, &mut batch);
-        thread.simulated_time = disk.simulated_sync_time();
-        tokio::time::sleep(thread.simulated_time).await;
+        // A batch of deferred values alone is not synced.
+        if is_idle || !batch.answers.is_empty() {
+            thread.simulated_time = disk.simulated_sync_time();
+            tokio::time::sleep(thread.simulated_time).await;
+        }
         if !thread.finish_batch(batch, is_written, is_idle) {
             return refuse_all(thread, &wake).await;
         }

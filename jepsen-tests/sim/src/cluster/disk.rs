@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,8 +16,8 @@ use kenger_cluster::env::{Disk, DiskFile, DiskLock};
 const LOSE_ALL_ONCE_IN: u32 = 2;
 /// One in this many syncs is slow.
 const SLOW_SYNC_ONCE_IN: u32 = 60;
-const SYNC_MS: std::ops::RangeInclusive<u64> = 0..=6;
-const SLOW_SYNC_MS: std::ops::RangeInclusive<u64> = 50..=300;
+const SYNC_MS: RangeInclusive<u64> = 0..=6;
+const SLOW_SYNC_MS: RangeInclusive<u64> = 50..=300;
 
 /// The disk of one machine. Clones are the same disk. A process uses it through a [`Session`], which ends with the
 /// process.
@@ -34,8 +35,8 @@ struct Content {
     files: BTreeMap<u64, FileContent>,
     next_file: u64,
     locked: BTreeSet<PathBuf>,
-    /// Each sync takes long, and not only one in [`SLOW_SYNC_ONCE_IN`].
-    is_slow: bool,
+    /// The duration of a sync in milliseconds, instead of the usual mix of fast and slow ones.
+    sync_ms: Option<RangeInclusive<u64>>,
     /// The power is cut after this many calls.
     calls_left: Option<u64>,
 }
@@ -118,7 +119,7 @@ impl ModelDisk {
             files: BTreeMap::new(),
             next_file: 0,
             locked: BTreeSet::new(),
-            is_slow: false,
+            sync_ms: None,
             calls_left: None,
         })))
     }
@@ -135,10 +136,13 @@ impl ModelDisk {
         self.lock().calls_left.take().is_some()
     }
 
-    /// Makes each sync take as long as one on a worn disk.
-    #[cfg(test)]
-    pub(crate) fn wear_out(&self) {
-        self.lock().is_slow = true;
+    /// Makes each sync of the log take this many milliseconds.
+    pub(crate) fn set_sync_time(&self, sync_ms: RangeInclusive<u64>) {
+        self.lock().sync_ms = Some(sync_ms);
+    }
+
+    pub(crate) fn reset_sync_time(&self) {
+        self.lock().sync_ms = None;
     }
 
     /// Opens the disk for a new process.
@@ -352,8 +356,8 @@ impl Disk for Session {
 
     fn simulated_sync_time(&self) -> Duration {
         let mut content = self.disk.lock();
-        let is_slow = content.is_slow || content.rng.u32(..SLOW_SYNC_ONCE_IN) == 0;
-        let range = if is_slow { SLOW_SYNC_MS } else { SYNC_MS };
+        let is_slow = content.rng.u32(..SLOW_SYNC_ONCE_IN) == 0;
+        let range = content.sync_ms.clone().unwrap_or(if is_slow { SLOW_SYNC_MS } else { SYNC_MS });
         Duration::from_millis(content.rng.u64(range))
     }
 }

@@ -23,7 +23,7 @@ pub(crate) const CLIENTS: &str = "outside";
 /// Length of a simulation step. Messages take at least as long, so that cause and effect are never in the same
 /// step, whatever the order in which hosts run.
 const STEP: Duration = Duration::from_millis(1);
-const LATENCY_MIN: Duration = Duration::from_millis(1);
+pub(crate) const LATENCY_MIN: Duration = Duration::from_millis(1);
 /// The longest latency without a fault.
 pub(crate) const LATENCY_MAX: Duration = Duration::from_millis(12);
 /// Unread segments of a connection. Further ones wait at the sender.

@@ -1,5 +1,7 @@
 //! Behaviour that takes minutes, and so is tested in simulated time.
 
+mod latency;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,7 +53,7 @@ fn a_leader_with_a_slow_disk_transfers_leadership_to_a_faster_member() {
     let scenario = |cluster: super::Cluster| async move {
         let apis = [1, 2, 3].map(api);
         let slow = until(&apis, |_| true).await;
-        cluster.machine(slow).disk().wear_out();
+        cluster.machine(slow).disk().set_sync_time(50..=300);
         let next = until(&apis, |leader| leader != slow).await;
         assert_ne!(next, slow);
         Ok(())

@@ -7,7 +7,7 @@ use jepsen_tests::history::{Fault, MONOTONIC_JUMP, Phase, ProcessEvent, Record};
 use tokio::time::{Instant, sleep};
 use turmoil::Sim;
 
-use crate::cluster::{CHANGE_TAKES, CLIENTS, Cluster, LATENCY_MAX, host};
+use crate::cluster::{CHANGE_TAKES, CLIENTS, Cluster, LATENCY_MAX, LATENCY_MIN, host};
 
 /// The number of kinds of faults that are injected at the same time.
 const KINDS: u32 = 4;
@@ -23,6 +23,10 @@ const JUMP_MS: std::ops::Range<u64> = 200..6_000;
 const WALL_STEP_MS: std::ops::Range<i64> = 1_000..600_000;
 /// Highest latency of a slow link, in milliseconds.
 const SLOW_MS: std::ops::Range<u64> = 40..400;
+/// Round-trip time between all members, in milliseconds. The longest exceed the leader's lease.
+const RTT_MS: std::ops::Range<u64> = 100..700;
+/// Duration of each sync of a slow disk, in milliseconds.
+const SLOW_SYNC_MS: std::ops::RangeInclusive<u64> = 250..=1_000;
 
 /// Injects faults of one kind.
 pub(super) struct Faults {
@@ -45,29 +49,31 @@ impl Faults {
     pub(super) async fn of_links(mut self, end: Instant) {
         while self.wait_for_next(end).await {
             let lasts = Duration::from_millis(self.rng.u64(LINKS_MS)).min(end - Instant::now());
-            match self.rng.u32(..10) {
+            match self.rng.u32(..11) {
                 0..2 => self.partition("partition", split, lasts).await,
                 2..4 => self.partition("isolate", isolated, lasts).await,
                 4..6 => self.partition("one-way", one_way, lasts).await,
                 6 => self.partition("bridge", bridge, lasts).await,
                 7 => self.partition("ring", ring, lasts).await,
                 8 => self.slow(lasts).await,
+                9 => self.latency(lasts).await,
                 _ => self.lossy(lasts).await,
             }
         }
     }
 
-    /// Injects kills, power cuts and pauses until `end`, and with `new_clusters` also the loss of most members. All members run
+    /// Injects kills, power cuts, pauses and slow disks until `end`, and with `new_clusters` also the loss of most members. All members run
     /// again afterwards.
     pub(super) async fn of_machines(mut self, end: Instant, new_clusters: bool) {
         while self.wait_for_next(end).await {
             let off = Duration::from_millis(self.rng.u64(OFF_MS));
             let one = self.random_member();
-            match self.rng.u32(..10) {
+            match self.rng.u32(..11) {
                 0..3 if new_clusters => self.new_cluster(off).await,
                 0..3 => self.switch_off("kill", &[one], off).await,
                 3..6 => self.switch_off("power-cut", &[one], off).await,
                 6..8 => self.switch_off("power-cut-all", &self.cluster.members(), off).await,
+                8 => self.slow_disks(off).await,
                 _ => self.pause(one).await,
             }
         }
@@ -168,6 +174,34 @@ impl Faults {
         self.record(fault, &self.cluster.members(), Phase::End, "the latency is normal", "");
     }
 
+    async fn latency(&mut self, lasts: Duration) {
+        let fault = ("latency", self.number());
+        let rtt = Duration::from_millis(self.rng.u64(RTT_MS));
+        let links = self.all_links();
+        self.change_links(&links, move |sim, a, b| sim.set_link_latency(a, b, rtt / 2)).await;
+        self.record(fault, &self.cluster.members(), Phase::Begin, format!("a round trip takes {rtt:?}"), "");
+
+        sleep(lasts).await;
+        self.change_links(&links, |sim, a, b| sim.set_link_latency(a, b, LATENCY_MIN)).await;
+        self.change_links(&links, |sim, a, b| sim.set_link_max_message_latency(a, b, LATENCY_MAX)).await;
+        self.record(fault, &self.cluster.members(), Phase::End, "the latency is normal", "");
+    }
+
+    /// Slows down all disks, and meanwhile cuts the power of one member, which then has many unsynced writes.
+    async fn slow_disks(&mut self, lasts: Duration) {
+        let fault = ("slow-disks", self.number());
+        let members = self.cluster.members();
+        members.iter().for_each(|id| self.cluster.machine(*id).disk().set_sync_time(SLOW_SYNC_MS));
+        self.record(fault, &members, Phase::Begin, format!("a sync takes {SLOW_SYNC_MS:?} ms"), "");
+
+        sleep(lasts / 2).await;
+        let one = self.random_member();
+        self.switch_off("power-cut", &[one], lasts).await;
+
+        members.iter().for_each(|id| self.cluster.machine(*id).disk().reset_sync_time());
+        self.record(fault, &members, Phase::End, "syncs are fast again", "");
+    }
+
     async fn lossy(&mut self, lasts: Duration) {
         let fault = ("lossy", self.number());
         let rate = 0.002 + 0.03 * self.rng.f64();
@@ -181,12 +215,17 @@ impl Faults {
         self.record(fault, &self.cluster.members(), Phase::End, "the links lose nothing", "");
     }
 
-    /// Returns a random selection of pairs of members, at least one pair.
-    fn random_links(&mut self) -> Links {
+    /// Returns each pair of members once.
+    fn all_links(&self) -> Links {
         let all = self.cluster.members();
         let pairs =
             all.iter().flat_map(|a| all.iter().filter(move |b| a < *b).map(move |b| (host(*a), host(*b))));
-        let mut links: Links = pairs.collect();
+        pairs.collect()
+    }
+
+    /// Returns a random selection of pairs of members, at least one pair.
+    fn random_links(&mut self) -> Links {
+        let mut links = self.all_links();
         self.rng.shuffle(&mut links);
         let count = self.rng.usize(1..=links.len());
         links.truncate(count);
