@@ -270,6 +270,8 @@ fn a_flag_wins_over_a_variable_and_a_variable_over_the_file() {
 fn a_file_that_cannot_be_read_is_refused_with_the_reason() {
     for (contents, report) in [
         ("node_ttl = \n", "line 1"),
+        ("node_ttl\u{a0}= 5\n", "a non-ASCII space (U+00A0)"),
+        ("node_ttl = “5s”\n", "a typographic quote"),
         ("node_ttl = [1, 2]\n", "node_ttl: takes one value, not a list"),
         ("[node_ttl]\nseconds = 1\n", "node_ttl: takes a text, not a table"),
         ("[[tokens]]\nname = \"x\"\nrole = \"read\"\ntokne = \"y\"\n", "tokens: unknown field `tokne`"),

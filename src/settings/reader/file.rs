@@ -17,8 +17,25 @@ pub(crate) fn read(path: &str) -> Result<BTreeMap<String, Vec<Value>>, String> {
     let text = read_text(path)?;
     parse(path, &text).map_err(|error| {
         // The full message of the parser shows the line, which may have a secret.
-        let line = line_at(&text, error.span().map_or(0, |span| span.start));
-        format!("{path}: line {line}: {}", error.message().replace('\n', "; "))
+        let span = error.span().unwrap_or_default();
+        let line = line_at(&text, span.start);
+        let hint = text.lines().nth(line - 1).and_then(look_alike_hint).unwrap_or_default();
+        format!("{path}: line {line}: {}{hint}", error.message().replace('\n', "; "))
+    })
+}
+
+/// Names a character that looks like TOML syntax but is not. Web pages and input methods produce them.
+fn look_alike_hint(line: &str) -> Option<String> {
+    let code = line.split('#').next()?;
+    code.chars().find_map(|c| {
+        let name = match c {
+            '\u{a0}' | '\u{3000}' => "a non-ASCII space",
+            '\u{200b}' | '\u{feff}' => "an invisible character",
+            '“' | '”' | '‘' | '’' => "a typographic quote",
+            '！'..='～' => "a full-width character",
+            _ => return None,
+        };
+        Some(format!("; the line contains {name} (U+{:04X}), retype it in ASCII", u32::from(c)))
     })
 }
 
