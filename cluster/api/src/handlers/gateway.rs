@@ -118,7 +118,7 @@ pub(crate) async fn list(
     caller: Caller,
     RawQuery(query): RawQuery,
 ) -> Result<Response, HttpError> {
-    let refresh = Query::parse(query.as_deref(), &["refresh"])?.choice("refresh", "false", "true")?;
+    let refresh = Query::parse(query.as_deref(), &["refresh"])?.boolean("refresh")?;
     if refresh {
         api.member().refresh_gateways().await?;
     }

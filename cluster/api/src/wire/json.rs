@@ -4,6 +4,7 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
 use http_body_util::BodyExt;
 use kenger_types::ErrorCode;
+use kenger_types::parse::decode;
 use serde::de::DeserializeOwned;
 
 use crate::error::HttpError;
@@ -28,16 +29,14 @@ pub(crate) async fn body(request: Request) -> Result<Bytes, HttpError> {
 
 /// Parses a JSON object.
 pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
-    let text = std::str::from_utf8(bytes).map_err(|e| {
-        HttpError::invalid("", format!("the body is not UTF-8 from byte {} on", e.valid_up_to()))
-    })?;
+    let text = decode(bytes).map_err(|e| HttpError::invalid("", format!("the body is {e}")))?;
     // serde_json would accept an array with the values of the fields, too.
     match text.trim_start().as_bytes().first() {
         Some(b'{') => {}
         Some(_) => return Err(HttpError::invalid("", "the body is not a JSON object")),
         None => return Err(HttpError::invalid("", "the body is empty; send a JSON object")),
     }
-    serde_json::from_str(text).map_err(|e| explain::<T>(text, &e))
+    serde_json::from_str(&text).map_err(|e| explain::<T>(&text, &e))
 }
 
 /// Parses the text again, slower, to find the path of the wrong value.
@@ -138,6 +137,12 @@ mod tests {
             let (_, message) = wrong::<NodeRegister>(body);
             assert!(message.contains(says), "{:?}: {message}", String::from_utf8_lossy(body));
         }
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_ignored() {
+        let body = concat!('\u{feff}', r#"{"ns":"a","host":"h","port":1}"#);
+        assert_eq!(parse::<NodeRegister>(body.as_bytes()).unwrap().port.get(), 1);
     }
 
     #[test]

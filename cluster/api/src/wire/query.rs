@@ -66,6 +66,11 @@ impl Query {
         let Some(text) = self.text(name) else { return Ok(false) };
         parse::keyword(text, &[(default, false), (other, true)]).map_err(|e| HttpError::invalid(name, e))
     }
+
+    /// Reads a boolean parameter, which defaults to false.
+    pub(crate) fn boolean(&self, name: &str) -> Result<bool, HttpError> {
+        self.text(name).map_or(Ok(false), parse::boolean).map_err(|e| HttpError::invalid(name, e))
+    }
 }
 
 #[cfg(test)]
