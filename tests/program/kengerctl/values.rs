@@ -61,6 +61,11 @@ async fn a_typo_in_a_split_or_rollout_changes_nothing() {
         ("split set web v1:95% v2=5%", 64, "is not VERSION=PERCENT"),
         ("split set web v1=99% v2=0,5%", 64, "is not VERSION=PERCENT"),
         ("rollout start web --to v2 --manual --step-time 5M", 64, "5m for minutes"),
+        ("rollout start web --to v2 --manual --bake-time 500ms", 64, "whole number of seconds"),
+        ("rollout start web --to V2 --from v1 --manual", 73, "did you mean \"v2\"?"),
+        ("rollout start web --to v2 --from V1 --manual", 73, "did you mean \"v1\"?"),
+        ("rollout start web=v2 --from wbe=v1 --manual", 64, "not part of this rollout"),
+        ("rollout start web=v3 --from v1,v2 --manual", 64, "several versions for one service"),
     ] {
         let (found, out, err) = cluster.ctl(line).await;
         assert!(found == code && err.contains(message), "{line}: {found} {out}{err}");

@@ -8,6 +8,7 @@ use kenger_types::gateway::GatewayStatus;
 use kenger_types::rollout::{Replacement, Rollout};
 use kenger_types::{ErrorCode, NamespaceName, Share};
 
+use super::split::check_versions;
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -70,6 +71,12 @@ pub(crate) async fn start(
             check_release(&api, &caller, &service.ns).await?;
         }
     }
+
+    api.prepare_read(false).await?;
+    for Replacement { ns, from, to } in &services {
+        check_versions(&api, ns, |check| check.rollout(from.as_ref(), to))?;
+    }
+
     // A namespace that does not exist has no gateway either.
     let state = api.member().state();
     if !settings.manual && services.iter().all(|service| state.namespace(&service.ns).is_some()) {

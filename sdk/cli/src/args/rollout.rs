@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use kenger_types::rollout::Steps;
 use kenger_types::{Invalid, NamespaceName, ServiceVersion, parse};
 
-use super::values::{self, Condition, Stale};
+use super::values::{self, Condition, List, Stale};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RolloutCommand {
@@ -83,26 +83,26 @@ Examples:
 #[command(after_help = START_HELP)]
 pub(crate) struct RolloutStartArgs {
     /// Name of the namespace, or names of several ones with their new versions
-    #[arg(required = true, value_delimiter = ',', value_name = "NS|NS=VERSION,…")]
-    pub(crate) services: Vec<ServiceTarget>,
+    #[arg(required = true, value_parser = parse::list::<ServiceTarget>, value_name = "NS|NS=VERSION,…")]
+    pub(crate) services: Vec<List<ServiceTarget>>,
     /// New version, as in the metadata `version` of its nodes
     #[arg(long, value_name = "VERSION", value_parser = values::version)]
     pub(crate) to: Option<ServiceVersion>,
     /// Old version, if there are nodes of several versions
-    #[arg(long, value_name = "VERSION|NS=VERSION,…", value_delimiter = ',')]
-    pub(crate) from: Vec<OldVersion>,
+    #[arg(long, value_name = "VERSION|NS=VERSION,…", value_parser = parse::list::<OldVersion>)]
+    pub(crate) from: Vec<List<OldVersion>>,
     /// Parts of the traffic in percent
     #[arg(long, value_name = "PERCENT,…", default_value = "1,5,25,50,100")]
     pub(crate) steps: Steps,
     /// Shortest time of a step [default: 1m]
-    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
-    pub(crate) step_time: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
+    pub(crate) step_time: Option<u32>,
     /// Time in the last step, in which the old version still gets some requests to compare with [default: 10m]
-    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
-    pub(crate) bake_time: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
+    pub(crate) bake_time: Option<u32>,
     /// Ignore slow responses for this time after the beginning of a step [default: 20s]
-    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
-    pub(crate) warm_up: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
+    pub(crate) warm_up: Option<u32>,
     /// Wait for `rollout promote` before each step
     #[arg(long)]
     pub(crate) manual: bool,
@@ -137,7 +137,7 @@ impl FromStr for ServiceTarget {
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let (ns, to) = text.split_once('=').map_or((text, None), |(ns, to)| (ns, Some(to)));
-        Ok(Self { ns: ns.parse()?, to: to.map(values::version).transpose()? })
+        Ok(Self { ns: parse::trim(ns).parse()?, to: to.map(values::version).transpose()? })
     }
 }
 
@@ -153,6 +153,6 @@ impl FromStr for OldVersion {
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let (ns, version) = text.split_once('=').map_or((None, text), |(ns, version)| (Some(ns), version));
-        Ok(Self { ns: ns.map(str::parse).transpose()?, version: values::version(version)? })
+        Ok(Self { ns: ns.map(|ns| parse::trim(ns).parse()).transpose()?, version: values::version(version)? })
     }
 }

@@ -57,17 +57,16 @@ fn names(ns: &NamespaceName, rollout: &Rollout) -> String {
     iter::once(ns).chain(&rollout.with).map(NamespaceName::as_str).collect::<Vec<_>>().join(", ")
 }
 
-async fn start(client: &Client, mut args: RolloutStartArgs, output: Output) -> Result<(), CommandError> {
-    let seconds = |time: Option<Duration>| time.map(|time| u32::try_from(time.as_secs()).unwrap_or(u32::MAX));
-    let mut with = replacements(&mut args)?;
+async fn start(client: &Client, args: RolloutStartArgs, output: Output) -> Result<(), CommandError> {
+    let mut with = replacements(&args)?;
     let Replacement { ns, to, from } = with.remove(0);
     let body = RolloutStart {
         from,
         with,
         steps: args.steps,
-        step_seconds: seconds(args.step_time),
-        bake_seconds: seconds(args.bake_time),
-        warm_up_seconds: seconds(args.warm_up),
+        step_seconds: args.step_time,
+        bake_seconds: args.bake_time,
+        warm_up_seconds: args.warm_up,
         manual: args.manual,
         quiet_ok: args.quiet_ok,
         hold_new: args.hold_new,
@@ -88,8 +87,24 @@ async fn start(client: &Client, mut args: RolloutStartArgs, output: Output) -> R
 }
 
 /// Reads the services of a new release, at least one.
-fn replacements(args: &mut RolloutStartArgs) -> Result<Vec<Replacement>, CommandError> {
-    let (count, old) = (args.services.len(), &args.from);
+fn replacements(args: &RolloutStartArgs) -> Result<Vec<Replacement>, CommandError> {
+    let services = args.services.concat();
+    let count = services.len();
+    let old = args.from.concat();
+
+    for (index, version) in old.iter().enumerate() {
+        if let Some(ns) = version.ns.as_ref().filter(|ns| services.iter().all(|service| service.ns != **ns)) {
+            return Err(CommandError::Usage(format!(
+                "--from names {ns:?}, which is not part of this rollout"
+            )));
+        }
+        if old[..index].iter().any(|earlier| earlier.ns == version.ns && earlier != version) {
+            let message =
+                "--from has several versions for one service; write --from NS=VERSION,OTHER=VERSION";
+            return Err(CommandError::Usage(message.to_owned()));
+        }
+    }
+
     let replacement = |ServiceTarget { ns, to }| {
         let to = match (to, &args.to) {
             (Some(to), None) => to,
@@ -105,7 +120,7 @@ fn replacements(args: &mut RolloutStartArgs) -> Result<Vec<Replacement>, Command
         let from = own.or_else(|| old.iter().find(|old| old.ns.is_none()));
         Ok(Replacement { from: from.map(|old| old.version.clone()), ns, to })
     };
-    std::mem::take(&mut args.services).into_iter().map(replacement).collect()
+    services.into_iter().map(replacement).collect()
 }
 
 /// Describes the steps of a new rollout. Times are those of the service with the fewest requests.
