@@ -109,6 +109,8 @@ pub struct HealthConfig {
     pub panic_percent: u16,
     /// A node that joins others gets its full share of requests after this time. Zero: at once.
     pub slow_start: Duration,
+    /// The duration of the first ejection of a node that returns 5xx while its siblings succeed. Zero: no outlier detection.
+    pub ejection_time: Duration,
 }
 
 impl Default for HealthConfig {
@@ -122,6 +124,7 @@ impl Default for HealthConfig {
             fall: 2,
             panic_percent: 50,
             slow_start: Duration::from_secs(10),
+            ejection_time: Duration::from_secs(30),
         }
     }
 }

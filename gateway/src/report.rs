@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_sdk::{Client, Error};
-use kenger_types::gateway::{DrainingNode, GatewayReport};
+use kenger_types::gateway::{Diagnostics, DrainingNode, GatewayReport, WithDiagnostics};
 use kenger_types::limits::{REPORT_MAX_BYTES, REPORT_MAX_NODES};
 use kenger_types::{ClusterId, ErrorCode, GatewayName, ProcessId, Revision};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -48,8 +48,10 @@ impl Reporter {
                 // Not earlier: by then, the requests of earlier revisions are counted.
                 draining = self.router.draining();
                 seq += 1;
-                let sent =
-                    self.client.report_gateway(&self.report(seq, cluster_id, revision, &draining)).await;
+                let sent = self
+                    .client
+                    .report_gateway_with_diagnostics(&self.report(seq, cluster_id, revision, &draining))
+                    .await;
                 if sent.is_ok() {
                     self.feed.set_report_taken();
                 }
@@ -73,7 +75,7 @@ impl Reporter {
     /// Reports to the registry that this gateway routes no more requests.
     pub(crate) async fn stopped(&self) {
         let Some((cluster_id, revision)) = self.router.position() else { return };
-        let last = GatewayReport { stopped: true, ..self.report(u64::MAX, cluster_id, revision, &[]) };
+        let last = GatewayReport { stopped: true, ..self.report(u64::MAX, cluster_id, revision, &[]).inner };
         // Without this report, the registry shows the gateway as silent for a while.
         let _ = tokio::time::timeout(LAST_REPORT_TIMEOUT, self.client.report_gateway(&last)).await;
     }
@@ -101,9 +103,10 @@ impl Reporter {
         }
     }
 
-    /// Returns the position of the tables in the feed, after no request reads earlier ones any more.
+    /// Returns the position of the tables in the feed, after no request reads earlier ones any more. The revision is 0
+    /// while the tables are known to differ from the registry.
     async fn settled(&self) -> Option<(ClusterId, Revision)> {
-        let position = self.router.position()?;
+        let position = self.router.resumable_position()?;
         while !self.router.has_settled() {
             tokio::time::sleep(SETTLE_INTERVAL).await;
         }
@@ -116,8 +119,8 @@ impl Reporter {
         cluster_id: ClusterId,
         revision: Revision,
         draining: &[DrainingNode],
-    ) -> GatewayReport {
-        let mut report = GatewayReport {
+    ) -> WithDiagnostics<GatewayReport> {
+        let mut report = WithDiagnostics::from(GatewayReport {
             gateway: self.name.clone(),
             process: self.process,
             seq,
@@ -130,7 +133,10 @@ impl Reporter {
             draining: draining.iter().copied().take(REPORT_MAX_NODES).collect(),
             more_draining: draining.len() > REPORT_MAX_NODES,
             nodes: self.router.node_uses(REPORT_MAX_NODES),
-        };
+        });
+        report.diagnostics.ineffective_checks =
+            self.router.ineffective_checks(Diagnostics::INEFFECTIVE_CHECKS_MAX);
+
         // With hundreds of namespaces and long versions, the names alone must do.
         let shorten: [fn(&mut GatewayReport); 3] = [
             |report| report.nodes.retain(|node| node.problem.is_some()),
@@ -146,7 +152,7 @@ impl Reporter {
             if serde_json::to_vec(&report).map_or(0, |json| json.len()) <= REPORT_MAX_BYTES {
                 break;
             }
-            shorten(&mut report);
+            shorten(&mut report.inner);
         }
         report
     }

@@ -153,6 +153,10 @@ impl Sources {
         for (name, table) in &tables {
             set(&mut metric, &[("namespace", *name)], table.endpoints().count() as u64)?;
         }
+        let mut metric = gauge(encoder, "ejected_nodes", "Nodes that outlier detection has ejected")?;
+        for (name, table) in &tables {
+            set(&mut metric, &[("namespace", *name)], table.ejected as u64)?;
+        }
         let mut metric =
             gauge(encoder, "panic", "1: too few nodes are healthy, and unhealthy ones get requests, too")?;
         for (name, table) in &tables {

@@ -32,7 +32,7 @@ pub(super) fn health(admin: &Admin, namespace: Option<&NamespaceName>) -> Value 
         "total": nodes.len(),
         "healthy": healthy,
         "unhealthy": nodes.len() - healthy,
-        "nodes": nodes.iter().map(|health| with_reason(health, json!({
+        "nodes": nodes.iter().map(|health| with_details(health, json!({
             "address": health.node.host.authority(health.node.port),
             "weight": health.node.weight,
             "healthy": health.is_healthy,
@@ -47,9 +47,18 @@ pub(super) fn health(admin: &Admin, namespace: Option<&NamespaceName>) -> Value 
     body
 }
 
-fn with_reason(health: &NodeHealth, mut node: Value) -> Value {
+fn with_details(health: &NodeHealth, mut node: Value) -> Value {
     if let Some(reason) = &health.reason {
         node["reason"] = reason.as_str().into();
+    }
+    if health.is_ejected {
+        node["ejected"] = true.into();
+    }
+    if let Some(status) = health.check_status {
+        node["check_status"] = status.into();
+    }
+    if let Some(check) = &health.ineffective_check {
+        node["warning"] = check.to_string().into();
     }
     node
 }
@@ -98,6 +107,7 @@ fn health_checks(admin: &Admin) -> Value {
         "expected_status": health.expected_status,
         "rise": health.rise,
         "fall": health.fall,
+        "ejection_time_ms": milliseconds(health.ejection_time),
     })
 }
 
@@ -116,7 +126,7 @@ fn one(health: &NodeHealth) -> Value {
         "updated_at": seconds(node.updated_at),
         "healthy": health.is_healthy,
     });
-    with_reason(health, body)
+    with_details(health, body)
 }
 
 /// Returns seconds since 1970, as in the original Kenger.

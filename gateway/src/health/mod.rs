@@ -1,5 +1,5 @@
-//! Makes the active health checks that are due. The router decides what the results mean and when the next
-//! check of a node is due.
+//! Makes the active health checks that are due, and runs outlier detection after 5xx responses. The router decides what the
+//! results mean and when the next check of a node is due.
 
 mod probe;
 
@@ -20,6 +20,9 @@ const CONCURRENT_CHECKS_MAX: usize = 256;
 /// and when a service fails, many results arrive at once. Requests do not wait for the new table: they read
 /// the state of the endpoint.
 const COLLECT_FOR: Duration = Duration::from_millis(5);
+/// The pause after a run of outlier detection. It grows with the number of nodes, because a run reads the counters of all.
+const DETECTION_PAUSE: Duration = Duration::from_millis(50);
+const DETECTION_PAUSE_PER_NODE: Duration = Duration::from_micros(100);
 
 #[derive(Debug, Default)]
 pub(crate) struct HealthCounters {
@@ -39,6 +42,7 @@ pub(crate) async fn run(
     let mut results = Vec::new();
     let mut has_reachability_changed = false;
     let mut report_at = None;
+    let mut detect_after = Instant::now();
     loop {
         let places = CONCURRENT_CHECKS_MAX - running.len();
         let due = router.next_check(places);
@@ -55,6 +59,10 @@ pub(crate) async fn run(
             () = router.reachability_changed() => {
                 has_reachability_changed = true;
                 report_at = report_at.or_else(soon);
+            }
+            () = error_counted_after(&router, detect_after) => {
+                let nodes = u32::try_from(router.detect_outliers()).unwrap_or(u32::MAX);
+                detect_after = Instant::now() + DETECTION_PAUSE + DETECTION_PAUSE_PER_NODE * nodes;
             }
             Some(ended) = running.join_next() => {
                 if let Ok((id, result)) = ended {
@@ -78,6 +86,11 @@ pub(crate) async fn run(
             }
         }
     }
+}
+
+async fn error_counted_after(router: &Router, at: Instant) {
+    tokio::time::sleep_until(at).await;
+    router.error_counted().await;
 }
 
 async fn run_check(check: DueCheck, dialer: Arc<Dialer>, timeout: Duration) -> (CheckId, CheckResult) {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::{Add, Sub};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -51,10 +52,47 @@ pub(crate) struct EndpointCounters {
     /// Requests without a response.
     pub(crate) failures: Counter,
     /// Responses with a status of 500 or more.
-    pub(crate) errors: Counter,
+    errors: Counter,
+    /// All other responses.
+    successes: Counter,
     /// Uses of the endpoint that have begun, see [`InFlight`].
     begun: Counter,
     ended: Counter,
+}
+
+/// Numbers of responses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Responses {
+    /// With a status below 500.
+    pub(super) successes: u64,
+    pub(super) errors: u64,
+}
+
+impl Responses {
+    pub(super) fn total(self) -> u64 {
+        self.successes + self.errors
+    }
+
+    /// Returns 0 if there are no responses.
+    pub(super) fn error_rate(self) -> f64 {
+        self.errors as f64 / self.total().max(1) as f64
+    }
+}
+
+impl Add for Responses {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { successes: self.successes + other.successes, errors: self.errors + other.errors }
+    }
+}
+
+impl Sub for Responses {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self { successes: self.successes - other.successes, errors: self.errors - other.errors }
+    }
 }
 
 /// Counts a request or a tunnel as in flight. Dropping it ends that, too.
@@ -117,6 +155,8 @@ pub(crate) struct Endpoint {
     failures: AtomicU32,
     /// Notified when [`Endpoint::reachability`] changes.
     reachability_changed: Arc<Notify>,
+    /// Notified at each 5xx response.
+    error_counted: Arc<Notify>,
 }
 
 impl Endpoint {
@@ -155,6 +195,24 @@ impl Endpoint {
             UNRESPONSIVE.. => Reachability::Unresponsive,
             _ => Reachability::Reachable,
         }
+    }
+
+    /// Counts a response to a proxied request, for metrics and outlier detection.
+    #[inline]
+    pub(crate) fn count_response(&self, worker: usize, status: u16) {
+        if status < 500 {
+            self.counters[worker].successes.increment();
+        } else {
+            self.counters[worker].errors.increment();
+            self.error_counted.notify_one();
+        }
+    }
+
+    /// Returns the responses of all workers.
+    pub(super) fn responses(&self) -> Responses {
+        self.counters.iter().fold(Responses::default(), |sum, counters| {
+            sum + Responses { successes: counters.successes.get(), errors: counters.errors.get() }
+        })
     }
 
     /// Records a response. Makes an unreachable endpoint reachable only if the connection was new: a process
@@ -246,16 +304,28 @@ pub(crate) struct Endpoints {
     next_id: u64,
     workers: usize,
     reachability_changed: Arc<Notify>,
+    error_counted: Arc<Notify>,
 }
 
 impl Endpoints {
     pub(crate) fn new(workers: usize) -> Self {
-        Self { by_address: HashMap::new(), next_id: 0, workers, reachability_changed: Arc::default() }
+        Self {
+            by_address: HashMap::new(),
+            next_id: 0,
+            workers,
+            reachability_changed: Arc::default(),
+            error_counted: Arc::default(),
+        }
     }
 
     /// Notified when an endpoint has become unreachable or reachable. Wakes only one waiting task.
     pub(super) fn reachability_changed(&self) -> Arc<Notify> {
         Arc::clone(&self.reachability_changed)
+    }
+
+    /// Notified when an endpoint has returned a 5xx response. Wakes only one waiting task.
+    pub(super) fn error_counted(&self) -> Arc<Notify> {
+        Arc::clone(&self.error_counted)
     }
 
     /// Returns the endpoint of a new node. All nodes at one address share it.
@@ -277,6 +347,7 @@ impl Endpoints {
                     tables: AtomicU32::new(0),
                     failures: AtomicU32::new(0),
                     reachability_changed: Arc::clone(&self.reachability_changed),
+                    error_counted: Arc::clone(&self.error_counted),
                 });
                 self.next_id += 1;
                 new.insert((Arc::clone(&endpoint), 1));

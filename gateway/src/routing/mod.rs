@@ -5,6 +5,8 @@
 //! the nodes that serve, and [`table`] divides the requests among them. [`namespace`] has the targets of one namespace, and rebuilds its table when one of
 //! them has changed. [`router`] passes all reports on to the namespaces.
 //!
+//! [`outlier`] ejects a node whose responses are much worse than those of the others, whatever its health checks say.
+//!
 //! If the namespace has a split, [`choice`] chooses the version of each request, and the table has the nodes of each
 //! version. If several services are released together, [`release`] marks the request for the gateways of the others.
 //!
@@ -20,6 +22,7 @@ mod check_schedule;
 mod choice;
 mod endpoint;
 mod namespace;
+mod outlier;
 mod registry_view;
 mod release;
 mod rollout_step;

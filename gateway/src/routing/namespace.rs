@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_judge::ROLL_BACK;
-use kenger_types::gateway::{BadUsers, DrainingNode, NamespaceTraffic, NodeUse, StepTraffic};
+use kenger_types::gateway::{
+    BadUsers, DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse, StepTraffic,
+};
 use kenger_types::rollout::Rollout;
 use kenger_types::{ClusterId, HealthPath, NamespaceName, Revision, ServiceVersion, Share, Shares, Split};
 use tokio::time::Instant;
@@ -14,6 +16,7 @@ use super::check_history::CheckResult;
 use super::check_schedule::{CheckId, CheckPlace, CheckSchedule, DueCheck};
 use super::choice::RoutingSplit;
 use super::endpoint::{Address, Endpoints};
+use super::outlier;
 use super::registry_view::{NamespaceView, NodeRecord, TouchedNodes};
 use super::release::Release;
 use super::rollout_step::RolloutStep;
@@ -52,10 +55,12 @@ pub(super) struct ServedNamespace {
     /// The versions whose nodes must respond to health checks with the expected status, and not only with any
     /// status below 500. Determined again for each table.
     strict_versions: StrictVersions,
+    /// The checks that nodes of the other versions pass with an unexpected status.
+    ineffective_checks: BTreeSet<IneffectiveCheck>,
     /// The table must be rebuilt.
     needs_rebuild: bool,
     /// The table must be rebuilt at this time, even without a change: the weight of a lost node then no
-    /// longer counts (see [`Target::counts_as_silent_until`]), or a new node gets a larger share.
+    /// longer counts (see [`Target::counts_as_silent_until`]), a new node gets a larger share, or an ejection ends.
     rebuild_at: Option<Instant>,
     /// The nodes that have become [lost](super::selection::Presence::Lost) since the last call of
     /// [`ServedNamespace::take_lost`].
@@ -80,6 +85,7 @@ impl ServedNamespace {
             split: None,
             targets: BTreeMap::new(),
             strict_versions: StrictVersions::new(),
+            ineffective_checks: BTreeSet::new(),
             needs_rebuild: false,
             rebuild_at: None,
             lost: Vec::new(),
@@ -160,7 +166,7 @@ impl ServedNamespace {
         // A table without endpoints has the reason why no node can serve. The reason also depends on nodes
         // with a weight of 0.
         let affects_table = has_weight(before) || has_weight(after) || self.is_unavailable();
-        self.needs_rebuild |= before != after && affects_table;
+        self.needs_rebuild |= before != after && (affects_table || !self.ineffective_checks.is_empty());
         if self.targets.get(address).is_some_and(Target::is_lost) {
             self.lost.push(address.clone());
         }
@@ -217,7 +223,9 @@ impl ServedNamespace {
         let Some(target) = self.targets.get_mut(address) else { return };
         let was_reachable = target.is_reachable();
         let before = target.table_input(&self.strict_versions);
+        let ineffective = target.ineffective_check(&self.strict_versions, &shared.config);
         let wait = target.record_check(result, &shared.config, &self.strict_versions);
+        self.needs_rebuild |= ineffective != target.ineffective_check(&self.strict_versions, &shared.config);
         shared.schedule.plan(target.check, wait);
         if target.is_lost() {
             self.lost.push(address.clone());
@@ -253,6 +261,69 @@ impl ServedNamespace {
                 }
             }
         }
+    }
+
+    /// Ejects and readmits nodes by their responses since the last call. Returns the number of nodes.
+    pub(super) fn detect_outliers(&mut self, config: &HealthConfig) -> usize {
+        let now = Instant::now();
+        let mut has_changed = false;
+        for siblings in self.sibling_groups(now) {
+            let mut samples: Vec<_> = siblings
+                .into_iter()
+                .map(|target| (target.outlier.sample(target.endpoint.responses()), &mut target.outlier))
+                .collect();
+            has_changed |= outlier::detect(&mut samples, config.ejection_time, now);
+        }
+
+        self.needs_rebuild |= has_changed;
+        self.targets.len()
+    }
+
+    /// Returns the groups of nodes that outlier detection compares: the serving nodes of each version if there is a split, and
+    /// otherwise all serving nodes. The new version of a rollout is exempt, because the rollout must see all of its errors.
+    /// Readmits the nodes that are in no group.
+    fn sibling_groups(&mut self, now: Instant) -> Vec<Vec<&mut Target>> {
+        let canary = self.step.as_ref().map(|step| step.rollout.to.as_str());
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for target in self.targets.values_mut() {
+            if target.is_serving() && Some(target.version_name()) != canary {
+                let version = self.split.is_some().then(|| target.version_name().to_owned());
+                groups.entry(version).or_default().push(target);
+            } else {
+                self.needs_rebuild |= target.is_ejected();
+                target.outlier.readmit(now);
+            }
+        }
+        groups.into_values().collect()
+    }
+
+    /// Ends the ejections that have expired, or that the current table does not allow because siblings have left it. Schedules
+    /// the next rebuild.
+    fn review_ejections(&mut self, now: Instant) {
+        let mut ends = Vec::new();
+        for siblings in self.sibling_groups(now) {
+            let mut allowance = outlier::ejected_max(siblings.len());
+            for target in siblings {
+                match target.outlier.ejection() {
+                    Some(ejection) if now < ejection.until && allowance > 0 => {
+                        allowance -= 1;
+                        ends.push(ejection.until);
+                    }
+                    Some(_) => {
+                        target.outlier.readmit(now);
+                        ends.push(now);
+                    }
+                    None => {}
+                }
+            }
+        }
+
+        ends.extend(self.needs_rebuild.then_some(now));
+        self.rebuild_at = ends.into_iter().chain(self.rebuild_at).min();
+    }
+
+    pub(super) fn ineffective_checks(&self) -> &BTreeSet<IneffectiveCheck> {
+        &self.ineffective_checks
     }
 
     pub(super) fn due_check(
@@ -337,9 +408,9 @@ impl ServedNamespace {
     }
 
     /// Returns the health of all nodes except lost ones.
-    pub(super) fn node_healths(&self) -> Vec<NodeHealth> {
+    pub(super) fn node_healths(&self, config: &HealthConfig) -> Vec<NodeHealth> {
         let shown = self.targets.values().filter(|target| !target.is_lost());
-        shown.map(|target| target.node_health(&self.strict_versions, self.split.as_ref())).collect()
+        shown.map(|target| target.node_health(&self.strict_versions, self.split.as_ref(), config)).collect()
     }
 
     /// Replaces the table if it is stale.
@@ -364,6 +435,8 @@ impl ServedNamespace {
         };
         let verdict = |candidate: &Candidate<'_>| (candidate.health, table.selects(candidate));
         let verdicts: Vec<_> = candidates.iter().map(verdict).collect();
+        let checks = self.targets.values().filter_map(|target| target.ineffective_check(strict, config));
+        let known_checks = std::mem::replace(&mut self.ineffective_checks, checks.collect());
         let mut update = TableUpdate {
             namespace: self.name.clone(),
             has_removed_endpoint: false,
@@ -371,6 +444,12 @@ impl ServedNamespace {
             changed: 0,
             logged: Vec::new(),
             ignores_split: None,
+            ineffective_checks: self
+                .ineffective_checks
+                .difference(&known_checks)
+                .take(LOGGED_MAX)
+                .cloned()
+                .collect(),
         };
         for (target, (health, is_selected)) in self.targets.values_mut().zip(verdicts) {
             // A node that serves because it is fit, and not because of panic mode, counts as healthy until it fails a
@@ -382,11 +461,14 @@ impl ServedNamespace {
                 let next_share = now + slow_start / SLOW_START_STEPS;
                 self.rebuild_at = Some(self.rebuild_at.map_or(next_share, |at| at.min(next_share)));
             }
+            if !is_selected {
+                target.outlier.discard_samples();
+            }
             update.needs_draining_node |= target.is_needed_again(is_selected);
             if target.must_log(health) {
                 update.changed += 1;
                 if update.changed <= LOGGED_MAX {
-                    update.logged.push(target.node_health(strict, split));
+                    update.logged.push(target.node_health(strict, split, config));
                 }
             }
         }
@@ -400,6 +482,9 @@ impl ServedNamespace {
         // Releases the earlier ones: the next report may come much later.
         self.has_settled();
         self.replaced.push(before);
+        if self.targets.values().any(Target::is_ejected) {
+            self.review_ejections(now);
+        }
         Some(update)
     }
 }
@@ -418,6 +503,8 @@ pub(super) struct TableUpdate {
     logged: Vec<NodeHealth>,
     /// The new value of [`Table::ignores_split`], if it has changed.
     ignores_split: Option<bool>,
+    /// Checks that were not known to be ineffective before, at most [`LOGGED_MAX`].
+    ineffective_checks: Vec<IneffectiveCheck>,
 }
 
 impl TableUpdate {
@@ -431,9 +518,16 @@ impl TableUpdate {
             Some(false) => tracing::info!(%namespace, "the shares of the versions are in force"),
             None => {}
         }
-        for NodeHealth { node, is_healthy, reason, .. } in logged {
+        for check in &self.ineffective_checks {
+            tracing::warn!(%namespace, status = check.status, "{check}");
+        }
+        for NodeHealth { node, is_healthy, is_ejected, reason, .. } in logged {
             let (node, reason) = (node.host.authority(node.port), reason.as_deref().unwrap_or_default());
-            tracing::info!(%namespace, node, is_healthy, reason, "the health of a node has changed");
+            if *is_ejected {
+                tracing::warn!(%namespace, node, reason, "outlier detection has ejected a node");
+            } else {
+                tracing::info!(%namespace, node, is_healthy, reason, "the health of a node has changed");
+            }
         }
         if *changed > logged.len() {
             let others = changed - logged.len();

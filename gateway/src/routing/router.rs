@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kenger_types::feed::{ChangeEvent, SnapshotEvent};
-use kenger_types::gateway::{DrainingNode, NamespaceTraffic, NodeUse};
+use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse};
 use kenger_types::{ClusterId, FeedDigest, NamespaceName, Revision};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -40,6 +40,7 @@ pub(crate) struct Router {
     /// Notified when the registry's state has changed.
     registry_changed: watch::Sender<()>,
     reachability_changed: Arc<Notify>,
+    error_counted: Arc<Notify>,
     /// Notified when a draining node begins to serve.
     pub(crate) draining_node_needed: Notify,
 }
@@ -47,7 +48,7 @@ pub(crate) struct Router {
 #[derive(Debug)]
 struct State {
     view: RegistryView,
-    /// The view comes from a cache that does not contain all served namespaces.
+    /// The view comes from a cache that does not contain all served namespaces, or differs from the registry's digest.
     is_partial: bool,
     namespaces: BTreeMap<NamespaceName, ServedNamespace>,
     shared: SharedState,
@@ -71,6 +72,7 @@ impl Router {
         let endpoints = Endpoints::new(workers);
         Self {
             reachability_changed: endpoints.reachability_changed(),
+            error_counted: endpoints.error_counted(),
             draining_node_needed: Notify::new(),
             state: Mutex::new(State {
                 view: RegistryView::default(),
@@ -151,7 +153,9 @@ impl Router {
                 FeedUpdate::Change(event) => state.view.apply_change(event, &mut touched),
                 FeedUpdate::Reached(revision, digest) => {
                     state.view.advance_to(revision);
-                    digest.map_or(Ok(()), |digest| state.view.check(revision, digest))
+                    let checked = digest.map_or(Ok(()), |digest| state.view.check(revision, digest));
+                    state.is_partial |= checked.is_err();
+                    checked
                 }
             };
             if applied.is_err() {
@@ -178,6 +182,36 @@ impl Router {
         let State { namespaces, shared, .. } = &mut *state;
         namespaces.values_mut().for_each(|namespace| namespace.update_reachability(shared));
         self.rebuild_tables(state);
+    }
+
+    /// Waits until a node has returned a 5xx response since the last call. Only one task may wait; it must then call
+    /// [`Router::detect_outliers`].
+    pub(crate) async fn error_counted(&self) {
+        self.error_counted.notified().await;
+    }
+
+    /// Ejects the nodes that fail while their siblings succeed. Returns the number of nodes that were examined.
+    pub(crate) fn detect_outliers(&self) -> usize {
+        let mut state = self.lock();
+        let State { namespaces, shared, .. } = &mut *state;
+        if shared.config.ejection_time.is_zero() {
+            return 0;
+        }
+
+        let nodes = namespaces.values_mut().map(|namespace| namespace.detect_outliers(&shared.config)).sum();
+        self.rebuild_tables(state);
+        nodes
+    }
+
+    /// Returns at most `limit` health checks that cannot detect a broken node.
+    pub(crate) fn ineffective_checks(&self, limit: usize) -> Vec<IneffectiveCheck> {
+        self.lock()
+            .namespaces
+            .values()
+            .flat_map(ServedNamespace::ineffective_checks)
+            .take(limit)
+            .cloned()
+            .collect()
     }
 
     /// Returns the time of the next call of [`Router::record_checks`], even without results.
@@ -301,7 +335,7 @@ impl Router {
             .view
             .namespace(namespace)
             .and(state.namespaces.get(namespace))
-            .map(ServedNamespace::node_healths)
+            .map(|namespace| namespace.node_healths(&state.shared.config))
     }
 
     /// Returns whether it is known which nodes can serve.
@@ -314,7 +348,9 @@ impl Router {
     pub(crate) fn all_node_healths(&self) -> BTreeMap<NamespaceName, Vec<NodeHealth>> {
         let state = self.lock();
         let existing = state.namespaces.iter().filter(|(name, _)| state.view.namespace(name).is_some());
-        existing.map(|(name, namespace)| (name.clone(), namespace.node_healths())).collect()
+        existing
+            .map(|(name, namespace)| (name.clone(), namespace.node_healths(&state.shared.config)))
+            .collect()
     }
 
     /// Returns the addresses and counters of the `limit` endpoints with the most requests, and the number of

@@ -67,6 +67,8 @@ pub(crate) struct Candidate<'a> {
     pub(crate) health: Health,
     /// It serves only if no other candidate can, because it is about to stop.
     pub(crate) is_draining: bool,
+    /// It is an [outlier](super::outlier). It is selected as usual, but the other nodes of its group get its requests.
+    pub(crate) is_ejected: bool,
     /// The part of its weight by which it gets requests. Below 100 while it is new.
     pub(crate) share_percent: u32,
     /// The version of its service; empty if it has none.

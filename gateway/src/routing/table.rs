@@ -62,6 +62,11 @@ struct Group {
 impl Group {
     /// Returns `None` if there are no candidates. All must have a weight.
     fn new(candidates: &[&Candidate<'_>]) -> Option<Self> {
+        // An ejection never empties a group, which would shift the share of its version to the others.
+        let are_all_ejected = candidates.iter().all(|candidate| candidate.is_ejected);
+        let mut candidates = candidates.to_vec();
+        candidates.retain(|candidate| are_all_ejected || !candidate.is_ejected);
+
         let weight = |candidate: &&Candidate<'_>| u32::from(candidate.weight) * candidate.share_percent;
         let weights: Vec<u32> = candidates.iter().map(weight).collect();
         Some(Self { routes: routes(candidates.iter().copied()), by_weight: WeightedIndex::new(&weights)? })
@@ -108,6 +113,8 @@ pub(crate) struct Table {
     pub(crate) serving: Serving,
     /// No node of a version with a share can serve, so that all versions do.
     pub(crate) ignores_split: bool,
+    /// The number of nodes that outlier detection has ejected.
+    pub(crate) ejected: usize,
     rule: SelectionRule,
     /// One group for each version with a share, or only one if there is no split. Empty if no node can serve.
     groups: Box<[Group]>,
@@ -115,7 +122,7 @@ pub(crate) struct Table {
     places: Box<[(u16, usize)]>,
     chooser: Option<Arc<Chooser>>,
     demanded: Box<[DemandedVersion]>,
-    /// Draining nodes, and nodes with a worse health. A request that failed on all endpoints is sent to them: a node may have
+    /// Draining and ejected nodes, and nodes with a worse health. A request that failed on all endpoints is sent to them: a node may have
     /// recovered a moment ago, and a draining node may still serve.
     reserve: Box<[Route]>,
     /// Held nodes. They get a request if all others are unreachable.
@@ -129,6 +136,7 @@ impl Table {
             revision,
             serving: Serving::Unavailable(why),
             ignores_split: false,
+            ejected: 0,
             rule: SelectionRule::STRICTEST,
             groups: Box::default(),
             places: Box::default(),
@@ -169,13 +177,16 @@ impl Table {
         let spare = |is_held: bool| {
             routes(candidates.iter().filter(move |candidate| {
                 let is_usable = candidate.weight > 0 && candidate.presence != Presence::Lost;
-                is_usable && candidate.is_held() == is_held && !rule.selects(candidate)
+                is_usable
+                    && candidate.is_held() == is_held
+                    && (candidate.is_ejected || !rule.selects(candidate))
             }))
         };
         Self {
             revision,
             serving: rule.serving,
             ignores_split,
+            ejected: candidates.iter().filter(|candidate| candidate.is_ejected).count(),
             rule,
             groups: groups.drain(..).flatten().collect(),
             places,
@@ -197,7 +208,7 @@ impl Table {
         self.endpoints().chain(demanded.map(|route| &route.endpoint))
     }
 
-    /// Returns whether this node serves.
+    /// Returns whether this node serves, or would if it were not ejected.
     pub(super) fn selects(&self, candidate: &Candidate<'_>) -> bool {
         let is_demanded = |demanded: &DemandedVersion| {
             demanded.version.as_str() == candidate.version && demanded.rule.selects(candidate)

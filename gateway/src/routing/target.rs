@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_types::gateway::NodeUse;
+use kenger_types::gateway::{IneffectiveCheck, NodeUse};
 use kenger_types::{HealthPath, Node, NodeStatus};
 use tokio::time::Instant;
 
@@ -15,6 +15,7 @@ use super::check_history::{CheckHistory, CheckResult};
 use super::check_schedule::CheckId;
 use super::choice::RoutingSplit;
 use super::endpoint::{Endpoint, Reachability};
+use super::outlier::OutlierState;
 use super::registry_view::NodeRecord;
 use super::selection::{Candidate, Health, Presence};
 use super::version_traffic::VersionSlot;
@@ -60,6 +61,7 @@ pub(super) struct TableInput {
     is_draining: bool,
     presence: Presence,
     health: Health,
+    is_ejected: bool,
     version: VersionKey,
 }
 
@@ -71,6 +73,10 @@ pub(crate) struct NodeHealth {
     pub(crate) is_healthy: bool,
     /// The reason why the node gets no traffic, or may soon get none.
     pub(crate) reason: Option<String>,
+    pub(crate) is_ejected: bool,
+    /// The status of the response to its last health check.
+    pub(crate) check_status: Option<u16>,
+    pub(crate) ineffective_check: Option<IneffectiveCheck>,
 }
 
 #[derive(Debug)]
@@ -81,6 +87,7 @@ pub(super) struct Target {
     /// The counters of its version.
     pub(super) version_slot: VersionSlot,
     pub(super) check: CheckId,
+    pub(super) outlier: OutlierState,
     /// Copied from `node`, because a table is built from thousands of targets. For a draining node, the weight that it has
     /// if no other node can serve.
     weight: u16,
@@ -99,7 +106,7 @@ pub(super) struct Target {
     /// It has not served since it was registered or was last unreachable. Then the first requests may take longer,
     /// because caches are empty and code is not compiled yet.
     is_new: bool,
-    /// The current table of the namespace contains it.
+    /// The current table of the namespace selects it. It may be ejected.
     is_serving: bool,
     /// It began to serve beside others at this time, and gets its full share later.
     joined_at: Option<Instant>,
@@ -124,6 +131,7 @@ impl Target {
             node: Arc::clone(&known.node),
             path: path.clone(),
             check,
+            outlier: OutlierState::default(),
             weight: weight(&known.node),
             is_draining: known.node.draining_weight.is_some(),
             version: VersionKey::new(&known.node, path),
@@ -154,12 +162,18 @@ impl Target {
             // It deregistered and registered again: this is a new process, which may not be ready.
             (self.history, self.is_trusted) = (CheckHistory::default(), !config.is_on);
             self.is_new = true;
+            self.outlier = OutlierState::default();
         }
         if *path != self.path {
             // Results for the old path say nothing about the new one.
             (self.path, self.history) = (path.clone(), CheckHistory::default());
         } else if self.presence == before && self.node == known.node {
             return false;
+        }
+        if self.node.metadata.version() != known.node.metadata.version() {
+            self.outlier = OutlierState::default();
+        } else if self.weight != weight(&known.node) {
+            self.outlier.discard_samples();
         }
         self.node = Arc::clone(&known.node);
         (self.weight, self.version) = (weight(&self.node), VersionKey::new(&self.node, path));
@@ -290,6 +304,7 @@ impl Target {
             is_draining: self.is_draining,
             presence: self.presence,
             health: self.health(strict),
+            is_ejected: self.is_ejected(),
             version: self.version,
         }
     }
@@ -301,7 +316,7 @@ impl Target {
         slow_start: Duration,
         split: Option<&RoutingSplit>,
     ) -> Candidate<'_> {
-        let TableInput { weight, is_draining, presence, health, .. } = self.table_input(strict);
+        let TableInput { weight, is_draining, presence, health, is_ejected, .. } = self.table_input(strict);
         let counts = self.counts_as_silent_until().is_none_or(|until| Instant::now() < until);
         let weight = if counts { weight } else { 0 };
         let share_percent = self.share_percent(slow_start);
@@ -315,6 +330,7 @@ impl Target {
             presence,
             health,
             is_draining,
+            is_ejected,
             share_percent,
             version,
             position,
@@ -346,6 +362,27 @@ impl Target {
         self.joined_at.is_some()
     }
 
+    pub(super) fn is_ejected(&self) -> bool {
+        self.outlier.ejection().is_some()
+    }
+
+    /// Returns the status of the response to the last health check.
+    pub(super) fn check_status(&self) -> Option<u16> {
+        if let Some(CheckResult::Status(status)) = self.history.last { Some(status) } else { None }
+    }
+
+    /// Returns the node's check if it passes only because any status below 500 is accepted.
+    pub(super) fn ineffective_check(
+        &self,
+        strict: &StrictVersions,
+        config: &HealthConfig,
+    ) -> Option<IneffectiveCheck> {
+        let expected = config.expected_status;
+        let status = self.check_status().filter(|status| *status != expected && *status < 500)?;
+        let is_lenient = self.is_reachable() && !strict.contains(&self.version);
+        is_lenient.then(|| IneffectiveCheck::new(self.node.ns.clone(), self.path.clone(), status, expected))
+    }
+
     pub(super) fn is_draining(&self) -> bool {
         self.is_draining
     }
@@ -373,7 +410,12 @@ impl Target {
         self.is_trusted = true;
     }
 
-    pub(super) fn node_health(&self, strict: &StrictVersions, split: Option<&RoutingSplit>) -> NodeHealth {
+    pub(super) fn node_health(
+        &self,
+        strict: &StrictVersions,
+        split: Option<&RoutingSplit>,
+        config: &HealthConfig,
+    ) -> NodeHealth {
         let health = self.health(strict);
         let silence = match (self.presence, self.node.status) {
             (Presence::Online, _) => None,
@@ -387,13 +429,19 @@ impl Target {
         NodeHealth {
             node: Arc::clone(&self.node),
             health_path: self.path.clone(),
-            is_healthy: health == Health::Healthy && !self.is_lost(),
+            is_healthy: health == Health::Healthy && !self.is_lost() && !self.is_ejected(),
             reason: (!reasons.is_empty()).then(|| reasons.join("; ")),
+            is_ejected: self.is_ejected(),
+            check_status: self.check_status(),
+            ineffective_check: self.ineffective_check(strict, config),
         }
     }
 
     /// Returns the reason why a node with this health is not fit to serve.
     fn failure(&self, health: Health) -> Option<String> {
+        if let Some(ejection) = self.outlier.ejection() {
+            return Some(ejection.to_string());
+        }
         (health != Health::Healthy).then(|| match self.history.last {
             None | Some(CheckResult::Status(_)) if health == Health::Unreachable => {
                 "requests get no connection or no response".to_owned()
@@ -421,7 +469,7 @@ impl Target {
     /// must log the change.
     pub(super) fn must_log(&mut self, health: Health) -> bool {
         let is_unchecked = health == Health::Starting && self.history.last.is_none();
-        let is_unhealthy = health != Health::Healthy && !is_unchecked;
+        let is_unhealthy = self.is_ejected() || (health != Health::Healthy && !is_unchecked);
         is_unhealthy != std::mem::replace(&mut self.is_logged_as_unhealthy, is_unhealthy)
     }
 }

@@ -13,6 +13,7 @@ use super::*;
 use crate::config::HealthConfig;
 use crate::testing::{change, deleted, namespace, node, put, snapshot};
 
+mod outliers;
 mod silent;
 mod slow_start;
 mod split;
@@ -357,4 +358,32 @@ async fn results_for_an_old_health_path_do_not_count_for_a_new_one() {
     assert!(
         checks.len() == 2 && checks.iter().all(|check| check.path.as_ref().unwrap().as_str() == "/other")
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_is_ineffective_until_a_node_returns_the_expected_status() {
+    let mut sim = Sim::new(equal(&[1, 2]));
+    let statuses =
+        |sim: &Sim| Vec::from_iter(sim.router.ineffective_checks(10).iter().map(|check| check.status));
+    for status in [400, 301, 401, 404, 204] {
+        sim.results = [1, 2].map(|port| (port, CheckResult::Status(status))).into();
+        sim.pass(10 * SECOND).await;
+        assert_eq!((sim.ports(), statuses(&sim)), (vec![1, 2], vec![status]));
+    }
+
+    sim.results.remove(&1);
+    sim.pass(10 * SECOND).await;
+    assert_eq!((sim.ports(), statuses(&sim)), (vec![1], vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_that_differs_from_the_registry_has_no_revision_until_the_next_snapshot() {
+    let mut sim = Sim::new(equal(&[1]));
+    sim.apply(vec![put(node("demo", 2, 100))]);
+    let other_history = FeedUpdate::Reached(Revision(11), Some(kenger_types::FeedDigest::default()));
+    sim.router.apply([other_history]).unwrap_err();
+    assert_eq!(sim.router.resumable_position().unwrap().1, Revision(0));
+
+    sim.router.apply([FeedUpdate::Snapshot(snapshot(11, &["demo"], equal(&[3])))]).unwrap();
+    assert_eq!(sim.router.resumable_position().unwrap().1, Revision(11));
 }

@@ -296,9 +296,7 @@ fn record(
     time: Duration,
 ) {
     endpoint.record_success(is_new_connection);
-    if head.status >= 500 {
-        endpoint.counters[context.worker.index].errors.increment();
-    }
+    endpoint.count_response(context.worker.index, head.status);
     if is_new_connection {
         context.worker.pool.record_first_response(endpoint, head.keep_alive);
     }

@@ -8,7 +8,7 @@ use super::*;
 use crate::head::RequestHead;
 
 /// A node whose version is `v1` if its port has one digit, `v2` if it has two, and so on.
-fn versioned(port: u16) -> Node {
+pub(super) fn versioned(port: u16) -> Node {
     let version = format!("v{}", port.to_string().len());
     let metadata: Metadata = BTreeMap::from([("version".to_owned(), version)]).try_into().unwrap();
     Node { metadata, ..node("demo", port, 100) }
@@ -19,13 +19,13 @@ fn split(json: &str) -> Change {
     Change::NamespacePut { namespace: Namespace { split, ..namespace("demo") } }
 }
 
-fn shares(shares: &str) -> Change {
+pub(super) fn shares(shares: &str) -> Change {
     split(&format!(r#"{{"shares":{{{shares}}},"sticky":null,"rules":[],"salt":1}}"#))
 }
 
 impl Sim {
     /// Returns the requests of 100,000 that each port gets.
-    fn traffic(&self, choice: &Choice) -> BTreeMap<u16, u32> {
+    pub(super) fn traffic(&self, choice: &Choice) -> BTreeMap<u16, u32> {
         let (table, mut random) = (self.table("demo"), fastrand::Rng::with_seed(1));
         let mut traffic = BTreeMap::new();
         for _ in 0..100_000 {
