@@ -191,6 +191,10 @@ fn health(r: &mut Reader, default: &HealthConfig) -> HealthConfig {
             .setting("health_panic_percent")
             .help("Percentage of healthy weight in a namespace below which unhealthy nodes get requests, too")
             .percent(default.panic_percent),
+        ejection_time: r
+            .setting("health_ejection_time")
+            .help("First ejection time of a node that returns 5xx while other nodes succeed; 0s disables outlier detection")
+            .time(Duration::ZERO..=*TIMES.end(), default.ejection_time),
         slow_start: r
             .setting("slow_start")
             .help("Time until a node that joins others gets its full share of requests; 0s for at once")
