@@ -30,6 +30,7 @@ async fn start_gateway(registry: &Cluster) -> Gateway {
         &registry.api_address(1),
     ]);
     command.args(["--listen", &format!("{listener}=demo"), "--admin", &admin.to_string()]);
+    command.args(["--health-ejection-time", "5m"]);
     command.env("KENGER_GATEWAY_TOKEN", TOKEN);
 
     let process = Process::start("gateway", &mut command, &registry.directory().join("gateway.log"), None);
