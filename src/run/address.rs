@@ -6,34 +6,40 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use kenger_sdk::Endpoint;
 use tokio::net::{UdpSocket, lookup_host};
 
-/// Returns the address from which this machine reaches the registry. A loopback address is the answer only if all members
-/// have one: then everything runs on this machine.
+/// Returns the addresses from which this machine reaches the registry, the preferred one first. A name can resolve to IPv4 and
+/// IPv6, while the program listens on only one of them. Loopback addresses are returned only if all members have one: then
+/// everything runs on this machine.
 ///
 /// # Errors
-/// There is no route to a member yet, or its name is unknown, and no other member has an answer.
-pub(super) async fn towards(registry: &[Endpoint]) -> Result<IpAddr, String> {
+/// A member has no route yet or its name does not resolve, and no other member yields an address.
+pub(super) async fn towards(registry: &[Endpoint]) -> Result<Vec<IpAddr>, String> {
     let mut otherwise = None;
     for member in registry {
-        match source_address(member).await {
-            Ok(address) if !address.is_loopback() => return Ok(address),
-            Ok(address) => {
-                otherwise.get_or_insert(Ok(address));
+        match source_addresses(member).await {
+            Ok(addresses) if addresses.iter().all(IpAddr::is_loopback) => {
+                let mut loopback = vec![IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
+                loopback.sort_by_key(|address| addresses.first() != Some(address));
+                otherwise.get_or_insert(Ok(loopback));
             }
+            Ok(addresses) => return Ok(addresses.into_iter().filter(|ip| !ip.is_loopback()).collect()),
             Err(error) => otherwise = Some(Err(format!("{member}: {error}"))),
         }
     }
     otherwise.unwrap_or_else(|| Err("the registry has no members".to_owned()))
 }
 
-async fn source_address(member: &Endpoint) -> io::Result<IpAddr> {
-    let mut result = Err(io::ErrorKind::NotFound.into());
+/// Returns at least one address.
+async fn source_addresses(member: &Endpoint) -> io::Result<Vec<IpAddr>> {
+    let mut sources = Vec::new();
+    let mut last_error = io::ErrorKind::NotFound.into();
     for address in lookup_host(member.authority()).await? {
-        result = source_address_for(address).await;
-        if result.is_ok() {
-            break;
+        match source_address_for(address).await {
+            Ok(source) if sources.contains(&source) => {}
+            Ok(source) => sources.push(source),
+            Err(error) => last_error = error,
         }
     }
-    result
+    if sources.is_empty() { Err(last_error) } else { Ok(sources) }
 }
 
 /// Connecting a UDP socket selects a route and sends no packet.

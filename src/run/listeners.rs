@@ -1,8 +1,9 @@
-//! Finds out whether the port belongs to another program.
+//! Finds out which processes listen on the port.
 
 use std::collections::HashSet;
 
 use kenger_types::Port;
+use nix::unistd::Pid;
 use procfs::net::{TcpState, tcp, tcp6};
 use procfs::process::{FDTarget, Process};
 
@@ -17,13 +18,8 @@ pub(super) struct OtherListeners {
 impl OtherListeners {
     /// Must be called before the program is started.
     pub(super) fn find(port: Port) -> Self {
-        let mut sockets = listeners(port);
-        if !sockets.is_empty() {
-            // The program inherits the sockets of this process.
-            inherited().iter().for_each(|socket| {
-                sockets.remove(socket);
-            });
-        }
+        // The program inherits the sockets of this process.
+        let sockets = &on_port(port) - &sockets_of(Pid::this());
         Self { port, sockets }
     }
 
@@ -32,21 +28,28 @@ impl OtherListeners {
         if self.sockets.is_empty() {
             return false;
         }
-        let now = listeners(self.port);
+        let now = on_port(self.port);
         !now.is_empty() && now.is_subset(&self.sockets)
     }
 }
 
 /// Returns the sockets that listen on this port, at any address.
-fn listeners(port: Port) -> HashSet<u64> {
+pub(super) fn on_port(port: Port) -> HashSet<u64> {
     let listens = |socket: &procfs::net::TcpNetEntry| {
         socket.state == TcpState::Listen && socket.local_address.port() == port.get()
     };
     [tcp(), tcp6()].into_iter().flatten().flatten().filter(listens).map(|socket| socket.inode).collect()
 }
 
-fn inherited() -> Vec<u64> {
-    let files = Process::myself().and_then(|process| process.fd());
+/// Returns whether this process has inherited all sockets on the port. They accept connections even without a program.
+pub(super) fn is_socket_activated(port: Port) -> bool {
+    let listeners = on_port(port);
+    !listeners.is_empty() && listeners.is_subset(&sockets_of(Pid::this()))
+}
+
+/// Returns the inodes of the sockets that a process has open.
+pub(super) fn sockets_of(pid: Pid) -> HashSet<u64> {
+    let files = Process::new(pid.as_raw()).and_then(|process| process.fd());
     let socket = |target| if let FDTarget::Socket(inode) = target { Some(inode) } else { None };
     files.into_iter().flatten().flatten().filter_map(|file| socket(file.target)).collect()
 }

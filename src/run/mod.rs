@@ -1,14 +1,18 @@
 //! `kenger run`: runs any program as a node. The program needs no code for the registry.
 //!
-//! [`service`] keeps the node registered while the program serves, which [`probe`] and [`listeners`] find out, at the
-//! address that [`address`] determines. [`program`] starts and ends the program, and [`signals`] has the signals for it.
+//! [`service`] keeps the node registered while the program serves, which [`probe`] and [`listeners`] find out, at an
+//! [`address`] and a [`health_path`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`] stops the
+//! rest of its process [`tree`].
 
 mod address;
+mod health_path;
 mod listeners;
 mod probe;
 mod program;
 mod service;
+mod shutdown;
 mod signals;
+mod tree;
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -17,7 +21,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use nix::sys::signal::Signal;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::process::SAME_REQUEST;
@@ -61,6 +65,7 @@ pub(crate) fn run(command: &RunCommand) -> ExitCode {
 }
 
 async fn run_program(command: &[OsString], config: RunConfig) -> u8 {
+    let port = config.port;
     let mut service = match Service::new(config) {
         Ok(service) => service,
         Err(error) => {
@@ -75,50 +80,70 @@ async fn run_program(command: &[OsString], config: RunConfig) -> u8 {
             return exit::SOFTWARE;
         }
     };
-    let program = match Program::start(command) {
+    let mut program = match Program::start(command, port) {
         Ok(program) => program,
         Err(error) => {
             tracing::error!("cannot start {}: {error}", command[0].display());
             return if error.kind() == ErrorKind::NotFound { exit::NOT_FOUND } else { exit::NOT_EXECUTABLE };
         }
     };
-    let code = run_until_end(&program, &mut signals, &mut service).await;
-    // Does nothing if the node was deregistered before the program got the signal.
-    service.deregister().await;
-    code
+    supervise(&mut program, &mut signals, &mut service).await
 }
 
-/// Waits for the end of the program and returns its exit code. A request to stop reaches the program only when its node is
-/// deregistered, because the gateways send it requests until then.
-async fn run_until_end(program: &Program, signals: &mut Signals, service: &mut Service) -> u8 {
-    let stop = CancellationToken::new();
-    let mut registration = pin!(service.keep_registered(stop.clone()));
-    let (mut is_deregistered, mut requested_at, mut held_back) = (false, None::<Instant>, None);
+/// Waits until the program and its descendants have exited, and returns the program's exit code. A stop signal reaches the
+/// program only after its node is deregistered, because the gateways send it requests until then.
+async fn supervise(program: &mut Program, signals: &mut Signals, service: &mut Service) -> u8 {
+    let drain = CancellationToken::new();
+    let server_exited = CancellationToken::new();
+    let mut registration = pin!(async {
+        server_exited.run_until_cancelled(service.keep_registered(drain.clone())).await;
+        // Does nothing if the node was drained.
+        service.deregister().await;
+    });
+    let mut is_deregistered = false;
+    let mut requested_at = None::<Instant>;
+    let mut stop_signal = Signal::SIGTERM;
+    let mut next_poll = pin!(sleep(shutdown::POLL_INTERVAL));
+
     loop {
         tokio::select! {
             signal = signals.next() => match (signal, requested_at) {
                 (Signal::SIGCHLD, _) => {
-                    if let Some(code) = program.reap() {
-                        return code;
+                    program.reap();
+                    // A wrapper may have left its server behind, which is then drained and stopped.
+                    if program.has_exited() && !is_deregistered {
+                        let next_step = if program.is_listening() { &drain } else { &server_exited };
+                        next_step.cancel();
                     }
                 }
                 (Signal::SIGTERM | Signal::SIGINT, None) => {
-                    (requested_at, held_back) = (Some(Instant::now()), Some(signal));
-                    stop.cancel();
+                    requested_at = Some(Instant::now());
+                    stop_signal = signal;
+                    drain.cancel();
                 }
-                (Signal::SIGTERM | Signal::SIGINT, Some(at)) if at.elapsed() < SAME_REQUEST => {}
+                (Signal::SIGTERM | Signal::SIGINT, Some(at)) if at.elapsed() < SAME_REQUEST => continue,
                 (Signal::SIGTERM | Signal::SIGINT, Some(_)) => {
-                    held_back = None;
-                    program.signal(signal);
+                    // Also limits the rate: reading the process tree for each signal would starve SIGCHLD.
+                    program.stop(signal);
+                    requested_at = Some(Instant::now());
+                    continue;
                 }
                 _ => program.signal(signal),
             },
             () = &mut registration, if !is_deregistered => {
                 is_deregistered = true;
-                if let Some(signal) = held_back.take() {
-                    program.signal(signal);
+                if !program.is_stopping() {
+                    program.stop(stop_signal);
                 }
             }
+            () = &mut next_poll, if program.is_stopping() => {}
         }
+
+        if let Some(code) = program.poll_shutdown()
+            && is_deregistered
+        {
+            return code;
+        }
+        next_poll.set(sleep(shutdown::POLL_INTERVAL));
     }
 }

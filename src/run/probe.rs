@@ -9,6 +9,7 @@ use reqwest::redirect::Policy;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
+use super::health_path::HealthPathSource;
 use super::listeners::OtherListeners;
 
 /// The wait after the first failed check. It doubles until [`RECHECK_MAX`].
@@ -23,35 +24,64 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Time from one look at the port of a running program to the next.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Waits until the program passes its health check at one of the `candidates`, and returns that one. Any final status below 500
+/// passes, because the program may not have the health path; gateways have the same rule for the first node of a version.
+pub(super) async fn until_serving<'a>(
+    candidates: &'a [Probe],
+    path: &mut HealthPathSource,
+    others: &OtherListeners,
+) -> &'a Probe {
+    let mut wait = RECHECK_MIN;
+    let mut report_at = Instant::now() + REPORT_AFTER;
+    loop {
+        match find_serving(candidates, path, others).await {
+            Ok(probe) => return probe,
+            Err(problem) if Instant::now() >= report_at => {
+                tracing::warn!("waiting to register: {problem}");
+                report_at = Instant::now() + REPORT_INTERVAL;
+            }
+            Err(_) => {}
+        }
+        sleep(wait).await;
+        wait = (wait * 2).min(RECHECK_MAX);
+    }
+}
+
+async fn find_serving<'a>(
+    candidates: &'a [Probe],
+    path: &mut HealthPathSource,
+    others: &OtherListeners,
+) -> Result<&'a Probe, String> {
+    let path = path.get().await?;
+
+    // The preferred candidate is checked last, so that it also wins if the program becomes ready between two checks.
+    let mut serving = None;
+    let mut problems = Vec::new();
+    for probe in candidates.iter().rev() {
+        match probe.check(&path, others).await {
+            Ok(()) => serving = Some(probe),
+            Err(problem) => problems.insert(0, problem),
+        }
+    }
+    serving.ok_or_else(|| problems.join("; "))
+}
+
 pub(super) struct Probe {
+    /// The host to register if this probe succeeds.
+    pub(super) host: Host,
     address: SocketAddr,
-    path: HealthPath,
 }
 
 impl Probe {
     /// If `host` is an address of this machine, the program must answer there, because gateways use it. Behind address
     /// translation, or with a host name, it must answer at 127.0.0.1.
-    pub(super) fn new(host: &Host, port: Port, path: HealthPath) -> Self {
+    pub(super) fn new(host: &Host, port: Port) -> Self {
         let own = host.as_str().parse::<IpAddr>().ok().filter(|ip| UdpSocket::bind((*ip, 0)).is_ok());
-        Self { address: (own.unwrap_or(Ipv4Addr::LOCALHOST.into()), port.get()).into(), path }
+        Self { address: (own.unwrap_or(Ipv4Addr::LOCALHOST.into()), port.get()).into(), host: host.clone() }
     }
 
-    /// Waits until the program answers a health check with a status below 500. Any such status will do, because the program
-    /// may not have the health path; gateways have the same rule for the first node of a version.
-    pub(super) async fn until_serving(&self, others: &OtherListeners) {
-        let (mut wait, mut report_at) = (RECHECK_MIN, Instant::now() + REPORT_AFTER);
-        while let Err(problem) = self.check(others).await {
-            if Instant::now() >= report_at {
-                tracing::warn!("not registered, because the program does not serve yet: {problem}");
-                report_at = Instant::now() + REPORT_INTERVAL;
-            }
-            sleep(wait).await;
-            wait = (wait * 2).min(RECHECK_MAX);
-        }
-    }
-
-    async fn check(&self, others: &OtherListeners) -> Result<(), String> {
-        let Self { address, path } = self;
+    async fn check(&self, path: &HealthPath, others: &OtherListeners) -> Result<(), String> {
+        let address = self.address;
         let url = format!("http://{address}{path}");
         // A new client for each check keeps no connection and no memory while the program serves.
         let client = reqwest::Client::builder().no_proxy().redirect(Policy::none()).timeout(CHECK_TIMEOUT);
@@ -60,7 +90,8 @@ impl Probe {
             Ok(_) if others.are_alone() => {
                 Err(format!("port {} belongs to another program that was started earlier", address.port()))
             }
-            Ok(response) if !response.status().is_server_error() => Ok(()),
+            // hyper skips interim responses (RFC 9110, section 15.2), except for 101.
+            Ok(response) if (200..500).contains(&response.status().as_u16()) => Ok(()),
             Ok(response) => Err(format!("{url} answers {}", response.status())),
             Err(error) if error.is_timeout() => {
                 Err(format!("{url} does not answer within {CHECK_TIMEOUT:?}"))

@@ -1,26 +1,43 @@
 //! The user's program. It runs as a job does in a shell: in a process group of its own, which can get the terminal.
 
-use std::ffi::OsString;
+use std::ffi::{CString, OsString};
 use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{self, Command};
 
+use kenger_types::Port;
 use nix::errno::Errno;
-use nix::sys::signal::{SigSet, Signal, kill, raise};
+use nix::libc;
+use nix::sys::prctl::set_child_subreaper;
+use nix::sys::signal::{SigSet, Signal, kill, killpg, raise};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
+use nix::unistd::{Pid, getpgid, getpgrp, tcgetpgrp, tcsetpgrp};
 
+use super::shutdown::Shutdown;
+use super::tree::Tree;
 use crate::{child, exit};
+
+/// systemd's variables that name the process which may use its sockets and its watchdog; see `sd_listen_fds(3)`.
+const PID_VARIABLES: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
 
 pub(super) struct Program {
     /// Also the id of its process group.
     pid: Pid,
+    exit_code: Option<u8>,
+    tree: Tree,
+    shutdown: Option<Shutdown>,
 }
 
 impl Program {
-    /// Starts the program. The first word of `command` is its name.
-    pub(super) fn start(command: &[OsString]) -> io::Result<Self> {
+    /// Starts the program. The first word of `command` is its name. Must be called before there are other threads.
+    pub(super) fn start(command: &[OsString], port: Port) -> io::Result<Self> {
+        let tree = Tree::new(port);
+        // Orphans become children of this process instead of PID 1, so that they stay in the tree.
+        if let Err(error) = set_child_subreaper(true) {
+            tracing::warn!(%error, "cannot adopt orphans: the program must stop its child processes itself");
+        }
+
         let (name, arguments) = (&command[0], &command[1..]);
         let mut command = Command::new(name);
         // Ctrl-C reaches only `kenger run`, which deregisters the node first.
@@ -32,41 +49,91 @@ impl Program {
         unsafe {
             command.pre_exec(|| Ok(SigSet::empty().thread_set_mask()?));
         }
-        Ok(Self { pid: Pid::from_raw(command.spawn()?.id().cast_signed()) })
+        for name in PID_VARIABLES {
+            hand_over_pid_variable(&mut command, name)?;
+        }
+
+        let pid = Pid::from_raw(command.spawn()?.id().cast_signed());
+        Ok(Self { pid, exit_code: None, tree, shutdown: None })
+    }
+
+    /// Returns the program's PID until it has exited. After that, the kernel may reuse it.
+    fn running_pid(&self) -> Option<Pid> {
+        self.exit_code.is_none().then_some(self.pid)
+    }
+
+    pub(super) fn has_exited(&self) -> bool {
+        self.exit_code.is_some()
+    }
+
+    /// Returns whether any process of the tree listens on the port.
+    pub(super) fn is_listening(&self) -> bool {
+        self.tree.read().iter().any(|process| process.listens)
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.shutdown.is_some()
+    }
+
+    /// Begins the shutdown of the process tree, or repeats its signal. [`Self::poll_shutdown`] completes it.
+    pub(super) fn stop(&mut self, signal: Signal) {
+        let tree = self.tree.read();
+        let program = self.running_pid();
+        match &mut self.shutdown {
+            Some(shutdown) => shutdown.repeat(&tree, program, signal),
+            None => self.shutdown = Some(Shutdown::begin(&tree, signal)),
+        }
+        self.signal(signal);
+    }
+
+    /// Returns the program's exit code once the whole tree has exited.
+    pub(super) fn poll_shutdown(&mut self) -> Option<u8> {
+        let program = self.running_pid();
+        if !self.shutdown.as_mut()?.advance(&self.tree.read(), program) {
+            return None;
+        }
+        // The next command of a script may need the terminal.
+        move_terminal(self.pid, getpgrp());
+        self.exit_code
     }
 
     /// Sends a signal to the program. SIGINT goes to its whole process group, as a terminal sends it: programs such as `sh`
     /// rely on that.
     pub(super) fn signal(&self, signal: Signal) {
-        let is_for_group = matches!(signal, Signal::SIGINT | Signal::SIGCONT);
-        let receiver = if is_for_group { Pid::from_raw(-self.pid.as_raw()) } else { self.pid };
-        if let Err(error) = kill(receiver, signal) {
+        let Some(pid) = self.running_pid() else { return };
+        let sent = if signal == Signal::SIGINT { killpg(pid, signal) } else { kill(pid, signal) };
+        if let Err(error) = sent {
             tracing::warn!(%error, "cannot send {signal} to the program");
         }
     }
 
-    /// Handles SIGCHLD. Returns the exit code if the program has ended; after a signal, 128 and its number, as a shell does.
-    /// Reaps all other processes, too, because PID 1 becomes the parent of orphans.
-    pub(super) fn reap(&self) -> Option<u8> {
+    /// Handles SIGCHLD: reaps the program and adopted orphans. After a signal, the exit code is 128 plus its number, as in a
+    /// shell.
+    pub(super) fn reap(&mut self) {
         loop {
-            let code = match waitpid(None, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED)) {
-                Ok(WaitStatus::Exited(pid, code)) if pid == self.pid => u8::try_from(code).ok(),
-                Ok(WaitStatus::Signaled(pid, signal, _)) if pid == self.pid => {
+            let program = self.running_pid();
+            match waitpid(None, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED)) {
+                Ok(WaitStatus::Exited(pid, code)) if Some(pid) == program => {
+                    self.exit_code = Some(u8::try_from(code).unwrap_or(exit::SOFTWARE));
+                }
+                Ok(WaitStatus::Signaled(pid, signal, _)) if Some(pid) == program => {
                     tracing::info!("the program was ended by {signal}");
-                    u8::try_from(128 + signal as i32).ok()
+                    self.exit_code = Some(128 + signal as u8);
                 }
-                Ok(WaitStatus::Stopped(pid, signal)) if pid == self.pid => {
-                    self.stopped_by(signal);
-                    continue;
+                Ok(WaitStatus::Stopped(pid, signal)) => {
+                    // The terminal stops the whole group, whose orphans stand in for a program that has exited.
+                    if program.map_or_else(|| getpgid(Some(pid)) == Ok(self.pid), |program| program == pid) {
+                        self.stopped_by(signal);
+                    }
                 }
-                Ok(WaitStatus::StillAlive) => return None,
-                // The program is gone, but its status was lost: `nix` does not know real-time signals.
-                Err(Errno::ECHILD) => None,
-                _ => continue,
-            };
-            // The next command of a script may need the terminal.
-            move_terminal(self.pid, getpgrp());
-            return Some(code.unwrap_or(exit::SOFTWARE));
+                Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => break,
+                _ => {}
+            }
+        }
+
+        // The program is gone, but its status was lost: `nix` does not know real-time signals.
+        if self.running_pid().is_some_and(|pid| kill(pid, None) == Err(Errno::ESRCH)) {
+            self.exit_code = Some(exit::SOFTWARE);
         }
     }
 
@@ -82,8 +149,29 @@ impl Program {
             // Sent by a user or a debugger, which also continues the program.
             _ => return,
         }
-        self.signal(Signal::SIGCONT);
+        // Fails only if the group has exited meanwhile.
+        let _ = killpg(self.pid, Signal::SIGCONT);
     }
+}
+
+/// If the variable holds the PID of this process, the program finds its own PID there.
+fn hand_over_pid_variable(command: &mut Command, name: &str) -> io::Result<()> {
+    if std::env::var(name) != Ok(process::id().to_string()) {
+        return Ok(());
+    }
+
+    // The PID is known only after the fork. `Command` uses `environ` as long as none of its `env` methods is used.
+    let name = CString::new(name)?;
+    // SAFETY: this process has one thread, so the allocator and libc's environment are not locked at the fork. Both
+    // pointers are C strings, which `setenv` copies.
+    unsafe {
+        command.pre_exec(move || {
+            let pid = CString::new(process::id().to_string())?;
+            Errno::result(libc::setenv(name.as_ptr(), pid.as_ptr(), 1))?;
+            Ok(())
+        });
+    }
+    Ok(())
 }
 
 /// Makes `to` the foreground process group of the terminal. Returns false if there is no terminal, or if `from` is not its

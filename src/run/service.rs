@@ -1,16 +1,19 @@
 //! The registration of the program.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
+use std::slice;
 use std::time::Duration;
 
 use kenger_sdk::{Client, Error, KeepOptions, Registration, RegistrationStatus};
 use kenger_types::api::{NodeAddress, NodeDeregister, NodeRegister};
-use kenger_types::{ErrorCode, HealthPath, Host};
+use kenger_types::{ErrorCode, Host};
 use tokio_util::sync::CancellationToken;
 
 use super::address;
-use super::listeners::OtherListeners;
-use super::probe::Probe;
+use super::health_path::HealthPathSource;
+use super::listeners::{self, OtherListeners};
+use super::probe::{self, Probe};
 use crate::settings::RunConfig;
 
 /// Time limit of the deregistration. `docker stop` kills the program ten seconds after the signal: this and the five seconds
@@ -56,9 +59,22 @@ impl Service {
     }
 
     async fn follow_program(&mut self) -> Infallible {
-        let host = self.host().await;
-        let probe = Probe::new(&host, self.config.port, self.config.health_path.clone().unwrap_or_default());
-        let node = self.config.node(host);
+        let mut path = HealthPathSource::new(
+            self.config.health_path.clone(),
+            self.client.clone(),
+            self.config.namespace.clone(),
+        );
+        let candidates: Vec<_> =
+            self.hosts().await.iter().map(|host| Probe::new(host, self.config.port)).collect();
+        let probe = probe::until_serving(&candidates, &mut path, &self.others).await;
+        if self.config.host.is_none() {
+            tracing::info!(
+                "gateways reach this program at {}, unless --host sets another address",
+                probe.host
+            );
+        }
+
+        let node = self.config.node(probe.host.clone());
         let NodeRegister { ns, host, port, .. } = node.clone();
         let address = NodeAddress { ns, host, port };
         let options = KeepOptions {
@@ -68,7 +84,6 @@ impl Service {
             ..KeepOptions::default()
         };
         loop {
-            probe.until_serving(&self.others).await;
             self.registered = Some(address.clone());
             let registration = self.registration.insert(self.client.register_and_keep(node.clone(), options));
             tokio::select! {
@@ -80,24 +95,21 @@ impl Service {
             // lose a weight of 0 that an operator has set. If the program does not come back, the node expires.
             tracing::warn!("the program refuses connections: no heartbeats until it serves again");
             self.registration = None;
+            probe::until_serving(slice::from_ref(probe), &mut path, &self.others).await;
         }
     }
 
-    /// Returns the host to register, as soon as it is known.
-    async fn host(&self) -> Host {
+    /// Returns the hosts that the node could register with, as soon as they are known.
+    async fn hosts(&self) -> Vec<Host> {
         if let Some(host) = &self.config.host {
-            return host.clone();
+            return vec![host.clone()];
         }
         let mut is_reported = false;
         loop {
             let found = address::towards(&self.config.registry).await;
-            match found.and_then(|ip| ip.to_string().parse::<Host>().map_err(|error| error.to_string())) {
-                Ok(host) => {
-                    tracing::info!(
-                        "gateways reach this program at {host}, unless --host sets another address"
-                    );
-                    return host;
-                }
+            let parse = |ip: &IpAddr| ip.to_string().parse::<Host>().map_err(|error| error.to_string());
+            match found.and_then(|addresses| addresses.iter().map(parse).collect()) {
+                Ok(hosts) => return hosts,
                 Err(error) if !is_reported => {
                     tracing::warn!("not registered, because the address of this machine is unknown: {error}");
                     is_reported = true;
@@ -114,7 +126,7 @@ impl Service {
         let Some(NodeAddress { ns, host, port }) = self.registered.take() else { return };
         let deregister = async {
             // The program's successor may have the port already, or the program has ended because the port was taken.
-            if !Probe::new(&host, port, HealthPath::default()).is_refused().await {
+            if !Probe::new(&host, port).is_refused().await && !listeners::is_socket_activated(port) {
                 return tracing::warn!("not deregistered, because another process serves at port {port}");
             }
             match self.client.deregister(&NodeDeregister::new(ns, host, port)).await {

@@ -7,6 +7,8 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use tokio::io::unix::AsyncFd;
 
+use super::tree::has_signal;
+
 /// Signals that programs handle, and SIGCHLD. gunicorn starts and ends workers at SIGTTIN and SIGTTOU. Ctrl-Z (SIGTSTP) is
 /// not among them: it stops `kenger run` only, and the program continues to serve.
 const HANDLED: [Signal; 10] = [
@@ -29,7 +31,7 @@ impl Signals {
     pub(super) fn listen() -> io::Result<Self> {
         let ignored = ignored()?;
         // `nohup` ignores SIGHUP, and a shell ignores SIGINT for a job in the background. The program inherits that.
-        let handled = HANDLED.into_iter().filter(|signal| ignored & (1 << (*signal as u32 - 1)) == 0);
+        let handled = HANDLED.into_iter().filter(|signal| !has_signal(ignored, *signal));
         let handled: SigSet = handled.collect();
         handled.thread_block()?;
         let file = SignalFd::with_flags(&handled, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
@@ -53,7 +55,7 @@ impl Signals {
     }
 }
 
-/// Returns the signals that this process ignores since its start: SIGHUP, which has the number 1, is the lowest bit.
+/// Returns the mask of the signals that this process has ignored since its start.
 fn ignored() -> io::Result<u64> {
     let status = fs::read_to_string("/proc/self/status")?;
     let digits = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap_or_default();

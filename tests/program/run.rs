@@ -1,5 +1,8 @@
 //! Tests `kenger run` with programs that know nothing of Kenger.
 
+mod process_tree;
+mod readiness;
+
 use std::ffi::OsString;
 use std::io::Write;
 use std::net::TcpListener;
@@ -46,7 +49,7 @@ impl Running {
         line(&self.output, with)
     }
 
-    fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
     }
 
@@ -148,7 +151,7 @@ async fn a_program_runs_without_the_registry_and_is_registered_when_it_returns()
     let mut command = service.run(&registry);
     command.arg("--").args(service.command());
     let mut running = Running::start(command);
-    running.line("the registry did not confirm this node");
+    running.line("cannot read the namespace's health path");
     running.signal(Signal::SIGHUP);
     running.line("received SIGHUP");
     registry.start_member(1);

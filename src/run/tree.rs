@@ -1,0 +1,112 @@
+//! Reads the process tree below `kenger run` from `/proc`.
+
+use std::collections::HashSet;
+
+use kenger_types::Port;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use procfs::process::{Process, Stat, all_processes};
+
+use super::listeners;
+
+const SHELLS: [&str; 7] = ["sh", "ash", "dash", "bash", "ksh", "zsh", "busybox"];
+
+/// Identifies a process, even after the kernel has reused its PID.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct ProcessId {
+    pub(super) pid: Pid,
+    start_ticks: u64,
+}
+
+impl ProcessId {
+    fn of(stat: &Stat) -> Self {
+        Self { pid: Pid::from_raw(stat.pid), start_ticks: stat.starttime }
+    }
+}
+
+pub(super) struct Descendant {
+    pub(super) id: ProcessId,
+    /// Whether this process or one of its descendants listens on the program's port.
+    pub(super) listens: bool,
+    /// The parent's index in the tree. `None` if the parent is `kenger run`.
+    pub(super) parent: Option<usize>,
+    stat: Stat,
+}
+
+impl Descendant {
+    pub(super) fn name(&self) -> &str {
+        &self.stat.comm
+    }
+
+    pub(super) fn catches(&self, signal: Signal) -> bool {
+        has_signal(self.stat.sigcatch, signal)
+    }
+
+    pub(super) fn ignores(&self, signal: Signal) -> bool {
+        has_signal(self.stat.sigignore, signal)
+    }
+
+    /// Checks the executable, because a shell that runs a script has the script's name.
+    pub(super) fn is_shell(&self) -> bool {
+        let executable = Process::new(self.stat.pid).and_then(|process| process.exe());
+        executable.is_ok_and(|path| SHELLS.iter().any(|shell| path.ends_with(shell)))
+    }
+}
+
+/// The program and all processes that it has started, in any process group or session.
+pub(super) struct Tree {
+    port: Port,
+    /// Processes that a script started before `exec kenger run`, such as the reader of its log.
+    unrelated: HashSet<ProcessId>,
+}
+
+impl Tree {
+    /// Must be called before the program is started.
+    pub(super) fn new(port: Port) -> Self {
+        let mut tree = Self { port, unrelated: HashSet::new() };
+        tree.unrelated = tree.read().iter().map(|process| process.id).collect();
+        tree
+    }
+
+    /// Returns the current processes, parents before their children.
+    pub(super) fn read(&self) -> Vec<Descendant> {
+        let mut rest = processes();
+        rest.retain(|stat| !self.unrelated.contains(&ProcessId::of(stat)));
+
+        let mut tree = Vec::new();
+        let mut parents = vec![(Pid::this().as_raw(), None)];
+        while let Some((pid, parent)) = parents.pop() {
+            for stat in rest.extract_if(.., |stat| stat.ppid == pid) {
+                parents.push((stat.pid, Some(tree.len())));
+                tree.push(Descendant { id: ProcessId::of(&stat), listens: false, parent, stat });
+            }
+        }
+        if tree.is_empty() {
+            return tree;
+        }
+
+        let listeners = listeners::on_port(self.port);
+        for index in (0..tree.len()).rev() {
+            let process = &mut tree[index];
+            process.listens =
+                process.listens || !listeners::sockets_of(process.id.pid).is_disjoint(&listeners);
+            if let Some(parent) = process.parent {
+                tree[parent].listens |= tree[index].listens;
+            }
+        }
+        tree
+    }
+}
+
+fn processes() -> Vec<Stat> {
+    // If `/proc` belongs to another PID namespace, signals to its PIDs would reach the wrong processes.
+    if !Process::myself().is_ok_and(|myself| myself.pid == Pid::this().as_raw()) {
+        return Vec::new();
+    }
+    all_processes().into_iter().flatten().flatten().filter_map(|process| process.stat().ok()).collect()
+}
+
+/// Tests a signal mask from `/proc`, whose lowest bit is signal 1.
+pub(super) fn has_signal(mask: u64, signal: Signal) -> bool {
+    mask & (1 << (signal as u32 - 1)) != 0
+}

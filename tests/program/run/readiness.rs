@@ -1,0 +1,101 @@
+//! `kenger run` probes the program at the address and the path that gateways will use.
+
+use std::process::Command;
+
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::{Running, Service, nodes, run_script};
+use crate::support::{Cluster, skip, text};
+
+const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/run/readiness.py");
+
+/// Returns `kenger run` with a server that listens on `host`.
+fn run(service: &Service, registry: &Cluster, host: &str) -> Command {
+    let mut command = service.run(registry);
+    command.args(["--", "python3", SERVER, host, &service.port.to_string()]).current_dir(&service.directory);
+    command
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_final_status_at_the_health_path_of_the_namespace_decides() {
+    let registry = Cluster::start(1).await;
+    registry.json("ns add demo --health-path /ready").await;
+    let service = Service::new();
+    let running = Running::start(run(&service, &registry, "127.0.0.1"));
+    running.line("/ready answers 503");
+    assert_eq!(nodes(&registry).await.len(), 0);
+
+    service.create("ready");
+    running.line("registered");
+    assert!(nodes(&registry).await[0]["health_path"].is_null(), "the node follows its namespace");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_program_and_the_registry_may_use_different_ip_versions() {
+    // Stands for `localhost`, which resolves to ::1 first on many machines.
+    let Ok(ipv6) = TcpListener::bind("[::1]:0").await else {
+        return skip("the_program_and_the_registry_may_use_different_ip_versions", "no IPv6 loopback");
+    };
+    let registry = Cluster::start(1).await;
+    let service = Service::new();
+    let mut command = run(&service, &registry, "127.0.0.1");
+    command.env("KENGER_ENDPOINTS", ipv6.local_addr().unwrap().to_string());
+
+    let member = registry.endpoints()[0].trim_start_matches("http://").to_owned();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = ipv6.accept().await {
+            let mut member = TcpStream::connect(&member).await.unwrap();
+            tokio::spawn(async move { copy_bidirectional(&mut client, &mut member).await });
+        }
+    });
+
+    let running = Running::start(command);
+    running.line("registered");
+    assert_eq!(nodes(&registry).await[0]["host"], "127.0.0.1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_the_probe_nor_the_token_goes_to_a_proxy() {
+    let registry = Cluster::start(1).await;
+    let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    proxy.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", proxy.local_addr().unwrap());
+    let service = Service::new();
+    let mut command = run(&service, &registry, "127.0.0.1");
+    command.envs(["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"].map(|name| (name, &url)));
+    command.env_remove("no_proxy").env_remove("NO_PROXY");
+
+    Running::start(command).line("registered");
+    assert!(proxy.accept().is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_socket_activated_program_is_registered_until_it_exits() {
+    let systemd = "\
+import os, socket, sys
+listener = socket.create_server(('127.0.0.1', int(sys.argv[1])))
+os.set_inheritable(os.dup2(listener.fileno(), 3), True)
+os.environ.update(LISTEN_FDS='1', LISTEN_PID=str(os.getpid()))
+os.execv(sys.argv[2], sys.argv[2:])
+";
+    let registry = Cluster::start(1).await;
+    let service = Service::new();
+    let run = service.run(&registry);
+    let mut command = Command::new("python3");
+    command.args(["-c", systemd, &service.port.to_string()]).arg(run.get_program()).args(run.get_args());
+    command.args(["--", "python3", SERVER]);
+    command.envs(run.get_envs().filter_map(|(name, value)| Some((name, value?))));
+
+    let mut running = Running::start(command);
+    running.line("registered");
+    service.end().await;
+    assert_eq!(running.exit_code(), Some(0));
+    assert_eq!(nodes(&registry).await.len(), 0);
+}
+
+#[test]
+fn listen_pid_of_another_process_is_unchanged() {
+    let output = run_script("echo $LISTEN_PID").env("LISTEN_PID", "1").output().unwrap();
+    assert_eq!(text(&output.stdout), "1\n");
+}
