@@ -47,6 +47,19 @@ fn the_python_sdk_passes_its_tests_when_it_is_installed_from_its_wheel() {
 }
 
 #[test]
+fn the_original_package_passes_the_same_behavioural_suite() {
+    let Some(python) = python("the_original_package_passes_the_same_behavioural_suite") else { return };
+    let mut tests = Command::new(python);
+    tests.args(["-m", "pytest", "--quiet", "-p", "no:cacheprovider", "tests/test_behaviour.py"]);
+    tests
+        .current_dir(sdk())
+        .env_remove("PYTHONPATH")
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .env("NO_PROXY", "*");
+    run(&mut tests).unwrap_or_else(|failures| panic!("{failures}"));
+}
+
+#[test]
 fn the_python_sdk_is_formatted_and_typed() {
     let Some(python) = python("the_python_sdk_is_formatted_and_typed") else { return };
     let checks: [&[&str]; 3] = [

@@ -33,6 +33,12 @@ def eventually(what: str, is_true: Callable[[], object], limit: float = LIMIT) -
         time.sleep(0.02)
 
 
+def free_port() -> int:
+    with socket.socket() as free:
+        free.bind(("127.0.0.1", 0))
+        return int(free.getsockname()[1])
+
+
 @dataclass
 class FakeRegistry:
     """One member with the answers of the real registry, which the tests can change."""
@@ -63,6 +69,8 @@ class FakeRegistry:
         self.requests.append((name, body, time.monotonic()))
         if name in self.answers:
             return self.answers[name]
+        if "/node/list" in path:
+            return ok([{**node, "last_heartbeat": str(self.count("heartbeat"))} for node in self.nodes.values()])
         address = (body.get("ns", ""), body.get("host", ""), body.get("port", 0))
         if name == "register":
             self.nodes[address] = body
@@ -140,6 +148,7 @@ def registry() -> Iterator[FakeRegistry]:
 class Service:
     process: subprocess.Popen[bytes]
     port: int
+    environment: dict[str, str]
 
     def ask(self) -> int | None:
         """Returns the id of the worker that answers, or None without an answer."""
@@ -158,10 +167,10 @@ def serve(tmp_path: Path) -> Iterator[Serve]:
     """Starts services in `services/` as processes, with `python -m`. PORT in an argument stands for the port."""
     started: list[Service] = []
 
-    def serve(registry: str, arguments: list[str], processes: int = 1, namespace: str = "web") -> Service:
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            port = free.getsockname()[1]
+    def serve(
+        registry: str, arguments: list[str], processes: int = 1, namespace: str = "web", port: int = 0
+    ) -> Service:
+        port = port or free_port()
         # Each process that registers leaves a file there.
         folder = tmp_path / "started"
         folder.mkdir()
@@ -170,6 +179,7 @@ def serve(tmp_path: Path) -> Iterator[Serve]:
             **os.environ,
             # gunicorn writes files there.
             "HOME": str(tmp_path),
+            "TMPDIR": str(tmp_path),
             "STARTED": str(folder),
             "REGISTRY": registry,
             "KENGER_REGISTRY_NAMESPACE": namespace,
@@ -180,7 +190,7 @@ def serve(tmp_path: Path) -> Iterator[Serve]:
             "KENGER_REGISTRY_HEARTBEAT_INTERVAL": "1",
         }
         process = subprocess.Popen(command, cwd=SERVICES, env=environment, start_new_session=True)
-        service = Service(process, port)
+        service = Service(process, port, environment)
         started.append(service)
         eventually("all workers have started", lambda: len(list(folder.iterdir())) >= processes)
         eventually("the service answers", service.ask)

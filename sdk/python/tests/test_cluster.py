@@ -8,14 +8,16 @@ import random
 import re
 import signal
 import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import pytest
 import requests
-from conftest import LIMIT, TOKEN, Serve, eventually
+from conftest import LIMIT, SERVICES, TOKEN, Serve, eventually
 
 from kengerkit import AuthenticationError, KengerClient, ServiceRegistry
 
@@ -108,8 +110,18 @@ def test_a_service_that_stops_loses_no_request(
     assert not cluster.nodes(service.port)
 
 
+def test_flask_routes_leaves_the_node_unchanged(cluster: Cluster, serve: Serve, tmp_path: Path) -> None:
+    service = serve(",".join(cluster.members), ["wsgi"])
+    (before,) = cluster.nodes(service.port)
+    (tmp_path / "other").mkdir()
+    environment = {**service.environment, "TMPDIR": str(tmp_path / "other"), "KENGER_REGISTRY_VERSION": "next"}
+    command = [sys.executable, "-m", "flask", "--app", "wsgi:create_app", "routes"]
+    subprocess.run(command, cwd=SERVICES, env=environment, check=True, timeout=LIMIT)
+    assert [node["mod_revision"] for node in cluster.nodes(service.port)] == [before["mod_revision"]]
+
+
 def test_a_wrong_token_is_refused(cluster: Cluster) -> None:
-    service = ServiceRegistry(KengerClient(cluster.members, "wrong"), "web", 8000)
+    service = ServiceRegistry(KengerClient(cluster.members, "wrong"), "web", 8000, "127.0.0.1")
     with pytest.raises(RuntimeError) as raised:
         service.start()
     assert isinstance(raised.value.__cause__, AuthenticationError)

@@ -1,10 +1,9 @@
-"""Code that was written for kengerkit 0.2.1 must work unchanged."""
+"""Code that was written for kengerkit 0.2.1 must work unchanged. See also `test_behaviour.py`."""
 
 import inspect
 
 import pytest
-import requests
-from conftest import TOKEN, FakeRegistry, error, ok
+from conftest import TOKEN, FakeRegistry, error
 
 import kengerkit
 from kengerkit import KengerClient, ServiceRegistry
@@ -86,42 +85,6 @@ def test_errors_have_the_class_and_the_message(registry: FakeRegistry, status: i
     assert (raised.value.message, raised.value.code, raised.value.data) == ("it is some_error", status, None)
 
 
-def test_a_registry_that_is_away_raises_the_exceptions_of_requests() -> None:
-    with pytest.raises(requests.ConnectionError):
-        KengerClient("http://127.0.0.1:1", TOKEN).config.get("key")
-
-
-def test_configuration_is_sent_as_before(registry: FakeRegistry) -> None:
-    entry = {"id": 7, "key": "limit", "value": 5, "value_type": "int"}
-    # The registry also finds keys that contain the wanted one.
-    found = {"items": [{"id": 1, "key": "limits", "value": 0}, entry], "total": 2, "page": 1, "page_size": 100}
-    registry.answers = {
-        "search": ok(found),
-        "add": ok(entry),
-        "update": ok(entry),
-        "delete": ok(None),
-        "list": ok(found),
-    }
-    config = KengerClient(registry.url, TOKEN).config
-    assert config.get("limit") == 5
-    assert config.get_detail("limit") == entry
-    assert config.get("lim") is None
-    assert config.list(page=1, page_size=10) == found
-    assert config.set("new", {"a": 1}, value_type="json", description="…") == entry
-    assert config.update_by_key("limit", value=6) == entry
-    assert config.set_or_update("limit", 7, "int") == entry
-    assert config.delete_by_key("limit") is True
-    with pytest.raises(ValidationError):
-        config.delete_by_key("lim")
-    changes = [(path, body) for path, body, _ in registry.requests if path in ("add", "update", "delete")]
-    assert changes == [
-        ("add", {"key": "new", "value": {"a": 1}, "value_type": "json", "description": "…"}),
-        ("update", {"id": 7, "value": 6}),
-        ("update", {"id": 7, "value": 7, "value_type": "int"}),
-        ("delete", {"id": 7}),
-    ]
-
-
 def test_email_fails_with_the_reason(registry: FakeRegistry) -> None:
     registry.answers["_send"] = error(404, "path_not_found")
     client = KengerClient(registry.url, TOKEN)
@@ -142,7 +105,7 @@ def test_settings_come_from_arguments_then_variables_then_defaults(monkeypatch: 
     assert (plain.weight, plain.health_path, plain.heartbeat_interval) == (100, "/api/status", 10)
     assert (plain.is_running, plain.is_registered) == (False, False)
     variables = {
-        "HOST": "192.0.2.1",
+        "HOST": "127.0.0.2",
         "PORT": "8001",
         "NAMESPACE": "shop",
         "WEIGHT": "0",
@@ -156,23 +119,9 @@ def test_settings_come_from_arguments_then_variables_then_defaults(monkeypatch: 
     for name, value in variables.items():
         monkeypatch.setenv(f"KENGER_REGISTRY_{name}", value)
     given = ServiceRegistry.from_env(client)
-    assert (given.host, given.port, given.namespace, given.weight) == ("192.0.2.1", 8001, "shop", 0)
+    assert (given.host, given.port, given.namespace, given.weight) == ("127.0.0.2", 8001, "shop", 0)
     assert (given.health_path, given.heartbeat_interval, given.drain_timeout) == ("/ready", 3, 0.5)
     assert (given.metadata, given.zone) == ({"team": "a", "tier": "b", "version": "v2"}, "eu-1a")
-    assert repr(given) == "ServiceRegistry(namespace='shop', host='192.0.2.1', port=8001, weight=0, running=False)"
+    assert repr(given) == "ServiceRegistry(namespace='shop', host='127.0.0.2', port=8001, weight=0, running=False)"
     monkeypatch.setenv("KENGER_REGISTRY_WEIGHT", "70")
     assert ServiceRegistry.from_env(client, weight=0).weight == 0
-
-
-def test_single_calls_return_whether_they_succeeded(registry: FakeRegistry) -> None:
-    service = ServiceRegistry(KengerClient(registry.url, TOKEN), "web", 8000, "192.0.2.1")
-    assert service.deregister() is True
-    assert registry.requests == []
-    assert service.register() is True
-    assert service.is_registered
-    assert service.heartbeat() is True
-    assert service.deregister() is True
-    assert not service.is_registered
-    assert registry.paths() == ["register", "heartbeat", "deregister"]
-    stranger = ServiceRegistry(KengerClient(registry.url, "wrong"), "web", 8000, "192.0.2.1")
-    assert (stranger.register(), stranger.heartbeat(), stranger.is_registered) == (False, False, False)

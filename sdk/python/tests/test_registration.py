@@ -1,5 +1,6 @@
 """A registered service under faults of the registry."""
 
+import asyncio
 import fcntl
 import logging
 import os
@@ -13,7 +14,7 @@ from collections.abc import Iterator
 from typing import Any, Callable
 
 import pytest
-from conftest import TOKEN, FakeRegistry, error, eventually, fake_registry
+from conftest import LIMIT, TOKEN, FakeRegistry, error, eventually, fake_registry
 
 from kengerkit import AuthenticationError, KengerClient, ServiceRegistry
 from kengerkit._processes import Processes, _folder
@@ -27,7 +28,7 @@ def start() -> Iterator[Start]:
     started: list[ServiceRegistry] = []
 
     def start(*members: str, token: str = TOKEN, **settings: Any) -> ServiceRegistry:
-        settings = {"host": "192.0.2.1", "heartbeat_interval": 0.3, "drain_timeout": 0.5, **settings}
+        settings = {"host": "127.0.0.2", "heartbeat_interval": 0.3, "drain_timeout": 0.5, **settings}
         service = ServiceRegistry(KengerClient(members, token), "web", 8000 + len(started), **settings)
         started.append(service)
         service.start()
@@ -42,9 +43,9 @@ def test_a_service_registers_with_everything_that_it_declares(registry: FakeRegi
     service = start(registry.url, weight=0, version="v2", metadata={"team": "a"}, zone="eu-1a", health_path="/ready")
     assert service.is_running
     assert service.is_registered
-    assert registry.nodes[("web", "192.0.2.1", 8000)] == {
+    assert registry.nodes[("web", "127.0.0.2", 8000)] == {
         "ns": "web",
-        "host": "192.0.2.1",
+        "host": "127.0.0.2",
         "port": 8000,
         "weight": 0,
         "health_path": "/ready",
@@ -308,3 +309,35 @@ def test_a_service_can_stop_in_any_thread(registry: FakeRegistry, start: Start) 
     os.kill(os.getpid(), signal.SIGTERM)
     eventually("the handler gets the signal", lambda: calls)
     signal.signal(signal.SIGTERM, before)
+
+
+def test_the_health_path_is_sent_only_if_it_was_given(registry: FakeRegistry, start: Start) -> None:
+    start(registry.url)
+    start(registry.url, health_path="/api/status")
+    assert [node.get("health_path") for node in registry.nodes.values()] == [None, "/api/status"]
+
+
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
+def test_an_event_loop_gets_each_signal_once(registry: FakeRegistry, start: Start, signum: int) -> None:
+    async def main() -> None:
+        received: asyncio.Queue[tuple[int, bool]] = asyncio.Queue()
+        for number in (signum, signal.SIGUSR1):
+            asyncio.get_running_loop().add_signal_handler(
+                number, lambda number: received.put_nowait((number, bool(registry.nodes))), number
+            )
+
+        async def is_registered_at(number: int) -> bool:
+            os.kill(os.getpid(), number)
+            next_signal, is_registered = await asyncio.wait_for(received.get(), LIMIT)
+            assert next_signal == number
+            return is_registered
+
+        service = start(registry.url)
+        assert await is_registered_at(signal.SIGUSR1)
+        assert not await is_registered_at(signum)
+        assert not await is_registered_at(signal.SIGUSR1)
+        service.stop()
+        assert not await is_registered_at(signum)
+
+    asyncio.run(main())
+    assert signal.set_wakeup_fd(-1) == -1

@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from pathlib import Path
 
 import pytest
 from conftest import LIMIT, FakeRegistry, Serve, eventually
@@ -16,6 +17,13 @@ SERVERS = {
     "uvicorn": (UVICORN, 1, -signal.SIGTERM),
     "uvicorn in the program": (["asgi"], 1, -signal.SIGTERM),
     "uvicorn with workers": ([*UVICORN, "--workers=2"], 2, 0),
+    "aiohttp": (["aio"], 1, 0),
+    "aiohttp with start in the loop": (["aio", "--late"], 1, 0),
+    "aiohttp under gunicorn": (
+        ["gunicorn", "aio:app", "--bind=127.0.0.1:PORT", "-k", "aiohttp.GunicornWebWorker"],
+        1,
+        0,
+    ),
     "gunicorn": ([*GUNICORN, "--workers=2"], 2, 0),
     "gunicorn with threads": ([*GUNICORN, "--workers=2", "--threads=2"], 2, 0),
     "gunicorn with preload": ([*GUNICORN, "--workers=2", "--preload"], 1, 0),
@@ -27,7 +35,7 @@ SERVERS = {
     [(server, False) for server in SERVERS] + [("uvicorn with workers", True), ("gunicorn", True)],
 )
 def test_the_service_answers_until_it_is_drained_and_ends_as_usual(
-    registry: FakeRegistry, serve: Serve, server: str, is_for_all: bool
+    registry: FakeRegistry, serve: Serve, server: str, is_for_all: bool, tmp_path: Path
 ) -> None:
     arguments, processes, status = SERVERS[server]
     registry.ttl_seconds = 1
@@ -47,6 +55,8 @@ def test_the_service_answers_until_it_is_drained_and_ends_as_usual(
     registry.is_drained = True
     assert service.process.wait(LIMIT) == status
     assert not registry.nodes
+    if "aiohttp" in server:
+        assert (tmp_path / "cleaned-up").exists()
 
 
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])

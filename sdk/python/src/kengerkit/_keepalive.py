@@ -9,14 +9,15 @@ import queue
 import random
 import threading
 import time
-from typing import Optional
+from typing import Callable, Optional, Protocol
 
 import requests
 
 from . import _signals
-from ._node import Node
+from ._node import Node, is_temporary
+from ._ownership import Ownership
 from ._processes import Processes, State, is_gunicorn_worker
-from .exceptions import KengerKitError, NotFoundError, ServerError
+from .exceptions import KengerKitError, NotFoundError
 
 log = logging.getLogger("kengerkit")
 
@@ -43,14 +44,35 @@ END_MARGIN = 2.0
 DEREGISTER_TIMEOUT = 5.0
 
 
+class Hooks(Protocol):
+    """The methods of `ServiceRegistry` that subclasses override. They report their errors in `KeepAlive.hook_error`."""
+
+    def register(self) -> bool: ...
+
+    def heartbeat(self) -> bool: ...
+
+    def deregister(self) -> bool: ...
+
+
 class KeepAlive(threading.Thread):
     """Keeps `node` registered from `begin` to `stop`. `address` names it in logs. Times are in seconds."""
 
     def __init__(
-        self, node: Node, processes: Processes, address: str, interval: float, drain_timeout: float, deregisters: bool
+        self,
+        hooks: Hooks,
+        node: Node,
+        processes: Processes,
+        address: str,
+        interval: float,
+        drain_timeout: float,
+        deregisters: bool,
     ) -> None:
         super().__init__(name="kengerkit", daemon=True)
+        self.hooks = hooks
+        self.hook_error: Optional[Exception] = None
         self._node = node
+        self._ownership = Ownership(node, address)
+        self._may_be_bystander = not (node.is_registered or is_gunicorn_worker())
         self._address = address
         self._interval = interval
         #: The wait between heartbeats, and the longest wait after errors.
@@ -76,7 +98,7 @@ class KeepAlive(threading.Thread):
             error = self._first_result.get(timeout=START_TIMEOUT)
         except queue.Empty:
             return
-        if error is not None and not _is_temporary(error):
+        if error is not None and not is_temporary(error):
             self._deregisters = False
             self.stop(exits=False)
             raise error
@@ -84,7 +106,8 @@ class KeepAlive(threading.Thread):
     def stop(self, exits: bool) -> None:
         """Ends the registration and waits for that. `exits` says that this process does not serve any more."""
         self._stops.put(exits)
-        if not self._is_abandoned:
+        # A hook may stop the registration from this thread.
+        if not self._is_abandoned and threading.current_thread() is not self:
             self.join(self._drain_timeout + DEREGISTER_TIMEOUT)
 
     def request_stop(self) -> None:
@@ -114,6 +137,7 @@ class KeepAlive(threading.Thread):
             log.warning("%s was not deregistered: %s", self._address, error)
         finally:
             limit.cancel()
+            self._ownership.close()
             self._processes.change(State.LEFT)
             _signals.release(self)
 
@@ -125,25 +149,46 @@ class KeepAlive(threading.Thread):
     def _step(self) -> float:
         """Registers the node or sends a heartbeat, if this process has to. Returns the wait before the next step."""
         try:
-            was_first, self._is_first = self._is_first, self._processes.is_first()
+            if self._node.is_withdrawn:
+                # Sends nothing, but an override may decide to register again.
+                self.hooks.heartbeat()
+                return self._wait_max
+            was_first, self._is_first = self._is_first, not self._is_bystander() and self._processes.is_first()
             if not self._is_first:
                 self._node.is_registered = True
-            if self._node.is_withdrawn or not self._is_first:
                 return STANDBY_INTERVAL
+
+            self._ownership.announce()
             # The process that sent the heartbeats before may have been of another version of the service.
             if not (was_first and self._node.is_registered):
-                self._node.register()
+                self._call(self.hooks.register)
+                self._node.is_registered = True
                 log.info("%s is registered", self._address)
                 # Only the answer to a heartbeat has the time to live.
                 return WAIT_MIN
-            ttl = self._node.heartbeat()
+            self._call(self.hooks.heartbeat)
         except Exception as error:
             self._last_error = error
             return self._wait_after(error)
         self._failures = 0
-        if ttl:
+        if ttl := self._node.ttl:
             self._wait_max = max(min(self._interval, ttl / HEARTBEATS_PER_TTL), WAIT_MIN)
         return self._wait_max * random.uniform(1 - JITTER, 1)
+
+    def _is_bystander(self) -> bool:
+        if self._ownership.is_bystander:
+            self._ownership.check_owner()
+        elif self._may_be_bystander and not self._processes.others():
+            self._ownership.look_for_owner()
+        self._may_be_bystander = False
+        return self._ownership.is_bystander
+
+    def _call(self, hook: Callable[[], Optional[bool]]) -> None:
+        """Raises the reason if the hook fails. An override that returns nothing fails only if its request did."""
+        self.hook_error = None
+        succeeded = hook()
+        if succeeded is False or (self.hook_error and not succeeded):
+            raise self.hook_error or KengerKitError("an overridden method of ServiceRegistry returned False")
 
     def _wait_after(self, error: Exception) -> float:
         self._failures += 1
@@ -156,11 +201,19 @@ class KeepAlive(threading.Thread):
         return min(wait, self._wait_max) * random.uniform(0.5, 1)
 
     def _end(self, exits: bool) -> None:
-        """Ends the registration, unless another process on this machine serves the address."""
-        if not self._deregisters:
+        """Ends the registration, unless another process serves the address."""
+        # A process that could not look for an owner yet has sent no registration.
+        if not self._deregisters or (self._may_be_bystander and not self._node.is_registered):
             return
+        if self._ownership.is_bystander and self._ownership.has_other_owner():
+            self._node.is_registered = False
+            return
+
         self._processes.change(State.ENDS)
         if self._processes.others() if exits else not self._is_last():
+            return
+        if self._ownership.has_other_owner():
+            log.info("%s stays registered, because another process serves it", self._address)
             return
         if exits and is_gunicorn_worker():
             # gunicorn starts another worker now, whose registration ends the mark. If it does not, the node expires.
@@ -171,8 +224,9 @@ class KeepAlive(threading.Thread):
         if State.SERVES in self._processes.others():
             return
         try:
-            if self._node.deregister():
-                log.info("%s is deregistered", self._address)
+            self._call(self.hooks.deregister)
+            self._node.is_registered = False
+            log.info("%s is deregistered", self._address)
         except requests.RequestException:
             # Gateways will continue to send requests, so a wait would not help.
             must_wait = False
@@ -204,11 +258,3 @@ class KeepAlive(threading.Thread):
             if self._is_first and now >= next_step:
                 next_step = now + self._step()
             time.sleep(STOP_INTERVAL)
-
-
-def _is_temporary(error: Exception) -> bool:
-    """Returns whether the same request can succeed later, without a correction by the user."""
-    if isinstance(error, KengerKitError):
-        return isinstance(error, ServerError) or error.code == 429
-    # A malformed address is a ValueError, too.
-    return isinstance(error, requests.RequestException) and not isinstance(error, ValueError)

@@ -1,5 +1,6 @@
 """The requests that a service sends about itself."""
 
+import contextlib
 import logging
 import time
 from typing import Any, Callable, Optional
@@ -34,6 +35,8 @@ class Node:
         self.is_registered = False
         #: Whether the user has deregistered the node, which then stays away until it is registered again.
         self.is_withdrawn = False
+        #: The TTL in seconds, from the last heartbeat response.
+        self.ttl: Optional[float] = None
 
     def register(self) -> None:
         answer = self._post("node/register", self._describe())
@@ -44,20 +47,36 @@ class Node:
     def heartbeat(self) -> Optional[float]:
         """Returns the seconds that the node stays online without another heartbeat."""
         try:
-            answer = self._post("heartbeat", self._address())
+            answer = self._post("heartbeat", self.address())
         except NotFoundError:
             self.is_registered = False
             raise
-        return (answer.get("data") or {}).get("ttl_seconds")
+        self.ttl = (answer.get("data") or {}).get("ttl_seconds")
+        return self.ttl
 
-    def deregister(self) -> bool:
-        """Returns False if the node was not registered."""
+    def deregister(self) -> None:
+        with contextlib.suppress(NotFoundError):
+            self._post("node/deregister", self.address())
         self.is_registered = False
+
+    def find_online(self) -> Optional[dict[str, Any]]:
+        """Returns the registry's record of the node, if it is online."""
+        address = self.address()
+        query = {"ns": address["ns"], "status": "online"}
         try:
-            self._post("node/deregister", self._address())
-        except NotFoundError:
-            return False
-        return True
+            response = self._http.get("/api/upstream/node/list", query, timeout=ANSWER_TIMEOUT)
+        except KengerKitError as error:
+            if is_temporary(error):
+                raise
+            # A new namespace, or an error that the registration will report.
+            return None
+
+        nodes = response.get("data")
+        wanted = (address["host"].strip("[]").lower(), int(address["port"]))
+        for node in nodes if isinstance(nodes, list) else ():
+            if (node["host"].strip("[]"), node["port"]) == wanted:
+                return dict(node)
+        return None
 
     def drain(self, seconds: float) -> bool:
         """Keeps new requests away from the node, and waits until gateways have none under way to it.
@@ -67,7 +86,7 @@ class Node:
         deadline = time.monotonic() + seconds
         while True:
             wait = max(min(deadline - time.monotonic(), DRAIN_STEP), 0)
-            body = {**self._address(), "wait": f"{round(wait * 1000)}ms"}
+            body = {**self.address(), "wait": f"{round(wait * 1000)}ms"}
             try:
                 answer = self._post("node/drain", body, timeout=wait + DRAIN_STEP)
                 if (answer.get("data") or {}).get("drained"):
@@ -83,9 +102,17 @@ class Node:
                 return False
             time.sleep(min(wait, DRAIN_RETRY))
 
-    def _address(self) -> dict[str, Any]:
+    def address(self) -> dict[str, Any]:
         described = self._describe()
         return {name: described[name] for name in ("ns", "host", "port")}
 
     def _post(self, path: str, body: dict[str, Any], timeout: float = ANSWER_TIMEOUT) -> dict[str, Any]:
         return self._http.post(f"/api/upstream/{path}", json=body, repeatable=True, timeout=timeout)
+
+
+def is_temporary(error: Exception) -> bool:
+    """Returns whether the same request can succeed later, without a correction by the user."""
+    if isinstance(error, KengerKitError):
+        return isinstance(error, ServerError) or error.code == 429
+    # A malformed address is a ValueError, too.
+    return isinstance(error, requests.RequestException) and not isinstance(error, ValueError)

@@ -1,11 +1,12 @@
 """Ends registrations before SIGTERM or SIGINT reaches the program.
 
 While a service is registered, the handler of this module takes the place of the program's handlers, also of handlers
-that a server installs later. For that, `signal.signal` and `signal.getsignal` are replaced; to the program, they behave
-as before. When all registrations have ended, the signal is sent again, and the program's handler gets it. If the signal
-is repeated meanwhile, the program gets it at once.
+that a server installs later. For that, `signal.signal`, `signal.getsignal` and `signal.set_wakeup_fd` are replaced; to
+the program, they behave as before. When all registrations have ended, the signal is sent again, and the program's
+handler and event loop get it. If the signal is repeated meanwhile, the program gets it immediately.
 """
 
+import contextlib
 import os
 import signal
 import sys
@@ -13,6 +14,8 @@ import threading
 import time
 from types import FrameType
 from typing import Any, Optional, Protocol
+
+from ._wakeup import Relay
 
 HANDLED = (signal.SIGTERM, signal.SIGINT)
 #: Seconds within which a repeated signal does not count: systemd sends SIGTERM to all processes of a service, and then
@@ -32,6 +35,9 @@ class Registration(Protocol):
 
 _set_handler = signal.signal
 _get_handler = signal.getsignal
+_set_wakeup_fd = signal.set_wakeup_fd
+#: Stands in for the program's wakeup descriptor, if it has one.
+_relay: Optional[Relay] = None
 #: The program's handlers of the signals that this module handles now.
 _handlers: dict[int, Any] = {}
 _registrations: list[Registration] = []
@@ -49,6 +55,10 @@ def hold_for(registration: Registration) -> bool:
         signal.getsignal = _getsignal  # type: ignore[assignment]
         for signum in HANDLED:
             _install(signum, _get_handler(signum))
+        # On Windows, event loops do not dispatch signals.
+        if sys.platform != "win32":
+            signal.set_wakeup_fd = _relay_wakeup_fd
+            _reinstall_wakeup_fd()
     return True
 
 
@@ -74,6 +84,9 @@ def restore() -> None:
     if _registrations or threading.current_thread() is not threading.main_thread():
         return
     signal.signal, signal.getsignal = _set_handler, _get_handler
+    signal.set_wakeup_fd = _set_wakeup_fd
+    if _relay is not None:
+        _reinstall_wakeup_fd()
     for signum, handler in _handlers.items():
         if _get_handler(signum) is _handle:
             _set_handler(signum, handler)
@@ -91,6 +104,28 @@ def _signal(signum: int, handler: Any) -> Any:
 def _getsignal(signum: int) -> Any:
     handler = _get_handler(signum)
     return _handlers.get(signum) if handler is _handle else handler
+
+
+def _relay_wakeup_fd(fd: int, /, *, warn_on_full_buffer: bool = True) -> int:
+    global _relay
+    # Validates the descriptor and the calling thread.
+    before = _set_wakeup_fd(fd, warn_on_full_buffer=warn_on_full_buffer)
+    relay, _relay = _relay, None
+    if relay is not None:
+        before = relay.program_fd if before == relay.fileno() else before
+        relay.close()
+
+    if fd != -1 and signal.set_wakeup_fd is _relay_wakeup_fd:
+        _relay = Relay(fd, lambda signum: _get_handler(signum) is _handle)
+        _set_wakeup_fd(_relay.fileno(), warn_on_full_buffer=warn_on_full_buffer)
+    return before
+
+
+def _reinstall_wakeup_fd() -> None:
+    """Adds or removes the relay for the descriptor that the program has already set."""
+    # The program may have closed it.
+    with contextlib.suppress(OSError, ValueError):
+        _relay_wakeup_fd(_relay_wakeup_fd(-1))
 
 
 def _install(signum: int, handler: Any) -> None:
@@ -120,6 +155,8 @@ def _handle(signum: int, frame: Optional[FrameType]) -> None:
     _held.clear()
     handler = _handlers[signum]
     if callable(handler):
+        if _relay is not None:
+            _relay.deliver(signum)
         handler(signum, frame)
         return
     _set_handler(signum, signal.SIG_DFL)

@@ -2,22 +2,31 @@
 
 from typing import Optional
 
+from . import _settings
 from .config import ConfigClient
 from .email import EmailClient
 from .http import BaseUrl, HttpClient
+
+ENDPOINT_DEFAULT = "http://127.0.0.1:5000"
 
 
 class KengerClient:
     """A client of the registry.
 
     `base_url` is the address of one member, or of several as a list or a string with commas. `timeout` is in
-    seconds and limits the calls of `config` and `email`.
+    seconds and limits the calls of `config` and `email`. An empty `token` is read from KENGER_TOKEN or from the file
+    KENGER_TOKEN_FILE.
     """
 
     def __init__(self, base_url: BaseUrl, token: str, timeout: float = 30, email_token: Optional[str] = None) -> None:
         self._http = HttpClient(base_url, token, timeout)
         self.config = ConfigClient(self._http)
         self.email = EmailClient(self._http, email_token)
+
+    @classmethod
+    def from_env(cls, timeout: float = 30) -> "KengerClient":
+        """Reads KENGER_ENDPOINTS, and KENGER_TOKEN or KENGER_TOKEN_FILE, as `kenger run` does."""
+        return cls(_settings.variable("KENGER_ENDPOINTS") or ENDPOINT_DEFAULT, "", timeout)
 
     @property
     def base_url(self) -> str:

@@ -1,19 +1,35 @@
 """Requests to the members of the registry."""
 
 import copy
+import ipaddress
 import os
+import socket
 from collections.abc import Sequence
 from typing import Any, Optional, Union
+from urllib.parse import urlsplit
 
 import requests
 from urllib3.exceptions import NewConnectionError
 
+from . import _settings
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, ValidationError
 
 BaseUrl = Union[str, Sequence[str]]
 
 #: With these answers, the registry has done nothing: too many requests, and no leader.
 NOTHING_DONE = (429, 503)
+#: Seconds to connect to one address of a member before the next is tried. Allows for one retransmitted SYN.
+CONNECT_TIMEOUT = 2.0
+
+
+class _Session(requests.Session):
+    """Never uses a proxy for loopback: it would see the token, and connect to its own machine."""
+
+    def send(self, request: requests.PreparedRequest, **options: Any) -> requests.Response:
+        url = request.url or ""
+        if requests.utils.select_proxy(url, options.get("proxies")) and _is_loopback(urlsplit(url).hostname or ""):
+            options["proxies"] = {}
+        return super().send(request, **options)
 
 
 class HttpClient:
@@ -21,17 +37,19 @@ class HttpClient:
 
     def __init__(self, base_url: BaseUrl, token: str, timeout: float = 30) -> None:
         urls = base_url.split(",") if isinstance(base_url, str) else base_url
-        self.members = [url.strip().rstrip("/") for url in urls if url.strip()] or [""]
+        self.members = [_member_url(url) for url in urls if url.strip()] or [""]
         #: The member that gets the next request.
         self.base_url = self.members[0]
-        self.token = token
+        self.token = _settings.token(token)
         self.timeout = timeout
-        self.session = requests.Session()
-        self.session.headers.update({"Content-Type": "application/json", "Authorization": f"Bearer {token}"})
+        self.session = _Session()
+        self.session.headers.update({"Content-Type": "application/json", "Authorization": f"Bearer {self.token}"})
         self._pid = os.getpid()
 
-    def get(self, path: str, params: Optional[dict[str, Any]] = None) -> dict[str, Any]:
-        return self._request("GET", path, repeatable=True, timeout=self.timeout, params=params)
+    def get(
+        self, path: str, params: Optional[dict[str, Any]] = None, *, timeout: Optional[float] = None
+    ) -> dict[str, Any]:
+        return self._request("GET", path, repeatable=True, timeout=timeout or self.timeout, params=params)
 
     def post(
         self,
@@ -53,10 +71,12 @@ class HttpClient:
             # The connections belong to the process that this one was forked from.
             self.session, self._pid = copy.deepcopy(self.session), os.getpid()
         path = "/" + path.lstrip("/")
+        # Callers of 0.2.1 may also pass None or a tuple, as `requests` takes them.
+        timeouts = (min(timeout, CONNECT_TIMEOUT), timeout) if isinstance(timeout, (int, float)) else timeout
         for is_last in [False] * (len(self.members) - 1) + [True]:
             member = self.base_url
             try:
-                response = self.session.request(method, member + path, timeout=timeout, **body)
+                response = self.session.request(method, member + path, timeout=timeouts, **body)
             except requests.RequestException as error:
                 self._leave(member)
                 if is_last or not (repeatable or _was_not_sent(error)):
@@ -75,6 +95,24 @@ class HttpClient:
         if self.base_url == member:
             index = self.members.index(member) if member in self.members else -1
             self.base_url = self.members[(index + 1) % len(self.members)]
+
+
+def _member_url(text: str) -> str:
+    url = _settings.trim(text).rstrip("/")
+    return url if "://" in url else f"http://{url}"
+
+
+def _is_loopback(host: str) -> bool:
+    # RFC 6761, section 6.3.
+    if host.rstrip(".").rpartition(".")[2] == "localhost":
+        return True
+    try:
+        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError):
+        # The proxy may be able to resolve the name.
+        return False
+    addresses = (ipaddress.ip_address(str(address[0]).removeprefix("::ffff:")) for *_, address in found)
+    return any(address.is_loopback or address.is_unspecified for address in addresses)
 
 
 def _was_not_sent(error: requests.RequestException) -> bool:

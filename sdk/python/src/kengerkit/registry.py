@@ -5,11 +5,12 @@ import contextlib
 import logging
 import os
 import socket
+import threading
 from collections.abc import Mapping
 from typing import Any, Callable, Optional
 from urllib.parse import urlsplit
 
-from . import _signals
+from . import _settings, _signals
 from ._keepalive import KeepAlive
 from ._node import Node
 from ._processes import Processes
@@ -20,6 +21,11 @@ log = logging.getLogger("kengerkit")
 
 #: Together with a deregistration, this is shorter than the 10 seconds after which `docker stop` kills a container.
 DRAIN_TIMEOUT = 5.0
+HEARTBEAT_INTERVAL = 10
+
+
+class _UnsetPath(str):
+    """Reads as in 0.2.1, but is not sent, so that the namespace's health path applies."""
 
 
 class ServiceRegistry:
@@ -33,7 +39,7 @@ class ServiceRegistry:
     | `port`               | `KENGER_REGISTRY_PORT`               | required                 |
     | `host`               | `KENGER_REGISTRY_HOST`               | address of this machine  |
     | `weight`             | `KENGER_REGISTRY_WEIGHT`             | 100                      |
-    | `health_path`        | `KENGER_REGISTRY_HEALTH_PATH`        | `/api/status`            |
+    | `health_path`        | `KENGER_REGISTRY_HEALTH_PATH`        | that of the namespace    |
     | `heartbeat_interval` | `KENGER_REGISTRY_HEARTBEAT_INTERVAL` | 10 seconds               |
     | `version`            | `KENGER_REGISTRY_VERSION`            | none                     |
     | `metadata`           | `KENGER_REGISTRY_METADATA`           | none; `key=value,…`      |
@@ -41,6 +47,8 @@ class ServiceRegistry:
     | `drain_timeout`      | `KENGER_REGISTRY_DRAIN_TIMEOUT`      | 5 seconds                |
 
     With `auto_deregister=False`, the end of the process and `stop` only end the heartbeats.
+
+    Subclasses can override `register`, `heartbeat` and `deregister`, which the background thread calls, and `stop`.
     """
 
     def __init__(
@@ -59,30 +67,33 @@ class ServiceRegistry:
         zone: Optional[str] = None,
         drain_timeout: Optional[float] = None,
     ) -> None:
+        self._client = client
         self.namespace = namespace or _setting("NAMESPACE")
         if not self.namespace:
             raise ValueError("name the namespace: the argument `namespace`, or KENGER_REGISTRY_NAMESPACE")
         self.port = port or int(_setting("PORT") or 0)
         if not self.port:
             raise ValueError("name the port of the service: the argument `port`, or KENGER_REGISTRY_PORT")
-        self.host = host or _setting("HOST") or _address_towards(client._http.members)
+        self.host = host or _setting("HOST") or self._get_local_ip()
         self.weight = int(_setting("WEIGHT") or 100) if weight is None else weight
-        self.health_path = health_path or _setting("HEALTH_PATH") or "/api/status"
-        self.heartbeat_interval = heartbeat_interval or int(_setting("HEARTBEAT_INTERVAL") or 10)
+        self.health_path = health_path or _setting("HEALTH_PATH") or _UnsetPath("/api/status")
+        self.heartbeat_interval = heartbeat_interval or _settings.seconds(
+            "KENGER_REGISTRY_HEARTBEAT_INTERVAL", HEARTBEAT_INTERVAL
+        )
         self.auto_deregister = auto_deregister
-        self.metadata = dict(_pairs(_setting("METADATA")) if metadata is None else metadata)
+        self.metadata = dict(_settings.pairs("KENGER_REGISTRY_METADATA") if metadata is None else metadata)
         version = version or _setting("VERSION")
         if version:
             self.metadata["version"] = version
         self.zone = zone or _setting("ZONE")
         if drain_timeout is None:
-            drain_timeout = float(_setting("DRAIN_TIMEOUT") or DRAIN_TIMEOUT)
+            drain_timeout = _settings.seconds("KENGER_REGISTRY_DRAIN_TIMEOUT", DRAIN_TIMEOUT)
         self.drain_timeout = drain_timeout
 
-        self._client = client
         self._node = Node(client._http, self._describe)
         self._keepalive: Optional[KeepAlive] = None
         self._pid = os.getpid()
+        self._is_exiting = False
 
     @classmethod
     def from_env(cls, client: KengerClient, **overrides: Any) -> "ServiceRegistry":
@@ -97,13 +108,17 @@ class ServiceRegistry:
 
         Call it in the main thread: only there, SIGTERM and SIGINT can wait until gateways send no more requests.
         """
+        was_withdrawn, self._node.is_withdrawn = self._node.is_withdrawn, False
         if self.is_running:
+            if was_withdrawn:
+                self.register()
             return
+
         address = f"{self.namespace}/{self.host}:{self.port}"
         # The same address can be registered in several clusters.
         processes = Processes(f"{address} {self._client._http.members}")
         keepalive = KeepAlive(
-            self._node, processes, address, self.heartbeat_interval, self.drain_timeout, self.auto_deregister
+            self, self._node, processes, address, self.heartbeat_interval, self.drain_timeout, self.auto_deregister
         )
         if self.auto_deregister and not _signals.hold_for(keepalive):
             log.info("SIGTERM does not wait for %s: it was not started in the main thread", address)
@@ -118,7 +133,11 @@ class ServiceRegistry:
 
     def stop(self) -> None:
         """Waits until gateways send no more requests, at most `drain_timeout`, and deregisters the service."""
-        self._stop(exits=False)
+        keepalive, self._keepalive = self._keepalive, None
+        if keepalive is not None and self._pid == os.getpid():
+            keepalive.stop(self._is_exiting)
+            atexit.unregister(self._exit)
+            _signals.restore()
 
     def register(self) -> bool:
         """Registers the service once, and returns whether that succeeded."""
@@ -128,19 +147,24 @@ class ServiceRegistry:
     def deregister(self) -> bool:
         """Deregisters the service at once, and returns whether that succeeded.
 
-        Heartbeats pause until `register` is called.
+        Heartbeats pause until `register` or `start` is called.
         """
+        # The background thread may have sent a registration whose response was lost.
+        may_be_registered = self.is_registered or (self._calling_keepalive() and not self._node.is_withdrawn)
         self._node.is_withdrawn = True
-        return not self.is_registered or self._succeeds("deregistered", self._node.deregister)
+        return not may_be_registered or self._succeeds("deregistered", self._node.deregister)
 
     def heartbeat(self) -> bool:
         """Sends one heartbeat, or registers an unknown service. Returns whether that succeeded."""
+        if self._node.is_withdrawn and self._calling_keepalive():
+            return False
 
         def send() -> None:
             try:
                 self._node.heartbeat()
             except NotFoundError:
-                self._node.register()
+                if self._calling_keepalive() or not self.register():
+                    raise
 
         return self._succeeds("confirmed", send)
 
@@ -161,20 +185,36 @@ class ServiceRegistry:
         )
 
     def _exit(self) -> None:
-        self._stop(exits=True)
+        self._is_exiting = True
+        if self._pid == os.getpid():
+            self.stop()
 
-    def _stop(self, exits: bool) -> None:
-        keepalive, self._keepalive = self._keepalive, None
-        if keepalive is not None and self._pid == os.getpid():
-            keepalive.stop(exits)
-            atexit.unregister(self._exit)
-            _signals.restore()
+    # Subclasses written for 0.2.1 use `_registered` and `_get_local_ip`.
+
+    @property
+    def _registered(self) -> bool:
+        return self._node.is_registered
+
+    @_registered.setter
+    def _registered(self, value: bool) -> None:
+        self._node.is_registered = value
+
+    def _get_local_ip(self) -> str:
+        return _address_towards(self._client._http.members)
+
+    def _calling_keepalive(self) -> Optional[KeepAlive]:
+        """Returns the background thread if it is the caller. It logs and retries failures itself."""
+        thread = threading.current_thread()
+        return thread if isinstance(thread, KeepAlive) and thread.hooks is self else None
 
     def _succeeds(self, done: str, call: Callable[[], object]) -> bool:
         try:
             call()
         except Exception as error:
-            log.warning("%s/%s:%s was not %s: %s", self.namespace, self.host, self.port, done, error)
+            if keepalive := self._calling_keepalive():
+                keepalive.hook_error = error
+            else:
+                log.warning("%s/%s:%s was not %s: %s", self.namespace, self.host, self.port, done, error)
             return False
         return True
 
@@ -184,8 +224,9 @@ class ServiceRegistry:
             "host": self.host,
             "port": self.port,
             "weight": self.weight,
-            "health_path": self.health_path,
         }
+        if not isinstance(self.health_path, _UnsetPath):
+            body["health_path"] = self.health_path
         # Registries of older releases refuse fields that they do not know.
         if self.metadata:
             body["metadata"] = self.metadata
@@ -195,12 +236,7 @@ class ServiceRegistry:
 
 
 def _setting(name: str) -> Optional[str]:
-    return os.getenv(f"KENGER_REGISTRY_{name}") or None
-
-
-def _pairs(text: Optional[str]) -> dict[str, str]:
-    pairs = (pair.partition("=") for pair in (text or "").split(",") if pair.strip())
-    return {key.strip(): value.strip() for key, _, value in pairs}
+    return _settings.variable(f"KENGER_REGISTRY_{name}")
 
 
 def _address_towards(members: list[str]) -> str:

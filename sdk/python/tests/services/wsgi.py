@@ -22,9 +22,14 @@ registry = ServiceRegistry.from_env(KengerClient(os.environ["REGISTRY"], "defaul
 registry.start()
 Path(os.environ["STARTED"], str(os.getpid())).touch()
 
-if __name__ == "__main__":
+
+def create_app() -> Any:
     from flask import Flask
 
     service = Flask(__name__)
     service.wsgi_app = app  # type: ignore[assignment, method-assign]
-    service.run(host="127.0.0.1", port=registry.port, debug="--reloader" in sys.argv)
+    return service
+
+
+if __name__ == "__main__":
+    create_app().run(host="127.0.0.1", port=registry.port, debug="--reloader" in sys.argv)

@@ -1,0 +1,127 @@
+"""Keeps a process that merely imports the application from changing the registration of the running service.
+
+`flask routes`, a migration or a task worker calls `start()` too. It may have another temporary directory, user or
+machine than the service, so the two do not always meet in the table of `_processes`.
+"""
+
+import contextlib
+import hashlib
+import logging
+import os
+import socket
+import time
+from pathlib import Path
+from typing import Optional
+
+from ._node import Node
+from .exceptions import NotFoundError
+
+log = logging.getLogger("kengerkit")
+
+#: Seconds in which the running service must accept a connection.
+CONNECT_TIMEOUT = 1.0
+#: The owner is gone after this share of the TTL without a heartbeat. It sends three per TTL.
+SILENCE_MAX = 0.6
+#: A bystander reads the node this often per TTL.
+LOOKUPS_PER_TTL = 10
+
+
+class Ownership:
+    """Decides whether the registration of `node` belongs to an unrelated process."""
+
+    def __init__(self, node: Node, address: str) -> None:
+        self._node = node
+        self._address = address
+        #: Whether this process found the service running, and leaves the registration alone.
+        self.is_bystander = False
+        self._ttl = 0.0
+        self._next_lookup = 0.0
+        self._last_heartbeat: Optional[str] = None
+        self._last_heartbeat_seen = 0.0
+        self._marker_prefix = f"kengerkit/{hashlib.sha256(address.encode()).hexdigest()[:32]}/"
+        self._marker: Optional[socket.socket] = None
+
+    def look_for_owner(self) -> None:
+        """Makes this process a bystander if the node is online and another process serves it."""
+        if self._listens_here() or not self._node.find_online() or not self._accepts_connections():
+            return
+        try:
+            self._ttl = self._node.heartbeat() or 0
+        except NotFoundError:
+            return
+        self._last_heartbeat_seen = time.monotonic()
+        self.is_bystander = True
+        log.info("%s is already served and registered by another process", self._address)
+
+    def check_owner(self) -> None:
+        """Takes over if this process serves the port now, or if the port is served and nobody sends heartbeats."""
+        if self._listens_here():
+            self.is_bystander = False
+        elif time.monotonic() >= self._next_lookup:
+            self._next_lookup = time.monotonic() + self._ttl / LOOKUPS_PER_TTL
+            self.is_bystander = self._has_heartbeats() or not self._accepts_connections()
+
+    def announce(self) -> None:
+        """Shows all users of this network namespace that this process sends the heartbeats. Only on Linux."""
+        if self._marker is None and hasattr(socket, "AF_UNIX"):
+            with contextlib.suppress(OSError):
+                self._marker = socket.socket(socket.AF_UNIX)
+                # An abstract name needs no directory and disappears with the process.
+                self._marker.bind(f"\0{self._marker_prefix}{os.getpid()}")
+
+    def close(self) -> None:
+        if self._marker is not None:
+            self._marker.close()
+
+    def has_other_owner(self) -> bool:
+        """Returns whether the registration must outlive this process. The service may have started after it."""
+        if self._listens_here():
+            return False
+        return self.is_bystander or (self._is_announced_by_another() and self._accepts_connections())
+
+    def _has_heartbeats(self) -> bool:
+        node = self._node.find_online()
+        if node is None:
+            return False
+        if node.get("last_heartbeat") != self._last_heartbeat:
+            self._last_heartbeat = node.get("last_heartbeat")
+            self._last_heartbeat_seen = time.monotonic()
+        return time.monotonic() - self._last_heartbeat_seen < self._ttl * SILENCE_MAX
+
+    def _is_announced_by_another(self) -> bool:
+        try:
+            words = Path("/proc/net/unix").read_text(errors="replace").split()
+        except OSError:
+            return False
+        prefix = f"@{self._marker_prefix}"
+        return any(word.startswith(prefix) and word != f"{prefix}{os.getpid()}" for word in words)
+
+    def _accepts_connections(self) -> bool:
+        address = self._node.address()
+        try:
+            socket.create_connection((address["host"].strip("[]"), address["port"]), CONNECT_TIMEOUT).close()
+        except OSError:
+            return False
+        return True
+
+    def _listens_here(self) -> bool:
+        """False where there is no /proc."""
+        listeners = _listeners(int(self._node.address()["port"]))
+        for descriptor in Path("/proc/self/fd").glob("*") if listeners else ():
+            with contextlib.suppress(OSError):
+                if os.readlink(descriptor) in listeners:
+                    return True
+        return False
+
+
+def _listeners(port: int) -> set[str]:
+    """Returns the sockets that listen on the port, named as in /proc/self/fd."""
+    listening = "0A"
+    sockets = set()
+    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
+        with contextlib.suppress(OSError):
+            for row in Path(table).read_text().splitlines()[1:]:
+                _, local, _, state, _, _, _, _, _, inode, *_ = row.split()
+                if state == listening and local.endswith(f":{port:04X}"):
+                    sockets.add(f"socket:[{inode}]")
+    return sockets
