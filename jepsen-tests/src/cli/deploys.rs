@@ -22,6 +22,9 @@ pub(super) struct DeploysArgs {
     /// Also run the programs behind nginx, whose upstream list is changed and reloaded for each restart
     #[arg(long)]
     nginx: bool,
+    /// Kill the leader of the registry during the restarts
+    #[arg(long)]
+    kill_leader: bool,
 }
 
 pub(super) fn main(args: &DeploysArgs) -> u8 {
@@ -36,7 +39,12 @@ pub(super) fn main(args: &DeploysArgs) -> u8 {
     if args.nginx && std::process::Command::new("nginx").arg("-v").output().is_err() {
         return error(UNAVAILABLE, "nginx is not installed; Debian has it in the package nginx-light");
     }
-    let plan = Plan { programs, restarts: args.restarts as usize, with_nginx: args.nginx };
+    let plan = Plan {
+        programs,
+        restarts: args.restarts as usize,
+        with_nginx: args.nginx,
+        kill_leader: args.kill_leader,
+    };
     let style = ProgressStyle::with_template("{bar:40} {pos} of {len} restarts, {eta} left");
     let bar = ProgressBar::new(plan.total() as u64).with_style(style.expect("a valid template"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -59,7 +67,7 @@ pub(super) fn main(args: &DeploysArgs) -> u8 {
 fn report(all: &[Deploys]) -> u8 {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(["PROXY", "PROGRAM", "RESTARTS", "REQUESTS", "FAILED", "SLOWEST", "TOOK"]);
+    table.set_header(["PROXY", "PROGRAM", "RESTARTS", "REQUESTS", "FAILED", "DUPLICATES", "SLOWEST", "TOOK"]);
     for deploys in all {
         let Deploys { program, proxy, restarts, took, requests, failed, slowest, .. } = deploys;
         let (slowest, took) = (format!("{slowest:.0?}"), format!("{} s", took.as_secs()));
@@ -69,6 +77,10 @@ fn report(all: &[Deploys]) -> u8 {
             restarts.to_string(),
             requests.to_string(),
             failed.to_string(),
+            deploys
+                .executions
+                .as_ref()
+                .map_or("-".to_owned(), |executions| executions.duplicates.to_string()),
             slowest,
             took,
         ]);

@@ -31,7 +31,7 @@ pub(super) struct Front {
 }
 
 enum Kind {
-    Gateway { api: Api, members: String, token: String, _process: Process },
+    Gateway { apis: Vec<Api>, members: String, token: String, _process: Process },
     Nginx { process: Mutex<Process>, upstreams: Mutex<BTreeMap<String, BTreeSet<String>>> },
 }
 
@@ -50,8 +50,7 @@ impl Front {
         }
         command.arg("--cache-file").arg(directory.join("gateway.cache")).env("KENGER_GATEWAY_TOKEN", &token);
         let process = Process::start("gateway", &mut command, &directory.join("gateway.log"), None);
-        let api = apis.into_iter().next().ok_or("the cluster has no member")?;
-        Ok(Self { kind: Kind::Gateway { api, members, token, _process: process }, ip, directory })
+        Ok(Self { kind: Kind::Gateway { apis, members, token, _process: process }, ip, directory })
     }
 
     /// Starts nginx, without any upstream server yet.
@@ -96,8 +95,9 @@ impl Front {
 
     /// Returns true if the program is in service. Adds it to the upstream list of nginx.
     pub(super) async fn has(&self, program: Program, host: &str) -> bool {
-        if let Kind::Gateway { api, .. } = &self.kind {
-            let nodes = api.nodes().await.unwrap_or_default();
+        if let Kind::Gateway { apis, .. } = &self.kind {
+            // One member may be down. The caller retries.
+            let nodes = apis[fastrand::usize(..apis.len())].nodes().await.unwrap_or_default();
             let namespace = program.namespace();
             return nodes.iter().any(|node| {
                 node.ns == namespace && node.host.as_str() == host && node.draining_weight.is_none()

@@ -59,6 +59,13 @@ impl Instance {
         front.remove(self.program, &self.host).await?;
         process.signal(Signal::SIGTERM);
         let ended = within(STOP_LIMIT, async || process.exit_status()).await;
-        ended.map(drop).ok_or_else(|| format!("{} does not stop: {}", self.name, process.log_tail()))
+        ended.ok_or_else(|| format!("{} does not stop: {}", self.name, process.log_tail()))?;
+
+        match TcpStream::connect((self.host.as_str(), PORT)).await {
+            Ok(_) => {
+                Err(format!("{} has exited, but its port is still open: {}", self.name, process.log_tail()))
+            }
+            Err(_) => Ok(()),
+        }
     }
 }

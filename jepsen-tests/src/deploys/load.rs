@@ -1,6 +1,7 @@
 //! Clients that send requests without a pause, and count the failures.
 
 use std::error::Error;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ const BODY: &str = "a=1&b=2";
 /// Failures that are described one by one.
 const FAILURES_MAX: usize = 5;
 const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(30);
+/// Identifies a request in a program's request log.
+const ID_HEADER: &str = "x-test-id";
 
 #[derive(Debug, Default)]
 pub(super) struct Totals {
@@ -108,19 +111,31 @@ fn first_line(text: &str) -> &str {
     text.lines().next().unwrap_or_default()
 }
 
+fn next_id() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
 fn client() -> reqwest::Client {
     reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build().unwrap()
 }
 
 async fn get(http: &reqwest::Client, url: &str) -> Result<(), String> {
-    let response = http.get(url).send().await.map_err(|error| failed("GET", &error))?;
+    let response =
+        http.get(url).header(ID_HEADER, next_id()).send().await.map_err(|error| failed("GET", &error))?;
     let status = response.status();
     let body = response.text().await.map_err(|error| failed("GET", &error))?;
     if status.is_success() { Ok(()) } else { Err(format!("GET: {status} {}", first_line(&body))) }
 }
 
 async fn post(http: &reqwest::Client, url: &str) -> Result<(), String> {
-    let response = http.post(url).body(BODY).send().await.map_err(|error| failed("POST", &error))?;
+    let response = http
+        .post(url)
+        .header(ID_HEADER, next_id())
+        .body(BODY)
+        .send()
+        .await
+        .map_err(|error| failed("POST", &error))?;
     let status = response.status();
     let body = response.text().await.map_err(|error| failed("POST", &error))?;
     if status.is_success() && body == BODY {

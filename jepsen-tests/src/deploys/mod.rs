@@ -1,10 +1,11 @@
 //! Restarts real programs behind a gateway, one after the other and without a pause, while clients send requests. No
-//! request may fail.
+//! request may fail or be executed twice, which [`executions`] checks.
 //!
 //! [`program`] has the programs: each registers in another way. An [`instance`] is a running one. [`load`] sends the
 //! requests, and [`front`] has the proxies: a Kenger gateway, or nginx with an upstream list that is changed before and
 //! after each restart, as people do it without a registry.
 
+mod executions;
 mod front;
 mod instance;
 mod load;
@@ -15,10 +16,12 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use tokio::sync::Barrier;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{Cluster, Settings};
+pub use executions::Executions;
 use front::Front;
 use instance::Instance;
 use load::{Load, Totals};
@@ -38,6 +41,8 @@ pub struct Plan {
     pub restarts: usize,
     /// Also run the programs behind nginx, at the same time.
     pub with_nginx: bool,
+    /// Kill the leader just before the second restart of each program, which then drains during the election.
+    pub kill_leader: bool,
 }
 
 /// The restarts of one program behind one proxy.
@@ -52,6 +57,8 @@ pub struct Deploys {
     pub failures: Vec<String>,
     pub failed: u64,
     pub slowest: Duration,
+    /// `None` if the program keeps no request log.
+    pub executions: Option<Executions>,
 }
 
 impl Plan {
@@ -62,9 +69,10 @@ impl Plan {
 }
 
 impl Deploys {
-    /// Returns true if a request through Kenger's gateway failed.
+    /// Returns true if a request through Kenger's gateway failed or was executed twice.
     pub fn is_our_failure(&self) -> bool {
-        self.failed > 0 && self.proxy == front::KENGER
+        let has_duplicates = self.executions.as_ref().is_some_and(|executions| executions.duplicates > 0);
+        (self.failed > 0 || has_duplicates) && self.proxy == front::KENGER
     }
 }
 
@@ -78,7 +86,7 @@ pub async fn run(plan: &Plan, progress: impl Fn()) -> Result<Vec<Deploys>, Strin
 }
 
 async fn run_all(plan: &Plan, progress: impl Fn()) -> Result<Vec<Deploys>, String> {
-    let cluster = Cluster::start(Settings::default()).await;
+    let mut cluster = Cluster::start(Settings::default()).await;
     let gateway = Front::gateway(&cluster, &plan.programs).await?;
     let nginx = match plan.with_nginx {
         true => Some(Front::nginx(&cluster, &plan.programs)?),
@@ -86,12 +94,27 @@ async fn run_all(plan: &Plan, progress: impl Fn()) -> Result<Vec<Deploys>, Strin
     };
     let fronts = [Some(&gateway), nginx.as_ref()];
     let left = [plan.restarts; 2].map(Cell::new);
-    let runs = fronts.into_iter().flatten().zip(&left).flat_map(|(front, left)| {
-        let progress = &progress;
+    let mut runs = Vec::new();
+    for (front, left) in fronts.into_iter().flatten().zip(&left) {
         let programs = plan.programs.iter().filter(|program| front.can_serve(**program));
-        programs.map(move |program| restart_while_left(*program, front, left, progress))
-    });
-    try_join_all(runs).await
+        runs.extend(programs.map(|program| (*program, front, left)));
+    }
+
+    // All programs meet here twice: before and after the kill.
+    let kill = plan.kill_leader.then(|| Barrier::new(runs.len() + 1));
+    let kill_leader = async {
+        if let Some(kill) = &kill {
+            kill.wait().await;
+            cluster.kill(cluster.wait_for_leader().await);
+            kill.wait().await;
+        }
+        Ok(())
+    };
+    let runs = runs
+        .into_iter()
+        .map(|(program, front, left)| restart_while_left(program, front, left, kill.as_ref(), &progress));
+    let (deploys, ()) = tokio::try_join!(try_join_all(runs), kill_leader)?;
+    Ok(deploys)
 }
 
 /// Restarts the instances of a program in turn, as long as restarts are `left`.
@@ -99,6 +122,7 @@ async fn restart_while_left(
     program: Program,
     front: &Front,
     left: &Cell<usize>,
+    leader_kill: Option<&Barrier>,
     progress: &impl Fn(),
 ) -> Result<Deploys, String> {
     let mut instances = Vec::new();
@@ -113,6 +137,10 @@ async fn restart_while_left(
     let mut restarts = 0;
     // Each instance at least once, however slowly the program starts.
     while restarts < INSTANCES || left.get() > 0 {
+        if let Some(kill) = leader_kill.filter(|_| restarts == 1) {
+            kill.wait().await;
+            kill.wait().await;
+        }
         left.set(left.get().saturating_sub(1));
         let instance = &mut instances[restarts % INSTANCES];
         instance.stop(front).await?;
@@ -123,5 +151,18 @@ async fn restart_while_left(
     let took = began.elapsed();
     sleep(AFTERWARDS).await;
     let Totals { requests, failed, failures, slowest } = load.stop().await;
-    Ok(Deploys { program, proxy: front.name(), restarts, took, requests, failures, failed, slowest })
+    try_join_all(instances.iter_mut().map(|instance| instance.stop(front))).await?;
+
+    let executions = program.request_log(front.directory()).map(|log| Executions::read(&log)).transpose()?;
+    Ok(Deploys {
+        program,
+        proxy: front.name(),
+        restarts,
+        took,
+        requests,
+        failures,
+        failed,
+        slowest,
+        executions,
+    })
 }

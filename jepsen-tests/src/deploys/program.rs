@@ -25,6 +25,10 @@ pub enum Program {
     Java,
     /// `python3 -m http.server`, registered by `kenger run`.
     Shell,
+    /// Django under gunicorn with two threaded workers, registered by `kenger run`.
+    Django,
+    /// A Node server started by `npm start`, registered by `kenger run`.
+    Node,
 }
 
 /// The address of an instance, and how it reaches the registry.
@@ -46,15 +50,16 @@ pub(super) struct Registry<'a> {
 
 impl Program {
     /// All programs.
-    pub const ALL: [Self; 5] = [Self::Flask, Self::Fastapi, Self::Axum, Self::Java, Self::Shell];
+    pub const ALL: [Self; 7] =
+        [Self::Flask, Self::Fastapi, Self::Axum, Self::Java, Self::Shell, Self::Django, Self::Node];
 
     pub(super) fn namespace(self) -> NamespaceName {
         self.to_string().parse().unwrap()
     }
 
-    /// Returns true if it runs without a registry.
+    /// Returns true if it runs without a registry. Without `kenger run`, SIGTERM to npm leaves the server running.
     pub(super) fn is_independent(self) -> bool {
-        self != Self::Axum
+        !matches!(self, Self::Axum | Self::Node)
     }
 
     pub(super) fn takes_posts(self) -> bool {
@@ -63,6 +68,11 @@ impl Program {
 
     pub(super) fn takes_websockets(self) -> bool {
         self == Self::Fastapi
+    }
+
+    /// Returns the file to which all instances append the id of each request that they execute, if the program does that.
+    pub(super) fn request_log(self, directory: &Path) -> Option<PathBuf> {
+        matches!(self, Self::Django | Self::Node).then(|| directory.join(format!("{self}.requests")))
     }
 
     /// Returns the path that answers GET requests.
@@ -118,7 +128,21 @@ impl Program {
                 command.args(["-m", "http.server", "--bind", host, &port]);
                 command
             }
+            Self::Django => {
+                let mut command = registered(self, site, &python()?.with_file_name("gunicorn"));
+                command.args(["--workers", "2", "--threads", "4", "--bind", &address, "django_service:app"]);
+                // gunicorn creates its control socket there.
+                command.env("HOME", site.directory);
+                command
+            }
+            Self::Node => {
+                let mut command = registered(self, site, Path::new("npm"));
+                command.args(["start", "--offline", "--no-update-notifier", "--cache"]);
+                command.arg(site.directory.join("npm"));
+                command
+            }
         };
+        command.envs(self.request_log(site.directory).map(|log| ("REQUEST_LOG", log)));
         command.current_dir(folder).env("PYTHONUNBUFFERED", "1").env("PYTHONDONTWRITEBYTECODE", "1");
         command.env("KENGER_REGISTRY_HOST", host).env("KENGER_REGISTRY_PORT", &port);
         command.env("KENGER_REGISTRY_NAMESPACE", self.namespace().as_str());
@@ -131,11 +155,9 @@ impl Program {
     /// Returns what this machine lacks to run the program.
     pub fn missing(self) -> Option<String> {
         match self {
-            Self::Flask | Self::Fastapi => python().err(),
-            Self::Java => {
-                let java = Command::new("java").arg("-version").output();
-                (!java.is_ok_and(|java| java.status.success())).then(|| "no java".to_owned())
-            }
+            Self::Flask | Self::Fastapi | Self::Django => python().err(),
+            Self::Java => missing_tool("java"),
+            Self::Node => missing_tool("npm"),
             Self::Axum | Self::Shell => None,
         }
     }
@@ -149,8 +171,15 @@ impl fmt::Display for Program {
             Self::Axum => "axum",
             Self::Java => "java",
             Self::Shell => "shell",
+            Self::Django => "django",
+            Self::Node => "node",
         })
     }
+}
+
+fn missing_tool(name: &str) -> Option<String> {
+    let version = Command::new(name).arg("--version").output();
+    (!version.is_ok_and(|version| version.status.success())).then(|| format!("no {name}"))
 }
 
 /// Writes the Java service with the class of the documentation, and returns its file.
