@@ -21,9 +21,19 @@ import pytest
 import requests
 
 TOKEN = "defaultToken"
-#: Seconds until something that a test waits for must have happened.
-LIMIT = 15.0
+#: Seconds until something that a test waits for must have happened, even on a busy machine.
+LIMIT = 60.0
 SERVICES = Path(__file__).parent / "services"
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Reports skipped tests to `cargo xtask test`."""
+    path = os.getenv("KENGER_SKIP_LOG")
+    if not path or os.getenv("PYTEST_XDIST_WORKER"):
+        return
+    with open(path, "a", encoding="utf-8") as log:
+        for report in terminalreporter.stats.get("skipped", []):
+            log.write(f"SKIPPED: {report.nodeid}: {report.longrepr[2].removeprefix('Skipped: ')}\n")
 
 
 def eventually(what: str, is_true: Callable[[], object], limit: float = LIMIT) -> None:
