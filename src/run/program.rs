@@ -120,11 +120,12 @@ impl Program {
                     tracing::info!("the program was ended by {signal}");
                     self.exit_code = Some(128 + signal as u8);
                 }
-                Ok(WaitStatus::Stopped(pid, signal)) => {
-                    // The terminal stops the whole group, whose orphans stand in for a program that has exited.
-                    if program.map_or_else(|| getpgid(Some(pid)) == Ok(self.pid), |program| program == pid) {
-                        self.stopped_by(signal);
-                    }
+                Ok(WaitStatus::Stopped(pid, signal)) if Some(pid) == program => self.stopped_by(signal),
+                // The terminal stops the whole group, whose orphans stand in for a program that has exited.
+                Ok(WaitStatus::Stopped(pid, signal))
+                    if program.is_none() && getpgid(Some(pid)) == Ok(self.pid) =>
+                {
+                    self.stopped_by(signal);
                 }
                 Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => break,
                 _ => {}
