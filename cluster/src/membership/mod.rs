@@ -6,6 +6,7 @@
 mod bootstrap;
 mod changes;
 mod consistency;
+mod digest;
 mod obstacle;
 mod position_reports;
 mod probe;
@@ -14,7 +15,8 @@ mod upgrade;
 
 pub(crate) use bootstrap::Bootstrap;
 pub(crate) use changes::Membership;
-pub(crate) use consistency::{Checkpoint, ConsistencyChecks, OwnDigest};
+pub(crate) use consistency::ConsistencyChecks;
+pub(crate) use digest::{Checkpoint, OwnDigest};
 pub(crate) use obstacle::{Obstacle, Obstacles};
 pub(crate) use position_reports::PositionReports;
 pub(crate) use status::StatusReporter;

@@ -14,7 +14,7 @@ use kenger_types::{MemberId, Revision};
 use openraft::ServerState;
 use tokio::time::Instant;
 
-use super::consistency::OwnDigest;
+use super::digest::OwnDigest;
 use super::obstacle::Obstacles;
 use crate::config::StaticMember;
 use crate::env::Disk;
