@@ -37,7 +37,7 @@ pub(super) struct Tcp;
 impl Network for Tcp {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
+            let stream = kenger_net::connect(address).await?;
             configure(&stream)?;
             Ok(Box::new(stream) as BoxStream)
         })

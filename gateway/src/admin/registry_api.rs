@@ -29,7 +29,6 @@ use kenger_types::api::path;
 use kenger_types::limits::{BODY_MAX_BYTES, WAIT_MAX_MS};
 use kenger_types::{ApiError, ErrorCode};
 use serde::de::IgnoredAny;
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -230,7 +229,7 @@ async fn follow(member: &Endpoint, head: &Parts, body: &Bytes) -> Result<Respons
 async fn send(member: &Endpoint, head: &Parts, body: &Bytes) -> Result<Response<Incoming>, Failure> {
     let not_sent = |reason: String| Failure { reason, is_unknown: false };
     let lost = |reason: String| Failure { reason, is_unknown: true };
-    let connecting = timeout(CONNECT_TIMEOUT, TcpStream::connect(member.authority())).await;
+    let connecting = timeout(CONNECT_TIMEOUT, kenger_net::connect(member.authority())).await;
     let stream = connecting.map_err(|_| not_sent("no connection in time".to_owned()))?;
     let stream = stream.map_err(|error| not_sent(error.to_string()))?;
     let handshake = http1::handshake(TokioIo::new(stream)).await;

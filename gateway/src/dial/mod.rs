@@ -20,8 +20,8 @@ use address_filter::AddressFilter;
 pub(crate) use address_filter::BarredAddress;
 use resolver::Resolver;
 
-/// An address of a name gets at least one part in this many of the remaining time.
-const SHARES_MAX: usize = 4;
+/// Minimum number of addresses of a name that are tried within the timeout, however short it is.
+const ATTEMPTS_MIN: u32 = 4;
 
 /// A failed attempt to connect to a node.
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +84,7 @@ impl Dialer {
     }
 
     /// Connects to one of the addresses of a name; `timeout` includes all attempts. Begins at another address
-    /// each time, so that an address that does not answer delays only some of the connections.
+    /// each time, to spread the connections over all of them.
     pub(crate) async fn connect_by_name(
         &self,
         host: &Host,
@@ -93,20 +93,18 @@ impl Dialer {
     ) -> Result<TcpStream, DialError> {
         let deadline = Instant::now() + timeout;
         let addresses = self.resolver.resolve(host, timeout).await.ok_or(DialError::Unresolved)?;
-        let mut last = Err(DialError::Unresolved);
         let first = self.attempts.fetch_add(1, Ordering::Relaxed) % addresses.len();
         let (before, from) = addresses.split_at(first);
-        for (ip, left) in from.iter().chain(before).zip((1..=addresses.len()).rev()) {
-            // If this address does not answer, the others must have time left.
+
+        let attempt = |ip: IpAddr| async move {
             let time_left = deadline.saturating_duration_since(Instant::now());
-            let share = time_left / u32::try_from(left.min(SHARES_MAX)).unwrap_or(u32::MAX);
-            last = self.connect(SocketAddr::new(*ip, port.get()), share).await;
-            if last.is_ok() {
-                return last;
-            }
-        }
-        self.resolver.refresh_soon(host);
-        last
+            self.connect(SocketAddr::new(ip, port.get()), time_left).await
+        };
+        let attempts = [from, before].concat().into_iter().map(attempt);
+        let delay = kenger_net::ATTEMPT_DELAY.min(timeout / ATTEMPTS_MIN);
+        // Boxed, so that the future of every proxied request does not grow by it.
+        let connected = Box::pin(kenger_net::race(attempts, delay)).await;
+        connected.unwrap_or(Err(DialError::Unresolved)).inspect_err(|_| self.resolver.refresh_soon(host))
     }
 
     /// Returns whether the last lookup of a name got no response.
@@ -129,7 +127,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_that_does_not_answer_delays_some_connections_and_fails_none() {
+    async fn a_connection_does_not_wait_for_the_timeout_of_a_silent_address() {
         let live = TcpListener::bind("127.0.0.2:0").unwrap();
         let dead = SocketAddr::from(([127, 0, 0, 3], live.local_addr().unwrap().port()));
         let socket = || Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
@@ -149,12 +147,8 @@ mod tests {
             attempts: AtomicUsize::new(0),
         };
         let (host, port) = ("web".parse().unwrap(), i64::from(dead.port()).try_into().unwrap());
-        let connect = async || {
-            let began = Instant::now();
-            dialer.connect_by_name(&host, port, Duration::from_secs(4)).await.unwrap();
-            began.elapsed()
-        };
-        let (one, two) = tokio::join!(connect(), connect());
-        assert!(one.min(two) < Duration::from_millis(1_500), "{one:?} and {two:?}");
+        let connecting = dialer.connect_by_name(&host, port, Duration::from_secs(3_600));
+        let stream = tokio::time::timeout(Duration::from_secs(30), connecting).await.unwrap().unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), live.local_addr().unwrap());
     }
 }

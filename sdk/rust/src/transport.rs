@@ -1,5 +1,7 @@
 //! Sends requests over TCP, or over a transport that a test provides.
 
+mod resolver;
+
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,6 +10,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Request, StatusCode};
 
 use crate::error::root_cause;
+pub(crate) use resolver::Resolver;
 
 /// A boxed future, so that [`Transport`] can be a trait object.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -56,7 +59,7 @@ pub trait Chunks: Send {
 /// The transport of a client.
 #[derive(Clone)]
 pub(crate) enum AnyTransport {
-    Tcp(reqwest::Client),
+    Tcp(reqwest::Client, Resolver),
     Custom(Arc<dyn Transport>),
 }
 
@@ -67,8 +70,11 @@ impl AnyTransport {
     ) -> Result<TransportResponse, TransportError> {
         let request = request.build().map_err(|error| TransportError::NotConnected(root_cause(&error)))?;
         match self {
-            AnyTransport::Tcp(http) => {
+            AnyTransport::Tcp(http, resolver) => {
                 let response = http.execute(request).await.map_err(failed)?;
+                if let Some((host, address)) = response.url().domain().zip(response.remote_addr()) {
+                    resolver.prefer(host, address.ip());
+                }
                 let (status, headers) = (response.status(), response.headers().clone());
                 Ok(TransportResponse { status, headers, body: Box::new(response) })
             }

@@ -10,7 +10,7 @@ use reqwest::header::HeaderValue;
 
 use super::{Client, Inner};
 use crate::error::root_cause;
-use crate::transport::{AnyTransport, Transport};
+use crate::transport::{AnyTransport, Resolver, Transport};
 use crate::{Endpoint, Error};
 
 /// Default of [`ClientBuilder::timeout`].
@@ -112,8 +112,10 @@ impl ClientBuilder {
                 "at least one endpoint like http://192.0.2.1:5000 is needed".to_owned(),
             ));
         }
+        let resolver = Resolver::default();
         let http = reqwest::Client::builder()
             .no_proxy()
+            .dns_resolver(resolver.clone())
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(self.connect_timeout)
             .pool_idle_timeout(POOL_IDLE_TIMEOUT)
@@ -123,7 +125,8 @@ impl ClientBuilder {
             .map_err(|error| {
                 Error::Config(format!("the HTTP client cannot be created: {}", root_cause(&error)))
             })?;
-        let transport = self.transport.map_or_else(|| AnyTransport::Tcp(http.clone()), AnyTransport::Custom);
+        let transport =
+            self.transport.map_or_else(|| AnyTransport::Tcp(http.clone(), resolver), AnyTransport::Custom);
         let inner = Inner {
             http,
             transport,

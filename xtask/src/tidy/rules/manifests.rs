@@ -16,14 +16,15 @@ const HARNESS: &str = "jepsen-tests";
 const GRAPH: &[(&str, &[&str])] = &[
     ("kenger-types", &[]),
     ("kenger-mutant", &[]),
+    ("kenger-net", &[]),
     ("kenger-judge", &["kenger-types", "kenger-mutant"]),
     ("kenger-state", &["kenger-types", "kenger-mutant"]),
-    ("kenger-cluster", &["kenger-state", "kenger-judge", "kenger-types", "kenger-mutant"]),
+    ("kenger-cluster", &["kenger-state", "kenger-judge", "kenger-net", "kenger-types", "kenger-mutant"]),
     ("kenger-page", &["kenger-types"]),
     ("kenger-api", &["kenger-cluster", "kenger-page", "kenger-types"]),
     ("kenger-sdk", &["kenger-types"]),
-    ("kenger-gateway", &["kenger-sdk", "kenger-judge", "kenger-types", "kenger-mutant"]),
-    ("kengerctl", &["kenger-sdk", "kenger-types"]),
+    ("kenger-gateway", &["kenger-sdk", "kenger-judge", "kenger-net", "kenger-types", "kenger-mutant"]),
+    ("kengerctl", &["kenger-sdk", "kenger-net", "kenger-types"]),
     ("jepsen-tests", &["kenger-types", "kenger-mutant"]),
     (
         "kenger",

@@ -10,7 +10,6 @@ use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use kenger_sdk::Endpoint;
 use serde::Serialize;
-use tokio::net::TcpStream;
 
 use crate::error::CommandError;
 
@@ -98,7 +97,7 @@ impl Connection {
         if self.sender.as_ref().is_some_and(|sender| !sender.is_closed()) {
             return Ok(());
         }
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.authority));
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, kenger_net::connect(&self.authority));
         let stream = match connecting.await {
             Ok(Ok(stream)) => stream,
             Ok(Err(_)) | Err(_) => return Err(Outcome::Broken("not connected")),

@@ -1,0 +1,92 @@
+//! Opens TCP connections to hosts with several addresses, some of which may drop packets.
+//!
+//! [`TcpStream::connect`] tries the next address only after the kernel has given up on the previous one,
+//! which takes minutes. Here the attempts overlap, as in Happy Eyeballs (RFC 8305, section 5).
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::sleep;
+
+/// Head start of a connection attempt over the next one. This is the minimum that RFC 8305 recommends,
+/// because callers have timeouts of about a second.
+pub const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
+
+/// Maximum number of pending attempts, each of which holds a socket.
+const PENDING_ATTEMPTS_MAX: usize = 16;
+
+/// Connects to `HOST:PORT` through the first address that accepts. The caller sets the timeout.
+///
+/// # Errors
+/// The name cannot be resolved, or all attempts fail.
+pub async fn connect(authority: &str) -> io::Result<TcpStream> {
+    let attempts = lookup_host(authority).await?.map(TcpStream::connect);
+    let connected = race(attempts, ATTEMPT_DELAY).await;
+    connected.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")))
+}
+
+/// Starts each attempt `delay` after the previous one, or as soon as one fails. Returns the first success,
+/// otherwise the last error, or `None` if there are no attempts.
+pub async fn race<T, E>(
+    attempts: impl IntoIterator<Item = impl Future<Output = Result<T, E>>>,
+    delay: Duration,
+) -> Option<Result<T, E>> {
+    let mut waiting = attempts.into_iter().peekable();
+    let mut pending = FuturesUnordered::new();
+    let mut last_error = None;
+    loop {
+        pending.extend(waiting.next());
+
+        let can_start_next = waiting.peek().is_some() && pending.len() < PENDING_ATTEMPTS_MAX;
+        tokio::select! {
+            biased;
+            finished = pending.next() => match finished {
+                Some(Ok(connection)) => return Some(Ok(connection)),
+                Some(Err(error)) => last_error = Some(error),
+                None => return last_error.map(Err),
+            },
+            () = sleep(delay), if can_start_next => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    type Outcome = Result<u8, u8>;
+
+    const SILENT: (u64, Outcome) = (120_000, Err(0));
+
+    /// Races attempts that take the given milliseconds. Returns the result and the simulated milliseconds.
+    async fn run(attempts: &[(u64, Outcome)]) -> (Option<Outcome>, u128) {
+        let started = Instant::now();
+        let attempts = attempts.iter().map(async |&(ms, outcome)| {
+            sleep(Duration::from_millis(ms)).await;
+            outcome
+        });
+        (race(attempts, ATTEMPT_DELAY).await, started.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_address_costs_one_delay_and_a_closed_one_none() {
+        assert_eq!(run(&[SILENT, SILENT, (5, Ok(3))]).await, (Some(Ok(3)), 205));
+        assert_eq!(run(&[(5, Err(1)), (5, Ok(2))]).await, (Some(Ok(2)), 10));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_attempt_continues_while_later_ones_start() {
+        assert_eq!(run(&[(900, Ok(1)), SILENT, (5, Err(3))]).await, (Some(Ok(1)), 900));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_race_fails_when_all_attempts_have_failed() {
+        assert_eq!(run(&[(300, Err(1)), (5, Err(2))]).await, (Some(Err(1)), 300));
+        assert_eq!(run(&[]).await, (None, 0));
+    }
+}
