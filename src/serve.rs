@@ -1,6 +1,7 @@
 //! `kenger serve`: starts a member and its API, reloads settings, and stops both in order.
 
 mod join;
+mod rescue;
 
 use std::convert::Infallible;
 use std::io;
@@ -14,11 +15,13 @@ use kenger_cluster::{Env, FatalError, Member, MemberConfig, StartError};
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::signal::unix::Signal;
+use tokio_util::sync::CancellationToken;
 
 use crate::exit;
 use crate::process::{self, Control};
 use crate::settings::{self, Arguments, Loaded, ServeConfig, Setting};
-use join::Join;
+use join::{Join, Joined};
+use rescue::Rescue;
 
 /// Files that are reserved for the member itself: about 50 connections to four other members and as many from them,
 /// up to 128 unauthenticated connections on the peer port, and the store.
@@ -28,6 +31,9 @@ const CLIENTS_MIN: usize = 50;
 
 /// Limit for the transfer of leadership and for closing the store.
 const MEMBER_STOP_MAX: Duration = Duration::from_secs(10);
+
+/// Maximum number of ids that a joining member tries. Each lost id means that another member has joined.
+const JOIN_ATTEMPTS_MAX: usize = 32;
 
 #[derive(Debug, Error)]
 enum ServeError {
@@ -86,57 +92,114 @@ pub(crate) fn main(arguments: Arguments<settings::Member>) -> ExitCode {
 
 /// Runs a member and its API until the process is asked to stop.
 async fn run(mut config: ServeConfig, control: Control, reload: Reload) -> Result<(), ServeError> {
-    let Control { stop, hangup, open_files_max } = control;
+    let Control { stop, mut hangup, open_files_max } = control;
     config.api.connections_max = connections_max(open_files_max, config.api.connections_max)?;
     tracing::info!(open_files_max, clients_max = config.api.connections_max, "connection limits");
-    let peers = listen("listen_peer", &config.listen_peer).await?;
-    let clients = listen("listen_api", &config.listen_api).await?;
-    let (peer, api_address) = (local_address(&peers)?, local_address(&clients)?);
     accept_members(&mut config.api, &config.member.peer_secret);
-    found_after_recovery(&mut config.member)?;
-    let join = match config.member.joins {
-        true => match stop.run_until_cancelled(Join::prepare(&config.join, &mut config.member)).await {
-            Some(join) => Some(join?),
-            None => return Ok(()),
-        },
-        false => None,
-    };
-    let (id, data_dir) = (config.member.id, config.member.data_dir.clone());
-    tracing::info!(member = %id, data_dir = %data_dir.display(), "starting");
-    let starting = Member::start(config.member, Env::system(), Box::new(peers));
-    let Some(member) = stop.run_until_cancelled(starting).await else { return Ok(()) };
-    let member = member?;
-    tracing::info!(member = %id, api = %api_address, %peer, version = env!("CARGO_PKG_VERSION"), "serving");
-    let api = Api::new(member.clone(), config.api, stop.clone());
-    let serving = tokio::spawn(kenger_api::serve(clients, api.clone()));
-    let backing_up = async {
-        if let Some(schedule) = &config.backups {
-            member.write_backups(schedule).await;
+
+    let backup_dir = config.backups.as_ref().map(|schedule| schedule.directory.as_path());
+    let rescue = Rescue::new(&config.member.data_dir, backup_dir).map_err(ServeError::System)?;
+
+    let server = Server { config, rescue, reload };
+    for _ in 0..JOIN_ATTEMPTS_MAX {
+        match server.run_member(stop.child_token(), &mut hangup).await? {
+            Ended::Stopped => return Ok(()),
+            Ended::IdTaken => {
+                tracing::info!("another member has taken the same id; joining with the next one")
+            }
         }
-        std::future::pending().await
-    };
-    let joining = async {
-        match join {
-            Some(join) => join.until_voting().await,
-            None => Ok(()),
+    }
+    Err(ServeError::Join(format!("other members took its id {JOIN_ATTEMPTS_MAX} times; start it again")))
+}
+
+/// The parts of the process that remain when a joining member starts over with another id.
+struct Server {
+    config: ServeConfig,
+    rescue: Rescue,
+    reload: Reload,
+}
+
+/// The reason for an orderly shutdown of a member.
+enum Ended {
+    Stopped,
+    /// See [`Joined::IdTaken`].
+    IdTaken,
+}
+
+impl Server {
+    async fn run_member(&self, stop: CancellationToken, hangup: &mut Signal) -> Result<Ended, ServeError> {
+        let Some(started) = stop.run_until_cancelled(self.start_member()).await else {
+            return Ok(Ended::Stopped);
+        };
+        let (member, clients, join) = started?;
+        let api = Api::new(member.clone(), self.config.api.clone(), stop.clone());
+        let serving = tokio::spawn(kenger_api::serve(clients, api.clone()));
+
+        let backing_up = async {
+            self.rescue.archive_when_joined(&member).await;
+            if let Some(schedule) = &self.config.backups {
+                member.write_backups(schedule).await;
+            }
+            std::future::pending().await
+        };
+        let joining = async {
+            if let Some(join) = join
+                && join.until_voting(&member).await? == Joined::IdTaken
+            {
+                return Ok(Ended::IdTaken);
+            }
+            std::future::pending().await
+        };
+        let ended = tokio::select! {
+            reason = member.failed() => Err(ServeError::Failed(reason)),
+            never = self.reload.run(hangup, &api) => match never {},
+            never = backing_up => match never {},
+            ended = joining => ended,
+            () = stop.cancelled() => Ok(Ended::Stopped),
+        };
+
+        stop.cancel();
+        if ended.is_ok() {
+            tracing::info!("stopping");
+            // The API ends first: its last requests need the member.
+            if let Err(e) = serving.await {
+                tracing::error!(error = %e, "the API panicked");
+            }
         }
-    };
-    tokio::select! {
-        reason = member.failed() => return Err(ServeError::Failed(reason)),
-        never = reload.run(hangup, &api) => match never {},
-        never = backing_up => match never {},
-        Err(error) = joining => return Err(error),
-        () = stop.cancelled() => tracing::info!("stopping"),
+        // Whatever has ended the member, its memory may hold the only copy of the state.
+        if let Some(loss) = member.directory_loss().await {
+            return Err(ServeError::Failed(FatalError::DataDir(self.rescue.save(loss).await)));
+        }
+        let ended = ended?;
+
+        if tokio::time::timeout(MEMBER_STOP_MAX, member.shutdown()).await.is_err() {
+            tracing::warn!("the member did not stop within {} s", MEMBER_STOP_MAX.as_secs());
+        }
+        tracing::info!("stopped");
+        Ok(ended)
     }
-    // The API ends first: its last requests need the member.
-    if let Err(e) = serving.await {
-        tracing::error!(error = %e, "the API panicked");
+
+    /// Binds the ports and starts the member. Returns it with the listener for its API.
+    async fn start_member(&self) -> Result<(Member, TcpListener, Option<Join>), ServeError> {
+        let peers = listen("listen_peer", &self.config.listen_peer).await?;
+        let clients = listen("listen_api", &self.config.listen_api).await?;
+        let peer = local_address(&peers)?;
+        let api = local_address(&clients)?;
+
+        let mut config = MemberConfig { bound_api: Some(api), ..self.config.member.clone() };
+        found_after_recovery(&mut config)?;
+        self.rescue.check_start(&mut config).await?;
+        let join = match config.joins {
+            true => Some(Join::prepare(&self.config.join, &mut config).await?),
+            false => None,
+        };
+
+        let id = config.id;
+        tracing::info!(member = %id, data_dir = %config.data_dir.display(), "starting");
+        let member = Member::start(config, Env::system(), Box::new(peers)).await?;
+        tracing::info!(member = %id, %api, %peer, version = env!("CARGO_PKG_VERSION"), "serving");
+        Ok((member, clients, join))
     }
-    if tokio::time::timeout(MEMBER_STOP_MAX, member.shutdown()).await.is_err() {
-        tracing::warn!("the member did not stop within {} s", MEMBER_STOP_MAX.as_secs());
-    }
-    tracing::info!("stopped");
-    Ok(())
 }
 
 /// After `kenger recover`, a member does not join the members of the setting `join` again, but founds a new cluster.
@@ -170,7 +233,7 @@ struct Reload {
 
 impl Reload {
     /// Applies changed settings of the API. Changes of other settings need a restart.
-    async fn run(&self, mut hangup: Signal, api: &Api) -> Infallible {
+    async fn run(&self, hangup: &mut Signal, api: &Api) -> Infallible {
         while hangup.recv().await.is_some() {
             match self.arguments.load() {
                 Ok(Loaded { mut config, settings, warnings, .. }) => {

@@ -1,6 +1,7 @@
 //! The configuration of a member. The program checks the values when it reads its settings.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -43,6 +44,17 @@ pub(crate) fn format_members(members: &[StaticMember]) -> String {
     format!("[{}]", members.join(" "))
 }
 
+/// When a member with an empty data directory may found a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Founding {
+    /// As soon as all listed members agree.
+    Immediately,
+    /// After this time, in which a cluster that already has this member can call it.
+    After(Duration),
+    /// Not at all. The text tells the operator what to do.
+    Never(String),
+}
+
 #[derive(Clone)]
 pub struct MemberConfig {
     pub id: MemberId,
@@ -50,6 +62,9 @@ pub struct MemberConfig {
     pub members: Vec<StaticMember>,
     /// This member waits until a running cluster adds it, and never starts one.
     pub joins: bool,
+    pub founding: Founding,
+    /// The address that the API is bound to. Used if `members` has outdated addresses of this member.
+    pub bound_api: Option<SocketAddr>,
     pub data_dir: PathBuf,
     pub store: StoreKind,
     /// Members prove to each other that they know it. Never sent.
@@ -76,6 +91,8 @@ impl fmt::Debug for MemberConfig {
             .field("id", &self.id)
             .field("members", &self.members)
             .field("joins", &self.joins)
+            .field("founding", &self.founding)
+            .field("bound_api", &self.bound_api)
             .field("data_dir", &self.data_dir)
             .field("store", &self.store)
             .field("timing", &self.timing)

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::config::{MemberConfig, StaticMember};
 use crate::env::{Disk, Env, NativeDisk, Space};
 use crate::error::StartError;
+use crate::membership::check_not_duplicate;
 use crate::peer::{self, PeerAddress, PeerIdentity};
 use crate::storage;
 
@@ -60,6 +61,7 @@ pub fn test_disk(directory: &Path) -> io::Result<DiskTest> {
 /// # Errors
 /// The store was damaged, or belongs to another engine or a newer release.
 pub fn check_store(config: &MemberConfig) -> Result<(), StartError> {
+    check_not_duplicate(&NativeDisk, &config.data_dir)?;
     storage::check(&NativeDisk, &config.data_dir, config.store)
 }
 

@@ -40,6 +40,6 @@ pub use feed::{FeedEnd, FeedEvent, FeedFilter, FeedItem, FeedStats, Subscription
 pub use gateways::{Condition, Draining, Reader};
 pub use leader::Leadership;
 pub use lease::LeaseStats;
-pub use member::{Member, MemberStats};
+pub use member::{DirectoryLoss, Member, MemberStats};
 pub use outcome::{Committed, HeartbeatOutcome};
 pub use peer::{MemberChange, normalize_secret};

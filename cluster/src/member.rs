@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -46,6 +46,18 @@ pub use stats::MemberStats;
 /// The leader may take this long for one step of a change of the membership.
 const MEMBERSHIP_STEP_MAX: Duration = Duration::from_secs(8);
 
+/// What remains of a member whose data directory was deleted, moved or replaced while it ran.
+#[derive(Debug)]
+pub struct DirectoryLoss {
+    /// Names the file, and what happened to it.
+    pub reason: String,
+    pub member: MemberId,
+    /// The applied state. `None` if the member has none yet.
+    pub backup: Option<Backup>,
+    /// True if no other member can continue the cluster.
+    pub is_only_voter: bool,
+}
+
 /// A running member. Clones are handles to the same member.
 #[derive(Clone)]
 pub struct Member(Arc<Handle>);
@@ -53,6 +65,8 @@ pub struct Member(Arc<Handle>);
 struct Handle {
     parts: Arc<Parts>,
     stopped: OnceCell<()>,
+    /// Set before [`Member::directory_loss`] takes the state.
+    has_lost_directory: AtomicBool,
     /// See [`MemberStats::last_backup_ms`].
     last_backup_ms: AtomicU64,
 }
@@ -76,6 +90,7 @@ impl Member {
             Ok(Member(Arc::new(Handle {
                 parts,
                 stopped: OnceCell::new(),
+                has_lost_directory: AtomicBool::new(false),
                 last_backup_ms: AtomicU64::new(0),
             })))
         })
@@ -167,7 +182,13 @@ impl Member {
         if self.parts().stopping().is_cancelled() {
             return Err(ProposeError::Stopping);
         }
-        self.parts().proposer.propose(command).await
+        let committed = self.parts().proposer.propose(command).await?;
+
+        // A write that was synced just before the loss may have been applied too late for the backup.
+        if self.0.has_lost_directory.load(Ordering::SeqCst) {
+            return Err(ProposeError::Unknown("the member has lost its data directory".to_owned()));
+        }
+        Ok(committed)
     }
 
     /// Records heartbeats of nodes. Answers in the order of `nodes`, after the leader has recorded them.
@@ -335,6 +356,28 @@ impl Member {
     pub fn backup(&self) -> Option<Backup> {
         let head = BackupHead::new(&self.parts().leader.env, self.cluster_id()?, self.id());
         Some(Backup::new(head, self.state()))
+    }
+
+    /// Returns true if the cluster has other members, as far as this one knows.
+    pub fn has_peers(&self) -> bool {
+        !self.parts().leader.observer.others().is_empty()
+    }
+
+    /// Checks whether the data directory is lost. If so, the member accepts no more work, and the result has every
+    /// write that it has acknowledged as the only voter. Call it before the process exits.
+    pub async fn directory_loss(&self) -> Option<DirectoryLoss> {
+        let parts = self.parts();
+        let reason = parts.lost_file().await?;
+
+        parts.stopping().cancel();
+        self.0.has_lost_directory.store(true, Ordering::SeqCst);
+
+        Some(DirectoryLoss {
+            reason,
+            member: self.id(),
+            backup: self.backup().filter(|backup| backup.revision() > Revision(0)),
+            is_only_voter: parts.reporter.voters() == [self.id()],
+        })
     }
 
     /// Writes regular backups as long as it is polled.

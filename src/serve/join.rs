@@ -1,5 +1,6 @@
 //! Joins a running cluster: gets an id, and asks the cluster to add this member and to let it vote.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use kenger_api::token;
@@ -9,7 +10,7 @@ use kenger_sdk::{Client, Endpoint, Error};
 use kenger_types::cluster::{
     ClusterStatus, MemberAdd, MemberProgress, MemberReplace, MemberStatus, MemberStep,
 };
-use kenger_types::{ClusterId, ErrorCode, MemberId};
+use kenger_types::{ErrorCode, MemberId};
 
 use super::ServeError;
 
@@ -31,8 +32,16 @@ enum Way {
     Add,
     /// The cluster knows a member at this address. Its data directory is lost.
     Replace,
-    /// The data directory belongs to this cluster.
-    Return(ClusterId),
+    /// The data directory already belongs to a cluster.
+    Return,
+}
+
+/// The outcome of an attempt to join.
+#[derive(PartialEq, Eq)]
+pub(super) enum Joined {
+    Voting,
+    /// A member that joined simultaneously got the id first. This one has to start over.
+    IdTaken,
 }
 
 impl Join {
@@ -46,7 +55,7 @@ impl Join {
         let peer = member.members.first().map(|own| own.peer.clone()).unwrap_or_default();
         let mut others = Vec::new();
         let (id, way) = match Member::joined_as(&Env::system(), &member.data_dir)? {
-            Some((id, cluster)) => (id, Way::Return(cluster)),
+            Some((id, _)) => (id, Way::Return),
             None => {
                 others = members(&client).await?;
                 let highest = others.iter().map(|other| other.id.0).max().unwrap_or(0);
@@ -65,22 +74,15 @@ impl Join {
     /// Asks the cluster to add this member, until it votes.
     ///
     /// # Errors
-    /// Another member has got the same id meanwhile, or the data directory belongs to another cluster.
-    pub(super) async fn until_voting(self) -> Result<(), ServeError> {
+    /// The data directory belongs to another cluster.
+    pub(super) async fn until_voting(self, member: &Member) -> Result<Joined, ServeError> {
         let mut logged = String::new();
         loop {
-            if let Ok(status) = self.client.cluster_status().await {
-                self.check(&status.data)?;
-            }
-            let state = match self.step().await {
-                Ok(MemberProgress { step: MemberStep::Done, .. }) => {
-                    if !matches!(self.way, Way::Return(_)) {
-                        tracing::info!(member = %self.id, "this member votes");
-                    }
-                    return Ok(());
-                }
-                Ok(MemberProgress { behind: Some(behind), .. }) => format!("copying, {behind} entries left"),
-                Ok(_) => "copying all data".to_owned(),
+            let state = match self.client.cluster_status().await {
+                Ok(status) => match self.advance(&status.data, member).await? {
+                    ControlFlow::Break(joined) => return Ok(joined),
+                    ControlFlow::Continue(state) => state,
+                },
                 Err(error) => error.to_string(),
             };
             if logged != state {
@@ -91,33 +93,51 @@ impl Join {
         }
     }
 
+    /// Takes the next step. Returns the outcome, or the progress for the log.
+    async fn advance(
+        &self,
+        status: &ClusterStatus,
+        member: &Member,
+    ) -> Result<ControlFlow<Joined, String>, ServeError> {
+        let is_taken = status.members.iter().any(|it| it.id == self.id && it.peer != self.peer);
+        match (member.cluster_id(), status.cluster_id) {
+            (None, Some(_)) if is_taken => return Ok(ControlFlow::Break(Joined::IdTaken)),
+            (Some(own), Some(other)) if own != other => {
+                let conflict = format!(
+                    "the data directory belongs to cluster {own}, and `join` names members of another one"
+                );
+                // A founder that has lost its directory may run a second cluster, which must not stop the real one.
+                if member.has_peers() && !status.replaces.contains(&own) {
+                    return Ok(ControlFlow::Continue(format!("{conflict}; this member stays in its own")));
+                }
+                return Err(ServeError::Failed(FatalError::DataDir(format!(
+                    "{conflict}; start with an empty directory"
+                ))));
+            }
+            _ => {}
+        }
+
+        Ok(ControlFlow::Continue(match self.step().await {
+            Ok(MemberProgress { step: MemberStep::Done, .. }) => {
+                if !matches!(self.way, Way::Return) {
+                    tracing::info!(member = %self.id, "this member votes");
+                }
+                return Ok(ControlFlow::Break(Joined::Voting));
+            }
+            Ok(MemberProgress { behind: Some(behind), .. }) => format!("copying, {behind} entries left"),
+            Ok(_) => "copying all data".to_owned(),
+            Err(error) => error.to_string(),
+        }))
+    }
+
     async fn step(&self) -> Result<MemberProgress, Error> {
         let (id, peer) = (self.id, self.peer.clone());
         let answer = match self.way {
             Way::Add => self.client.member_add(&MemberAdd { id, peer, learner: false }).await?,
             Way::Replace => self.client.member_replace(&MemberReplace { id, peer: Some(peer) }).await?,
-            Way::Return(_) => self.client.member_promote(id).await?,
+            Way::Return => self.client.member_promote(id).await?,
         };
         Ok(answer.data)
-    }
-
-    /// Checks whether the cluster will never accept this member.
-    fn check(&self, status: &ClusterStatus) -> Result<(), ServeError> {
-        match self.way {
-            Way::Add if status.members.iter().any(|it| it.id == self.id && it.peer != self.peer) => {
-                let id = self.id;
-                let reason = format!("another one became member {id} at the same time; start this one again");
-                Err(ServeError::Join(reason))
-            }
-            Way::Return(own) if status.cluster_id.is_some_and(|other| other != own) => {
-                let reason = format!(
-                    "the data directory belongs to cluster {own}, and `join` names members of another one; start with an \
-                     empty directory"
-                );
-                Err(ServeError::Failed(FatalError::DataDir(reason)))
-            }
-            _ => Ok(()),
-        }
     }
 }
 

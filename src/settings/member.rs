@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use kenger_api::{ApiConfig, RegistrationLimits};
 use kenger_cluster::backup::Schedule;
-use kenger_cluster::config::{Compaction, LeaseTimes, StaticMember, StoreKind, Timing};
+use kenger_cluster::config::{Compaction, Founding, LeaseTimes, StaticMember, StoreKind, Timing};
 use kenger_cluster::{Env, MemberConfig};
 use kenger_sdk::Endpoint;
 use kenger_types::limits::WEIGHT_MAX;
@@ -30,6 +30,10 @@ const INSECURE_PEER_SECRET: &[u8] = b"told to trust every peer";
 const PEER_SECRET_BYTES: RangeInclusive<usize> = 16..=4_096;
 /// A follower asks to lead after it missed at least this many heartbeats of the leader.
 const HEARTBEATS_PER_ELECTION_TIMEOUT: u32 = 3;
+/// A leader calls an unreachable member at least this often. Without a leader, each election does.
+const PEER_RETRY_MAX: Duration = Duration::from_secs(1);
+/// Time for the handshake of such a call.
+const PEER_CALL_ALLOWANCE: Duration = Duration::from_millis(500);
 const RAFT_TIMES: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(60);
 const NODE_TIMES: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(7 * 86_400);
 const LEASE_TICKS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(7 * 86_400);
@@ -115,11 +119,19 @@ impl Program for Member {
             let what = format!("{listen_peer} is also the address of listen_api");
             r.conflict("listen_peer", "listen_api", &what);
         }
+        // Without a configured secret no member can ever have joined, so there is no call to wait for.
+        let founding = if members.len() == 1 && (secret.is_some() || secret_file.is_some()) {
+            Founding::After(timing.election_timeout_max.max(PEER_RETRY_MAX) + PEER_CALL_ALLOWANCE)
+        } else {
+            Founding::Immediately
+        };
         let peer_secret = peer_secret(r, secret, secret_file, members.len() == 1 && join.is_empty(), is_open);
         let member = MemberConfig {
             id,
             members,
             joins: !join.is_empty(),
+            founding,
+            bound_api: None,
             data_dir,
             store,
             peer_secret,

@@ -170,6 +170,11 @@ impl BackupFile {
     }
 }
 
+/// Returns a short name for a data directory that stays the same across releases, for use in file names.
+pub fn directory_key(data_dir: &Path) -> String {
+    format!("{:08x}", crc32c::crc32c(data_dir.as_os_str().as_encoded_bytes()))
+}
+
 fn reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => {

@@ -22,8 +22,8 @@ mod tests;
 pub(crate) use file::BackupHead;
 #[cfg(test)]
 pub(crate) use file::sample;
-pub use file::{Backup, BackupError, BackupFile};
+pub use file::{Backup, BackupError, BackupFile, directory_key};
 pub use schedule::Schedule;
 pub(crate) use seed::Seed;
-pub use seed::restore;
+pub use seed::{is_superseded, restore};
 pub use survivor::{LastEntry, Survivor};

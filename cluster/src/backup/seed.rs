@@ -12,7 +12,7 @@ use crate::env::{Disk, Env};
 use crate::error::StartError;
 use crate::peer;
 use crate::storage::files;
-use crate::storage::{LOCK_FILE, RESERVE_FILE, lock};
+use crate::storage::{LOCK_FILE, RESERVE_FILE, has_store, lock};
 
 /// The suffix of a file that is still being written.
 const PARTIAL: &str = ".partial";
@@ -164,6 +164,26 @@ pub async fn restore(
     let _lock = lock(&**disk, data_dir)?;
     let backup = backup.replacing(predecessors);
     Seed::Restored.place(&**disk, data_dir, &backup).map_err(unusable)
+}
+
+/// Returns true if a member can start with this data directory without losing the state of `backup` by accident:
+/// the directory has that state or a later one, or the operator has restored another one.
+pub async fn is_superseded(env: &Env, backup: &BackupFile, data_dir: &Path, store: StoreKind) -> bool {
+    let disk = &*env.disk_io().disk;
+    if matches!(Seed::find(disk, data_dir), Ok(Some(_))) {
+        return true;
+    }
+    // Reading a directory without a store would create an empty one.
+    if !has_store(disk, data_dir) {
+        return false;
+    }
+
+    let Ok(Some(stored)) = StoredMember::read(env, data_dir, store).await else { return false };
+    if stored.identity.cluster == Some(backup.cluster()) {
+        stored.state.revision() >= backup.state().revision()
+    } else {
+        stored.state.replaced_clusters().contains(&backup.cluster())
+    }
 }
 
 /// Returns the cluster of a data directory, after the clusters that it has replaced.

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +54,20 @@ pub struct Space {
     pub total_bytes: u64,
 }
 
+/// Identifies a file independently of its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+/// The identity and the length of a file.
+#[derive(Debug, Clone, Copy)]
+pub struct FileStat {
+    pub id: FileId,
+    pub bytes: u64,
+}
+
 /// Holds a lock until it is dropped.
 pub type DiskLock = Box<dyn Send + Sync>;
 
@@ -81,6 +95,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Returns the length of a file in bytes.
     fn bytes(&self, path: &Path) -> io::Result<u64> {
         self.open(path)?.bytes()
+    }
+
+    /// Looks up the file that a path names now. `None` on a disk that no other process can change.
+    fn stat(&self, _path: &Path) -> io::Result<Option<FileStat>> {
+        Ok(None)
     }
 
     fn exists(&self, path: &Path) -> bool;
@@ -168,6 +187,11 @@ impl Disk for NativeDisk {
         let options = options.read(true).write(true).create(true).truncate(true).mode(0o600);
         let file = options.open(path)?;
         Ok(Arc::new(file))
+    }
+
+    fn stat(&self, path: &Path) -> io::Result<Option<FileStat>> {
+        let file = fs::metadata(path)?;
+        Ok(Some(FileStat { id: FileId { device: file.dev(), inode: file.ino() }, bytes: file.len() }))
     }
 
     fn exists(&self, path: &Path) -> bool {

@@ -19,7 +19,7 @@ mod disk_io;
 mod network;
 
 pub(crate) use disk::NativeDisk;
-pub use disk::{Disk, DiskFile, DiskLock, Space};
+pub use disk::{Disk, DiskFile, DiskLock, FileId, FileStat, Space};
 pub(crate) use disk_io::DiskIo;
 pub use disk_io::Workers;
 pub use network::{BoxStream, Listener, Network, Stream};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kenger_types::{Incarnation, MemberId};
+use kenger_types::{ClusterId, Incarnation, MemberId};
 use openraft::async_runtime::WatchReceiver;
 
 use super::parts::Parts;
@@ -16,6 +16,7 @@ impl Admission for PeerAdmission {
     fn admit<'a>(&'a self, hello: &'a Hello) -> BoxDecision<'a> {
         Box::pin(async move {
             self.check_replaced(hello)?;
+            self.prevent_second_cluster(hello).await?;
             self.check_ends(hello)?;
             if hello.purpose != Purpose::Probe {
                 self.check_cluster(hello).await?;
@@ -59,6 +60,47 @@ impl PeerAdmission {
         }
     }
 
+    /// Acts on the call of a cluster that this member does not belong to yet. See `membership/founding.rs`.
+    async fn prevent_second_cluster(&self, hello: &Hello) -> Result<(), String> {
+        let Parts { config, replica, .. } = &*self.0;
+        let Some(theirs) = hello.from.cluster else { return Ok(()) };
+        // Before it founds a cluster, a member asks all listed members itself.
+        if config.joins || hello.to_member != config.id || self.is_listed(hello.from.member) {
+            return Ok(());
+        }
+
+        match replica.local.identity.cluster() {
+            None => replica.founding.claim(theirs).await?,
+            Some(own) if own != theirs && self.is_duplicate(hello).await => self.stop_duplicate(theirs),
+            Some(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Returns true if this member runs a cluster alone that it has founded by accident.
+    async fn is_duplicate(&self, hello: &Hello) -> bool {
+        let Parts { replica, leader, .. } = &*self.0;
+        // Probes also come from an operator who has mistyped an address.
+        hello.purpose != Purpose::Probe
+            // A leader has applied its whole log, so the next two are up to date.
+            && leader.observer.lead().is_some()
+            && leader.observer.others().is_empty()
+            // A cluster that replaces another one is deliberate.
+            && replica.state.load().replaced_clusters().is_empty()
+            && replica.founding.yields_to(hello).await
+    }
+
+    fn stop_duplicate(&self, original: ClusterId) {
+        self.0.stopping().cancel();
+
+        // In a separate task, because the handshake may time out while the disk syncs.
+        let parts = Arc::clone(&self.0);
+        tokio::spawn(async move {
+            let instructions = parts.replica.founding.mark_duplicate(original).await;
+            parts.fatal.refuse_directory(&instructions);
+        });
+    }
+
     /// Checks that both members are the ones that the other side expects.
     fn check_ends(&self, hello: &Hello) -> Result<(), Denial> {
         let me = self.0.replica.local.identity.peer_identity();
@@ -100,6 +142,12 @@ impl PeerAdmission {
                 "member {me} begins a new cluster with a backup; the others join it with empty data directories"
             );
         }
+        if let Some((own, theirs)) = cluster.zip(hello.from.cluster).filter(|(own, theirs)| own != theirs) {
+            return format!(
+                "cluster {theirs} expects its member {me} where a member of cluster {own} runs; stop the members of the \
+                 obsolete cluster, and start them with empty data directories"
+            );
+        }
         if cluster.is_none() && self.is_listed(hello.from.member) {
             self.0.obstacles.report(Obstacle::LostDirectory);
         }
@@ -109,8 +157,8 @@ impl PeerAdmission {
         )
     }
 
-    /// Checks that the other member belongs to this one's cluster. A member without a cluster joins that of a
-    /// listed member.
+    /// Checks that the other member belongs to this one's cluster. A member without a cluster joins that of the
+    /// caller, which knows its incarnation and so has added it. The caller need not be in the static list.
     async fn check_cluster(&self, hello: &Hello) -> Result<(), String> {
         let Some(cluster) = hello.from.cluster else {
             return Err("a member that belongs to no cluster yet may only probe".to_owned());
@@ -122,7 +170,7 @@ impl PeerAdmission {
         match identity.cluster() {
             Some(own) if own == cluster => Ok(()),
             Some(own) => Err(format!("member {} belongs to cluster {own}, not {cluster}", identity.member())),
-            None if self.is_listed(hello.from.member) => {
+            None => {
                 identity.adopt(cluster).await.map_err(|error| {
                     let reason = error.to_string();
                     self.0.fatal.report(&reason);
@@ -131,7 +179,6 @@ impl PeerAdmission {
                 tracing::info!(%cluster, from = %hello.from.member, "joined the cluster");
                 Ok(())
             }
-            None => Err(format!("member {} is not in this member's list", hello.from.member)),
         }
     }
 

@@ -12,9 +12,11 @@ use tokio::time::Instant;
 
 use super::parts::Parts;
 use crate::env::Disk;
-use crate::peer::{IDENTITY_FILE, MemberChange, MemberReport};
+use crate::peer::{MemberChange, MemberReport};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between checks for lost files.
+const FILES_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between repeated warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// The duration of a sync is the mean of at least this many.
@@ -34,14 +36,7 @@ pub(super) async fn run(parts: Arc<Parts>) {
         let directory = parts.replica.local.identity.directory().to_owned();
         let measured = parts.leader.env.disk_io().run(move |disk| measure(disk, &directory)).await;
         let status = match measured {
-            Ok(Some(status)) => DiskStatus { sync_micros, ..status },
-            Ok(None) => {
-                parts.fatal.refuse_directory(
-                    "the data directory was removed while the member ran. If that was a mistake, start the member with an empty \
-                     directory, and run `kengerctl member replace` with its id",
-                );
-                return;
-            }
+            Ok(status) => DiskStatus { sync_micros, ..status },
             Err(error) => {
                 tracing::debug!(%error, "the disk cannot be measured");
                 DiskStatus { sync_micros, ..DiskStatus::default() }
@@ -58,18 +53,22 @@ pub(super) async fn run(parts: Arc<Parts>) {
     }
 }
 
+/// Stops an idle member whose files are lost. A busy one notices at its next sync.
+pub(super) async fn watch_files(parts: Arc<Parts>) {
+    while parts.stopping().run_until_cancelled(tokio::time::sleep(FILES_INTERVAL)).await.is_some() {
+        if let Some(reason) = parts.lost_file().await {
+            return parts.fatal.refuse_directory(&reason);
+        }
+    }
+}
+
 fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Returns `None` if the data directory does not exist any more.
-fn measure(disk: &dyn Disk, directory: &Path) -> io::Result<Option<DiskStatus>> {
-    match disk.bytes(&directory.join(IDENTITY_FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        found => found?,
-    };
+fn measure(disk: &dyn Disk, directory: &Path) -> io::Result<DiskStatus> {
     let space = disk.space(directory)?.unwrap_or_default();
-    Ok(Some(DiskStatus { free_bytes: space.free_bytes, total_bytes: space.total_bytes, sync_micros: None }))
+    Ok(DiskStatus { free_bytes: space.free_bytes, total_bytes: space.total_bytes, sync_micros: None })
 }
 
 /// Transfers leadership if the disk of this member is slow and that of another one is much faster.

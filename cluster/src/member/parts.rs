@@ -44,10 +44,12 @@ pub(super) struct Parts {
     pub(super) hub: Arc<Hub>,
     pub(super) obstacles: Arc<Obstacles>,
     pub(super) reporter: Arc<StatusReporter>,
-    pub(super) membership: Membership,
+    pub(super) membership: Arc<Membership>,
     /// Cancelled when this member may take part in Raft. See
     /// [`PositionReports`](crate::membership::PositionReports).
     pub(super) introduced: CancellationToken,
+    /// Cancelled when the peer port is closed, and can be bound again.
+    pub(super) port_closed: CancellationToken,
     pub(super) fatal: Arc<FirstFatalError>,
     /// Ends the connections and the background tasks.
     pub(super) stop: CancellationToken,
@@ -125,6 +127,13 @@ impl Parts {
         Ok(MemberProgress { id, step, behind: None })
     }
 
+    /// Returns which file of the data directory is lost, if any.
+    pub(super) async fn lost_file(&self) -> Option<String> {
+        let required = Arc::clone(&self.replica.store.required);
+        let checked = self.leader.env.workers().run(move || required.check()).await;
+        checked.ok()?.err().map(|error| error.to_string())
+    }
+
     pub(super) async fn shutdown(&self) {
         let Replica { raft, store, .. } = &self.replica;
         let timing = &self.config.timing;
@@ -138,6 +147,7 @@ impl Parts {
             tracing::warn!("Raft did not end cleanly");
         }
         self.stop.cancel();
+        self.port_closed.cancelled().await;
         if timeout(CLOSE_TIMEOUT, store.log_store.close()).await.is_err() {
             tracing::warn!("the store did not close in time; no acknowledged write is lost");
         }

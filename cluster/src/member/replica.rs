@@ -12,7 +12,8 @@ use crate::config::MemberConfig;
 use crate::env::Env;
 use crate::error::StartError;
 use crate::fatal::FirstFatalError;
-use crate::peer::{LocalIdentity, LocalMember, Peers, Starts};
+use crate::membership::FoundingGuard;
+use crate::peer::{IDENTITY_FILE, LocalIdentity, LocalMember, Peers, STARTS_FILE, Starts};
 use crate::raft::{
     self, ElectionGate, HeartbeatResponder, Machine, MachineStats, PeerNetwork, Raft, StateHandle,
 };
@@ -23,6 +24,7 @@ pub(super) struct Replica {
     pub(super) local: Arc<LocalMember>,
     /// The state with which this member founds a cluster, if there is one.
     pub(super) seed: Option<Seed>,
+    pub(super) founding: Arc<FoundingGuard>,
     pub(super) store: Opened,
     pub(super) peers: Peers,
     pub(super) raft: Raft,
@@ -51,16 +53,20 @@ impl Replica {
             move || {
                 let seed = Seed::find(&*env.disk_io().disk, &config.data_dir)?;
                 let identity = Arc::new(LocalIdentity::open(&config, &env)?);
+                let founding = Arc::new(FoundingGuard::open(env.clone(), Arc::clone(&identity))?);
                 let store = storage::open(&config.data_dir, config.store, env.disk_io())?;
                 let (log, peers) = (store.log_store.clone(), store.peers.as_deref());
                 let starts = Arc::new(Starts::begin(&identity, &env, log, peers, fatal, stop)?);
+                for name in [IDENTITY_FILE, STARTS_FILE] {
+                    store.required.add(config.data_dir.join(name));
+                }
                 let machine =
                     Machine::new(store.snapshots.clone(), Arc::clone(&store.stats), Arc::new(publisher))?;
-                Ok((seed, identity, starts, store, machine))
+                Ok((seed, founding, identity, starts, store, machine))
             }
         };
         let read = env.workers().run(read).await;
-        let (seed, identity, starts, store, machine) =
+        let (seed, founding, identity, starts, store, machine) =
             read.map_err(|error| StartError::Store(error.to_string()))??;
         if seed.is_some() && identity.cluster().is_none() {
             // Before other members can ask, because this member must not join their cluster.
@@ -77,7 +83,7 @@ impl Replica {
         let raft = raft::start(env, me, raft_config, network, store.log_store.clone(), machine).await?;
         compare_incarnation(&raft, &local.identity);
         let heartbeats = Arc::new(HeartbeatResponder::new(env.clone(), raft.clone()));
-        Ok(Self { local, seed, store, peers, raft, elections, heartbeats, state, machine_stats })
+        Ok(Self { local, seed, founding, store, peers, raft, elections, heartbeats, state, machine_stats })
     }
 }
 

@@ -12,6 +12,7 @@ use super::incoming_snapshot::IncomingSnapshot;
 use super::parts::Parts;
 use crate::config::{StaticMember, format_members};
 use crate::feed::FeedFilter;
+use crate::membership::fill_in_bound_api;
 use crate::peer::{BoxAnswer, PeerIdentity, ProbeAnswer, Purpose, Request, Response, Service};
 use crate::raft_types::TypeConfig;
 
@@ -102,8 +103,14 @@ impl Parts {
     fn probe(&self, from: MemberId, asked: &[StaticMember]) -> ProbeAnswer {
         let metrics = self.replica.raft.metrics();
         let initialized = metrics.borrow_watched().membership_config.membership().nodes().next().is_some();
+        let PeerIdentity { cluster, incarnation, .. } = self.replica.local.identity.peer_identity();
+        if let Some(own) = self.config.bound_api.and_then(|bound| fill_in_bound_api(asked, bound)) {
+            return ProbeAnswer { incarnation, cluster, initialized, members: vec![own] };
+        }
+
+        let has_list = !self.config.joins && self.config.members.len() > 1;
         // Later, the membership is in force, and lists may differ.
-        if asked != self.config.members && !initialized && !self.config.joins {
+        if asked != self.config.members && !initialized && has_list {
             tracing::warn!(
                 target: THROTTLED,
                 "member {from} was started with another member list, {}, than this one, {}; correct one of them",
@@ -111,7 +118,6 @@ impl Parts {
                 format_members(&self.config.members)
             );
         }
-        let PeerIdentity { cluster, incarnation, .. } = self.replica.local.identity.peer_identity();
         ProbeAnswer { incarnation, cluster, initialized, members: self.config.members.clone() }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use kenger_state::State;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::admission::PeerAdmission;
@@ -24,7 +24,8 @@ use crate::gateways::GatewayKeeper;
 use crate::leader::{FirstWrite, LeaderCall, LeaderContact, LeadershipChanges, Observer, Proposer, Reader};
 use crate::lease::{LeaseKeeper, LeaseSessions, RaftCluster};
 use crate::membership::{
-    Bootstrap, ConsistencyChecks, Membership, Obstacles, OwnDigest, PositionReports, StatusReporter, Upgrade,
+    Bootstrap, ConsistencyChecks, Membership, Obstacles, OwnDigest, PositionReports, Readmission,
+    StatusReporter, Upgrade,
 };
 use crate::peer::{LocalMember, RunningRaft, Server};
 use crate::raft;
@@ -90,7 +91,7 @@ pub(super) async fn start(
             replica.state.clone(),
             changes.subscribe_lead(),
         )),
-        membership: membership(&config, &replica),
+        membership: Arc::new(membership(&config, &replica)),
         config,
         replica,
         contact,
@@ -102,6 +103,7 @@ pub(super) async fn start(
         obstacles,
         reporter: Arc::new(reporter),
         introduced: CancellationToken::new(),
+        port_closed: CancellationToken::new(),
         fatal,
         stop,
     });
@@ -113,7 +115,8 @@ fn membership(config: &MemberConfig, replica: &Replica) -> Membership {
     Membership {
         members: config.members.clone(),
         commit_timeout: config.timing.commit_timeout,
-        identity: Arc::clone(&replica.local.identity),
+        local: Arc::clone(&replica.local),
+        turn: Mutex::default(),
         raft: replica.raft.clone(),
         peers: replica.peers.clone(),
     }
@@ -121,7 +124,7 @@ fn membership(config: &MemberConfig, replica: &Replica) -> Membership {
 
 fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
     let Parts { replica, leader, changes, stop, .. } = &**parts;
-    let LocalMember { env, identity, starts, .. } = &*replica.local;
+    let LocalMember { env, starts, .. } = &*replica.local;
     starts.run(RunningRaft {
         raft: replica.raft.metrics(),
         schema: {
@@ -144,7 +147,11 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
     tokio::spawn(reports.run());
     let admission = Arc::new(PeerAdmission(Arc::clone(parts)));
     let server = Server::new(Arc::clone(&replica.local), admission);
-    tokio::spawn(server.run(listener));
+    let port_open = parts.port_closed.clone().drop_guard();
+    tokio::spawn(async move {
+        server.run(listener).await;
+        drop(port_open);
+    });
     tokio::spawn(leader.observer.clone().recover(stop.clone()));
     tokio::spawn(leader.observer.clone().watch(Arc::clone(changes), stop.clone()));
     let (raft, stats) = (replica.raft.clone(), Arc::clone(&replica.machine_stats));
@@ -167,6 +174,15 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
         state: replica.state.clone(),
     };
     tokio::spawn(rollouts.run(changes.subscribe_lead(), parts.stopping().clone()));
+    spawn_membership_tasks(parts);
+    tokio::spawn(watch_for_failure(Arc::clone(parts)));
+    tokio::spawn(disk_watch::watch_files(Arc::clone(parts)));
+    tokio::spawn(disk_watch::run(Arc::clone(parts)));
+}
+
+fn spawn_membership_tasks(parts: &Arc<Parts>) {
+    let Parts { replica, leader, stop, .. } = &**parts;
+    let LocalMember { env, identity, .. } = &*replica.local;
     let bootstrap = Bootstrap {
         env: env.clone(),
         identity: Arc::clone(identity),
@@ -175,6 +191,8 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
             Some(Seed::Restored) | None => parts.config.members.clone(),
         },
         joins: parts.config.joins,
+        founding: parts.config.founding.clone(),
+        guard: Arc::clone(&replica.founding),
         seed: replica.seed,
         snapshots: replica.store.snapshots.clone(),
         raft: replica.raft.clone(),
@@ -183,9 +201,10 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
         stop: stop.clone(),
     };
     tokio::spawn(bootstrap.report_to(Arc::clone(&parts.fatal)));
-    tokio::spawn(watch_for_failure(Arc::clone(parts)));
     tokio::spawn(follow_moves(Arc::clone(parts)));
-    tokio::spawn(disk_watch::run(Arc::clone(parts)));
+    let readmission =
+        Readmission { observer: leader.observer.clone(), membership: Arc::clone(&parts.membership) };
+    tokio::spawn(readmission.run(parts.stopping().clone()));
 }
 
 /// Keeps the addresses in the membership up to date while this member leads.

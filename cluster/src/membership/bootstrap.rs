@@ -22,10 +22,11 @@ use kenger_types::{ClusterId, MemberId};
 use openraft::async_runtime::WatchReceiver;
 use tokio_util::sync::CancellationToken;
 
+use super::founding::FoundingGuard;
 use super::obstacle::{Obstacle, Obstacles};
 use super::probe::probe;
 use crate::backup::Seed;
-use crate::config::{StaticMember, format_members};
+use crate::config::{Founding, StaticMember, format_members};
 use crate::env::Env;
 use crate::error::StartError;
 use crate::fatal::FirstFatalError;
@@ -54,6 +55,8 @@ pub(crate) struct Bootstrap {
     pub(crate) members: Vec<StaticMember>,
     /// This member waits to be added to a running cluster.
     pub(crate) joins: bool,
+    pub(crate) founding: Founding,
+    pub(crate) guard: Arc<FoundingGuard>,
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
     pub(crate) seed: Option<Seed>,
@@ -94,8 +97,15 @@ impl Bootstrap {
             let round_of_probes = if self.joins { Round::Waiting } else { self.probe_all().await? };
             match round_of_probes {
                 Round::Complete(answers) if self.is_first() => {
-                    self.initialize(&answers).await?;
-                    break;
+                    match self.stop.run_until_cancelled(self.decide_to_found()).await {
+                        Some(Ok(())) => {
+                            self.initialize(&answers).await?;
+                            break;
+                        }
+                        Some(Err(_)) if self.has_begun().await? => break,
+                        Some(Err(obstacle)) => self.obstacles.report(obstacle),
+                        None => return Ok(()),
+                    }
                 }
                 Round::Running => {
                     running += 1;
@@ -122,6 +132,19 @@ impl Bootstrap {
         self.remove_seed().await;
         self.compare_addresses();
         Ok(())
+    }
+
+    /// Decides whether this member founds a cluster. After a restore or a recovery the operator has decided.
+    async fn decide_to_found(&self) -> Result<(), Obstacle> {
+        if self.seed.is_some() {
+            return Ok(());
+        }
+        match &self.founding {
+            Founding::Immediately => {}
+            Founding::After(delay) => tokio::time::sleep(*delay).await,
+            Founding::Never(reason) => return Err(Obstacle::MustNotFound(reason.clone())),
+        }
+        if self.guard.try_found().await { Ok(()) } else { Err(Obstacle::Claimed) }
     }
 
     /// Returns whether the cluster of this member has begun.

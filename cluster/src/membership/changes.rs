@@ -30,17 +30,18 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_types::MemberId;
 use kenger_types::cluster::{MemberProgress, MemberStep};
+use kenger_types::{Incarnation, MemberId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _};
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
-use super::probe::probe;
+use super::probe::{ask_bound_api, probe};
 use crate::config::StaticMember;
 use crate::error::MembershipError;
-use crate::peer::{LocalIdentity, MemberChange, Peers};
+use crate::peer::{LocalMember, MemberChange, PeerAddress, Peers};
 use crate::raft::Raft;
 use crate::raft_types::{MemberNode, Metrics, TypeConfig};
 
@@ -54,9 +55,11 @@ pub(crate) struct Membership {
     /// The static list, by id.
     pub(crate) members: Vec<StaticMember>,
     pub(crate) commit_timeout: Duration,
-    pub(crate) identity: Arc<LocalIdentity>,
+    pub(crate) local: Arc<LocalMember>,
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
+    /// Held during a step, so that each one sees the membership that the previous one left.
+    pub(crate) turn: Mutex<()>,
 }
 
 type Change<T> = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
@@ -65,6 +68,7 @@ impl Membership {
     /// Takes the next step of a change. Another member transfers leadership and removes the leader, see
     /// [`Membership::check_transfer`].
     pub(crate) async fn change(&self, change: &MemberChange) -> Result<MemberProgress, MembershipError> {
+        let _turn = self.wait_for_turn().await?;
         let metrics = self.metrics_as_leader()?;
         match change {
             MemberChange::Add { id, peer, learner } => {
@@ -77,8 +81,38 @@ impl Membership {
             }
             MemberChange::Remove(id) => self.remove(&metrics, *id).await,
             MemberChange::Replace { id, peer } => self.replace(&metrics, *id, peer.as_deref()).await,
-            MemberChange::TransferLeadership(_) => Ok(progress(self.identity.member(), MemberStep::Done)),
+            MemberChange::TransferLeadership(_) => {
+                Ok(progress(self.local.identity.member(), MemberStep::Done))
+            }
         }
+    }
+
+    async fn wait_for_turn(&self) -> Result<MutexGuard<'_, ()>, MembershipError> {
+        let turn = timeout(self.commit_timeout, self.turn.lock()).await;
+        turn.map_err(|_| MembershipError::Unknown("another change is in progress".to_owned()))
+    }
+
+    /// Returns the other voters that do not respond to heartbeats, if this member leads.
+    pub(super) fn silent_voters(&self) -> Vec<PeerAddress> {
+        let Ok(metrics) = self.metrics_as_leader() else { return Vec::new() };
+        let membership = metrics.membership_config.membership();
+        membership
+            .voter_ids()
+            .filter(|id| *id != metrics.id && !answers(&metrics, MemberId(*id), RUNS_WITHIN))
+            .filter_map(|id| Some(PeerAddress::of(id, membership.get_node(&id)?)))
+            .collect()
+    }
+
+    /// Returns true if the settings of a member name no other one.
+    pub(super) async fn is_configured_alone(&self, member: &PeerAddress) -> bool {
+        let Ok(_turn) = self.wait_for_turn().await else { return false };
+        let response = probe(&self.peers, member.member, &member.address, &self.members).await;
+        response.is_ok_and(|response| response.members.len() == 1)
+    }
+
+    /// Returns true if a member responds at `address` with this data directory.
+    async fn is_at(&self, id: MemberId, incarnation: Incarnation, address: &str) -> bool {
+        self.local.identity_at(id, address).await.is_some_and(|found| found.incarnation == incarnation)
     }
 
     async fn add(
@@ -127,7 +161,7 @@ impl Membership {
         id: MemberId,
         peer: Option<&str>,
     ) -> Result<MemberProgress, MembershipError> {
-        if id == self.identity.member() {
+        if id == self.local.identity.member() {
             return Err(refused(format!(
                 "member {id} leads the cluster with its data directory; there is nothing to replace"
             )));
@@ -180,12 +214,21 @@ impl Membership {
         let metrics = self.metrics_as_leader()?;
         for (id, known) in metrics.membership_config.membership().nodes() {
             let id = MemberId(*id);
-            let now = match id == self.identity.member() {
+            let now = match id == self.local.identity.member() {
                 true => self.members.iter().find(|listed| listed.id == id).cloned(),
                 false => self.peers.addresses().announced_by(id, known.incarnation),
             };
             let has_moved = |now: &StaticMember| now.peer != known.peer || now.api != known.api;
             let Some(StaticMember { peer: address, .. }) = now.filter(has_moved) else { continue };
+            // An outdated address may be silent, and must not hold up other changes.
+            if !self.is_at(id, known.incarnation, &address).await {
+                continue;
+            }
+
+            let _turn = self.wait_for_turn().await?;
+            if self.metrics_as_leader()?.membership_config.membership().get_node(&id.0) != Some(known) {
+                continue;
+            }
             match self.probe(id, &address).await {
                 Ok(node) if node.incarnation == known.incarnation => self.set_node(id, node).await?,
                 Ok(_) => {}
@@ -215,8 +258,11 @@ impl Membership {
     /// Checks that another member can take over leadership: `to`, or any.
     pub(crate) fn check_transfer(&self, to: Option<MemberId>) -> Result<(), MembershipError> {
         let metrics = self.metrics_as_leader()?;
-        let mut others =
-            metrics.membership_config.membership().voter_ids().filter(|id| *id != self.identity.member().0);
+        let mut others = metrics
+            .membership_config
+            .membership()
+            .voter_ids()
+            .filter(|id| *id != self.local.identity.member().0);
         match to {
             Some(to) if others.all(|id| id != to.0) => {
                 Err(refused(format!("member {to} does not vote, so it cannot lead")))
@@ -251,12 +297,19 @@ impl Membership {
                  address now, with `--peer`"
             ))
         })?;
-        if answer.cluster.is_some() && answer.cluster != self.identity.cluster() {
+        if answer.cluster.is_some() && answer.cluster != self.local.identity.cluster() {
             return Err(refused(format!("the data directory of member {id} belongs to another cluster")));
         }
         let own = answer.members.into_iter().find(|listed| listed.id == id);
         let own = own.ok_or_else(|| refused(format!("member {id} is not in its own member list")))?;
-        Ok(MemberNode { peer: peer.to_owned(), api: own.api, incarnation: answer.incarnation })
+
+        // On a new machine, a member may still have the list with the addresses of the old one.
+        let api = if own.peer == peer || self.is_at(id, answer.incarnation, &own.peer).await {
+            own.api
+        } else {
+            ask_bound_api(&self.peers, id, peer).await.map_err(refused)?
+        };
+        Ok(MemberNode { peer: peer.to_owned(), api, incarnation: answer.incarnation })
     }
 
     async fn carry_out<T>(&self, change: impl Future<Output = Change<T>>) -> Result<(), MembershipError> {

@@ -16,6 +16,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(600);
 pub(crate) enum Obstacle {
     /// The cluster runs with another data directory of this member.
     LostDirectory,
+    /// A cluster whose members are not in the static list has called this member.
+    Claimed,
+    /// See [`Founding::Never`](crate::config::Founding::Never).
+    MustNotFound(String),
     /// This member begins a new cluster with a backup, but these members have the data of another one.
     OlderData(Vec<MemberId>),
 }
@@ -54,7 +58,7 @@ impl Obstacles {
     pub(crate) fn instructions(&self) -> Option<String> {
         let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let (_, obstacle) = reported.as_ref()?;
-        let has_joined = *obstacle == Obstacle::LostDirectory && self.identity.cluster().is_some();
+        let has_joined = !matches!(obstacle, Obstacle::OlderData(_)) && self.identity.cluster().is_some();
         (!has_joined).then(|| self.instructions_for(obstacle))
     }
 
@@ -66,6 +70,15 @@ impl Obstacles {
                  start member {me} with it. If that is lost, run `kengerctl member replace {me}`. If member {me} is new, \
                  run `kengerctl member add {me}` with its address. This member waits for that"
             ),
+            Obstacle::Claimed => format!(
+                "the data directory of member {me} is empty, but an existing cluster has called it, so it waits to rejoin. \
+                 If that does not happen, run `kengerctl member replace {me} --peer HOST:PORT` against another member, \
+                 after `kenger recover` there if the cluster has lost its majority. To found a new cluster instead, stop \
+                 all members of the old one and empty this directory again"
+            ),
+            Obstacle::MustNotFound(reason) => {
+                format!("member {me} waits for its cluster and does not found a new one: {reason}")
+            }
             Obstacle::OlderData(members) => {
                 let members: Vec<_> = members.iter().map(ToString::to_string).collect();
                 format!(

@@ -1,5 +1,6 @@
 //! Asks a member for its data directory and its cluster.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use kenger_types::MemberId;
@@ -28,5 +29,42 @@ pub(super) async fn probe(
         // This reason names the member already.
         Err(CallError::NotSent(reason)) => Err(reason),
         Err(error) => Err(format!("member {id} at {peer}: {error}")),
+    }
+}
+
+/// Asks a member where its API listens, given that it is reached at `peer`.
+///
+/// The question is a probe whose list has only that member, without an API address. Releases up to 0.3 treat it
+/// like any probe, and respond with the configured address.
+pub(super) async fn ask_bound_api(peers: &Peers, id: MemberId, peer: &str) -> Result<String, String> {
+    let question = StaticMember { id, peer: peer.to_owned(), api: String::new() };
+    let response = probe(peers, id, peer, &[question]).await?;
+    let own = response.members.into_iter().find(|listed| listed.id == id);
+    own.map(|own| own.api).ok_or_else(|| format!("member {id} is not in its own member list"))
+}
+
+/// Returns the response to [`ask_bound_api`], or `None` if `list` belongs to an ordinary probe.
+pub(crate) fn fill_in_bound_api(list: &[StaticMember], bound: SocketAddr) -> Option<StaticMember> {
+    let question = list.first().filter(|member| member.api.is_empty())?;
+    let (host, _) = question.peer.rsplit_once(':')?;
+    let api =
+        if bound.ip().is_unspecified() { format!("{host}:{}", bound.port()) } else { bound.to_string() };
+    Some(StaticMember { api, ..question.clone() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_api_on_a_wildcard_address_is_reached_at_the_host_of_the_peer_address() {
+        for (peer, bound, expected) in [
+            ("new.example:5001", "0.0.0.0:6000", "new.example:6000"),
+            ("[::1]:5001", "[::]:5000", "[::1]:5000"),
+            ("127.0.0.2:5001", "127.0.0.3:5000", "127.0.0.3:5000"),
+        ] {
+            let question = StaticMember { id: MemberId(3), peer: peer.to_owned(), api: String::new() };
+            assert_eq!(fill_in_bound_api(&[question], bound.parse().unwrap()).unwrap().api, expected);
+        }
     }
 }

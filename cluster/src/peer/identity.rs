@@ -237,7 +237,7 @@ mod tests {
     use kenger_types::{ClusterId, MemberId};
 
     use super::{IDENTITY_FILE, LocalIdentity};
-    use crate::config::{Compaction, LeaseTimes, MemberConfig, StaticMember, StoreKind, Timing};
+    use crate::config::{Compaction, Founding, LeaseTimes, MemberConfig, StaticMember, StoreKind, Timing};
     use crate::env::Env;
 
     fn config(directory: &tempfile::TempDir) -> MemberConfig {
@@ -246,6 +246,8 @@ mod tests {
             id,
             members: vec![StaticMember { id, peer: "192.0.2.1:5001".into(), api: "192.0.2.1:5000".into() }],
             joins: false,
+            founding: Founding::Immediately,
+            bound_api: None,
             data_dir: directory.path().join("data"),
             store: StoreKind::Redb,
             peer_secret: b"secret".to_vec(),

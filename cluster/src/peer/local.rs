@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_types::ClusterId;
+use kenger_types::{ClusterId, MemberId};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -16,8 +16,11 @@ use super::secret::Secret;
 use super::starts::{Refusal, StartId, Starts};
 use crate::env::Env;
 
-/// A process that does not introduce itself within this time counts as not running.
-const START_TIMEOUT: Duration = Duration::from_secs(1);
+/// A process that does not introduce itself within this time counts as not running. That takes three round trips.
+const START_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Timeout of name resolution and the TCP handshake. Short, so that a new attempt follows soon after a partition.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connects this member to others, and accepts their connections.
 pub(crate) struct LocalMember {
@@ -78,7 +81,7 @@ impl LocalMember {
         to: &PeerAddress,
         purpose: Purpose,
     ) -> io::Result<(FrameReader, FrameWriter, Remote)> {
-        let stream = self.env.connect(&to.address).await?;
+        let stream = timeout(DIAL_TIMEOUT, self.env.connect(&to.address)).await??;
         let (mut reader, mut writer) = frame::split(stream);
         let (from, halves) = (self.identity.peer_identity(), (&mut reader, &mut writer));
         let remote = handshake::ask(&self.env, &self.secret, from, to, purpose, halves).await;
@@ -95,6 +98,13 @@ impl LocalMember {
             Some(End::MemberRemoved) => drop(self.starts.refused(Refusal::MemberRemoved(member))),
             None => {}
         }
+    }
+
+    /// Returns the identity of `member` if it responds at `address`, with whatever data directory.
+    pub(crate) async fn identity_at(&self, member: MemberId, address: &str) -> Option<PeerIdentity> {
+        let to = PeerAddress { member, address: address.to_owned(), incarnation: None };
+        let (_, _, remote) = timeout(START_TIMEOUT, self.connect(&to, Purpose::Probe)).await.ok()?.ok()?;
+        Some(remote.identity)
     }
 
     /// Returns the id of the process that answers at an address. Each start of a member has its own random

@@ -43,4 +43,4 @@ pub(crate) use message::{
 pub(crate) use peers::Peers;
 pub use secret::normalize_secret;
 pub(crate) use server::{Admission, BoxAnswer, BoxDecision, Server, Service};
-pub(crate) use starts::{Refusal, RunningRaft, Starts};
+pub(crate) use starts::{Refusal, RunningRaft, STARTS_FILE, Starts};

@@ -3,7 +3,7 @@
 //! One thread owns the storage engine, and only this thread writes to it ([`writer`]). Raft reads from memory ([`log`]),
 //! so the engine is read only when the store is opened. Snapshots are separate files ([`snapshot`]).
 //!
-//! Modules import each other in one direction: `files`, `state_file`, `stats`, `fatal` ← `engine` ← `data_dir` ← `writer` ←
+//! Modules import each other in one direction: `files`, `state_file`, `stats`, `fatal`, `presence` ← `engine` ← `data_dir` ← `writer` ←
 //! `snapshot` ← `log` ← `open`. sled and redb are named in `engine` only.
 
 mod data_dir;
@@ -12,6 +12,7 @@ mod fatal;
 pub(crate) mod files;
 mod log;
 mod open;
+mod presence;
 mod reserve;
 mod snapshot;
 pub(crate) mod state_file;

@@ -8,6 +8,7 @@ use super::data_dir::DataDir;
 use super::engine::{EngineOpenError, LogEngine, MetaKey, RedbEngine, SledEngine};
 use super::fatal::FatalStoreError;
 use super::log::{LogStore, Recovered, recover};
+use super::presence::RequiredFiles;
 use super::reserve;
 use super::snapshot::{CurrentSnapshot, Snapshots};
 use super::stats::StorageStats;
@@ -23,6 +24,7 @@ pub(crate) struct Opened {
     /// See [`LogStore::put_peers`].
     pub(crate) peers: Option<Vec<u8>>,
     pub(crate) stats: Arc<StorageStats>,
+    pub(crate) required: Arc<RequiredFiles>,
     /// The process must end when this is reported.
     pub(crate) fatal: FatalStoreError,
 }
@@ -53,8 +55,8 @@ pub(crate) fn open(path: &Path, kind: StoreKind, disk_io: &DiskIo) -> Result<Ope
     data_dir.record_open(opens)?;
     reserve::keep(&*disk_io.disk, path);
     let snapshot_path = data_dir.snapshot_path();
-    assemble(engine, recovered, Some(data_dir), disk_io, |writer, fatal| {
-        Snapshots::new(disk_io.clone(), snapshot_path, current, writer, fatal)
+    assemble(engine, recovered, Some(data_dir), disk_io, |writer, required, fatal| {
+        Snapshots::new(disk_io.clone(), snapshot_path, current, writer, required, fatal)
     })
 }
 
@@ -93,24 +95,35 @@ pub(super) fn assemble(
     mut recovered: Recovered,
     data_dir: Option<DataDir>,
     disk_io: &DiskIo,
-    snapshots: impl FnOnce(Writer, FatalStoreError) -> Snapshots,
+    snapshots: impl FnOnce(Writer, Arc<RequiredFiles>, FatalStoreError) -> Snapshots,
 ) -> Result<Opened, StartError> {
     let stats = Arc::new(StorageStats::default());
     let fatal = FatalStoreError::none();
+    let required = Arc::new(match &data_dir {
+        Some(data_dir) => {
+            data_dir.required_files().map_err(|error| cannot_open(data_dir, &error.to_string()))?
+        }
+        None => RequiredFiles::new(Arc::clone(&disk_io.disk)),
+    });
+    if let Some((data_dir, snapshot)) = data_dir.as_ref().zip(recovered.snapshot.as_ref()) {
+        required.set_snapshot(data_dir.snapshot_path().join(&snapshot.file_name));
+    }
+
     let parts = WriterParts {
         engine,
         purge_through: recovered.purge_through,
         syncs: recovered.syncs,
         data_dir,
+        required: Arc::clone(&required),
         stats: Arc::clone(&stats),
         fatal: fatal.clone(),
     };
     let writer = Writer::start(parts, disk_io)
         .map_err(|error| StartError::Store(format!("the storage thread did not start: {error}")))?;
-    let snapshots = snapshots(writer.clone(), fatal.clone());
+    let snapshots = snapshots(writer.clone(), Arc::clone(&required), fatal.clone());
     let peers = recovered.peers.take();
     let log_store = LogStore::new(recovered, writer, Arc::clone(&stats), fatal.clone());
-    Ok(Opened { log_store, snapshots, peers, stats, fatal })
+    Ok(Opened { log_store, snapshots, peers, stats, required, fatal })
 }
 
 fn open_engine(

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, io};
 
-use kenger_cluster::config::{Compaction, LeaseTimes, StaticMember, Timing};
+use kenger_cluster::config::{Compaction, Founding, LeaseTimes, StaticMember, Timing};
 use kenger_cluster::env::{BoxStream, Entropy, Network, WallClock};
 use kenger_cluster::state::{Command, NodeSpec};
 use kenger_cluster::{
@@ -121,6 +121,8 @@ impl Cluster {
             id: MemberId(id),
             members: members.clone(),
             joins: false,
+            founding: Founding::Immediately,
+            bound_api: None,
             data_dir: directory.path().join(id.to_string()),
             store,
             peer_secret: SECRET.to_vec(),

@@ -229,11 +229,12 @@ async fn a_removed_member_ends_even_if_another_one_has_its_id_now() {
     cluster.stop_all().await;
 }
 
-/// A member with a lost disk whose configured list has only itself starts a cluster of its own, and may get a member 2, too.
+/// A member with a lost disk whose list has only itself founds a cluster while it is cut off, and may get a member 2, too.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_the_id_of_another_cluster_does_not_end() {
     let mut cluster = Cluster::started(3, StoreKind::Redb).await;
     cluster.stop(1).await;
+    cluster.cut_off(1);
     let mut other = Cluster::configured(3, StoreKind::Redb);
     other.links = Arc::clone(&cluster.links);
     other.config(1).members.truncate(1);
@@ -245,11 +246,13 @@ async fn a_member_with_the_id_of_another_cluster_does_not_end() {
     change_members(other.member(1), &add).await;
 
     // Both members of the first cluster try to connect to member 1 all the time.
+    cluster.reconnect();
     for id in [2, 3] {
         let ended = timeout(Duration::from_secs(1), cluster.member(id).failed()).await;
         assert!(ended.is_err(), "member {id}: {}", ended.unwrap());
     }
     register_until_committed(cluster.member(2), 8_000).await;
+    register_until_committed(other.member(1), 8_001).await;
     other.stop_all().await;
     cluster.stop_all().await;
 }

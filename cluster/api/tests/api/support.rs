@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kenger_api::token::{Role, Token, TokenHash};
 use kenger_api::{Api, ApiConfig};
-use kenger_cluster::config::{Compaction, LeaseTimes, StaticMember, Timing};
+use kenger_cluster::config::{Compaction, Founding, LeaseTimes, StaticMember, Timing};
 use kenger_cluster::state::{Command, Schema};
 use kenger_cluster::{Env, Member, MemberConfig, StoreKind};
 use kenger_types::MemberId;
@@ -102,6 +102,8 @@ async fn launch(members: usize, started: usize, options: Options) -> Vec<Server>
             id: own.id,
             members: list.clone(),
             joins: false,
+            founding: Founding::Immediately,
+            bound_api: None,
             data_dir: data_dir.path().to_owned(),
             store: StoreKind::Sled,
             peer_secret: b"a secret of the test's".to_vec(),

@@ -8,7 +8,7 @@ use super::message::StartId;
 use crate::env::Disk;
 use crate::storage::files;
 
-pub(super) const FILE: &str = "starts";
+pub(crate) const FILE: &str = "starts";
 
 /// Most starts in the list. The oldest are forgotten, and a member that remembers a forgotten one refuses
 /// this directory. This is enough for a restart each second for a day while that member is down.

@@ -93,6 +93,7 @@ use crate::error::StartError;
 use crate::fatal::FirstFatalError;
 use crate::raft_types::{Metrics, TypeConfig};
 use crate::storage::{LogStore, Position};
+pub(crate) use history::FILE as STARTS_FILE;
 pub(crate) use message::{Introduction, Refusal, Remembered, StartId};
 use peers::KnownPeers;
 #[cfg(test)]

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::config::{Compaction, LeaseTimes, MemberConfig, StaticMember, StoreKind, Timing};
+use crate::config::{Compaction, Founding, LeaseTimes, MemberConfig, StaticMember, StoreKind, Timing};
 use crate::peer::{
     Admission, BoxAnswer, BoxDecision, Hello, LocalMember, PeerAddress, Peers, Purpose, Request, Response,
     Server, Service,
@@ -38,6 +38,8 @@ impl Process {
             id,
             members: vec![StaticMember { id, peer: "192.0.2.1:5001".into(), api: "192.0.2.1:5000".into() }],
             joins: false,
+            founding: Founding::Immediately,
+            bound_api: None,
             data_dir: directory.to_owned(),
             store: StoreKind::Redb,
             peer_secret: secret.to_vec(),

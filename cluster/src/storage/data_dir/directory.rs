@@ -11,7 +11,9 @@ use super::sync_count::SyncCount;
 use crate::config::StoreKind;
 use crate::env::{Disk, DiskLock};
 use crate::error::StartError;
+use crate::storage::engine::{REDB_FILE, SLED_FILE};
 use crate::storage::files;
+use crate::storage::presence::RequiredFiles;
 
 /// Locked by the process that uses the directory.
 pub(crate) const LOCK_FILE: &str = "store.lock";
@@ -84,13 +86,29 @@ impl DataDir {
     }
 
     /// Creates the file for the number of syncs.
-    pub(crate) fn create_sync_count(&self, syncs: u64) -> io::Result<SyncCount> {
-        SyncCount::create(&*self.disk, &self.path, syncs)
+    pub(crate) fn create_sync_count(
+        &self,
+        syncs: u64,
+        required: &Arc<RequiredFiles>,
+    ) -> io::Result<SyncCount> {
+        SyncCount::create(&*self.disk, &self.path, syncs, Arc::clone(required))
     }
 
     /// Returns a lower bound for the number of times that the engine was synced.
     pub(crate) fn syncs(&self) -> io::Result<u64> {
         SyncCount::read(&*self.disk, &self.path)
+    }
+
+    /// Returns the files that must stay in place. The engine must be open.
+    pub(crate) fn required_files(&self) -> io::Result<RequiredFiles> {
+        let log = match self.kind {
+            StoreKind::Sled => SLED_FILE,
+            StoreKind::Redb => REDB_FILE,
+        };
+        let required = RequiredFiles::new(Arc::clone(&self.disk));
+        required.set_log(self.engine_path().join(log))?;
+        required.add(self.path.join(MANIFEST_FILE));
+        Ok(required)
     }
 
     pub(crate) fn engine_path(&self) -> PathBuf {

@@ -11,6 +11,7 @@
 //!
 //! The folder `peer` keeps two more files there: `identity.json` (`peer/identity.rs`) and `starts`
 //! (`peer/starts/history.rs`). `backup/seed.rs` puts a backup there, and moves everything else to `replaced-N/`.
+//! `membership/founding.rs` may add `claimed` or `duplicate-cluster`.
 
 mod directory;
 mod manifest;

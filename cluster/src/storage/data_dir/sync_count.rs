@@ -14,12 +14,15 @@ use std::sync::Arc;
 
 use crate::codec::{self, Kind};
 use crate::env::{Disk, DiskFile};
+use crate::storage::presence::RequiredFiles;
 
 const FILE: &str = "store.mark";
 
 /// The open file.
-#[derive(Debug)]
-pub(crate) struct SyncCount(Arc<dyn DiskFile>);
+pub(crate) struct SyncCount {
+    file: Arc<dyn DiskFile>,
+    required: Arc<RequiredFiles>,
+}
 
 impl SyncCount {
     /// Returns the count, or 0 if the file is missing or damaged.
@@ -37,8 +40,13 @@ impl SyncCount {
     }
 
     /// Creates the file, or truncates the existing one.
-    pub(super) fn create(disk: &dyn Disk, directory: &Path, syncs: u64) -> io::Result<Self> {
-        let file = Self(disk.create(&directory.join(FILE))?);
+    pub(super) fn create(
+        disk: &dyn Disk,
+        directory: &Path,
+        syncs: u64,
+        required: Arc<RequiredFiles>,
+    ) -> io::Result<Self> {
+        let file = Self { file: disk.create(&directory.join(FILE))?, required };
         file.write(syncs)?;
         Ok(file)
     }
@@ -46,7 +54,7 @@ impl SyncCount {
     /// Writes the count after a sync. It only grows, and larger numbers never need fewer bytes, so the new count
     /// overwrites the old one completely.
     pub(crate) fn write(&self, syncs: u64) -> io::Result<()> {
-        self.0.write_all_at(&codec::encode(Kind::SyncCount, &syncs)?, 0)
+        self.required.write_mark(&self.file, codec::encode(Kind::SyncCount, &syncs)?)
     }
 
     pub(super) fn remove(disk: &dyn Disk, directory: &Path) -> io::Result<()> {

@@ -8,5 +8,5 @@ mod sled;
 mod sled_sync;
 
 pub(super) use log_engine::{EngineOpenError, LogEngine, MetaKey};
-pub(super) use redb::RedbEngine;
-pub(super) use sled::SledEngine;
+pub(super) use redb::{FILE as REDB_FILE, RedbEngine};
+pub(super) use sled::{DATA_FILE as SLED_FILE, SledEngine};

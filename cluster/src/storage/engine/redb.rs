@@ -17,7 +17,7 @@ const LOG: TableDefinition<'static, u64, &'static [u8]> = TableDefinition::new("
 const META: TableDefinition<'static, &'static str, &'static [u8]> = TableDefinition::new("meta");
 /// redb's page cache. A small one is enough, because the log is only read when the store is opened.
 const CACHE_BYTES: usize = 16 << 20;
-const FILE: &str = "log.redb";
+pub(crate) const FILE: &str = "log.redb";
 
 pub(crate) struct RedbEngine {
     /// The operations since the last sync.

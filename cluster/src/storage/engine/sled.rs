@@ -28,7 +28,7 @@ const CACHE_BYTES: u64 = 64 << 20;
 const FLUSH_EVERY_MS: u64 = 500;
 const LOCK_TRIES_MAX: u32 = 250;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
-const DATA_FILE: &str = "db";
+pub(crate) const DATA_FILE: &str = "db";
 const PROBE_KEY: &str = "sync_probe";
 
 const _: () = assert!(META_MAX_BYTES <= VALUE_MAX_BYTES);

@@ -7,7 +7,7 @@ use crate::raft_types::LogId;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotPointer {
-    pub(super) file_name: String,
+    pub(in crate::storage) file_name: String,
     pub(super) length_bytes: u64,
     pub(super) last_log_id: Option<LogId>,
     /// The schema that is needed to read the file. Releases that do not know it cannot read the pointer either.

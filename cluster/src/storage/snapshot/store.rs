@@ -15,6 +15,7 @@ use crate::env::{Disk, DiskIo};
 use crate::storage::engine::MetaKey;
 use crate::storage::fatal::FatalStoreError;
 use crate::storage::files;
+use crate::storage::presence::RequiredFiles;
 use crate::storage::writer::Writer;
 
 /// A copy of the pointer, written after the engine's one is durable. An engine with an older pointer has lost data.
@@ -43,6 +44,7 @@ struct Inner {
     /// Number of temporary files so far, for their names.
     temporaries: AtomicU64,
     writer: Writer,
+    required: Arc<RequiredFiles>,
     fatal: FatalStoreError,
 }
 
@@ -68,6 +70,7 @@ impl Snapshots {
         directory: PathBuf,
         current: Option<CurrentSnapshot>,
         writer: Writer,
+        required: Arc<RequiredFiles>,
         fatal: FatalStoreError,
     ) -> Self {
         let inner = Inner {
@@ -77,6 +80,7 @@ impl Snapshots {
             publishing: tokio::sync::Mutex::new(()),
             temporaries: AtomicU64::new(0),
             writer,
+            required,
             fatal,
         };
         Self { inner: Arc::new(inner) }
@@ -165,7 +169,9 @@ impl Snapshots {
         self.inner.writer.put_meta(MetaKey::Snapshot, pointer.clone()).await?;
         *self.lock_current() = Some(CurrentSnapshot { meta, file: file.clone() });
         let directory = self.inner.directory.clone();
+        let required = Arc::clone(&self.inner.required);
         let confirmed = self.inner.disk_io.run(move |disk| {
+            required.set_snapshot(directory.join(&kept));
             files::replace_file(disk, &directory, CONFIRMED_FILE, &pointer)?;
             remove_others(disk, &directory, Some(&kept), false)
         });

@@ -54,8 +54,8 @@ fn open_memory(disk: &MemoryDisk, directory: &Path) -> Result<Opened, StartError
     let disk_io = DiskIo::native();
     let current =
         Snapshots::load(&*disk_io.disk, &snapshots, recovered.snapshot.as_ref()).map_err(store_error)?;
-    assemble(engine, recovered, None, &disk_io, |writer, fatal| {
-        Snapshots::new(disk_io.clone(), snapshots, current, writer, fatal)
+    assemble(engine, recovered, None, &disk_io, |writer, required, fatal| {
+        Snapshots::new(disk_io.clone(), snapshots, current, writer, required, fatal)
     })
 }
 

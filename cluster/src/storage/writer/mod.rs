@@ -24,6 +24,7 @@ use thread::StorageThread;
 use super::data_dir::DataDir;
 use super::engine::{LogEngine, MetaKey};
 use super::fatal::FatalStoreError;
+use super::presence::RequiredFiles;
 use super::stats::StorageStats;
 use crate::env::{DiskIo, Workers};
 use crate::raft_types::TypeConfig;
@@ -51,6 +52,7 @@ pub(super) struct WriterParts {
     pub(super) syncs: u64,
     /// Stays locked until the engine is closed.
     pub(super) data_dir: Option<DataDir>,
+    pub(super) required: Arc<RequiredFiles>,
     pub(super) stats: Arc<StorageStats>,
     pub(super) fatal: FatalStoreError,
 }

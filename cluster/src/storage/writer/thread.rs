@@ -17,6 +17,7 @@ use crate::codec;
 use crate::storage::data_dir::{DataDir, SyncCount};
 use crate::storage::engine::{LogEngine, MetaKey};
 use crate::storage::fatal::FatalStoreError;
+use crate::storage::presence::RequiredFiles;
 use crate::storage::stats::StorageStats;
 
 /// Limits on the jobs and the bytes of entries that are written before one sync.
@@ -30,6 +31,7 @@ pub(super) const DEFERRED_MAX_DELAY: Duration = Duration::from_millis(250);
 pub(super) struct StorageThread {
     engine: Box<dyn LogEngine>,
     data_dir: Option<DataDir>,
+    required: Arc<RequiredFiles>,
     pub(super) queue: Receiver<Queued>,
     stats: Arc<StorageStats>,
     pub(super) fatal: FatalStoreError,
@@ -60,11 +62,13 @@ pub(super) enum Next {
 
 impl StorageThread {
     pub(super) fn new(parts: WriterParts, queue: Receiver<Queued>) -> io::Result<Self> {
-        let WriterParts { engine, purge_through, syncs, data_dir, stats, fatal } = parts;
-        let sync_count = data_dir.as_ref().map(|data_dir| data_dir.create_sync_count(syncs)).transpose()?;
+        let WriterParts { engine, purge_through, syncs, data_dir, required, stats, fatal } = parts;
+        let sync_count =
+            data_dir.as_ref().map(|data_dir| data_dir.create_sync_count(syncs, &required)).transpose()?;
         Ok(Self {
             engine,
             data_dir,
+            required,
             queue,
             stats,
             fatal,
@@ -129,6 +133,9 @@ impl StorageThread {
     /// Writes `first` and the jobs that are queued behind it. Returns false if the store has failed.
     pub(super) fn write_batch(&mut self, first: Option<Queued>, batch: &mut Batch) -> bool {
         self.guard(|thread| {
+            // A write would hide that the file was truncated.
+            thread.required.check_log()?;
+
             let mut next = first;
             while let Some(queued) = next {
                 batch.jobs += 1;
@@ -242,6 +249,7 @@ impl StorageThread {
         self.syncs += 1;
         self.engine.put_meta(MetaKey::Syncs, &self.syncs.to_be_bytes())?;
         self.engine.sync()?;
+        self.required.check()?;
         if let Some(sync_count) = &self.sync_count {
             sync_count.write(self.syncs)?;
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kenger_api::{Api, ApiConfig};
-use kenger_cluster::config::{Compaction, LeaseTimes, StaticMember, Timing};
+use kenger_cluster::config::{Compaction, Founding, LeaseTimes, StaticMember, Timing};
 use kenger_cluster::env::{Entropy, WallClock, Workers};
 use kenger_cluster::{Env, Member, MemberChange, MemberConfig, MembershipError, StoreKind};
 use kenger_types::MemberId;
@@ -185,6 +185,8 @@ impl Machine {
             id: MemberId(self.0.id),
             members: members.collect(),
             joins: false,
+            founding: Founding::Immediately,
+            bound_api: None,
             data_dir: PathBuf::from(DATA_DIR),
             store: StoreKind::Redb,
             peer_secret: SECRET.to_vec(),

@@ -1,0 +1,164 @@
+//! Saves the state of a member whose data directory is lost while it runs.
+//!
+//! The backup has a name that the next start looks for. Until the data is back in a cluster, that file keeps a
+//! supervisor's restart from serving an empty or outdated registry. Then it is renamed, and never deleted.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter};
+use std::os::unix::fs::MetadataExt;
+use std::path::{self, Path, PathBuf};
+use std::time::Duration;
+
+use kenger_cluster::backup::{self, Backup, BackupFile};
+use kenger_cluster::config::Founding;
+use kenger_cluster::{DirectoryLoss, Env, Member, MemberConfig, StartError};
+use nix::unistd::geteuid;
+use tempfile::NamedTempFile;
+use tokio::time::sleep;
+
+/// Time for a running `rm -rf` to finish, so that it neither deletes the backup nor fails because of it.
+const REMOVAL_WAIT: Duration = Duration::from_millis(500);
+/// Interval between checks whether the member belongs to a cluster again.
+const JOIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Says whether other members had the state, too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    OnlyMember,
+    Replica,
+}
+
+/// The rescue backups of one data directory.
+pub(super) struct Rescue {
+    /// Directories to try, the best one first.
+    directories: Vec<PathBuf>,
+    /// Identifies the data directory, because members may share the other directories.
+    key: String,
+}
+
+impl Rescue {
+    pub(super) fn new(data_dir: &Path, backup_dir: Option<&Path>) -> io::Result<Self> {
+        // Collecting the components drops a trailing slash.
+        let data_dir: PathBuf = path::absolute(data_dir)?.components().collect();
+        // Under systemd and in containers the parent is usually read-only.
+        let directories = [backup_dir, data_dir.parent(), Some(&data_dir), Some(Path::new("/var/tmp"))];
+        let directories = directories.into_iter().flatten().map(Path::to_owned).chain([std::env::temp_dir()]);
+        Ok(Self { directories: directories.collect(), key: backup::directory_key(&data_dir) })
+    }
+
+    /// Saves the state, and returns the message for the operator.
+    pub(super) async fn save(&self, loss: DirectoryLoss) -> String {
+        let DirectoryLoss { reason, backup, member, is_only_voter } = loss;
+        let Some(backup) = backup else {
+            return format!("{reason}. The member had no data yet; start it with an empty data directory");
+        };
+        let source = if is_only_voter { Source::OnlyMember } else { Source::Replica };
+
+        sleep(REMOVAL_WAIT).await;
+        let saved = tokio::task::block_in_place(|| self.write_anywhere(&backup, source));
+        let restore = match saved {
+            Some(path) => restore_instructions(&path),
+            None => "the state could not be saved; restore the latest backup".to_owned(),
+        };
+        match source {
+            Source::OnlyMember => format!("{reason}; {restore}"),
+            Source::Replica => format!(
+                "{reason}. Start the member with an empty data directory and, unless it rejoins automatically, run \
+                 `kengerctl member replace {member}`. In case the other members have lost their data, too: {restore}"
+            ),
+        }
+    }
+
+    fn write_anywhere(&self, backup: &Backup, source: Source) -> Option<PathBuf> {
+        for directory in &self.directories {
+            let path = self.path(directory, source);
+            match write(backup, directory, &path) {
+                Ok(()) => return Some(path),
+                Err(error) => tracing::warn!("cannot save the state in {}: {error}", directory.display()),
+            }
+        }
+        None
+    }
+
+    /// Checks that a start does not discard a rescued state. A replica may start empty to rejoin its cluster,
+    /// but not to found one.
+    pub(super) async fn check_start(&self, config: &mut MemberConfig) -> Result<(), StartError> {
+        let env = Env::system();
+        for (path, source) in self.pending() {
+            // Members with the same `data_dir` on different machines may share `backup_dir`.
+            let rescued = BackupFile::read(&env, &path).ok();
+            let Some(rescued) = rescued.filter(|it| config.joins || it.member() == config.id) else {
+                continue;
+            };
+            if backup::is_superseded(&env, &rescued, &config.data_dir, config.store).await {
+                continue;
+            }
+
+            let reason = format!(
+                "data was lost while the member last ran; {}. To start without that state, delete the file",
+                restore_instructions(&path)
+            );
+            match source {
+                Source::OnlyMember => {
+                    return Err(StartError::DataDir { path: config.data_dir.clone(), reason });
+                }
+                Source::Replica => config.founding = Founding::Never(reason),
+            }
+        }
+        Ok(())
+    }
+
+    /// Renames the backups once the member belongs to a cluster, so that later starts ignore them.
+    pub(super) async fn archive_when_joined(&self, member: &Member) {
+        let env = Env::system();
+        for (path, _) in self.pending() {
+            while member.cluster_id().is_none() {
+                sleep(JOIN_CHECK_INTERVAL).await;
+            }
+            if !BackupFile::read(&env, &path).is_ok_and(|rescued| rescued.member() == member.id()) {
+                continue;
+            }
+
+            let archived = path.with_extension(format!("{}.backup", env.unix_ms()));
+            match fs::rename(&path, &archived) {
+                Ok(()) => tracing::info!(file = %archived.display(), "archived the rescue backup"),
+                Err(error) => tracing::warn!("cannot rename {}: {error}; move it away", path.display()),
+            }
+        }
+    }
+
+    /// Lists the backups that are not archived. Anyone can write to `/tmp`, so only this user's files count.
+    fn pending(&self) -> Vec<(PathBuf, Source)> {
+        let is_own = |path: &Path| {
+            fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.uid() == geteuid().as_raw())
+        };
+        let candidates = self.directories.iter().flat_map(|directory| {
+            [Source::OnlyMember, Source::Replica].map(|source| (self.path(directory, source), source))
+        });
+        candidates.filter(|(path, _)| is_own(path)).collect()
+    }
+
+    fn path(&self, directory: &Path, source: Source) -> PathBuf {
+        let suffix = if source == Source::Replica { "-replica" } else { "" };
+        directory.join(format!("kenger-rescue-{}{suffix}.backup", self.key))
+    }
+}
+
+fn restore_instructions(backup: &Path) -> String {
+    format!(
+        "the state is saved as a backup. Run `kenger restore {}` with the settings of the member, then start it",
+        backup.display()
+    )
+}
+
+/// Writes a file durably and readable only by its owner. Never overwrites one, and follows no symbolic link.
+fn write(backup: &Backup, directory: &Path, path: &Path) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    let mut writer = BufWriter::new(NamedTempFile::new_in(directory)?);
+    backup.write_to(&mut writer)?;
+
+    let file = writer.into_inner()?;
+    file.as_file().sync_all()?;
+    file.persist_noclobber(path)?;
+    File::open(directory)?.sync_all()
+}
