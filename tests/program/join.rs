@@ -1,45 +1,62 @@
 //! Members that join a running cluster with `--join`.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::run::Running;
-use crate::support::{EXIT_IO, EXIT_UNAVAILABLE, TOKEN, eventually, free_address, kenger, text};
+use crate::support::{Cluster, EXIT_IO, EXIT_UNAVAILABLE, TOKEN, eventually, free_address, kenger, text};
+
+pub(crate) const SECRET: &str = "the secret of all members";
 
 /// The addresses and the data directory of a member.
-struct Place {
-    api: SocketAddr,
-    peer: SocketAddr,
-    directory: TempDir,
+pub(crate) struct Place {
+    pub(crate) api: SocketAddr,
+    pub(crate) peer: SocketAddr,
+    pub(crate) directory: TempDir,
 }
 
 impl Place {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { api: free_address(), peer: free_address(), directory: TempDir::new().unwrap() }
     }
 
-    fn start(&self, secret: &str, join: Option<&Place>) -> Running {
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        self.directory.path().join("data")
+    }
+
+    /// Returns `kenger TASK` with the settings of this member, but without a peer secret.
+    pub(crate) fn command(&self, task: &str) -> Command {
         let mut command = kenger();
-        command.args([
-            "serve",
-            "--listen-api",
-            &self.api.to_string(),
-            "--listen-peer",
-            &self.peer.to_string(),
-        ]);
-        command.arg("--data-dir").arg(self.directory.path().join("data"));
-        command.env("KENGER_TOKEN", TOKEN).env("KENGER_PEER_SECRET", secret);
+        command.args([task, "--listen-api", &self.api.to_string(), "--listen-peer", &self.peer.to_string()]);
+        command.arg("--data-dir").arg(self.data_dir()).env("KENGER_TOKEN", TOKEN);
+        command
+    }
+
+    pub(crate) fn start(&self, secret: &str, join: Option<&Place>) -> Running {
+        let mut command = self.command("serve");
+        command.env("KENGER_PEER_SECRET", secret);
         if let Some(other) = join {
             command.args(["--join", &format!("http://{}", other.api)]);
         }
         Running::start(command)
     }
 
+    /// Waits until this member's cluster has `count` members, all of which vote and respond.
+    pub(crate) async fn wait_for_voters(&self, count: usize) {
+        eventually("all members vote", async || {
+            let Some(Value::Array(members)) = self.ctl("member list") else { return false };
+            members.len() == count
+                && members.iter().all(|it| it["voter"] == true && it["role"] != "unreachable")
+        })
+        .await;
+    }
+
     /// Runs `kenger ctl LINE` with this member. Returns its JSON if it succeeds.
-    fn ctl(&self, line: &str) -> Option<Value> {
+    pub(crate) fn ctl(&self, line: &str) -> Option<Value> {
         let mut command: Command = kenger();
         command.arg("ctl").args(line.split(' ')).args(["-o", "json"]);
         let output = command
@@ -118,4 +135,34 @@ async fn a_member_with_a_lost_directory_joins_again_and_one_of_another_cluster_d
     let mut wrong = other.start(secret, Some(&first));
     wrong.line("`join` names members of another one");
     assert_eq!(wrong.exit_code(), Some(EXIT_IO));
+}
+
+#[tokio::test]
+async fn members_that_join_simultaneously_all_vote() {
+    let first = Place::new();
+    let others = [(); 4].map(|()| Place::new());
+    // They all wait for the founder, and then see the same free id.
+    let _joining = others.each_ref().map(|other| other.start(SECRET, Some(&first)));
+    let _founder = first.start(SECRET, None);
+    first.wait_for_voters(5).await;
+}
+
+#[tokio::test]
+async fn a_replacement_on_another_machine_updates_both_addresses_despite_an_outdated_member_list() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.kill(3);
+
+    let new = Place::new();
+    let old_list =
+        [1, 2, 3].map(|id| format!("{id}={}@{}", cluster.peer_address(id), cluster.api_address(id)));
+    let mut command = new.command("serve");
+    command.args(["--member-id", "3", "--members", &old_list.join(",")]);
+    command.env("KENGER_PEER_SECRET", jepsen_tests::harness::Settings::default().peer_secret);
+    let _replacement = Running::start(command);
+    let replace = format!("member replace 3 --peer {}", new.peer);
+    eventually("the member is replaced", async || cluster.ctl(&replace).await.0 == 0).await;
+
+    let members = cluster.json("member list").await;
+    assert_eq!(members[2]["peer"], new.peer.to_string());
+    assert_eq!(members[2]["api"], new.api.to_string());
 }

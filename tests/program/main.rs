@@ -8,9 +8,11 @@ mod gateway;
 mod hostile_clients;
 mod join;
 mod kengerctl;
+mod lost_directory;
 mod recovery;
 mod run;
 mod settings;
 mod signals;
+mod silent_address;
 
 mod support;

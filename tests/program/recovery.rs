@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
+use jepsen_tests::harness::Settings;
 use tokio::process::Command;
 
 use crate::gateway::{Gateway, serves};
@@ -25,7 +27,9 @@ fn service(cluster: &Cluster, version: &str) -> Command {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateways_and_services_follow_a_cluster_that_was_restored_from_a_backup() {
-    let mut cluster = Cluster::start(3).await;
+    // The service notices the restore at its next heartbeat, whose interval follows from the TTL.
+    let settings = Settings { members: 3, node_ttl: Duration::from_secs(15), ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await;
     let listener = free_address();
     let _gateway = Gateway::start(&cluster, listener).await;
     cluster.json("config set colour blue").await;
@@ -154,13 +158,4 @@ async fn the_doctor_finds_members_that_do_not_answer_and_a_wrong_secret() {
             && output.contains("the peer secret; if it was removed"),
         "{output}"
     );
-}
-
-#[tokio::test]
-async fn a_member_whose_data_directory_is_removed_ends() {
-    let mut cluster = Cluster::start(1).await;
-    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
-    let (status, log) = cluster.wait_for_exit(1, PATIENCE).await;
-    assert_eq!(status.code(), Some(EXIT_IO), "{log}");
-    assert!(log.contains("was removed while the member ran"), "{log}");
 }

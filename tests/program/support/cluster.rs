@@ -31,10 +31,11 @@ impl DerefMut for Cluster {
 impl Cluster {
     /// Starts members with the ids from 1 to `members`, and waits until each is ready.
     pub(crate) async fn start(members: u64) -> Self {
-        Self(
-            harness::Cluster::start(Settings { members, token: TOKEN.to_owned(), ..Settings::default() })
-                .await,
-        )
+        Self::start_with(Settings { members, ..Settings::default() }).await
+    }
+
+    pub(crate) async fn start_with(settings: Settings) -> Self {
+        Self(harness::Cluster::start(Settings { token: TOKEN.to_owned(), ..settings }).await)
     }
 
     pub(crate) fn endpoints(&self) -> Vec<String> {
