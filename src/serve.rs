@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use kenger_api::token::Token;
 use kenger_api::{Api, ApiConfig};
-use kenger_cluster::{Env, FatalError, Member, MemberConfig, StartError};
+use kenger_cluster::{Env, FatalError, Member, MemberConfig, StartError, normalize_secret};
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::signal::unix::Signal;
@@ -105,7 +105,7 @@ async fn run(mut config: ServeConfig, control: Control, reload: Reload) -> Resul
         match server.run_member(stop.child_token(), &mut hangup).await? {
             Ended::Stopped => return Ok(()),
             Ended::IdTaken => {
-                tracing::info!("another member has taken the same id; joining with the next one")
+                tracing::info!("another member has taken the same id; joining with the next one");
             }
         }
     }
@@ -261,7 +261,12 @@ impl Reload {
 /// Accepts members that know the peer secret, so that they can ask to join. Without tokens, all clients are accepted.
 fn accept_members(api: &mut ApiConfig, peer_secret: &[u8]) {
     if !api.tokens.is_empty() {
-        api.tokens.push(Token::for_members(peer_secret).into());
+        let normalized = normalize_secret(peer_secret);
+        api.tokens.push(Token::for_members(&normalized).into());
+        // Members of release 0.3 derive their token from the verbatim secret.
+        if normalized != peer_secret {
+            api.tokens.push(Token::for_members(peer_secret).into());
+        }
     }
 }
 

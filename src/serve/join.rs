@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use kenger_api::token;
 use kenger_cluster::config::StaticMember;
-use kenger_cluster::{Env, FatalError, Member, MemberConfig};
-use kenger_sdk::{Client, Endpoint, Error};
+use kenger_cluster::{Env, FatalError, Member, MemberConfig, normalize_secret};
+use kenger_sdk::{Answer, Client, Endpoint, Error};
 use kenger_types::cluster::{
     ClusterStatus, MemberAdd, MemberProgress, MemberReplace, MemberStatus, MemberStep,
 };
@@ -18,7 +18,7 @@ use super::ServeError;
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Join {
-    client: Client,
+    clients: Clients,
     id: MemberId,
     /// The address at which the other members reach this one.
     peer: String,
@@ -47,17 +47,13 @@ pub(super) enum Joined {
 impl Join {
     /// Decides the id of this member. A new member also gets the list of the others. Waits until the cluster answers.
     pub(super) async fn prepare(cluster: &[Endpoint], member: &mut MemberConfig) -> Result<Self, ServeError> {
-        let client = Client::builder()
-            .endpoints(cluster.iter().map(Endpoint::to_string))
-            .token(token::of_members(&member.peer_secret))
-            .build()
-            .map_err(|error| ServeError::Join(error.to_string()))?;
+        let mut clients = Clients::new(cluster, &member.peer_secret)?;
         let peer = member.members.first().map(|own| own.peer.clone()).unwrap_or_default();
         let mut others = Vec::new();
         let (id, way) = match Member::joined_as(&Env::system(), &member.data_dir)? {
             Some((id, _)) => (id, Way::Return),
             None => {
-                others = members(&client).await?;
+                others = members(&mut clients).await?;
                 let highest = others.iter().map(|other| other.id.0).max().unwrap_or(0);
                 let lost =
                     others.iter().position(|other| other.peer == peer).map(|place| others.remove(place));
@@ -68,17 +64,17 @@ impl Join {
         member.members.iter_mut().for_each(|own| own.id = id);
         let listed = |MemberStatus { id, peer, api, .. }| StaticMember { id, peer, api };
         member.members.extend(others.into_iter().map(listed));
-        Ok(Self { client, id, peer, way })
+        Ok(Self { clients, id, peer, way })
     }
 
     /// Asks the cluster to add this member, until it votes.
     ///
     /// # Errors
     /// The data directory belongs to another cluster.
-    pub(super) async fn until_voting(self, member: &Member) -> Result<Joined, ServeError> {
+    pub(super) async fn until_voting(mut self, member: &Member) -> Result<Joined, ServeError> {
         let mut logged = String::new();
         loop {
-            let state = match self.client.cluster_status().await {
+            let state = match self.clients.cluster_status().await {
                 Ok(status) => match self.advance(&status.data, member).await? {
                     ControlFlow::Break(joined) => return Ok(joined),
                     ControlFlow::Continue(state) => state,
@@ -132,20 +128,51 @@ impl Join {
 
     async fn step(&self) -> Result<MemberProgress, Error> {
         let (id, peer) = (self.id, self.peer.clone());
+        let client = &self.clients.current;
         let answer = match self.way {
-            Way::Add => self.client.member_add(&MemberAdd { id, peer, learner: false }).await?,
-            Way::Replace => self.client.member_replace(&MemberReplace { id, peer: Some(peer) }).await?,
-            Way::Return => self.client.member_promote(id).await?,
+            Way::Add => client.member_add(&MemberAdd { id, peer, learner: false }).await?,
+            Way::Replace => client.member_replace(&MemberReplace { id, peer: Some(peer) }).await?,
+            Way::Return => client.member_promote(id).await?,
         };
         Ok(answer.data)
     }
 }
 
+/// A client for each form of the peer secret: members of release 0.3 accept only the verbatim one.
+struct Clients {
+    current: Client,
+    fallback: Client,
+}
+
+impl Clients {
+    fn new(cluster: &[Endpoint], secret: &[u8]) -> Result<Self, ServeError> {
+        let client = |secret: &[u8]| {
+            Client::builder()
+                .endpoints(cluster.iter().map(Endpoint::to_string))
+                .token(token::of_members(secret))
+                .build()
+                .map_err(|error| ServeError::Join(error.to_string()))
+        };
+        Ok(Self { current: client(&normalize_secret(secret))?, fallback: client(secret)? })
+    }
+
+    /// Returns the status, and switches clients if the cluster rejects the current one.
+    async fn cluster_status(&mut self) -> Result<Answer<ClusterStatus>, Error> {
+        match self.current.cluster_status().await {
+            Err(error) if error.code() == Some(ErrorCode::Unauthenticated) => {
+                std::mem::swap(&mut self.current, &mut self.fallback);
+                self.current.cluster_status().await
+            }
+            result => result,
+        }
+    }
+}
+
 /// Lists the members of the cluster, as soon as one answers.
-async fn members(client: &Client) -> Result<Vec<MemberStatus>, ServeError> {
+async fn members(clients: &mut Clients) -> Result<Vec<MemberStatus>, ServeError> {
     let mut logged = String::new();
     loop {
-        match client.cluster_status().await {
+        match clients.cluster_status().await {
             Ok(status) if status.data.cluster_id.is_some() => return Ok(status.data.members),
             Ok(_) => {}
             Err(error @ Error::Refused { .. }) if error.code() == Some(ErrorCode::Unauthenticated) => {

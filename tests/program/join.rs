@@ -166,3 +166,12 @@ async fn a_replacement_on_another_machine_updates_both_addresses_despite_an_outd
     assert_eq!(members[2]["peer"], new.peer.to_string());
     assert_eq!(members[2]["api"], new.api.to_string());
 }
+
+#[tokio::test]
+async fn a_byte_order_mark_or_newline_in_the_secret_does_not_keep_a_member_out() {
+    let [first, second] = [Place::new(), Place::new()];
+    let _founder = first.start("\u{feff}the secret of all members", None);
+    eventually("the first member serves", async || first.ctl("ns add before").is_some()).await;
+
+    second.start("the secret of all members\r\n", Some(&first)).line("this member votes");
+}
