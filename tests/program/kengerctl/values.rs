@@ -19,6 +19,9 @@ async fn flags_accept_the_syntax_of_settings() {
 
     let (code, out, err) = cluster.ctl("node list web --status Online -o JSON").await;
     assert!(code == 0 && out.contains("\"team\""), "{out}{err}");
+
+    let (code, _, err) = cluster.ctl("member add 2 127.0.0.1").await;
+    assert!(code == 65 && err.contains("the port is missing"), "{code} {err}");
 }
 
 #[tokio::test]

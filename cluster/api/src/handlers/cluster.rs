@@ -8,10 +8,10 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use kenger_cluster::MemberChange;
 use kenger_cluster::state::{Command, Output};
-use kenger_types::ErrorCode;
 use kenger_types::cluster::{
     ClusterReplaces, Health, MemberAdd, MemberReplace, MemberSelect, TransferLeader,
 };
+use kenger_types::{ErrorCode, parse};
 use serde::Serialize;
 
 use crate::access::Caller;
@@ -61,6 +61,7 @@ pub(crate) async fn add_member(
     caller: Caller,
     Json(MemberAdd { id, peer, learner }): Json<MemberAdd>,
 ) -> Result<Response, HttpError> {
+    let peer = peer_address(&peer)?;
     change_members(&api, &caller, MemberChange::Add { id, peer, learner }).await
 }
 
@@ -85,7 +86,15 @@ pub(crate) async fn replace_member(
     caller: Caller,
     Json(MemberReplace { id, peer }): Json<MemberReplace>,
 ) -> Result<Response, HttpError> {
+    let peer = peer.as_deref().map(peer_address).transpose()?;
     change_members(&api, &caller, MemberChange::Replace { id, peer }).await
+}
+
+/// Validates `HOST:PORT`. The spelling is kept, because members compare it with their settings.
+fn peer_address(text: &str) -> Result<String, HttpError> {
+    parse::host_port(text)
+        .map_err(|error| HttpError::invalid("peer", format!("{text:?} is not HOST:PORT: {error}")))?;
+    Ok(parse::trim(text).to_owned())
 }
 
 pub(crate) async fn transfer_leader(
