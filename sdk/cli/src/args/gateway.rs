@@ -17,9 +17,9 @@ Example: kengerctl gateway list"
     List,
     /// Remove a dead gateway, so that --wait and `node drain` no longer wait for it
     #[command(after_help = "\
-A gateway that was killed stays in the list for ten minutes, because the registry cannot tell it from
-one that is partitioned and still forwards requests. Make sure that it has stopped. A gateway that
-responds to the registry is not removed, and one that reports again reappears.
+A gateway that was killed stays in the list for ten minutes, because the registry cannot tell it
+from one that is partitioned and still forwards requests. Make sure that it has stopped. A gateway
+that responds to the registry is not removed, and one that reports again reappears.
 
 Example: kengerctl gateway forget edge-1:8081")]
     Forget {
