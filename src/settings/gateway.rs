@@ -63,7 +63,7 @@ impl Program for Gateway {
         r.group("Nodes");
         config.node_networks = r
             .setting("node_networks")
-            .help("Networks that nodes may be in, separated by commas, such as 10.0.0.0/8,fd00::/8")
+            .help("Allowed node networks, comma-separated, such as 10.0.0.0/8,fd00::/8")
             .default_text("all")
             .list("LIST", parse);
         config.health = health(r, &config.health);
@@ -73,21 +73,21 @@ impl Program for Gateway {
         r.group("Limits");
         config.workers = r
             .setting("workers")
-            .help("Threads that serve requests")
-            .default_text("one for each core")
+            .help("Number of worker threads")
+            .default_text("one per CPU core")
             .number(1..=WORKERS_MAX, config.workers);
         config.connections_max = r
             .setting("connections_max")
-            .help("Most connections of clients. The limit of open files may allow fewer")
+            .help("Maximum number of client connections. The open file limit may lower it")
             .number(1..=CONNECTIONS_MAX, config.connections_max);
         let client = &mut config.proxy.client;
         client.header_bytes_max = r
             .setting("header_bytes_max")
-            .help("Largest head of a request or a response, in bytes")
+            .help("Maximum size of the headers of a request or response, including the start line")
             .size(HEADER_BYTES, client.header_bytes_max);
         client.header_lines_max = r
             .setting("header_lines_max")
-            .help("Most header lines of a request or a response")
+            .help("Maximum number of headers in a request or response")
             .number(HEADER_LINES, client.header_lines_max);
         config.proxy.upstream.header_bytes_max = client.header_bytes_max;
         config.proxy.upstream.header_lines_max = client.header_lines_max;
@@ -107,8 +107,8 @@ fn listeners(r: &mut Reader) -> Vec<ListenerConfig> {
     let listeners = r
         .setting("listen")
         .help(
-            "Address to listen on, and the namespace whose nodes serve its requests. The flag can be \
-             repeated. In the file also as tables [[listen]] with address and namespace",
+            "Address to listen on, and the namespace that serves its requests. The flag can be repeated. \
+             The file also accepts [[listen]] tables with address and namespace",
         )
         .formerly("listeners")
         .tables(|ListenerTable { address, namespace }| format!("{address}={namespace}"))
@@ -131,7 +131,7 @@ fn listeners(r: &mut Reader) -> Vec<ListenerConfig> {
 fn registry(r: &mut Reader, config: &mut Config) {
     let endpoints = r
         .setting("registry")
-        .help("API addresses of the members, separated by commas, such as http://192.0.2.1:5000")
+        .help("Comma-separated API addresses of the members, such as http://192.0.2.1:5000")
         .default_text(&config.registry.endpoints.join(","))
         .list("LIST", |text| {
             text.parse::<Endpoint>().map(|_| text.to_owned()).map_err(|error| error.to_string())
@@ -153,10 +153,10 @@ fn registry(r: &mut Reader, config: &mut Config) {
     let file = r
         .setting("cache_file")
         .help(
-            "File for the last known state of the registry, for a start while no member answers; off for \
-             none",
+            "File that caches the registry state, for starting while no member is reachable; off disables \
+             it",
         )
-        .default_text("kenger-gateway-IP-PORT.cache, after the first listener")
+        .default_text("kenger-gateway-IP-PORT.cache, named after the first listener")
         .or(default_file, "FILE", |text| match text {
             "" => Err("must not be empty; off turns the cache off".to_owned()),
             path => Ok(path.to_owned()),
@@ -169,27 +169,29 @@ fn registry(r: &mut Reader, config: &mut Config) {
 
 fn health(r: &mut Reader, default: &HealthConfig) -> HealthConfig {
     let health = HealthConfig {
-        is_on: r.setting("health_checks").help("Check each node regularly, by HTTP").switch(default.is_on),
+        is_on: r.setting("health_checks").help("Enable active HTTP health checks").switch(default.is_on),
         interval: r
             .setting("health_interval")
-            .help("Time from one check of a node to the next")
+            .help("Interval between health checks of a node")
             .time(TIMES, default.interval),
-        timeout: r.setting("health_timeout").help("Longest time for a check").time(TIMES, default.timeout),
+        timeout: r.setting("health_timeout").help("Health check timeout").time(TIMES, default.timeout),
         expected_status: r
             .setting("health_expected_status")
             .help("HTTP status of a healthy node")
             .number(200..=599, default.expected_status),
         rise: r
             .setting("health_rise")
-            .help("Passed checks in a row that make a node healthy")
+            .help("Consecutive successful checks that mark a node healthy")
             .number(1..=100, default.rise),
         fall: r
             .setting("health_fall")
-            .help("Failed checks in a row that make a node unhealthy. A refused connection does so at once")
+            .help("Consecutive failed checks that mark a node unhealthy. A refused connection does so \
+                 immediately")
             .number(1..=100, default.fall),
         panic_percent: r
             .setting("health_panic_percent")
-            .help("Percentage of healthy weight in a namespace below which unhealthy nodes get requests, too")
+            .help("Panic threshold: percentage of healthy weight in a namespace below which unhealthy nodes \
+                 also receive requests")
             .percent(default.panic_percent),
         ejection_time: r
             .setting("health_ejection_time")
@@ -197,7 +199,7 @@ fn health(r: &mut Reader, default: &HealthConfig) -> HealthConfig {
             .time(Duration::ZERO..=*TIMES.end(), default.ejection_time),
         slow_start: r
             .setting("slow_start")
-            .help("Time until a node that joins others gets its full share of requests; 0s for at once")
+            .help("Time over which a new node ramps up to its full share of requests; 0s disables slow start")
             .time(Duration::ZERO..=*TIMES.end(), default.slow_start),
     };
     if health.timeout > health.interval {
@@ -216,9 +218,9 @@ fn proxy(r: &mut Reader, config: &mut ProxyConfig) {
     client.forwarded = r
         .setting("forwarded")
         .help(
-            "X-Forwarded-* headers of clients: append adds the client's address to X-Forwarded-For and \
-             replaces the others; keep passes all on, for a gateway behind another proxy; replace replaces \
-             all",
+            "Handling of incoming X-Forwarded-* headers: append adds the client address to X-Forwarded-For \
+             and replaces the others; keep forwards them all, for a gateway behind another proxy; replace \
+             replaces them all",
         )
         .choice(
             &[
@@ -230,41 +232,38 @@ fn proxy(r: &mut Reader, config: &mut ProxyConfig) {
         );
     upstream.attempts_max = r
         .setting("attempts_max")
-        .help("Most nodes that one request is sent to. Refused connections do not count")
+        .help("Maximum number of nodes that one request is sent to. Refused connections do not count")
         .number(1..=ATTEMPTS_MAX, upstream.attempts_max);
     upstream.connect_timeout = r
         .setting("connect_timeout")
-        .help("Longest time to connect to a node")
+        .help("Timeout for connecting to a node")
         .time(TIMES, upstream.connect_timeout);
     upstream.response_timeout = r
         .setting("response_timeout")
-        .help("Longest time without progress in an exchange with a node")
+        .help("Timeout for an exchange with a node that makes no progress")
         .time(TIMES, upstream.response_timeout);
     client.header_timeout = r
         .setting("client_header_timeout")
-        .help(
-            "Longest time for the head of a request, and longest life of an idle connection of a \
-             client",
-        )
+        .help("Timeout for reading request headers, and idle timeout of client connections")
         .time(TIMES, client.header_timeout);
     client.io_timeout = r
         .setting("client_io_timeout")
-        .help("Time after which a client that accepts no data is disconnected")
+        .help("Timeout for sending to a client that accepts no data")
         .time(TIMES, client.io_timeout);
     client.tunnel_idle_timeout = r
         .setting("tunnel_idle_timeout")
-        .help("Time after which a WebSocket or another tunnel without data is closed")
+        .help("Idle timeout of WebSockets and other tunnels")
         .time(TIMES, client.tunnel_idle_timeout);
     upstream.idle_per_node_max = r
         .setting("pool_idle_per_node")
-        .help("Most idle connections of each worker to a node")
+        .help("Maximum number of idle connections per worker and node")
         .number(0..=10_000, upstream.idle_per_node_max);
     upstream.idle_timeout = r
         .setting("pool_idle_timeout")
-        .help("Time after which an idle connection to a node is closed")
+        .help("Idle timeout of pooled connections to nodes")
         .time(TIMES, upstream.idle_timeout);
     config.shutdown_grace = r
         .setting("shutdown_grace")
-        .help("Longest time for unfinished requests when the gateway stops")
+        .help("Timeout for in-flight requests during graceful shutdown")
         .time(TIMES, config.shutdown_grace);
 }

@@ -33,14 +33,14 @@ pub(super) fn read(r: &mut Reader) -> LogConfig {
     LogConfig {
         format: r
             .setting("log_format")
-            .help("Format of the log on standard error: text for people, json for programs")
+            .help("Format of the log on standard error: text or json")
             .or_variable("KENGER_LOG_FORMAT")
             .choice(&[("text", LogFormat::Text), ("json", LogFormat::Json)], default.format),
         filter: r
             .setting("log_level")
             .help(
-                "Lowest level of messages in the log: off, error, warn, info, debug or trace. Modules \
-                 can have levels of their own: info,kenger_cluster=debug",
+                "Log level: off, error, warn, info, debug or trace. Levels can be set per module: \
+                 info,kenger_cluster=debug",
             )
             .or_variable("KENGER_LOG_LEVEL")
             .or(default.filter, "LEVEL", filter),

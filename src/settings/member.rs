@@ -68,33 +68,29 @@ impl Program for Member {
         r.group("Cluster");
         let id = r
             .setting("member_id")
-            .help(
-                "Number of this member, from 1, different for each member. A cluster of one member needs \
-                 none",
-            )
+            .help("Unique id of this member, starting at 1. Optional in a single-member cluster")
             .optional("N", address::member_id);
         let members = r
             .setting("members")
             .help(
-                "All members of the cluster, the same list on each: 1, 3 or 5 of ID=PEER@API, \
-                 separated by commas. PEER is the HOST:PORT for other members, API the HOST:PORT for \
-                 clients. In the file also as tables [[members]] with id, peer and api. A cluster of \
-                 one member needs none",
+                "All 1, 3 or 5 members as comma-separated ID=PEER@API, identical on every member. PEER is \
+                 the HOST:PORT for other members, API the HOST:PORT for clients. The file also accepts \
+                 [[members]] tables with id, peer and api. Optional in a single-member cluster",
             )
             .tables(MemberTable::text)
             .list("LIST", address::member);
         let join = r
             .setting("join")
             .help(
-                "Join a running cluster, which decides `member_id` and `members`: API addresses of some of its \
-                 members, separated by commas, such as http://192.0.2.1:5000. A member that has joined \
-                 keeps its id",
+                "Join a running cluster through these comma-separated API addresses, such as \
+                 http://192.0.2.1:5000. The cluster assigns `member_id` and `members`, and the member keeps \
+                 its id afterwards",
             )
             .list("LIST", parse);
         let advertise = r
             .setting("advertise")
             .help("Host name or address at which other machines reach this member, if `members` is not given")
-            .default_text("that of listen_peer and listen_api")
+            .default_text("the hosts of listen_peer and listen_api")
             .optional("HOST", parse);
         let listen_peer = r.setting("listen_peer").help("Address to listen on for other members").or(
             "127.0.0.1:5001".to_owned(),
@@ -148,15 +144,13 @@ fn secrets(r: &mut Reader) -> (Option<String>, Option<String>) {
     let secret = r
         .setting("peer_secret")
         .help(
-            "Secret with which members authenticate each other: 16 bytes or more, the same on each. \
-             Other processes of the machine can see a flag: prefer a file or the variable",
+            "Shared secret that authenticates members to each other, at least 16 bytes. Flags are visible \
+             to other processes: prefer the variable or a file",
         )
         .secret()
         .optional("SECRET", non_empty);
-    let secret_file = r
-        .setting("peer_secret_file")
-        .help("File with the peer secret. White space around it is ignored")
-        .optional("FILE", non_empty);
+    let secret_file =
+        r.setting("peer_secret_file").help("File that contains the peer secret").optional("FILE", non_empty);
     (secret, secret_file)
 }
 
@@ -179,7 +173,7 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
     let (mut written, token_file) = tokens::read(r);
     let is_open = r
         .setting("insecure_no_auth")
-        .help("Accept all clients without a token and all peers without a secret, only for trying out")
+        .help("Disable authentication of clients and peers, for evaluation only")
         .reloaded()
         .switch(false);
     let metrics_without_token = r
@@ -209,29 +203,26 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
 }
 
 fn registration(r: &mut Reader) -> RegistrationLimits {
-    r.group("Limits for tokens of the role register");
+    r.group("Limits for register tokens");
     let hosts = r
         .setting("register_hosts")
         .help(
-            "Hosts that nodes may have: networks, addresses and names, separated by commas, such as \
+            "Allowed node hosts: comma-separated networks, addresses and names, such as \
              10.0.0.0/8,web.example,*.svc.example",
         )
         .default_text("all")
         .reloaded()
         .list("LIST", parse);
-    let weight_max = r
-        .setting("register_weight_max")
-        .help("Highest weight of a node")
-        .reloaded()
-        .number(0..=WEIGHT_MAX, 1_000);
+    let weight_max =
+        r.setting("register_weight_max").help("Maximum node weight").reloaded().number(0..=WEIGHT_MAX, 1_000);
     let nodes_max = r
         .setting("register_nodes_max")
-        .help("Most nodes in a namespace")
+        .help("Maximum number of nodes per namespace")
         .reloaded()
         .number(0..=u64::MAX, 10_000);
     let metadata_bytes_max = r
         .setting("register_metadata_bytes_max")
-        .help("Most metadata of all nodes in a namespace together, in bytes")
+        .help("Maximum total size of node metadata per namespace")
         .reloaded()
         .size(0..=u64::MAX, 4 << 20);
     let weight_max = Weight::try_from(i64::from(weight_max)).unwrap_or(Weight::MAX);
@@ -242,7 +233,7 @@ fn storage(r: &mut Reader) -> (PathBuf, StoreKind, Compaction, usize) {
     r.group("Storage");
     let data_dir = r
         .setting("data_dir")
-        .help("Directory for all data of this member, on a local disk. Each member needs its own")
+        .help("Data directory, on a local disk. Members cannot share one")
         .optional("DIR", non_empty);
     if data_dir.is_none() {
         r.wrong("data_dir", "is needed: the directory for all data of this member");
@@ -255,17 +246,17 @@ fn storage(r: &mut Reader) -> (PathBuf, StoreKind, Compaction, usize) {
     let compaction = Compaction {
         snapshot_after_entries: r
             .setting("snapshot_after_entries")
-            .help("Log entries after which a snapshot is taken")
+            .help("Number of log entries between snapshots")
             .number(1..=SNAPSHOT_ENTRIES_MAX, default.snapshot_after_entries),
         keep_entries: r
             .setting("snapshot_keep_entries")
-            .help("Log entries that are kept after a snapshot, for members that are a little behind")
+            .help("Number of log entries retained after a snapshot, for lagging members")
             .number(0..=SNAPSHOT_ENTRIES_MAX, default.keep_entries),
         ..default
     };
     let feed_ring = r
         .setting("feed_ring")
-        .help("Revisions of the change feed that are kept in memory, for subscribers that reconnect")
+        .help("Number of change feed revisions retained in memory, for reconnecting subscribers")
         .number(1..=FEED_RING_MAX, 8_192);
     (data_dir.unwrap_or_default().into(), store, compaction, feed_ring)
 }
@@ -274,12 +265,12 @@ fn backups(r: &mut Reader) -> Option<Schedule> {
     r.group("Backups");
     let directory = r
         .setting("backup_dir")
-        .help("Write backups of the whole state to this directory. Members may share it")
+        .help("Directory for periodic full backups; off disables them. Members may share it")
         .optional("DIR", non_empty);
-    let interval = r.setting("backup_interval").help("Time between two backups").time(BACKUP_INTERVALS, DAY);
+    let interval = r.setting("backup_interval").help("Interval between backups").time(BACKUP_INTERVALS, DAY);
     let keep = r
         .setting("backup_keep")
-        .help("Backups of this member that are kept. Older ones are removed")
+        .help("Number of backups to retain per member. Older ones are deleted")
         .number(1..=BACKUPS_MAX, 7);
     let directory = directory.filter(|directory| !is_off(directory));
     directory.map(|directory| Schedule { directory: directory.into(), interval, keep })
@@ -290,15 +281,15 @@ fn times(r: &mut Reader) -> (Timing, LeaseTimes) {
     let default = Timing::default();
     let heartbeat = r
         .setting("heartbeat_interval")
-        .help("Time between two heartbeats of the leader to the other members")
+        .help("Interval between Raft heartbeats from the leader")
         .time(RAFT_TIMES, default.heartbeat_interval);
     let min = r
         .setting("election_timeout_min")
-        .help("Shortest time without a heartbeat after which a member stands for election")
+        .help("Minimum time without a Raft heartbeat before a member starts an election")
         .time(RAFT_TIMES, default.election_timeout_min);
     let max = r
         .setting("election_timeout_max")
-        .help("Longest time without a heartbeat after which a member stands for election")
+        .help("Maximum time without a Raft heartbeat before a member starts an election")
         .time(RAFT_TIMES, default.election_timeout_max);
     if heartbeat * HEARTBEATS_PER_ELECTION_TIMEOUT > min {
         let what =
@@ -320,8 +311,8 @@ fn times(r: &mut Reader) -> (Timing, LeaseTimes) {
     let ttl = r
         .setting("node_ttl")
         .help(
-            "Time without a heartbeat after which a node is offline. A node can ask for another time when \
-             it registers",
+            "Time without a heartbeat after which a node is offline. A node can override it when it \
+             registers",
         )
         .time(NODE_TIMES, default.ttl);
     let delete_after = r
@@ -330,7 +321,7 @@ fn times(r: &mut Reader) -> (Timing, LeaseTimes) {
         .time(NODE_TIMES, default.delete_after);
     let tick = r
         .setting("lease_tick")
-        .help("Time between two searches for nodes without a heartbeat")
+        .help("Interval between scans for expired nodes")
         .time(LEASE_TICKS, default.tick);
     if delete_after <= ttl {
         let what = format!("{delete_after:?} is not longer than node_ttl, {ttl:?}");

@@ -75,8 +75,8 @@ impl Program for Run {
         let health_path = r
             .setting("health_path")
             .help(
-                "Path of the health checks. The program is registered when it answers there with a status \
-                 below 500",
+                "Health check path. The program is registered once it responds there with a status below \
+                 500",
             )
             .default_text("that of the namespace, `/api/status` unless changed")
             .optional("PATH", parse);
@@ -87,23 +87,23 @@ impl Program for Run {
         let meta = r
             .setting("meta")
             .variable("KENGER_REGISTRY_METADATA")
-            .help("More metadata, as KEY=VALUE separated by commas. The flag can be repeated")
+            .help(
+                "Additional metadata as comma-separated KEY=VALUE pairs. The flag can be repeated. The file \
+                 also accepts a table of strings",
+            )
             .pairs();
-        let zone = r.setting("zone").help("Availability zone or machine room").optional("ZONE", parse);
+        let zone = r.setting("zone").help("Availability zone or data center").optional("ZONE", parse);
 
         let (registry, token) = registry(r);
         let heartbeat_interval = r
             .setting("heartbeat_interval")
-            .help("Time from one heartbeat to the next. A number without a unit means seconds")
+            .help("Interval between heartbeats")
             .default_text("a third of the node's time to live")
             .optional("TIME", |text| duration(text, &HEARTBEAT_INTERVALS));
         let drain = r
             .setting("drain")
             .variable("KENGER_REGISTRY_DRAIN_TIMEOUT")
-            .help(
-                "Longest wait for the gateways' requests in flight before the program is stopped. A number \
-                 without a unit means seconds",
-            )
+            .help("Timeout for draining in-flight gateway requests before the program is stopped")
             .default_text("5s")
             .optional("TIME", |text| duration(text, &DRAIN_TIMES))
             .unwrap_or(DRAIN_DEFAULT);
@@ -113,14 +113,7 @@ impl Program for Run {
                 r.wrong(key, &format!("is needed, such as {example}"));
             }
         }
-        let mut pairs = BTreeMap::new();
-        for (key, value) in meta {
-            if pairs.insert(key.clone(), value).is_some() {
-                r.warnings.push(format!("meta has the key {key:?} twice; the last value is used"));
-            }
-        }
-        pairs.extend(version.map(|version| (VERSION_KEY.to_owned(), version)));
-        let metadata = Metadata::try_from(pairs).map_err(|error| r.wrong("meta", &error.to_string())).ok();
+        let metadata = metadata(r, meta, version);
         Some(RunConfig {
             registry,
             token,
@@ -143,7 +136,7 @@ fn registry(r: &mut Reader) -> (Vec<Endpoint>, Option<String>) {
     let mut registry = r
         .setting("registry")
         .variable("KENGER_ENDPOINTS")
-        .help("API addresses of the members, separated by commas, such as http://192.0.2.1:5000")
+        .help("Comma-separated API addresses of the members, such as http://192.0.2.1:5000")
         .default_text(REGISTRY_DEFAULT)
         .list("LIST", parse::<Endpoint>);
     let token = token::read(
@@ -156,4 +149,16 @@ fn registry(r: &mut Reader) -> (Vec<Endpoint>, Option<String>) {
         registry.extend(parse::<Endpoint>(REGISTRY_DEFAULT));
     }
     (registry, token)
+}
+
+/// Combines the settings `meta` and `version`; the latter takes precedence.
+fn metadata(r: &mut Reader, meta: Vec<(String, String)>, version: Option<String>) -> Option<Metadata> {
+    let mut pairs = BTreeMap::new();
+    for (key, value) in meta {
+        if pairs.insert(key.clone(), value).is_some() {
+            r.warnings.push(format!("meta has the key {key:?} twice; the last value is used"));
+        }
+    }
+    pairs.extend(version.map(|version| (VERSION_KEY.to_owned(), version)));
+    Metadata::try_from(pairs).map_err(|error| r.wrong("meta", &error.to_string())).ok()
 }

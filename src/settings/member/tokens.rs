@@ -41,17 +41,17 @@ pub(super) fn read(r: &mut Reader) -> (Vec<Written>, Option<String>) {
     let one = r
         .setting(ONE)
         .help(
-            "Token that allows everything. The flag can be repeated. Other processes of the machine can \
-             see a flag: prefer the variable or the file. kengerctl reads KENGER_TOKEN, too, so it is \
-             ignored if a flag or the file has a token",
+            "Admin token. The flag can be repeated. Flags are visible to other processes: prefer the \
+             variable or a file. Clients also read KENGER_TOKEN, so the variable is ignored if a flag or \
+             the file sets a token",
         )
         .reloaded()
         .all_sources("TOKEN");
     let several = r
         .setting(SEVERAL)
         .help(
-            "Tokens that allow everything, separated by commas. In the file also as tables [[tokens]] with \
-             name, role (read, register, gateway or admin), namespaces, config, and token or sha256",
+            "Comma-separated admin tokens. The file also accepts [[tokens]] tables with name, role (read, \
+             register, gateway or admin), namespaces, config, and token or sha256",
         )
         .reloaded()
         .all_sources("LIST");
