@@ -30,7 +30,7 @@ use crate::config::{Founding, StaticMember, format_members};
 use crate::env::Env;
 use crate::error::StartError;
 use crate::fatal::FirstFatalError;
-use crate::peer::{LocalIdentity, Peers, ProbeAnswer};
+use crate::peer::{LocalIdentity, PeerAddress, Peers, ProbeAnswer, Purpose};
 use crate::raft::{self, Raft};
 use crate::raft_types::{MemberNode, TypeConfig};
 use crate::storage::Snapshots;
@@ -109,7 +109,8 @@ impl Bootstrap {
                 }
                 Round::Running => {
                     running += 1;
-                    if running > JOIN_ROUNDS {
+                    // A member that has adopted the cluster id was recognized, and only waits for the first election.
+                    if running > JOIN_ROUNDS && self.identity.cluster().is_none() {
                         self.obstacles.report(Obstacle::LostDirectory);
                     }
                     pause = WAITING_PROBE_PAUSE;
@@ -262,7 +263,13 @@ impl Bootstrap {
             .collect();
         let members = nodes.len();
         match self.seed {
-            None => self.raft.initialize(nodes).await.map_err(|error| StartError::Raft(error.to_string()))?,
+            None => {
+                // The others then sync the cluster id while this member syncs its first entry and its vote.
+                for (id, node) in nodes.iter().filter(|(id, _)| **id != self.identity.member().0) {
+                    self.peers.connect_in_background(&PeerAddress::of(*id, node), Purpose::Control);
+                }
+                self.raft.initialize(nodes).await.map_err(|error| StartError::Raft(error.to_string()))?;
+            }
             Some(seed) => self.begin_with(seed, nodes).await?,
         }
         tracing::info!(%cluster, members, "the cluster is started");

@@ -16,7 +16,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::election::ElectionGate;
 use crate::env::Env;
@@ -32,8 +32,11 @@ const APPENDS_IN_FLIGHT_MAX: usize = 32;
 /// A member may take this long to answer an append, because it syncs the entries first.
 pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum number of retries of a vote request whose connection was lost.
+/// Maximum number of retries of a vote request whose connection failed.
 const VOTE_RETRIES_MAX: usize = 3;
+
+/// Longer than the pause after a first failed connection attempt.
+const VOTE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
@@ -190,8 +193,8 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         Box::pin(std::future::ready(Ok(results)))
     }
 
-    /// A connection is closed if it stays silent, which also happens while the voter waits for a slow disk. A vote
-    /// request is idempotent, so it is retried then.
+    /// While the voter waits for a slow disk, a connection may time out or be closed as silent. A vote request is
+    /// idempotent, and retrying it saves the fsyncs of another election.
     async fn vote(
         &mut self,
         vote: VoteRequest<TypeConfig>,
@@ -201,9 +204,10 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         let mut retries = 0;
         loop {
             match self.ask_for_vote(&request).await {
-                Err(CallError::Lost(_)) if retries < VOTE_RETRIES_MAX => retries += 1,
+                Err(CallError::Lost(_) | CallError::NotSent(_)) if retries < VOTE_RETRIES_MAX => retries += 1,
                 result => return Ok(result?),
             }
+            sleep(VOTE_RETRY_PAUSE).await;
         }
     }
 

@@ -147,3 +147,22 @@ async fn the_lag_of_a_member_that_led_counts_from_the_last_answer_of_a_quorum() 
     let alone = observer.leadership();
     assert_eq!((alone.leader, alone.lag), (None, Duration::from_secs(2)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_started_a_transfer_does_not_lead_again_in_that_term() {
+    let (observer, raft) = restarted(None);
+    let applied = log_id(1).unwrap();
+    raft.update(|metrics| {
+        metrics.state = ServerState::Leader;
+        metrics.vote.leader_id = applied.leader_id;
+        metrics.current_term = applied.leader_id.term;
+        metrics.last_applied = Some(applied);
+        metrics.last_quorum_acked = Some(SerdeInstant::new(TypeConfig::now()));
+    });
+    let term = observer.lead().unwrap();
+    assert!(observer.quorum_is_fresh(term));
+
+    observer.resign(term);
+    observer.may_lead_again();
+    assert!(!observer.quorum_is_fresh(term));
+}
