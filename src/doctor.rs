@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use kenger_cluster::config::StaticMember;
+use kenger_cluster::config::{StaticMember, Timing};
 use kenger_cluster::doctor::{self, DiskTest, Medium};
 use kenger_cluster::{Env, Member, MemberConfig};
 use kenger_sdk::{Client, Endpoint, Error};
@@ -15,8 +15,7 @@ use kenger_types::ClusterId;
 use kenger_types::cluster::DiskStatus;
 use nix::sys::resource::{Resource, getrlimit};
 use serde::Serialize;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::exit;
 use crate::serve::OPEN_FILES_RESERVED;
@@ -31,11 +30,15 @@ const CLIENTS_MIN: u64 = 1_000;
 /// Times that people read come from these clocks.
 const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// The round-trip time is the minimum of this many measurements.
+const RTT_SAMPLES: usize = 3;
+/// Round trips of the members' handshake, after the TCP connection is open.
+const HANDSHAKE_ROUND_TRIPS: u32 = 2;
 
 #[derive(Args)]
 pub(crate) struct DoctorCommand {
     /// Output format
-    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
+    #[arg(short, long, value_enum, ignore_case = true, default_value_t, value_name = "FORMAT")]
     output: Format,
     #[command(flatten)]
     settings: Arguments<settings::Member>,
@@ -65,11 +68,13 @@ struct Finding {
     found: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     advice: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rtt_micros: Option<u128>,
 }
 
 impl Finding {
     fn ok(subject: impl Into<String>, found: String) -> Self {
-        Self { level: Level::Ok, subject: subject.into(), found, advice: None }
+        Self { level: Level::Ok, subject: subject.into(), found, advice: None, rtt_micros: None }
     }
 
     fn warning(subject: impl Into<String>, found: String, advice: &str) -> Self {
@@ -108,7 +113,7 @@ fn render(findings: &[Finding], format: Format) -> String {
     if format == Format::Json {
         return serde_json::to_string_pretty(findings).unwrap_or_default();
     }
-    let lines = findings.iter().map(|Finding { level, subject, found, advice }| {
+    let lines = findings.iter().map(|Finding { level, subject, found, advice, .. }| {
         let level = match level {
             Level::Ok => "ok",
             Level::Warning => "warning",
@@ -192,13 +197,53 @@ async fn members(config: &ServeConfig) -> Vec<Finding> {
 
 async fn both_ports(config: &MemberConfig, other: &StaticMember, own: Option<ClusterId>) -> Vec<Finding> {
     let subject = format!("member {}", other.id);
-    let connected = timeout(ANSWER_LIMIT, TcpStream::connect(&other.peer)).await;
+    let connected = timeout(ANSWER_LIMIT, Env::system().connect(&other.peer)).await;
     let is_closed = matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused);
     if own.is_none() && is_closed {
         let advice = "a new cluster begins when all its members run";
         return vec![Finding::warning(subject, format!("{} does not run yet", other.peer), advice)];
     }
-    vec![peer(config, other, own).await, api(&subject, format!("http://{}", other.api)).await]
+
+    let mut findings = vec![peer(config, other, own).await];
+    if findings[0].level == Level::Ok {
+        findings.extend(measure_rtt(config, other).await.map(|rtt| judge_rtt(&subject, rtt, &config.timing)));
+    }
+    findings.push(api(&subject, format!("http://{}", other.api)).await);
+    findings
+}
+
+/// Times the members' handshake. The TCP handshake is left out, because a tunnel or sidecar proxy completes it locally.
+async fn measure_rtt(config: &MemberConfig, other: &StaticMember) -> Option<Duration> {
+    let env = Env::system();
+    let mut connect_time = Duration::MAX;
+    let mut total_time = Duration::MAX;
+    for _ in 0..RTT_SAMPLES {
+        let started = Instant::now();
+        drop(timeout(ANSWER_LIMIT, env.connect(&other.peer)).await.ok()?.ok()?);
+        connect_time = connect_time.min(started.elapsed());
+
+        let started = Instant::now();
+        doctor::ask_member(&env, config, other).await.ok()?;
+        total_time = total_time.min(started.elapsed());
+    }
+    Some(total_time.saturating_sub(connect_time) / HANDSHAKE_ROUND_TRIPS)
+}
+
+/// The leader's lease, which the election timeouts determine, should last for two round trips.
+fn judge_rtt(subject: &str, rtt: Duration, timing: &Timing) -> Finding {
+    let found = format!("the round-trip time (RTT) is {rtt:.1?}");
+    let finding = if 2 * rtt > timing.election_timeout_min || 4 * rtt > timing.election_timeout_max {
+        let min_ms = (3 * rtt).max(timing.election_timeout_min).as_millis().next_multiple_of(100);
+        let advice = format!(
+            "too long for the election timeouts: set election_timeout_min to {min_ms}ms and election_timeout_max to \
+             {}ms on all members",
+            2 * min_ms
+        );
+        Finding::warning(subject, found, &advice)
+    } else {
+        Finding::ok(subject, found)
+    };
+    Finding { rtt_micros: Some(rtt.as_micros()), ..finding }
 }
 
 /// Asks a member. `own` is the cluster of this member's data directory.
@@ -246,5 +291,20 @@ async fn api(subject: &str, url: String) -> Finding {
             Finding::warning(subject, format!("{url} answers; its clock differs by {ms} ms"), advice)
         }
         Ok(_) => Finding::ok(subject, format!("{url} answers; its clock agrees")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_rtt_that_is_too_long_for_the_election_timeouts_gets_a_warning_with_new_values() {
+        let judge = |ms| judge_rtt("member 2", Duration::from_millis(ms), &Timing::default());
+        assert!(judge(200).level == Level::Ok);
+
+        let text = render(&[judge(310)], Format::Table);
+        assert!(text.starts_with("warning") && text.contains("(RTT) is 310.0ms"), "{text}");
+        assert!(text.contains("election_timeout_min to 1000ms and election_timeout_max to 2000ms"), "{text}");
     }
 }

@@ -17,6 +17,8 @@ use crate::peer::{self, PeerAddress, PeerIdentity};
 use crate::storage;
 
 const SYNCS: usize = 50;
+/// A slow disk gets fewer syncs, so that the test ends after about this time.
+const SYNCS_TIME_MAX: Duration = Duration::from_secs(5);
 /// About the size of a small write to the log.
 const WRITE_BYTES: usize = 4 << 10;
 const TEST_FILE: &str = "doctor.tmp";
@@ -68,7 +70,7 @@ pub fn check_store(config: &MemberConfig) -> Result<(), StartError> {
 fn sync_times(path: &Path) -> io::Result<Vec<Duration>> {
     let mut file = fs::File::create(path)?;
     let mut times = Vec::with_capacity(SYNCS);
-    for _ in 0..SYNCS {
+    while times.len() < SYNCS && times.iter().sum::<Duration>() < SYNCS_TIME_MAX {
         let started = Instant::now();
         file.write_all(&[1; WRITE_BYTES])?;
         file.sync_data()?;

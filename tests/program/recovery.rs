@@ -140,6 +140,7 @@ async fn the_doctor_finds_members_that_do_not_answer_and_a_wrong_secret() {
     let mut cluster = Cluster::start(3).await;
     let (code, output) = run(&cluster, 1, "doctor", &[]);
     assert!(code == 0 && output.contains("a sync takes") && !output.contains("PROBLEM"), "{code} {output}");
+    assert_eq!(output.matches("the round-trip time (RTT) is").count(), 2, "{output}");
     cluster.kill(2);
     let (code, output) = run(&cluster, 1, "doctor", &["-o", "json"]);
     let findings: serde_json::Value = serde_json::from_str(&output).unwrap();
