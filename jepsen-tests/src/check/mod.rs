@@ -15,6 +15,7 @@ mod recovery;
 mod revisions;
 mod rollouts;
 mod sanity;
+mod tolerance;
 mod verdicts;
 
 pub use finding::{Checker, Finding, PROBLEMS_MAX, Problem, Verdict};
@@ -32,6 +33,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::new(durability::Durability),
         Box::new(agreement::Agreement),
         Box::new(recovery::Recovery),
+        Box::new(tolerance::Tolerance),
         Box::new(availability::Availability),
         Box::new(rollouts::Rollouts),
         Box::new(coverage::Coverage),

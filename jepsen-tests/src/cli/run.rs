@@ -29,9 +29,9 @@ pub(super) struct RunArgs {
     /// The seed of all random numbers [default: a random one]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// The network between the members: `netns` (network namespaces, needs root) or `proxy`
-    #[arg(long, default_value_t = Backend::Netns)]
-    backend: Backend,
+    /// The network between the members: `netns` (network namespaces, needs root) or `proxy` [default: `netns` if possible]
+    #[arg(long)]
+    backend: Option<Backend>,
     /// The storage engine of the members: `sled` or `redb`
     #[arg(long, default_value = "sled")]
     store: Store,
@@ -51,7 +51,7 @@ pub(super) fn main(args: &RunArgs) -> u8 {
         members: args.nodes,
         time_limit: Duration::from_secs(args.time_limit),
         seed,
-        backend: args.backend,
+        backend: args.backend.unwrap_or_else(|| Backend::Netns.or_proxy(&args.nemesis)),
         store: args.store,
         directory: args.out.clone().unwrap_or_else(|| new_directory(RUNS, seed)),
         hard_limit: args.hard_limit.map(Duration::from_secs),

@@ -193,6 +193,9 @@ impl Cluster {
             .env("KENGER_TOKEN", &self.settings.token)
             .env("KENGER_PEER_SECRET", &self.settings.peer_secret);
         command.envs(self.settings.clocks.iter().flat_map(|clocks| clocks.of(id).environment()));
+        if let Some(delay) = &self.settings.fsync_delay {
+            delay.apply_to(&mut command);
+        }
         if let Some(max) = self.settings.open_files_max {
             limit_open_files(&mut command, max);
         }

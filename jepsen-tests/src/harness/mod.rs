@@ -20,7 +20,7 @@ pub use client::{
     TransportResponse,
 };
 pub use cluster::Cluster;
-pub use machine::{BitFlip, Clocks, Disks, flip_bits};
+pub use machine::{BitFlip, Clocks, Disks, FsyncDelay, flip_bits};
 pub use member::{MemberId, free_ip};
 pub use network::{
     Cut, Impairment, LinkFault, LinkFaultsId, LinkId, Namespaces, Network, PROBE_LIMIT, ProbeResult, Proxies,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::machine::{Clocks, Disks};
+use super::machine::{Clocks, Disks, FsyncDelay};
 
 /// Settings for `kenger serve`, and for the machines on which the members run.
 #[derive(Debug, Clone)]
@@ -34,6 +34,8 @@ pub struct Settings {
     pub program: Option<PathBuf>,
     /// A disk for each member's data directory.
     pub disks: Option<Arc<Disks>>,
+    /// Slows down the syncs of all members.
+    pub fsync_delay: Option<Arc<FsyncDelay>>,
     /// The limit of open files for each member.
     pub open_files_max: Option<u64>,
     /// A wall clock for each member.
@@ -60,6 +62,7 @@ impl Default for Settings {
             peer_secret: "peer-secret-of-the-tests".to_owned(),
             program: None,
             disks: None,
+            fsync_delay: None,
             open_files_max: None,
             clocks: None,
             log_dir: None,

@@ -17,8 +17,8 @@ pub use node_changes::{Cause, FeedNode, NodeChange, RevisionTimes, node_changes}
 pub use operation::{Action, Answer, Key, Micros, Observed, Operation, Outcome, value_of};
 pub use parsed::{Event, FaultSpan, FeedRevision, ParsedHistory, Stream, StreamEvent};
 pub use record::{
-    Fault, FeedItem, FeedRecord, LeaderRecord, MONOTONIC_JUMP, PROBE_NAMESPACE, Phase, ProcessEvent,
-    ProcessRecord, Proxied, Record, StateRecord, TEMPORARY_WATCHERS_FROM,
+    Fault, FeedItem, FeedRecord, HIGH_RTT, LeaderRecord, MONOTONIC_JUMP, PROBE_NAMESPACE, Phase,
+    ProcessEvent, ProcessRecord, Proxied, Record, SLOW_FSYNC, StateRecord, TEMPORARY_WATCHERS_FROM,
 };
 pub use replica::Replica;
 pub use run::{Floor, Run, Timers};

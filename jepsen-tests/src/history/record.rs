@@ -16,6 +16,12 @@ pub const PROBE_NAMESPACE: &str = "recovery";
 /// still.
 pub const MONOTONIC_JUMP: &str = "monotonic-jump";
 
+/// The name of the fault that delays all links.
+pub const HIGH_RTT: &str = "high-rtt";
+
+/// The name of the fault that slows down all disks and kills the leader.
+pub const SLOW_FSYNC: &str = "slow-fsync";
+
 /// One line of a stored history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "snake_case")]

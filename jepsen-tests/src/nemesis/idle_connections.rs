@@ -43,9 +43,6 @@ impl IdleConnections {
 impl Nemesis for IdleConnections {
     fn prepare<'a>(&'a mut self, setup: &'a mut Setup) -> LocalBoxFuture<'a, Result<(), String>> {
         Box::pin(async {
-            if setup.network.can_reset() {
-                return Err("the proxies cannot open so many connections; use `--backend netns`".to_owned());
-            }
             let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| error.to_string())?;
             if hard < OWN_OPEN_FILES {
                 return Err(format!(

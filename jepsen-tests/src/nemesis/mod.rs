@@ -21,18 +21,20 @@ mod upgrade;
 pub use interface::{Entry, Injected, Nemesis};
 
 use clock_jump::ClockJump;
-use disk::{FlippedBits, OldCopy, PowerCut, UnwritableDisk};
+use disk::{FlippedBits, OldCopy, PowerCut, SlowFsync, UnwritableDisk};
 use idle_connections::IdleConnections;
 use kill::Kill;
 use members::MemberChoice;
 use membership::{RemoveMember, TransferLeadership};
 use mix::Mix;
-use network::{CutServices, Partition, Shape, SlowLinks};
+use network::{CutServices, HighRtt, Partition, Shape, SlowLinks};
 use new_cluster::{NewCluster, Way};
 use pause::{Length, Pause};
 use rolling_restart::RollingRestart;
 use slow_watcher::SlowWatcher;
 use upgrade::Upgrade;
+
+use crate::history::{HIGH_RTT, SLOW_FSYNC};
 
 /// The nemesis that needs an older `kenger`. Random runs leave it out.
 pub const UPGRADE: &str = "upgrade";
@@ -68,6 +70,8 @@ fn single() -> Vec<Entry> {
         entry("partition-ring", "connect each member only with its neighbours in a ring", || Partition::boxed(Shape::Ring)),
         entry("cut-services", "cut services off from all members, but not from gateways", CutServices::boxed),
         entry("slow-links", "make links slow and lossy", SlowLinks::boxed),
+        entry(HIGH_RTT, "delay all links to a round-trip time of 200 ms", HighRtt::boxed),
+        entry(SLOW_FSYNC, "make each fsync take 1 s or 250 ms, and kill the leader", SlowFsync::boxed),
         entry("clock-jump", "move wall clocks by seconds up to a day", ClockJump::boxed),
         entry("power-cut", "cut the power of some members: writes without a sync are lost", || PowerCut::boxed(MemberChoice::Some)),
         entry("power-cut-all", "cut the power of all members at once", || PowerCut::boxed(MemberChoice::All)),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::plan::{Backend, MEMBERS, Plan, Store};
 use crate::{nemesis, workload};
 
-/// Workloads, nemeses, members, seconds, network, store.
+/// Workloads, nemeses, members, seconds, preferred network, store.
 type Entry = (&'static str, &'static str, u64, u64, Backend, Store);
 
 /// Has each workload and each nemesis at least once, and the faults of disks with both stores.
@@ -31,19 +31,22 @@ const SHORT: &[Entry] = &[
     ("register,feed", "recover", 3, 16, Backend::Netns, Store::Sled),
     ("register,gateway", "restore", 3, 16, Backend::Netns, Store::Redb),
     ("rollout", "kill-leader", 3, 30, Backend::Netns, Store::Sled),
+    // Few writes: replication also renews the leader's lease, and would hide lost Raft heartbeats.
+    ("heartbeat", "high-rtt", 3, 13, Backend::Proxy, Store::Sled),
+    ("register", "slow-fsync", 3, 15, Backend::Netns, Store::Sled),
 ];
 
 /// Returns the runs of the short mix, with their places in the list as seeds. The caller sets their
 /// directories.
 pub fn short_mix() -> Vec<Plan> {
-    let names = |text: &str| text.split(',').map(str::to_owned).collect();
+    let names = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
     let plan = |(seed, entry): (u64, &Entry)| Plan {
         workloads: names(entry.0),
         nemeses: names(entry.1),
         members: entry.2,
         time_limit: Duration::from_secs(entry.3),
         seed,
-        backend: entry.4,
+        backend: entry.4.or_proxy(&names(entry.1)),
         store: entry.5,
         directory: PathBuf::new(),
         hard_limit: None,
@@ -62,18 +65,13 @@ pub fn random_plan(rng: &mut fastrand::Rng) -> Plan {
         names
     };
     let nemeses = choose(rng, nemeses, 3);
-    // The proxies cannot open as many connections as this fault needs.
-    let needs_netns = nemeses.iter().any(|name| name == "idle-connections");
+    let backend = if rng.u32(..3) > 0 { Backend::Netns.or_proxy(&nemeses) } else { Backend::Proxy };
     Plan {
         workloads: choose(rng, workloads, 2),
         nemeses,
         members: MEMBERS[rng.usize(..MEMBERS.len())],
         time_limit: Duration::from_secs(rng.u64(20..=60)),
-        backend: if (rng.u32(..3) > 0 || needs_netns) && Backend::Netns.missing().is_none() {
-            Backend::Netns
-        } else {
-            Backend::Proxy
-        },
+        backend,
         store: if rng.u32(..3) > 0 { Store::Sled } else { Store::Redb },
         seed: rng.u64(..100_000_000),
         directory: PathBuf::new(),
@@ -100,6 +98,13 @@ mod tests {
         // It chooses among the others at random.
         nemeses.remove("mix");
         assert_eq!(used(|plan| &plan.nemeses), nemeses);
+    }
+
+    #[test]
+    fn the_short_mix_uses_only_networks_that_this_machine_supports() {
+        for plan in short_mix() {
+            assert_eq!(plan.backend.missing(), None, "{}", plan.command());
+        }
     }
 
     #[test]

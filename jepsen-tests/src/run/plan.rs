@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::harness::{Namespaces, Network, Proxies, Settings};
-use crate::history::{Floor, Timers};
+use crate::history::{Floor, HIGH_RTT, Timers};
 use crate::{nemesis, workload};
 
 const TIME_LIMITS: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3_600);
@@ -53,6 +53,13 @@ impl Backend {
             Backend::Netns => Namespaces::unsupported_reason(),
             Backend::Proxy => None,
         }
+    }
+
+    /// Returns this backend if it works on this machine and with these nemeses, and otherwise the proxies, which always do.
+    #[must_use]
+    pub fn or_proxy(self, nemeses: &[String]) -> Self {
+        let needs_delay = nemeses.iter().any(|name| name == HIGH_RTT);
+        if needs_delay || self.missing().is_some() { Backend::Proxy } else { self }
     }
 
     /// Creates the network. With `Netns` the calling thread enters a new network namespace.

@@ -98,18 +98,28 @@ async fn mix(args: &MixArgs, seed: u64, out: &Path) -> std::io::Result<u8> {
     let text = table::text(&results, started.elapsed());
     File::create(out.join("table.md"))?.write_all(text.as_bytes())?;
     println!("\n{text}");
-    let count = |is_counted: fn(Conclusion) -> bool| {
-        results.iter().filter(|result| result.conclusion.is_some_and(is_counted)).count()
-    };
-    let passed = count(|conclusion| conclusion == Conclusion::Valid);
-    let failed = count(|conclusion| conclusion != Conclusion::Valid);
-    let verdict = if failed == 0 { "ok" } else { "FAILED" };
-    // In the format of `cargo test`, from which `cargo xtask test` counts tests.
-    println!("test result: {verdict}. {passed} passed; {failed} failed; 0 ignored");
+    println!("{}", test_result(&results));
     let worst = [Conclusion::Invalid, Conclusion::Unknown]
         .into_iter()
         .find(|worst| results.iter().any(|result| result.conclusion == Some(*worst)));
     Ok(worst.map_or(0, Conclusion::exit_code))
+}
+
+/// Formats the totals like `cargo test`, for `cargo xtask test`. As with any skipped test, a skipped run is among the passed
+/// ones here, and the suite moves it to the skipped ones because of its `SKIPPED` line.
+fn test_result(results: &[RunResult]) -> String {
+    let conclusions: Vec<_> = results.iter().filter_map(|result| result.conclusion).collect();
+    let skipped = results.len() - conclusions.len();
+    let failed = conclusions.iter().filter(|conclusion| **conclusion != Conclusion::Valid).count();
+    let passed = results.len() - failed;
+
+    let verdict = if failed == 0 { "ok" } else { "FAILED" };
+    let totals = format!("test result: {verdict}. {passed} passed; {failed} failed; 0 ignored");
+    if skipped == 0 {
+        totals
+    } else {
+        format!("{totals}\n{skipped} of the passed runs were SKIPPED on this machine")
+    }
 }
 
 /// Returns the runs of the short mix, or random ones until a point in time.

@@ -3,7 +3,9 @@
 mod bit_flips;
 mod clock;
 mod disks;
+mod slow_fsync;
 
 pub use bit_flips::{BitFlip, flip_bits};
 pub use clock::Clocks;
 pub use disks::Disks;
+pub use slow_fsync::FsyncDelay;

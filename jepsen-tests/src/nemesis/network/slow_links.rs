@@ -95,7 +95,7 @@ fn random_impairment(testbed: &mut Testbed) -> Impairment {
 }
 
 /// Returns evidence that each link delays or loses packets.
-async fn evidence(testbed: &Testbed, links: &[LinkId], impairment: Impairment) -> Option<String> {
+pub(super) async fn evidence(testbed: &Testbed, links: &[LinkId], impairment: Impairment) -> Option<String> {
     let network = &*testbed.network;
     if impairment.delay.is_zero() {
         let probes = links.iter().map(|(from, to)| network.probe(*from, *to, PROBE_PACKETS));

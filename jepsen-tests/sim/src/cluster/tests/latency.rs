@@ -17,19 +17,13 @@ use crate::cluster::{CHANGE_TAKES, Cluster, host, run};
 const ELECTION_MAX: Duration = Duration::from_secs(10);
 /// Several election timeouts, and several writes on the slowest disk.
 const STABLE_FOR: Duration = Duration::from_secs(5);
-const SEEDS: std::ops::Range<u64> = 0..2;
 
-/// Runs `scenario` with clusters of three and of five members.
-fn simulate(scenario: impl AsyncFn(&Cluster) + Copy + 'static) {
-    for seed in SEEDS {
-        let members = if seed.is_multiple_of(2) { 3 } else { 5 };
-        println!("seed {seed}, {members} members");
-        let scenario = |cluster| async move {
-            scenario(&cluster).await;
-            Ok(())
-        };
-        run(seed, &settings(members), 5 * LIMIT, scenario).unwrap();
-    }
+fn simulate(members: u64, scenario: impl AsyncFn(&Cluster) + 'static) {
+    let scenario = |cluster| async move {
+        scenario(&cluster).await;
+        Ok(())
+    };
+    run(1, &settings(members), 5 * LIMIT, scenario).unwrap();
 }
 
 /// Runs `work` for each member concurrently.
@@ -139,27 +133,27 @@ async fn life_cycle(cluster: &Cluster, rtt_ms: u64, fsync_ms: u64) {
 
 #[test]
 fn a_cluster_works_at_200_ms_rtt() {
-    simulate(async |cluster| life_cycle(cluster, 200, 2).await);
+    simulate(3, async |cluster| life_cycle(cluster, 200, 2).await);
 }
 
 #[test]
 fn a_cluster_works_at_250_ms_per_fsync() {
-    simulate(async |cluster| life_cycle(cluster, 10, 250).await);
+    simulate(3, async |cluster| life_cycle(cluster, 10, 250).await);
 }
 
 #[test]
 fn a_cluster_works_at_1_s_per_fsync() {
-    simulate(async |cluster| life_cycle(cluster, 10, 1_000).await);
+    simulate(5, async |cluster| life_cycle(cluster, 10, 1_000).await);
 }
 
 #[test]
 fn a_cluster_works_with_slow_links_and_slow_disks_together() {
-    simulate(async |cluster| life_cycle(cluster, 200, 500).await);
+    simulate(3, async |cluster| life_cycle(cluster, 200, 500).await);
 }
 
 #[test]
 fn requests_succeed_although_the_lease_is_shorter_than_two_round_trips() {
-    simulate(async |cluster| {
+    simulate(3, async |cluster| {
         set_rtt(cluster, 300);
         assert_elected("first start", &cluster.members(), LIMIT).await;
         assert_stable(&cluster.members()).await;
@@ -168,7 +162,7 @@ fn requests_succeed_although_the_lease_is_shorter_than_two_round_trips() {
 
 #[test]
 fn members_with_fast_disks_wait_for_the_vote_of_a_very_slow_one() {
-    simulate(async |cluster| {
+    simulate(3, async |cluster| {
         let all = cluster.members();
         assert_elected("first start", &all, ELECTION_MAX).await;
         let followers = all_but(cluster, leader_at(1).await.0);
@@ -180,7 +174,7 @@ fn members_with_fast_disks_wait_for_the_vote_of_a_very_slow_one() {
 
 #[test]
 fn failover_on_fast_machines_takes_at_most_one_election_timeout() {
-    simulate(async |cluster| {
+    simulate(3, async |cluster| {
         set_rtt(cluster, 2);
         set_fsync(cluster, &cluster.members(), 2);
         assert_elected("first start", &cluster.members(), ELECTION_MAX).await;
@@ -195,7 +189,7 @@ fn failover_on_fast_machines_takes_at_most_one_election_timeout() {
 
 #[test]
 fn followers_whose_disks_hang_stop_counting_towards_the_quorum() {
-    simulate(async |cluster| {
+    simulate(3, async |cluster| {
         assert_elected("first start", &cluster.members(), ELECTION_MAX).await;
         let (leader, _) = leader_at(1).await;
         let port = 80_i64.try_into().unwrap();

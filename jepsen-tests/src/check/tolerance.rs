@@ -1,0 +1,146 @@
+//! Checks that the cluster keeps working *during* the faults `high-rtt` and `slow-fsync`, which are normal conditions
+//! on some machines.
+//!
+//! Uses faults, operations and the leaders that members report. Judges only faults that no other nemesis disturbed, and
+//! never answers *unknown*. Release 0.3 fails it under both faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::finding::{Checker, Finding, FindingBuilder, Problem, ms};
+use crate::history::{Action, FaultSpan, HIGH_RTT, Micros, Outcome, ParsedHistory, SLOW_FSYNC};
+
+/// Maximum time from the loss of the leader to the next one.
+const ELECTION_MAX: Micros = 10_000_000;
+/// Another fault may have effects for this long after its end.
+const AFTERMATH: Micros = 10_000_000;
+/// An overloaded test machine can stall a leader and so cause an election. The simulation's tests allow none.
+const SPURIOUS_ELECTIONS_MAX: usize = 1;
+/// During a shorter fault, one such election may fail most requests.
+const SPAN_MIN: Micros = 8_000_000;
+/// Minimum number of seconds with requests of one kind, to judge them.
+const SECONDS_MIN: usize = 6;
+const SECOND: Micros = 1_000_000;
+
+pub(super) struct Tolerance;
+
+impl Checker for Tolerance {
+    fn name(&self) -> &'static str {
+        "tolerance"
+    }
+
+    fn rules(&self) -> &'static [&'static str] {
+        &["no_leader", "unstable_leader", "requests_failed"]
+    }
+
+    fn check(&self, history: &ParsedHistory<'_>) -> Finding {
+        let mut finding = FindingBuilder::new(self);
+        let mut election_times = Vec::new();
+        for span in history.fault_spans.iter().filter(|span| can_be_judged(history, span)) {
+            match span.fault.name.as_str() {
+                HIGH_RTT => {
+                    check_stability(history, span, 0, &mut finding);
+                    check_requests(history, span, &mut finding);
+                }
+                SLOW_FSYNC => {
+                    check_stability(history, span, 1, &mut finding);
+                    election_times.extend(check_election(history, span, &mut finding));
+                }
+                _ => continue,
+            }
+            finding.applies();
+        }
+        finding.times("election with slow disks", &mut election_times);
+        finding.finish()
+    }
+}
+
+fn can_be_judged(history: &ParsedHistory<'_>, span: &FaultSpan<'_>) -> bool {
+    let disturbs = |other: &FaultSpan<'_>| {
+        other.fault.name != span.fault.name
+            && other.fault.at <= span.until
+            && span.fault.at <= other.until.saturating_add(AFTERMATH)
+    };
+    length(history, span) >= SPAN_MIN && !history.fault_spans.iter().any(disturbs)
+}
+
+fn length(history: &ParsedHistory<'_>, span: &FaultSpan<'_>) -> Micros {
+    span.until.min(history.end).saturating_sub(span.fault.at)
+}
+
+/// Returns the index, time and term of each report of a leader that was elected during the fault.
+fn new_leaders(history: &ParsedHistory<'_>, span: &FaultSpan<'_>) -> Vec<(usize, Micros, u64)> {
+    let reports = || history.leaders.iter().filter(|(_, report)| report.leader.is_some());
+    let earlier = reports().filter(|(_, report)| report.at <= span.fault.at);
+    let earlier_term = earlier.map(|(_, report)| report.term).max();
+
+    reports()
+        .filter(|(_, report)| report.at <= span.until && Some(report.term) > earlier_term)
+        .map(|(index, report)| (*index, report.at, report.term))
+        .collect()
+}
+
+fn check_stability(
+    history: &ParsedHistory<'_>,
+    span: &FaultSpan<'_>,
+    expected_elections: usize,
+    finding: &mut FindingBuilder,
+) {
+    let leaders = new_leaders(history, span);
+    let terms: BTreeSet<_> = leaders.iter().map(|(.., term)| term).collect();
+    if terms.len() > expected_elections + SPURIOUS_ELECTIONS_MAX {
+        let what = format!("{} leaders were elected during {}", terms.len(), span.fault.name);
+        let records = leaders.iter().map(|(index, ..)| *index);
+        finding.invalid(Problem::new("unstable_leader", what).at(span.fault.at).shown_by(records));
+    }
+}
+
+/// Returns the time until a new leader was elected, if one was.
+fn check_election(
+    history: &ParsedHistory<'_>,
+    span: &FaultSpan<'_>,
+    finding: &mut FindingBuilder,
+) -> Option<Micros> {
+    let took = new_leaders(history, span).iter().map(|(_, at, _)| at - span.fault.at).min();
+    let waited = took.unwrap_or(length(history, span));
+    if waited > ELECTION_MAX {
+        let what = format!("there was no leader for {} during {}", ms(waited), span.fault.name);
+        let records = history.faults.iter().filter(|(_, fault)| fault.number == span.fault.number);
+        finding.invalid(
+            Problem::new("no_leader", what).at(span.fault.at).shown_by(records.map(|(index, _)| *index)),
+        );
+    }
+    took
+}
+
+/// Counts seconds instead of requests, because clients retry quickly while requests fail.
+fn check_requests(history: &ParsedHistory<'_>, span: &FaultSpan<'_>, finding: &mut FindingBuilder) {
+    // For each kind of request and each second: a request that failed on any member, if there is one.
+    let mut kinds: BTreeMap<&str, BTreeMap<Micros, Option<usize>>> = BTreeMap::new();
+    for (index, operation) in &history.operations {
+        if operation.called < span.fault.at || operation.returned > span.until {
+            continue;
+        }
+        let kind = match operation.action {
+            Action::Read => "reads",
+            Action::Heartbeat => "heartbeats",
+            _ => "writes",
+        };
+        let failure = kinds.entry(kind).or_default().entry(operation.called / SECOND).or_default();
+        if !matches!(operation.outcome, Outcome::Done(_) | Outcome::Rejected(_)) {
+            *failure = Some(*index);
+        }
+    }
+
+    for (kind, seconds) in kinds {
+        let failures: Vec<_> = seconds.values().flatten().copied().collect();
+        if seconds.len() >= SECONDS_MIN && 2 * failures.len() > seconds.len() {
+            let what = format!(
+                "{kind} failed in {} of {} seconds of {}",
+                failures.len(),
+                seconds.len(),
+                span.fault.name
+            );
+            finding.invalid(Problem::new("requests_failed", what).at(span.fault.at).shown_by(failures));
+        }
+    }
+}

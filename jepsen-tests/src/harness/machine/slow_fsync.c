@@ -1,0 +1,32 @@
+// Preloaded into a member: delays each sync by the milliseconds in the file that SLOW_FSYNC_FILE names.
+
+#define _GNU_SOURCE
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+static void delay(void) {
+    const char *path = getenv("SLOW_FSYNC_FILE");
+    FILE *file = path ? fopen(path, "re") : NULL;
+    if (!file) return;
+
+    long ms = 0;
+    int is_slow = fscanf(file, "%ld", &ms) == 1 && ms > 0;
+    fclose(file);
+
+    struct timespec left = {ms / 1000, ms % 1000 * 1000000};
+    while (is_slow && nanosleep(&left, &left) == -1 && errno == EINTR) {}
+}
+
+int fsync(int fd) {
+    delay();
+    return syscall(SYS_fsync, fd);
+}
+
+int fdatasync(int fd) {
+    delay();
+    return syscall(SYS_fdatasync, fd);
+}
