@@ -189,9 +189,11 @@ impl Cluster {
         for (flag, value) in self.settings.flags() {
             command.args([flag, &value]);
         }
-        command
-            .env("KENGER_TOKEN", &self.settings.token)
-            .env("KENGER_PEER_SECRET", &self.settings.peer_secret);
+        command.env("KENGER_TOKEN", &self.settings.token);
+        // With a secret, a single member would wait for calls of an existing cluster before it founds one.
+        if self.members.len() > 1 {
+            command.env("KENGER_PEER_SECRET", &self.settings.peer_secret);
+        }
         command.envs(self.settings.clocks.iter().flat_map(|clocks| clocks.of(id).environment()));
         if let Some(delay) = &self.settings.fsync_delay {
             delay.apply_to(&mut command);
