@@ -37,7 +37,7 @@ impl Readmission {
                 }
             }
         };
-        stop.run_until_cancelled(checks).await;
+        stop.run_until_cancelled(Box::pin(checks)).await;
     }
 
     async fn check(&self, member: &PeerAddress) {
