@@ -2,7 +2,7 @@
 //!
 //! Modules import only from those before them: [`harness`], [`history`] ← [`actors`] ← [`nemesis`],
 //! [`workload`] ← [`run`], and [`history`] ← [`check`] ← [`report`], [`mutants`]. `run` also uses `check`.
-//! [`deploys`] and [`rollbacks`] use the harness only. The simulation in `sim/` shares the actors, workloads and checkers.
+//! [`deploys`] and [`releases`] use the harness only. The simulation in `sim/` shares the actors, workloads and checkers.
 //!
 //! Errors of the harness panic, because they fail the test.
 

@@ -1,7 +1,7 @@
 //! The format of files that contain a state: snapshots and backups.
 //!
 //! A file has the length of the head (4 bytes, little-endian), the head, and the state. Head and state are envelopes of the
-//! [codec](crate::codec) with checksums, which are verified before anything is decoded.
+//! [codec] with checksums, which are verified before anything is decoded.
 
 use std::io::{self, Read, Write};
 
@@ -24,7 +24,7 @@ pub(crate) fn write(head: &impl Head, state: &State, writer: impl Write) -> io::
     write_head(head, writer).and_then(|writer| codec::write_stream(Kind::SnapshotBody, state, writer))
 }
 
-/// Returns the length that [`write`] gives a file.
+/// Returns the length that [`write()`] gives a file.
 pub(crate) fn bytes(head: &impl Head, state: &State) -> io::Result<u64> {
     let mut head_bytes = Vec::new();
     write_head(head, &mut head_bytes)?;

@@ -63,7 +63,7 @@ impl StorageStats {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the index in the last synced [`MetaKey::Committed`](super::MetaKey::Committed).
+    /// Returns the index in the last synced [`MetaKey::Committed`](super::engine::MetaKey::Committed).
     pub(super) fn committed(&self) -> Option<u64> {
         self.committed_end.load(Ordering::Relaxed).checked_sub(1)
     }

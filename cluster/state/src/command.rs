@@ -1,6 +1,6 @@
 //! The commands that the Raft log carries.
 //!
-//! Commands are stored on disk and sent between members: [`since`](crate::since) says how they gain a variant
+//! Commands are stored on disk and sent between members: [`since`] says how they gain a variant
 //! or a field.
 
 use std::fmt;

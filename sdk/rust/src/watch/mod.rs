@@ -45,7 +45,7 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(6);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WatchOptions {
     /// Only these namespaces, at most 256
-    /// ([`FILTER_MAX_NAMESPACES`](kenger_types::limits::FILTER_MAX_NAMESPACES)). Empty: all.
+    /// ([`FILTER_MAX_NAMESPACES`]). Empty: all.
     pub namespaces: Vec<NamespaceName>,
     /// Prefers the leader, which sends changes before the other members do. While the leader cannot be
     /// reached, the watch uses another member and searches for the leader every two seconds.
