@@ -139,7 +139,7 @@ enum Task {
     /// Run a whole system on this machine, to try Kenger: three members, a gateway, two services.
     #[command(after_help = "Example: kenger dev --data-dir data")]
     Dev(dev::DevArgs),
-    /// Show and change a cluster. A link to this program with the name `kengerctl` does the same.
+    /// Show and change a cluster. `kengerctl` does the same.
     Ctl(Box<kengerctl::Cli>),
     /// Run the small web service of the demo.
     #[command(hide = true)]
@@ -158,13 +158,10 @@ fn main() -> ExitCode {
             return exit::USAGE.into();
         }
     }
-    let outcome = if is_called(CTL_NAME) {
-        let definition = kengerctl::Cli::command();
-        parse(definition.clone()).map(|cli| kengerctl::run(cli, definition))
-    } else {
-        parse(definition()).map(run)
-    };
-    outcome.unwrap_or_else(|code| code)
+    if is_called(CTL_NAME) {
+        return kengerctl::main();
+    }
+    parse(definition()).map_or_else(|code| code, run)
 }
 
 fn definition() -> Command {

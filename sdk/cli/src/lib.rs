@@ -1,9 +1,8 @@
 //! `kengerctl`, the command line of a Kenger cluster. It uses the HTTP API as any other client does.
 //!
-//! This is a library: the program `kenger` runs it as `kenger ctl`, or when it is started under the name
-//! `kengerctl`.
+//! This is a library, shared by the `kengerctl` binary and `kenger ctl`.
 //!
-//! [`args`] defines the command line, [`command`] and [`bench`] run the commands, [`output`] formats the
+//! [`args`] defines the command line, [`command`] and [`mod@bench`] run the commands, [`output`] formats the
 //! answers, and [`error`] has the messages and exit codes.
 
 mod args;
@@ -16,9 +15,23 @@ mod output;
 
 use std::process::ExitCode;
 
+use clap::{CommandFactory, Parser};
+
 pub use args::Cli;
 pub use confirm::ask;
 use error::{CommandError, Exit};
+
+/// Parses the process's arguments as `kengerctl` and runs the command.
+pub fn main() -> ExitCode {
+    match Cli::try_parse() {
+        Ok(cli) => run(cli, Cli::command()),
+        Err(error) => {
+            // Fails if the reader has closed the pipe.
+            let _ = error.print();
+            if error.use_stderr() { Exit::Usage } else { Exit::Ok }.into()
+        }
+    }
+}
 
 /// Runs a command and returns its exit code. `program` is the definition of the whole program, for the
 /// command that generates shell completions.
