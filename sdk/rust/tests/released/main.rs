@@ -1,0 +1,18 @@
+//! Programs written against released SDKs, which must keep compiling. See tests/compatibility/README.md.
+
+#![allow(deprecated, reason = "released programs use the names of their release")]
+
+#[rustfmt::skip]
+mod v0_3;
+
+use std::any::TypeId;
+
+use kenger_sdk::types::limits;
+
+#[test]
+fn names_of_release_0_1_are_aliases() {
+    assert_eq!(TypeId::of::<kenger_sdk::Failure>(), TypeId::of::<kenger_sdk::EndpointError>());
+    assert_eq!(TypeId::of::<kenger_sdk::Phase>(), TypeId::of::<kenger_sdk::RegistrationPhase>());
+    assert_eq!(TypeId::of::<kenger_sdk::Arriving>(), TypeId::of::<kenger_sdk::TransportResponse>());
+    assert_eq!(limits::SYNC_WAIT_MAX_MS, 300_000);
+}
