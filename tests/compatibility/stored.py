@@ -1,0 +1,88 @@
+"""Fills a registry with one of everything that a release can store, and reads it back."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from system import ADMIN_PORT, API_PORT, System, wait_until
+
+ENGINES = ["sled", "redb"]
+NAMESPACE = "shop.prod"
+# Deregistered after an operator set its weight, which releases since 0.2 remember.
+DEPARTED_NODE = {"ns": NAMESPACE, "host": "127.0.0.9", "port": 15019}
+DEPARTED_WEIGHT = 7
+
+LISTS = ["upstream/namespace/list", "upstream/node/list", "upstream/rollout/list", "config/list"]
+# Fields that describe a running process instead of stored data.
+VOLATILE_FIELDS = {"last_heartbeat", "now", "healthy", "reason"}
+
+
+def populate(system: System) -> None:
+    def supports(path: str) -> bool:
+        return system.has_endpoint(API_PORT, "POST", f"/api/{path}")
+
+    def register(namespace: str, host: str, port: int, **fields: object) -> dict[str, object]:
+        address = {"ns": namespace, "host": host, "port": port}
+        system.call("upstream/node/register", {**address, **fields})
+        return address
+
+    system.call("upstream/namespace/add", {"name": NAMESPACE, "description": "商店", "health_path": "/healthz"})
+    system.call("upstream/namespace/add", {"name": "empty"})
+    system.call("upstream/namespace/add", {"name": "deleted"})
+    system.call("upstream/namespace/delete", {"name": "deleted"})
+
+    register(NAMESPACE, "127.0.0.2", 15011, metadata={"version": "v1", "team": "支付"})
+    canary = register(NAMESPACE, "127.0.0.3", 15012, weight=50, health_path="/up", metadata={"version": "v2"})
+    system.call("upstream/node/weight", {**canary, "weight": 3})
+    register("orders", "localhost", 15013, metadata={"version": "v1"})
+    register("orders", "127.0.0.4", 15014, ttl_seconds=1, metadata={"version": "v1"})
+    wait_until("a node is offline", lambda: "offline" in json.dumps(system.call("upstream/node/list")))
+
+    if supports("upstream/node/drain"):
+        draining = register("orders", "127.0.0.5", 15015, zone="east", metadata={"version": "v1"})
+        system.call("upstream/node/drain", draining)
+
+    if supports("config/add"):
+        # The long text is split across several of sled's values.
+        values = {"str": "长" * 2000, "int": -7, "float": 0.25, "bool": True, "json": {"a": [1, None]}}
+        for kind, value in values.items():
+            system.call("config/add", {"key": f"shop.{kind}", "value": value, "value_type": kind, "description": kind})
+        system.call("config/add", {"key": "api_tokens", "value": ["stored-token"], "value_type": "json"})
+
+    if supports("upstream/split/set"):
+        rule = {"key": {"header": "x-tester"}, "value": "yes", "version": "v2"}
+        split = {"shares": {"v1": 95, "v2": 5}, "sticky": {"cookie": "user"}, "rules": [rule]}
+        system.call("upstream/split/set", {"ns": NAMESPACE, **split})
+        system.call("upstream/rollout/start", {"ns": "orders", "to": "v2", "manual": True})
+        system.call("upstream/rollout/abort", {"ns": "orders"})
+        system.call("upstream/rollout/start", {"ns": "orders", "to": "v3", "steps": [10, 100], "manual": True})
+
+    system.call("upstream/node/register", DEPARTED_NODE)
+    system.call("upstream/node/weight", {**DEPARTED_NODE, "weight": DEPARTED_WEIGHT})
+    system.call("upstream/node/deregister", DEPARTED_NODE)
+
+
+def registry_content(system: System) -> dict[str, Any]:
+    paths = [path for path in LISTS if system.has_endpoint(API_PORT, "GET", f"/api/{path}")]
+    return flatten({path: system.call(path) for path in paths})
+
+
+def gateway_content(system: System) -> dict[str, Any]:
+    config = json.loads(system.fetch(ADMIN_PORT, "/config"))
+    nodes = json.loads(system.fetch(ADMIN_PORT, "/nodes"))
+    return flatten({"cluster_id": config["cluster_id"], "revision": config["revision"], "nodes": nodes})
+
+
+def flatten(value: Any, path: str = "") -> dict[str, Any]:
+    """Maps the path of each JSON leaf to its value, so that a comparison can ignore fields that are new."""
+    if isinstance(value, list):
+        value = {"length": len(value), **{str(index): item for index, item in enumerate(value)}}
+    if not isinstance(value, dict):
+        return {path: value}
+
+    leaves = {}
+    for key, item in value.items():
+        if key not in VOLATILE_FIELDS:
+            leaves.update(flatten(item, f"{path}/{key}"))
+    return leaves
