@@ -1,41 +1,60 @@
 //! `cargo xtask upgrade`: upgrades a cluster of an earlier commit under load.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, Stdio};
 
 use crate::workspace::target;
 
-/// Builds `kenger` of a commit in the directory `$1`, and prints where it is.
-const BUILD: &str = "
-    commit=$(git rev-parse --verify --short \"$2^{commit}\")
-    source=$1/$commit
-    if [ ! -x $source/kenger ]; then
-        rm -rf $source && mkdir -p $source/source
-        git archive $commit | tar -x -C $source/source
-        cargo build --locked --bin kenger --manifest-path $source/source/Cargo.toml --target-dir $1/target >&2
-        cp $1/target/debug/kenger $source/kenger
+/// Builds `kenger` of the commit `$2` below the target directory `$1`, and prints its path.
+///
+/// The shared build directory saves compiling the dependencies again. `debug=false` keeps the artifacts of the
+/// commit's own crates apart from the work tree's, and `--touch` makes those of another commit stale.
+const BUILD: &str = r#"
+    commit=$(git rev-parse --verify --short "$2^{commit}")
+    old=$1/old/$commit
+    if [ ! -x "$old/debug/kenger" ]; then
+        rm -rf "$old" && mkdir -p "$old/source"
+        git archive "$commit" | tar --extract --touch --directory "$old/source"
+        CARGO_BUILD_BUILD_DIR=$1 CARGO_INCREMENTAL=0 cargo build --locked --workspace --bin kenger \
+            --config profile.dev.debug=false --manifest-path "$old/source/Cargo.toml" --target-dir "$old" >&2
     fi
-    echo $source/kenger";
+    echo "$old/debug/kenger""#;
 
 /// Release 0.1.
 pub(crate) const FIRST_RELEASE: &str = "288a8dc";
+/// Release 0.3.
+pub(crate) const LATEST_RELEASE: &str = "57e6473";
+/// Long enough to upgrade three members.
+pub(crate) const SECONDS_DEFAULT: u32 = 40;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// The commit with which the members start. The checkers know the rules of this release only: release 0.1 forgets the
     /// weight of a deregistered node, which they report
-    #[arg(long, default_value = "HEAD", value_name = "COMMIT")]
+    #[arg(long, default_value = LATEST_RELEASE, value_name = "COMMIT")]
     from: String,
     /// The time during which members are upgraded and clients work
-    #[arg(long, default_value_t = 40, value_name = "SECONDS")]
+    #[arg(long, default_value_t = SECONDS_DEFAULT, value_name = "SECONDS")]
     seconds: u32,
 }
 
-/// Returns the command that builds `kenger` of a commit, and prints its path.
-pub(crate) fn build(root: &Path, commit: &str) -> Command {
+/// Builds `kenger` of a commit and returns its path.
+pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf, String> {
     let mut command = Command::new("sh");
-    command.args(["-ec", BUILD, "sh"]).arg(target(root).join("old")).arg(commit).current_dir(root);
-    command
+    command.args(["-ec", BUILD, "sh"]).arg(target(root)).arg(commit).current_dir(root);
+
+    let built = command.stderr(Stdio::inherit()).output().map_err(|error| error.to_string())?;
+    if !built.status.success() {
+        return Err(format!("`kenger` of commit {commit} could not be built"));
+    }
+    Ok(PathBuf::from(String::from_utf8_lossy(&built.stdout).trim()))
+}
+
+/// Makes `jepsen_tests` start a cluster of the binary `old` and upgrade it under load.
+pub(crate) fn under_load(jepsen_tests: &mut Command, old: &Path, seconds: u32) {
+    jepsen_tests.args(["run", "--nodes", "3", "--nemesis", "upgrade"]);
+    jepsen_tests.args(["--workload", "register,feed,heartbeat,gateway"]);
+    jepsen_tests.args(["--time-limit", &seconds.to_string()]).env("KENGER_OLD_BIN", old);
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
@@ -49,16 +68,11 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
 }
 
 fn upgrade(root: &Path, options: &Options) -> Result<u8, String> {
-    let text = |error: std::io::Error| error.to_string();
-    let built = build(root, &options.from).stderr(std::process::Stdio::inherit()).output().map_err(text)?;
-    if !built.status.success() {
-        return Err(format!("`kenger` of commit {} could not be built", options.from));
-    }
-    let old = PathBuf::from(String::from_utf8_lossy(&built.stdout).trim());
+    let old = build(root, &options.from)?;
+
     let mut tests = Command::new("cargo");
-    tests.args(["run", "--quiet", "--locked", "-p", "jepsen-tests", "--", "run", "--nodes", "3"]);
-    tests.args(["--workload", "register,feed,heartbeat,gateway", "--nemesis", "upgrade"]);
-    tests.args(["--time-limit", &options.seconds.to_string()]).env("KENGER_OLD_BIN", old).current_dir(root);
-    let status = tests.status().map_err(text)?;
+    tests.args(["run", "--quiet", "--locked", "-p", "jepsen-tests", "--"]).current_dir(root);
+    under_load(&mut tests, &old, options.seconds);
+    let status = tests.status().map_err(|error| error.to_string())?;
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }

@@ -33,6 +33,11 @@ impl Nemesis for Upgrade {
         })
     }
 
+    /// A run that leaves one of three members on the old release has not tested the upgrade.
+    fn faults_min(&self, _seconds: u64) -> u64 {
+        3
+    }
+
     fn begin<'a>(&'a mut self, testbed: &'a mut Testbed) -> LocalBoxFuture<'a, Result<Injected, String>> {
         Box::pin(async {
             let mut waiting = available(testbed);

@@ -149,7 +149,9 @@ async fn a_cluster_of_release_0_1_is_upgraded_member_by_member() {
     cluster.start_member(3);
     let (status, log) = cluster.wait_for_exit(3, LIMIT).await;
     assert_eq!(status.code(), Some(DATA_DIR_UNUSABLE), "{log}");
-    assert!(log.contains("format 2"), "{log}");
+    let manifest: serde_json::Value =
+        serde_json::from_slice(&before[&cluster.data_dir(3).join("store.json")]).unwrap();
+    assert!(log.contains(&format!("format {}", manifest["format"])), "{log}");
     assert!(read_directory(&cluster.data_dir(3)) == before, "the old release changed the data directory");
     cluster.set_program(3, &new);
     cluster.start_member(3);

@@ -30,7 +30,10 @@ async fn the_lua_module_of_the_original_system_routes_by_weight_and_by_version()
     let (module, nginx) = match (seed_module(), nginx_with_lua()) {
         (Some(module), Some(nginx)) => (module, nginx),
         (None, _) => {
-            return skip("lua", "kenger-registry-v2.md was not found; KENGER_TEST_SEED names its directory");
+            return skip(
+                "original lua module",
+                "kenger-registry-v2.md was not found; KENGER_TEST_SEED names its directory",
+            );
         }
         (_, None) => return skip("lua", "nginx, libnginx-mod-http-lua or lua-cjson is not installed"),
     };

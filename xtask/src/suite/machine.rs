@@ -9,6 +9,7 @@ use crate::workspace::find_program;
 
 /// Pinned packages for the tests that drive Python clients.
 const PYTHON_REQUIREMENTS: &str = "xtask/python-requirements.txt";
+const CARGO_DENY_VERSION: &str = "0.19.0";
 
 /// A program or module of the system that tests use.
 struct Tool {
@@ -50,6 +51,9 @@ const TOOLS: &[Tool] = &[
     },
     Tool { probe: Probe::Program("promtool"), package: "prometheus", needed_for: "the check of /metrics" },
     Tool { probe: Probe::Program("chromedriver"), package: "chromium-driver", needed_for: "the web page" },
+    Tool { probe: Probe::Program("node"), package: "nodejs", needed_for: "Node applications" },
+    Tool { probe: Probe::Program("npm"), package: "npm", needed_for: "Node applications" },
+    Tool { probe: Probe::Program("curl"), package: "curl", needed_for: "the README's commands" },
     Tool { probe: Probe::Program("faketime"), package: "faketime", needed_for: "clock jumps" },
     Tool { probe: Probe::Program("ip"), package: "iproute2", needed_for: "partitions" },
     Tool { probe: Probe::Program("nft"), package: "nftables", needed_for: "partitions" },
@@ -126,6 +130,25 @@ pub(super) fn python(root: &Path, target: &Path) -> Result<PathBuf, String> {
     process::run(&mut install, INSTALL_LIMIT).result?;
     std::fs::write(&stamp, wanted).map_err(|error| format!("{}: {error}", stamp.display()))?;
     Ok(python)
+}
+
+/// Returns the pinned `cargo-deny`, installed below `target`: prebuilt if micromamba can, otherwise from source.
+pub(super) fn cargo_deny(target: &Path) -> Result<PathBuf, String> {
+    let prefix = target.join(format!("cargo-deny-{CARGO_DENY_VERSION}"));
+    let program = prefix.join("bin/cargo-deny");
+    if program.is_file() {
+        return Ok(program);
+    }
+
+    let mut download = Command::new("micromamba");
+    download.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]).arg(&prefix);
+    download.arg(format!("cargo-deny={CARGO_DENY_VERSION}"));
+    if process::run(&mut download, INSTALL_LIMIT).result.is_err() {
+        let mut compile = Command::new("cargo");
+        compile.args(["install", "--locked", "--debug", "cargo-deny", "--version", CARGO_DENY_VERSION]);
+        process::run(compile.arg("--root").arg(&prefix), INSTALL_LIMIT).result?;
+    }
+    Ok(program)
 }
 
 /// Returns versions and the number of processors, for the log of a CI run.

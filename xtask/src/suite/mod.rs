@@ -2,12 +2,13 @@
 //!
 //! A failed step does not keep later steps from running, so that one run reports everything. Only a failed
 //! build leaves out the tests. A test that cannot run on this machine appends a line `SKIPPED: name: reason` to
-//! the file in `KENGER_SKIP_LOG`; the summary repeats these lines. The last line is
-//! `N passed, N failed, N skipped`.
+//! the file in `KENGER_SKIP_LOG`; the summary repeats these lines, and with `CI` set an unexpected one fails the
+//! run. The last line is `N passed, N failed, N skipped`.
 //!
 //! Steps that only compute run in the background, see [`background`].
 
 mod background;
+mod lints;
 mod machine;
 pub(crate) mod process;
 mod summary;
@@ -66,6 +67,9 @@ pub(crate) struct Options {
     /// Only format, house rules and clippy.
     #[arg(long)]
     quick: bool,
+    /// With `CI` set, accept skipped tests and steps whose name starts with this. Can be repeated.
+    #[arg(long, value_name = "NAME")]
+    allow_skip: Vec<String>,
 }
 
 /// Runs the suite in the repository at `root`.
@@ -79,11 +83,12 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     } else {
         suite.everything(options);
     }
+    suite.summary.read_skips(&suite.skip_log);
     // While a developer edits files, a difference says nothing about the tests.
     if std::env::var_os("CI").is_some() {
         suite.step("the work tree is as it was", |suite| suite.nothing_changed(before));
+        suite.step("no unexpected skips", |suite| suite.no_unexpected_skips(options));
     }
-    suite.summary.read_skips(&suite.skip_log);
     suite.summary.print();
     if suite.summary.is_success() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -144,28 +149,37 @@ impl Suite {
         let engine = !options.no_docker && docker::engine_answers();
         self.step("system packages", |suite| suite.system_packages(engine));
         self.step("python packages", Self::python_packages);
-        let old_release = options.upgrade.then(|| {
-            self.background("release 0.1", |suite| Ok(upgrade::build(&suite.root, upgrade::FIRST_RELEASE)))
-        });
         self.clippy();
+        self.step("rustdoc", |suite| suite.run(&mut lints::rustdoc(), CHECK_LIMIT));
+        self.step("licenses and bans", |suite| match machine::cargo_deny(&suite.target) {
+            Ok(cargo_deny) => suite.run(&mut lints::licenses_and_bans(&cargo_deny), CHECK_LIMIT),
+            Err(why) => Outcome::Failed(why).into(),
+        });
+        for (name, arguments) in lints::PYTHON {
+            self.step(name, |suite| suite.python(arguments));
+        }
+
         let build = ["build", "--locked", "--workspace", "--all-targets"];
         let built = self.step("build", |suite| suite.cargo(&build, BUILD_LIMIT));
         if built {
             let image = self.background("docker image", |suite| suite.docker_image(options, engine));
             let simulation = self.background("simulation", |suite| Ok(suite.simulation()));
-            self.step("tests", |suite| suite.tests(options));
+            self.step("tests", Self::tests);
             self.step("doc tests", |suite| {
                 suite.cargo(&["test", "--locked", "--doc", "--workspace"], TEST_LIMIT)
             });
+            self.step("compatibility", |suite| {
+                suite.python(&["pytest", "-p", "no:cacheprovider", "tests/compatibility"])
+            });
+            self.step("upgrade under load", Self::upgrade_latest_release);
             self.step("clusters under faults", Self::short_mix);
             self.step("mutants", Self::mutants);
             if let Some(name) = self.join("docker image", image) {
                 self.environment.push((TEST_IMAGE, name.into()));
             }
             self.step("containers", Self::containers);
-            if let Some(program) = old_release.and_then(|build| self.join("release 0.1", build)) {
-                self.environment.push((OLD_BIN, program.into()));
-                self.step("upgrade", |suite| suite.nextest(UPGRADE));
+            if options.upgrade {
+                self.step("upgrade from 0.1", Self::upgrade_first_release);
             }
             self.join("simulation", simulation);
         } else {
@@ -225,6 +239,16 @@ impl Suite {
         self.run(Command::new("cargo").args(arguments), limit)
     }
 
+    /// Runs a module of the Python with the pinned packages.
+    fn python(&self, arguments: &[&str]) -> Done {
+        match self.environment.iter().find(|(name, _)| *name == TEST_PYTHON) {
+            Some((_, python)) => {
+                self.run(Command::new(python).args(["-B", "-m"]).args(arguments), CHECK_LIMIT)
+            }
+            None => Outcome::Skipped("the Python packages are not installed".to_owned()).into(),
+        }
+    }
+
     fn run(&self, command: &mut Command, limit: Duration) -> Done {
         let environment = self.environment.iter().map(|(name, value)| (name, value));
         command.current_dir(&self.root).envs(environment);
@@ -277,10 +301,9 @@ impl Suite {
 
     /// Runs unit and integration tests, except those with containers. Without nextest, heavy tests are not kept apart, so all
     /// tests run one by one.
-    fn tests(&mut self, options: &Options) -> Done {
+    fn tests(&mut self) -> Done {
         if has_nextest() {
-            let later = if options.upgrade { UPGRADE } else { "none()" };
-            let filter = format!("not ({CONTAINERS} | ({later}))");
+            let filter = format!("not ({CONTAINERS} | ({UPGRADE}))");
             return self.nextest(&filter);
         }
         println!("cargo-nextest is not installed: running one test at a time with `cargo test`");
@@ -294,6 +317,7 @@ impl Suite {
             "--no-fail-fast",
             "--",
             "--test-threads=1",
+            "--skip=a_cluster_of_release_0_1",
         ];
         self.cargo(&all, TEST_LIMIT)
     }
@@ -324,6 +348,46 @@ impl Suite {
     fn mutants(&mut self) -> Done {
         let mut command = Command::new(self.target.join("debug/jepsen-tests"));
         self.run(command.args(["mutants", "--suite", "--jobs", CLUSTERS]), MUTANTS_LIMIT)
+    }
+
+    fn upgrade_latest_release(&mut self) -> Done {
+        self.with_release(upgrade::LATEST_RELEASE, |suite, old| {
+            let mut command = Command::new(suite.target.join("debug/jepsen-tests"));
+            upgrade::under_load(&mut command, &old, upgrade::SECONDS_DEFAULT);
+            suite.run(&mut command, MIX_LIMIT)
+        })
+    }
+
+    fn upgrade_first_release(&mut self) -> Done {
+        self.with_release(upgrade::FIRST_RELEASE, |suite, old| {
+            suite.environment.push((OLD_BIN, old));
+            suite.nextest(UPGRADE)
+        })
+    }
+
+    /// Builds `kenger` of a released commit, and passes its path to `test`.
+    fn with_release(&mut self, commit: &str, test: impl FnOnce(&mut Self, PathBuf) -> Done) -> Done {
+        if !machine::succeeds(&["git", "-C", &self.root.to_string_lossy(), "cat-file", "-e", commit]) {
+            return Outcome::Skipped(format!("the git history has no commit {commit}; use a full clone"))
+                .into();
+        }
+        match upgrade::build(&self.root, commit) {
+            Ok(old) => test(self, old),
+            Err(why) => Outcome::Failed(why).into(),
+        }
+    }
+
+    fn no_unexpected_skips(&self, options: &Options) -> Done {
+        // The module belongs to the original system and is not in this repository.
+        let mut expected = vec!["original lua module"];
+        expected.extend(options.no_docker.then_some("docker"));
+        expected.extend(options.allow_skip.iter().map(String::as_str));
+
+        let unexpected = self.summary.unexpected_skips(&expected);
+        if unexpected.is_empty() {
+            return Outcome::Passed.into();
+        }
+        Outcome::Failed(format!("{}; fix the cause, or pass --allow-skip NAME", unexpected.join(", "))).into()
     }
 
     /// Returns changed and new files as git lists them, or `None` outside of a clone.

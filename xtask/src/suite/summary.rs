@@ -51,6 +51,14 @@ impl Summary {
         self.skips.dedup();
     }
 
+    /// Returns the names of skipped steps and tests that start with none of `expected`.
+    pub(crate) fn unexpected_skips(&self, expected: &[&str]) -> Vec<&str> {
+        let steps = self.lines.iter().filter(|line| matches!(line.outcome, Outcome::Skipped(_)));
+        let tests = self.skips.iter().map(|skip| skip.split_once(": ").map_or(&**skip, |(name, _)| name));
+        let names = steps.map(|line| line.name.as_str()).chain(tests);
+        names.filter(|name| !expected.iter().any(|prefix| name.starts_with(prefix))).collect()
+    }
+
     pub(crate) fn is_success(&self) -> bool {
         self.totals().failed == 0
     }
@@ -147,6 +155,14 @@ mod tests {
         let sum = summary(&[(Outcome::Failed("killed".into()), tally(10, 0, 0))], &[]);
         assert_eq!(sum.totals(), Totals { passed: 10, failed: 1, skipped: 0 });
         assert!(!sum.is_success());
+    }
+
+    #[test]
+    fn skipped_steps_and_tests_are_unexpected_unless_named() {
+        let lines = [(Outcome::Passed, tally(2, 0, 0)), (Outcome::Skipped("x".into()), tally(0, 0, 0))];
+        let sum = summary(&lines, &["power cut: no root", "page: no browser"]);
+        assert_eq!(sum.unexpected_skips(&[]), ["step", "power cut", "page"]);
+        assert_eq!(sum.unexpected_skips(&["step", "power"]), ["page"]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io;
+use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -78,8 +79,11 @@ impl Drop for LoopDisk {
 
 /// Reports a test that cannot run on this machine, in the form that `cargo xtask test` counts.
 pub(super) fn skipped(test: &str, reason: &str) {
-    println!("SKIPPED: {test}: {reason}");
-    eprintln!("SKIPPED: {test}: {reason}");
+    let line = format!("SKIPPED: {test}: {reason}\n");
+    eprint!("{line}");
+    if let Some(path) = std::env::var_os("KENGER_SKIP_LOG") {
+        File::options().create(true).append(true).open(path).unwrap().write_all(line.as_bytes()).unwrap();
+    }
 }
 
 pub(super) fn fill(path: &Path, megabytes: usize) {

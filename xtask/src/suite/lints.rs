@@ -1,0 +1,26 @@
+//! Static checks besides clippy: rustdoc, dependency licenses and bans, and Python outside of the SDK.
+
+use std::path::Path;
+use std::process::Command;
+
+pub(super) fn rustdoc() -> Command {
+    let mut command = Command::new("cargo");
+    command.args(["doc", "--locked", "--workspace", "--no-deps", "--keep-going", "--document-private-items"]);
+    // Crate docs link to private modules on purpose, as a map for contributors.
+    command.env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private_intra_doc_links");
+    command
+}
+
+/// Advisories are left out: they need a network, and would fail a commit that has not changed.
+pub(super) fn licenses_and_bans(cargo_deny: &Path) -> Command {
+    let mut command = Command::new(cargo_deny);
+    command.args(["--locked", "--workspace", "check", "licenses", "bans"]);
+    command
+}
+
+/// Step names, with the arguments of `python -m`.
+pub(super) const PYTHON: [(&str, &[&str]); 3] = [
+    ("ruff format", &["ruff", "format", "--no-cache", "--check"]),
+    ("ruff", &["ruff", "check", "--no-cache"]),
+    ("mypy", &["mypy", "--strict", "--cache-dir=/dev/null", "--exclude=/test_", "tests/compatibility"]),
+];
