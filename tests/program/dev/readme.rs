@@ -70,7 +70,8 @@ impl Drop for Terminals<'_> {
 fn the_quick_start_works_in_a_fresh_clone() {
     let blocks = shell_blocks(ENGLISH);
     assert_eq!(blocks, shell_blocks(CHINESE), "both languages have the same commands");
-    let [start, tasks @ .., containers] = &blocks[..] else { panic!("{blocks:?}") };
+    let [start, test, tasks @ .., containers] = &blocks[..] else { panic!("{blocks:?}") };
+    assert_eq!(test, "cargo xtask test");
     // `xtask/tests/docker` tests the containers.
     assert_eq!(containers, "docker compose up");
 
