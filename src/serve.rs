@@ -148,6 +148,7 @@ impl Server {
             {
                 return Ok(Ended::IdTaken);
             }
+            member.complete_readmission().await;
             std::future::pending().await
         };
         let ended = tokio::select! {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use kenger_state::{Command, NodeRecord, Schema, State};
 use kenger_types::api::{NodeAddress, RolloutNow};
-use kenger_types::cluster::{ClusterStatus, MemberProgress};
+use kenger_types::cluster::{ClusterStatus, MemberProgress, MemberStep};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
 use kenger_types::{ClusterId, GatewayName, MemberId, NamespaceName, NodeId, Revision, Timestamp};
 use tokio::sync::{OnceCell, watch};
@@ -339,6 +339,24 @@ impl Member {
         };
         let request = Request::ChangeMembers(change);
         leader.ask(&address, Purpose::Client, &request, MEMBERSHIP_STEP_MAX, answer).await
+    }
+
+    /// Asks for this member's promotion if it is being readmitted after the loss of its data directory. The leader
+    /// that began the readmission may fail before it has finished. Returns when there is nothing left to do.
+    pub async fn complete_readmission(&self) {
+        const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+        while self.cluster_id().is_none() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        if !self.parts().replica.founding.is_claimed().await {
+            return;
+        }
+
+        let promote = || self.change_members(MemberChange::Promote(self.id()));
+        while !promote().await.is_ok_and(|progress| progress.step == MemberStep::Done) {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
     }
 
     /// Returns what the operator has to do, if this member cannot take part in the cluster before that.

@@ -103,7 +103,10 @@ impl Join {
                     "the data directory belongs to cluster {own}, and `join` names members of another one"
                 );
                 // A founder that has lost its directory may run a second cluster, which must not stop the real one.
-                if member.has_peers() && !status.replaces.contains(&own) {
+                let is_established = member.has_peers()
+                    || self.id != MemberId(1)
+                    || !member.state().replaced_clusters().is_empty();
+                if is_established && !status.replaces.contains(&own) {
                     return Ok(ControlFlow::Continue(format!("{conflict}; this member stays in its own")));
                 }
                 return Err(ServeError::Failed(FatalError::DataDir(format!(

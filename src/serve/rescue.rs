@@ -41,7 +41,11 @@ impl Rescue {
         // Collecting the components drops a trailing slash.
         let data_dir: PathBuf = path::absolute(data_dir)?.components().collect();
         // Under systemd and in containers the parent is usually read-only.
-        let directories = [backup_dir, data_dir.parent(), Some(&data_dir), Some(Path::new("/var/tmp"))];
+        let mut directories = [backup_dir, data_dir.parent(), Some(&data_dir), Some(Path::new("/var/tmp"))];
+        // A volume outlives its container, and the directory above it may not.
+        if is_mount_point(&data_dir) {
+            directories.swap(1, 2);
+        }
         let directories = directories.into_iter().flatten().map(Path::to_owned).chain([std::env::temp_dir()]);
         Ok(Self { directories: directories.collect(), key: backup::directory_key(&data_dir) })
     }
@@ -85,18 +89,20 @@ impl Rescue {
     pub(super) async fn check_start(&self, config: &mut MemberConfig) -> Result<(), StartError> {
         let env = Env::system();
         for (path, source) in self.pending() {
-            // Members with the same `data_dir` on different machines may share `backup_dir`.
-            let rescued = BackupFile::read(&env, &path).ok();
-            let Some(rescued) = rescued.filter(|it| config.joins || it.member() == config.id) else {
-                continue;
+            let advice = match BackupFile::read(&env, &path) {
+                // Members with the same `data_dir` on different machines may share `backup_dir`.
+                Ok(rescued) if !config.joins && rescued.member() != config.id => continue,
+                Ok(rescued)
+                    if backup::is_superseded(&env, &rescued, &config.data_dir, config.store).await =>
+                {
+                    continue;
+                }
+                Ok(_) => restore_instructions(&path),
+                Err(error) => format!("the rescue backup {} cannot be read: {error}", path.display()),
             };
-            if backup::is_superseded(&env, &rescued, &config.data_dir, config.store).await {
-                continue;
-            }
 
             let reason = format!(
-                "data was lost while the member last ran; {}. To start without that state, delete the file",
-                restore_instructions(&path)
+                "data was lost while the member last ran; {advice}. To start without that state, delete the file"
             );
             match source {
                 Source::OnlyMember => {
@@ -144,6 +150,11 @@ impl Rescue {
     }
 }
 
+fn is_mount_point(directory: &Path) -> bool {
+    let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
+    device(directory).zip(directory.parent().and_then(device)).is_some_and(|(own, parent)| own != parent)
+}
+
 fn restore_instructions(backup: &Path) -> String {
     format!(
         "the state is saved as a backup. Run `kenger restore {}` with the settings of the member, then start it",
@@ -161,4 +172,18 @@ fn write(backup: &Backup, directory: &Path, path: &Path) -> io::Result<()> {
     file.as_file().sync_all()?;
     file.persist_noclobber(path)?;
     File::open(directory)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_preferred_to_its_parent() {
+        let first_choice = |data_dir: &Path| Rescue::new(data_dir, None).unwrap().directories.remove(0);
+        let plain = tempfile::tempdir().unwrap();
+
+        assert_eq!(first_choice(Path::new("/proc")), Path::new("/proc"));
+        assert_eq!(first_choice(plain.path()), plain.path().parent().unwrap());
+    }
 }

@@ -42,6 +42,14 @@ fn restore(mut command: Command, instructions: &str) {
     assert!(output.status.success(), "{}", text(&output.stderr));
 }
 
+/// Runs `kenger recover` on a member that had joined `founder`, and starts it.
+fn recover(member: &Place, founder: &Place) -> Running {
+    let mut command = member.command("recover");
+    command.args(["--yes", "--join", &founder.api.to_string()]).env("KENGER_PEER_SECRET", SECRET);
+    assert!(command.output().unwrap().status.success());
+    member.start(SECRET, Some(founder))
+}
+
 /// Starts the first member alone, writes the key `kept`, and lets the others join.
 async fn grow(places: &[Place]) -> (Running, Vec<Running>) {
     let first = &places[0];
@@ -64,17 +72,14 @@ async fn a_founder_that_learns_of_its_cluster_late_stops_for_good_and_rejoins_wi
     let duplicate = first.start(SECRET, None);
     write(first, "alone").await;
 
-    // After a restart the second cluster counts as established: a lone member cannot stop it, nor the reverse.
+    // One member without a leader is enough to stop the second cluster, also after that has restarted.
     drop(duplicate);
     let duplicate = first.start(SECRET, None);
     write(first, "alone").await;
-    let lone = second.start(SECRET, Some(first));
-    lone.line("this member stays in its own");
-    duplicate.line("expects its member 1");
-    write(first, "alone").await;
+    let _lone = second.start(SECRET, Some(first));
+    exits_with(duplicate, "founded a second cluster");
 
     let _majority = third.start(SECRET, Some(first));
-    exits_with(duplicate, "founded a second cluster");
     let instructions = exits_with(first.start(SECRET, None), "the member cannot start");
     assert!(instructions.contains("To rejoin, move"), "{instructions}");
 
@@ -98,13 +103,56 @@ async fn a_founder_whose_cluster_has_no_majority_waits_also_after_a_restart() {
     let waiting = first.start(SECRET, None);
     waiting.line("after `kenger recover` there");
 
-    let mut recover = second.command("recover");
-    recover.args(["--yes", "--join", &first.api.to_string()]).env("KENGER_PEER_SECRET", SECRET);
-    assert!(recover.output().unwrap().status.success());
-    let _recovered = second.start(SECRET, Some(first));
+    let _recovered = recover(second, first);
     let replace = format!("member replace 1 --peer {}", first.peer);
     eventually("the founder is added", async || second.ctl(&replace).is_some()).await;
     wait_for_key(first, "kept").await;
+}
+
+#[tokio::test]
+async fn a_founder_whose_readmission_stops_halfway_asks_for_its_vote() {
+    let places = [(); 2].map(|()| Place::new());
+    let [first, second] = &places;
+    let (founder, others) = grow(&places).await;
+    drop(founder);
+    shell(first, "rm -r data");
+    let waiting = first.start(SECRET, None);
+    waiting.line("waits to rejoin");
+
+    drop(others);
+    let _recovered = recover(second, first);
+    let add = format!("member add 1 {} --learner", first.peer);
+    eventually("the founder is added", async || second.ctl(&add).is_some()).await;
+    second.wait_for_voters(2).await;
+}
+
+#[tokio::test]
+async fn a_recovered_member_is_not_stopped_by_a_new_cluster_at_its_join_address() {
+    let places = [(); 2].map(|()| Place::new());
+    let [first, second] = &places;
+    drop(grow(&places).await);
+    let recovered = recover(second, first);
+    write(second, "recovered").await;
+    drop(recovered);
+
+    shell(first, "rm -r data");
+    let _unrelated = first.start(SECRET, None);
+    write(first, "alone").await;
+    let restarted = second.start(SECRET, Some(first));
+    restarted.line("this member stays in its own");
+    wait_for_key(second, "recovered").await;
+}
+
+#[tokio::test]
+async fn an_unreadable_rescue_backup_still_prevents_an_empty_start() {
+    let place = Place::new();
+    let member = Running::start(place.command("serve"));
+    write(&place, "kept").await;
+    shell(&place, "rm -r data");
+    exits_with(member, "the state is saved");
+
+    shell(&place, "truncate --size 20 kenger-rescue-*.backup");
+    exits_with(Running::start(place.command("serve")), "cannot be read");
 }
 
 #[tokio::test]

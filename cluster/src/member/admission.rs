@@ -71,14 +71,14 @@ impl PeerAdmission {
 
         match replica.local.identity.cluster() {
             None => replica.founding.claim(theirs).await?,
-            Some(own) if own != theirs && self.is_duplicate(hello).await => self.stop_duplicate(theirs),
+            Some(own) if own != theirs && self.is_duplicate(hello) => self.stop_duplicate(theirs),
             Some(_) => {}
         }
         Ok(())
     }
 
     /// Returns true if this member runs a cluster alone that it has founded by accident.
-    async fn is_duplicate(&self, hello: &Hello) -> bool {
+    fn is_duplicate(&self, hello: &Hello) -> bool {
         let Parts { replica, leader, .. } = &*self.0;
         // Probes also come from an operator who has mistyped an address.
         hello.purpose != Purpose::Probe
@@ -87,7 +87,6 @@ impl PeerAdmission {
             && leader.observer.others().is_empty()
             // A cluster that replaces another one is deliberate.
             && replica.state.load().replaced_clusters().is_empty()
-            && replica.founding.yields_to(hello).await
     }
 
     fn stop_duplicate(&self, original: ClusterId) {

@@ -11,15 +11,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kenger_types::ClusterId;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 use crate::env::{Disk, Env};
 use crate::error::StartError;
-use crate::peer::{Hello, LocalIdentity, Purpose};
+use crate::peer::LocalIdentity;
 use crate::storage::files;
 
 /// Holds the id of the cluster that has claimed the directory.
@@ -27,24 +25,12 @@ const CLAIMED_FILE: &str = "claimed";
 /// Holds the instructions for the operator.
 const DUPLICATE_FILE: &str = "duplicate-cluster";
 
-/// For this long after it was founded, a cluster also yields to one that has no leader.
-const PROBATION: Duration = Duration::from_secs(600);
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Decision {
     /// This process has neither founded a cluster nor been claimed.
     Open,
     Claimed,
-    Founded(Instant),
-}
-
-impl Decision {
-    /// Only an elected leader replicates, so such a call proves that its cluster has a majority. Any other
-    /// caller may be the leftover of an abandoned cluster, which must not stop an established one.
-    fn yields_to(self, purpose: Purpose, now: Instant) -> bool {
-        matches!(purpose, Purpose::Log | Purpose::Snapshot)
-            || matches!(self, Self::Founded(at) if now.saturating_duration_since(at) < PROBATION)
-    }
+    Founded,
 }
 
 /// Decides between founding a cluster and being claimed by one.
@@ -75,7 +61,7 @@ impl FoundingGuard {
         if *decision == Decision::Claimed {
             return false;
         }
-        *decision = Decision::Founded(self.env.now());
+        *decision = Decision::Founded;
         true
     }
 
@@ -86,7 +72,7 @@ impl FoundingGuard {
     pub(crate) async fn claim(&self, by: ClusterId) -> Result<(), String> {
         let mut decision = self.decision.lock().await;
         match *decision {
-            Decision::Founded(_) => Err(format!("member {} is founding a cluster", self.identity.member())),
+            Decision::Founded => Err(format!("member {} is founding a cluster", self.identity.member())),
             Decision::Claimed => Ok(()),
             Decision::Open => {
                 self.write(CLAIMED_FILE, &by.to_string()).await?;
@@ -96,9 +82,8 @@ impl FoundingGuard {
         }
     }
 
-    /// Returns true if this call of another cluster is enough evidence that the local one is a duplicate.
-    pub(crate) async fn yields_to(&self, hello: &Hello) -> bool {
-        self.decision.lock().await.yields_to(hello.purpose, self.env.now())
+    pub(crate) async fn is_claimed(&self) -> bool {
+        *self.decision.lock().await == Decision::Claimed
     }
 
     /// Records that the local cluster duplicates `original`, and returns the instructions for the operator.
@@ -139,19 +124,4 @@ pub(crate) fn check_not_duplicate(disk: &dyn Disk, directory: &Path) -> Result<(
         Err(error) => format!("cannot read {DUPLICATE_FILE}: {error}"),
     };
     Err(StartError::data_dir(directory, reason))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_leader_stops_an_established_cluster() {
-        let at = Instant::now();
-        let founded = Decision::Founded(at);
-
-        assert!(founded.yields_to(Purpose::Control, at + PROBATION / 2));
-        assert!(!founded.yields_to(Purpose::Control, at + PROBATION));
-        assert!(founded.yields_to(Purpose::Log, at + PROBATION));
-    }
 }

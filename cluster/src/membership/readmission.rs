@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::changes::Membership;
 use crate::leader::Observer;
-use crate::peer::{MemberChange, PeerAddress, Purpose};
+use crate::peer::{MemberChange, PeerAddress};
 
 /// Interval between checks of the members that do not respond.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,14 +44,10 @@ impl Readmission {
         if !self.observer.lead().is_some_and(|term| self.observer.quorum_is_fresh(term)) {
             return;
         }
-        let Membership { local, peers, .. } = &*self.membership;
-        let found = local.identity_at(member.member, &member.address).await;
+        let found = self.membership.local.identity_at(member.member, &member.address).await;
         let Some(found) = found.filter(|found| Some(found.incarnation) != member.incarnation) else { return };
 
-        if found.cluster.is_some() {
-            // A duplicate cluster stops when a leader tries to replicate to it, which an idle one never would.
-            let _ = peers.connect(member, Purpose::Log).await;
-        } else if self.membership.is_configured_alone(member).await {
+        if found.cluster.is_none() && self.membership.is_configured_alone(member).await {
             self.replace(member).await;
         }
     }

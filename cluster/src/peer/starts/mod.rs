@@ -182,7 +182,7 @@ impl Starts {
         let matched = (*metrics.replication.as_ref()?.get(&peer.member.0)?)?;
         // Another leader may still remove uncommitted entries from the follower's log.
         let committed = metrics.cluster_committed.filter(|committed| committed.index() <= matched.index());
-        (node.incarnation == peer.incarnation).then_some(Position { vote: Some(metrics.vote), committed })
+        (node.incarnation == peer.incarnation).then_some(Position::new(Some(metrics.vote), committed))
     }
 
     /// Checks this member's data directory against the introduction of member `by`. This member ends if the

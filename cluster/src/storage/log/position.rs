@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::raft_types::{LogId, Vote};
 
 /// Both values are durable and never decrease. So a directory with a lower position than before is an old copy or has
-/// lost writes. The exception is the `committed` flag of the vote, which is synced later.
+/// lost writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) vote: Option<Vote>,
@@ -13,6 +13,12 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    /// Clears the vote's `committed` flag, which is synced later. After a crash and a downgrade, release 0.3 would take
+    /// a directory without the flag for an old copy.
+    pub(crate) fn new(vote: Option<Vote>, committed: Option<LogId>) -> Self {
+        Self { vote: vote.map(|vote| Vote { committed: false, ..vote }), committed }
+    }
+
     /// Combines the higher vote and the later entry.
     pub(crate) fn max(self, other: Self) -> Self {
         Self {

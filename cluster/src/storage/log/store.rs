@@ -82,7 +82,7 @@ impl LogStore {
     pub(crate) fn position(&self) -> Position {
         let log = self.log.lock();
         let committed = self.stats.committed().and_then(|index| log.tail.log_id(index));
-        Position { vote: log.vote, committed: committed.max(log.purged) }
+        Position::new(log.vote, committed.max(log.purged))
     }
 
     /// Returns whether the data directory lacks a vote or an entry of `position`.
