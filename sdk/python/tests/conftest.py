@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -183,6 +184,7 @@ def serve(tmp_path: Path) -> Iterator[Serve]:
         port = port or free_port()
         # Each process that registers leaves a file there.
         folder = tmp_path / "started"
+        shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir()
         command = [sys.executable, "-m", *(argument.replace("PORT", str(port)) for argument in arguments)]
         environment = {

@@ -127,3 +127,10 @@ def test_a_comma_separates_metadata_before_a_key(
 ) -> None:
     monkeypatch.setenv("KENGER_REGISTRY_METADATA", text)
     assert service(KengerClient("127.0.0.1:1", TOKEN)).metadata == metadata
+
+
+@pytest.mark.parametrize("text", ["version=v2;team=a", "version=v2 team=a", "version=v2&team=a"])
+def test_a_version_does_not_absorb_another_pair(monkeypatch, text):
+    monkeypatch.setenv("KENGER_REGISTRY_METADATA", text)
+    with pytest.raises(ValueError, match="is not a single version"):
+        service(KengerClient("http://127.0.0.1:1", "token"))

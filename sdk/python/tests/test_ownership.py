@@ -47,6 +47,36 @@ def test_a_bystander_does_not_keep_a_stopped_service_registered(registry: FakeRe
     shell.stop()
 
 
+@pytest.mark.parametrize("shell_starts", ["after the service", "before the service"])
+def test_an_open_flask_shell_does_not_hold_the_registration(registry, serve, shell_starts):
+    def versions():
+        return [node["metadata"]["version"] for node in list(registry.nodes.values())]
+
+    def stop(service):
+        service.process.terminate()
+        service.process.wait(LIMIT)
+        assert not registry.nodes
+
+    registry.ttl_seconds = 3
+    service = serve(registry.url, ["wsgi"])
+    if shell_starts == "before the service":
+        stop(service)
+
+    command = [sys.executable, "-m", "flask", "--app", "wsgi:create_app", "shell"]
+    environment = {**service.environment, "KENGER_REGISTRY_VERSION": "shell"}
+    with subprocess.Popen(
+        command, cwd=SERVICES, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as shell:
+        assert shell.stdout.read(3) == b">>>"
+        if shell_starts == "after the service":
+            stop(service)
+
+        registrations = registry.count("register")
+        service = serve(registry.url, ["wsgi"], port=service.port)
+        eventually("it registers", lambda: registry.count("register") > registrations and versions() == ["kit"])
+        stop(service)
+
+
 def test_a_service_replaces_the_registration_of_its_crashed_predecessor(registry: FakeRegistry) -> None:
     service = client(registry, free_port())
     assert client(registry, service.port, "crashed").register()

@@ -81,6 +81,7 @@ class KeepAlive(threading.Thread):
         self._deregisters = deregisters
         self._processes = processes
         self._is_first = False
+        self._is_ending = False
         self._failures = 0
         self._last_error: Optional[Exception] = None
         self._is_abandoned = False
@@ -125,6 +126,7 @@ class KeepAlive(threading.Thread):
                 exits = self._stops.get(timeout=wait)
             except queue.Empty:
                 wait = self._step()
+        self._is_ending = True
         # If the members hang, the program still gets its signal before `docker stop` kills it.
         limit = threading.Timer(self._drain_timeout + END_MARGIN, self._release)
         limit.daemon = True
@@ -178,10 +180,17 @@ class KeepAlive(threading.Thread):
     def _is_bystander(self) -> bool:
         if self._ownership.is_bystander:
             self._ownership.check_owner()
+        elif self._may_yield() and self._ownership.yield_to_listener(self._processes.other_pids()):
+            self._processes.change(State.LEFT)
         elif self._may_be_bystander and not self._processes.others():
             self._ownership.look_for_owner()
         self._may_be_bystander = False
         return self._ownership.is_bystander
+
+    def _may_yield(self) -> bool:
+        """Reading the machine's sockets is expensive, so processes on standby do it only once."""
+        # A server that is shutting down may have closed its port.
+        return (self._may_be_bystander or self._is_first) and not (self._is_ending or is_gunicorn_worker())
 
     def _call(self, hook: Callable[[], Optional[bool]]) -> None:
         """Raises the reason if the hook fails. An override that returns nothing fails only if its request did."""

@@ -34,6 +34,8 @@ class Ownership:
         self._address = address
         #: Whether this process found the service running, and leaves the registration alone.
         self.is_bystander = False
+        #: Whether the service was seen to listen on the port itself, and not through a proxy.
+        self._service_listens = False
         self._ttl = 0.0
         self._next_lookup = 0.0
         self._last_heartbeat: Optional[str] = None
@@ -53,11 +55,19 @@ class Ownership:
         self.is_bystander = True
         log.info("%s is already served and registered by another process", self._address)
 
+    def yield_to_listener(self, pids: list[int]) -> bool:
+        """Makes this process a bystander if one of these processes listens on the port and it does not."""
+        listeners = _listeners(int(self._node.address()["port"])) if pids else set()
+        if _holds("self", listeners) or not any(_holds(str(pid), listeners) for pid in pids):
+            return False
+        self.is_bystander = self._service_listens = True
+        return True
+
     def check_owner(self) -> None:
         """Takes over if this process serves the port now, or if the port is served and nobody sends heartbeats."""
         if self._listens_here():
             self.is_bystander = False
-        elif time.monotonic() >= self._next_lookup:
+        elif not self._service_listens and time.monotonic() >= self._next_lookup:
             self._next_lookup = time.monotonic() + self._ttl / LOOKUPS_PER_TTL
             self.is_bystander = self._has_heartbeats() or not self._accepts_connections()
 
@@ -105,13 +115,17 @@ class Ownership:
         return True
 
     def _listens_here(self) -> bool:
-        """False where there is no /proc."""
-        listeners = _listeners(int(self._node.address()["port"]))
-        for descriptor in Path("/proc/self/fd").glob("*") if listeners else ():
+        return _holds("self", _listeners(int(self._node.address()["port"])))
+
+
+def _holds(process: str, sockets: set[str]) -> bool:
+    """Returns whether the process has one of the sockets open. False where there is no /proc."""
+    with contextlib.suppress(OSError):
+        for descriptor in Path(f"/proc/{process}/fd").iterdir() if sockets else ():
             with contextlib.suppress(OSError):
-                if os.readlink(descriptor) in listeners:
+                if os.readlink(descriptor) in sockets:
                     return True
-        return False
+    return False
 
 
 def _listeners(port: int) -> set[str]:

@@ -81,6 +81,11 @@ class Processes:
 
         return self._update(others)
 
+    def other_pids(self) -> list[int]:
+        """Returns the other processes that serve."""
+        table = self._update(dict)
+        return [pid for pid, (_, state) in table.items() if pid != self._pid and state is State.SERVES]
+
     def is_being_replaced(self) -> bool:
         """Returns whether gunicorn has started a worker that does not serve yet, as it does for a reload."""
         if not is_gunicorn_worker():

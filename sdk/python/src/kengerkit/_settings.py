@@ -60,6 +60,8 @@ def pairs(name: str) -> dict[str, str]:
         if key == "version":
             # The version decides which traffic the node gets, so it never absorbs what follows.
             value, *bare_keys = map(trim, re.split(r"(?<!\\),", value))
+            if "=" in value and re.search("[ ;\uff1b&]", value):
+                raise ValueError(f"{name}: {value!r} is not a single version; write several pairs as version=v2,team=a")
             found.update(dict.fromkeys(filter(None, bare_keys), ""))
         found[key] = value.replace("\\,", ",")
     return found
