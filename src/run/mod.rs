@@ -128,6 +128,7 @@ async fn supervise(program: &mut Program, signals: &mut Signals, service: &mut S
                     requested_at = Some(Instant::now());
                     continue;
                 }
+                (Signal::SIGHUP | Signal::SIGUSR1 | Signal::SIGUSR2, _) => program.reload(signal),
                 _ => program.signal(signal),
             },
             () = &mut registration, if !is_deregistered => {

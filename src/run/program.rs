@@ -107,6 +107,17 @@ impl Program {
         }
     }
 
+    /// Sends a reload signal to the outermost process of the server that handles it. A wrapper such as `sh -c` or npm
+    /// would exit instead of forwarding it.
+    pub(super) fn reload(&self, signal: Signal) {
+        let tree = self.tree.read();
+        let handler =
+            tree.iter().find(|process| process.listens && process.catches(signal) && !process.is_npm());
+        if handler.is_none_or(|handler| kill(handler.id.pid, signal).is_err()) {
+            self.signal(signal);
+        }
+    }
+
     /// Handles SIGCHLD: reaps the program and adopted orphans. After a signal, the exit code is 128 plus its number, as in a
     /// shell.
     pub(super) fn reap(&mut self) {

@@ -46,6 +46,11 @@ impl Descendant {
         has_signal(self.stat.sigignore, signal)
     }
 
+    /// npm catches signals that it does not forward. Its process title is `npm COMMAND`.
+    pub(super) fn is_npm(&self) -> bool {
+        self.name().split(' ').next() == Some("npm")
+    }
+
     /// Checks the executable, because a shell that runs a script has the script's name.
     pub(super) fn is_shell(&self) -> bool {
         let executable = Process::new(self.stat.pid).and_then(|process| process.exe());

@@ -3,6 +3,7 @@
 Usage: graceful.py PORT [CLEANUP_SECONDS]
 """
 
+import os
 import signal
 import socket
 import sys
@@ -10,6 +11,8 @@ import time
 
 # No server is left when a test fails.
 signal.alarm(60)
+
+signal.signal(signal.SIGHUP, lambda *_: os.write(1, b"server reloads\n"))
 
 received = []
 for number in (signal.SIGTERM, signal.SIGINT):

@@ -26,6 +26,10 @@ fn run(service: &Service, program: &[&str]) -> Command {
 fn assert_graceful_stop(command: Command, sent: Signal, received: Signal) {
     let mut running = Running::start(command);
     running.line("server listens");
+    // A reload reaches the server, and the wrapper survives it.
+    running.signal(Signal::SIGHUP);
+    running.line("server reloads");
+
     running.signal(sent);
     assert_eq!(running.line("server exits"), format!("server exits after {received}"));
     running.exit_code();
