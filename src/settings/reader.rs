@@ -21,7 +21,7 @@ use source::{Content, Given, Source, Value};
 
 /// A duration without a unit that is this many times the default was probably meant as milliseconds, the unit of
 /// such settings in etcd and OpenResty.
-const IMPLAUSIBLE_SECONDS_FACTOR: u32 = 50;
+const IMPLAUSIBLE_SECONDS_FACTOR: u32 = 25;
 
 /// Reads one configuration. The caller must ask for each setting exactly once, whatever the values of the
 /// others are. Otherwise flags and help text would lack some settings.

@@ -125,6 +125,7 @@ const WRONG_VALUES: &[(&[&str], &str, &str, &str)] = &[
     (GATEWAY, "forwarded", "maybe", "forwarded: \"maybe\" is not one of append, keep, replace"),
     (GATEWAY, "health-checks", "maybe", "health_checks: \"maybe\" is neither true nor false"),
     (GATEWAY, "health-interval", "2000", "health_interval: \"2000\" is ambiguous: write 2000ms or 2000s"),
+    (GATEWAY, "response-timeout", "2000", "response_timeout: \"2000\" is ambiguous"),
     (GATEWAY, "slow-start", "5M", "slow_start: \"5M\" is ambiguous"),
     (GATEWAY, "header-bytes-max", "2M", "header_bytes_max: \"2M\" is not a size from"),
     (GATEWAY, "token-file", "/nonexistent/token", "token_file: /nonexistent/token: No such file"),

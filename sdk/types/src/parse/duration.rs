@@ -31,7 +31,7 @@ pub fn duration(text: &str) -> Result<Duration, Invalid> {
         let unit = match unit {
             "M" if !number.is_empty() => {
                 return Err(Invalid(format!(
-                    "{text:?} is ambiguous: write {number}m for minutes or {number}months for months"
+                    "{text:?} is ambiguous: write {number}m for minutes, or use d for days"
                 )));
             }
             "" if number == whole => "s".to_owned(),

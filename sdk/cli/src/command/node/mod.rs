@@ -225,7 +225,9 @@ fn metadata(pairs: Vec<(String, String)>) -> Result<Metadata, CommandError> {
     let mut map = BTreeMap::new();
     for (key, value) in pairs {
         if map.insert(key.clone(), value).is_some() {
-            return Err(CommandError::Usage(format!("--meta has the key {key:?} twice")));
+            return Err(CommandError::Usage(format!(
+                "--meta has the key {key:?} twice; write a comma within a value as \\,"
+            )));
         }
     }
     map.try_into().map_err(|Invalid(why)| CommandError::Usage(format!("--meta: {why}")))
