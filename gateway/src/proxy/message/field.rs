@@ -23,8 +23,7 @@ pub(super) enum Field {
     CdnLoop,
     Date,
     ForwardedFor,
-    RealIp,
-    /// `Forwarded` and the other `X-Forwarded-*` headers. Any client can send them, and nodes would trust them.
+    /// `X-Real-IP`, `Forwarded` and the other `X-Forwarded-*` headers. Any client can send them, and nodes would trust them.
     Forwarding,
     /// `Proxy-*` and `Proxy`.
     Proxy,
@@ -63,8 +62,7 @@ impl Field {
             b"cookie" => Field::Cookie,
             b"cdn-loop" => Field::CdnLoop,
             b"x-forwarded-for" => Field::ForwardedFor,
-            b"x-real-ip" => Field::RealIp,
-            b"forwarded" => Field::Forwarding,
+            b"x-real-ip" | b"forwarded" => Field::Forwarding,
             b"proxy" => Field::Proxy,
             read if read.starts_with(b"x-forwarded-") => Field::Forwarding,
             read if read.starts_with(b"proxy-") => Field::Proxy,

@@ -283,8 +283,8 @@ fn write_head(
             Field::ForwardedFor if forwarded.trust != ForwardedTrust::Replace => {
                 received.add_forwarded_for(value);
             }
-            field @ (Field::RealIp | Field::Forwarding) if is_trusted => {
-                received.has_real_ip |= field == Field::RealIp;
+            Field::Forwarding if is_trusted => {
+                received.note(name, value);
                 head.push_line(name.as_bytes(), value);
             }
             _ => {}

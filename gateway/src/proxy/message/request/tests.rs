@@ -162,21 +162,25 @@ fn forwarding_headers_of_the_client_are_used_as_configured() {
     };
     let chain = "203.0.113.1, 203.0.113.2, 203.0.113.3, 192.0.2.1";
     assert_eq!(values(ForwardedTrust::Append), [chain, "http", "192.0.2.1", "a", "", ""]);
-    assert_eq!(values(ForwardedTrust::Keep), [chain, "https", "203.0.113.1", "", "on", "for=x"]);
+    assert_eq!(values(ForwardedTrust::Keep), [chain, "https", "203.0.113.1", "a", "on", "for=x"]);
     assert_eq!(values(ForwardedTrust::Replace), ["192.0.2.1", "http", "192.0.2.1", "a", "", ""]);
 }
 
 #[test]
-fn behind_a_proxy_no_scheme_host_or_port_is_invented() {
-    for sent in [
-        "X-Forwarded-Proto: https",
-        "X-Forwarded-Ssl: on",
-        "X-Forwarded-Port: 443",
-        "Forwarded: host=b",
-        "A: b",
+fn behind_a_proxy_no_port_is_invented_and_no_header_is_contradicted() {
+    const HOST: &str = "x-forwarded-host: a";
+    const PROTO: &str = "x-forwarded-proto: http";
+
+    for (sent, added) in [
+        ("X-Forwarded-Proto: https", &[HOST][..]),
+        ("X-Forwarded-Ssl: on", &[HOST]),
+        ("X-Forwarded-Host: b", &[PROTO]),
+        ("Forwarded: Host=b;proto=https", &[]),
+        ("A: b", &[HOST, PROTO]),
     ] {
         let request = read("GET / HTTP/1.1", &["Host: a", sent], ForwardedTrust::Keep).unwrap();
-        assert_eq!(lines(&request), [sent, "host: a", "x-forwarded-for: 192.0.2.1", "x-real-ip: 192.0.2.1"]);
+        let expected = [&[sent, "host: a", "x-forwarded-for: 192.0.2.1"], added, &["x-real-ip: 192.0.2.1"]];
+        assert_eq!(lines(&request), expected.concat());
     }
 }
 
