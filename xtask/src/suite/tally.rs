@@ -19,7 +19,7 @@ impl Tally {
     pub(crate) fn read_line(&mut self, line: &str) {
         let line = without_colours(line);
         // nextest repeats the output of failed tests with an indentation. It has counted them already.
-        let counted = nextest(line.trim()).or_else(|| libtest(&line)).or_else(|| pytest(&line));
+        let counted = nextest(line.trim()).or_else(|| libtest(&line)).or_else(|| pytest(line.trim_end()));
         if let Some(counted) = counted {
             self.add(&counted);
         }
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_summary_of_pytest_is_read() {
-        reads("===== 1 failed, 3 passed, 1 skipped, 1 error in 0.12s =====", 3, 2, 1);
+        reads("===== 1 failed, 3 passed, 1 skipped, 1 error in 0.12s =====\n", 3, 2, 1);
     }
 
     #[test]
