@@ -270,7 +270,8 @@ def test_a_forked_process_neither_sends_heartbeats_nor_deregisters(registry: Fak
 
 def test_handlers_look_as_if_the_sdk_had_none(registry: FakeRegistry, start: Start) -> None:
     set_handler, before = signal.signal, signal.getsignal(signal.SIGINT)
-    service = start(registry.url)
+    # The handler also gets the signal when the drain times out.
+    service = start(registry.url, drain_timeout=30)
     assert signal.getsignal(signal.SIGINT) is before
     calls: list[int] = []
 

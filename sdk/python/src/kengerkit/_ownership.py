@@ -85,9 +85,9 @@ class Ownership:
 
     def has_other_owner(self) -> bool:
         """Returns whether the registration must outlive this process. The service may have started after it."""
-        if self._listens_here():
-            return False
-        return self.is_bystander or (self._is_announced_by_another() and self._accepts_connections())
+        if self.is_bystander:
+            return not self._listens_here()
+        return self._is_announced_by_another() and not self._listens_here() and self._accepts_connections()
 
     def _has_heartbeats(self) -> bool:
         node = self._node.find_online()
@@ -133,9 +133,13 @@ def _listeners(port: int) -> set[str]:
     listening = "0A"
     sockets = set()
     for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        with contextlib.suppress(OSError):
-            for row in Path(table).read_text().splitlines()[1:]:
+        with contextlib.suppress(OSError), Path(table).open() as rows:
+            rows.readline()
+            for row in rows:
                 _, local, _, state, _, _, _, _, _, inode, *_ = row.split()
-                if state == listening and local.endswith(f":{port:04X}"):
+                # Linux lists listeners first. The connections of a busy machine take seconds to read.
+                if state != listening:
+                    break
+                if local.endswith(f":{port:04X}"):
                     sockets.add(f"socket:[{inode}]")
     return sockets
