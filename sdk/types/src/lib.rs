@@ -54,6 +54,7 @@ pub mod step_report;
 pub mod text;
 pub mod time;
 pub mod traffic;
+pub mod trust;
 mod unique_keys;
 pub mod version_check;
 pub mod view;
