@@ -10,7 +10,8 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use kenger_cluster::FeedFilter;
 use kenger_types::api::header::API_TOKEN;
-use kenger_types::{ErrorCode, NamespaceName};
+use kenger_types::config::API_TOKENS;
+use kenger_types::{ConfigKey, ErrorCode, NamespaceName};
 
 use crate::error::HttpError;
 use crate::token::{self, Role, Token, TokenHash};
@@ -32,16 +33,40 @@ impl Caller {
         }
         let presented = presented(headers).ok_or_else(HttpError::missing_token)?;
         let token = token::find(tokens, presented).ok_or_else(HttpError::unknown_token)?;
-        if !token.role.includes(needed) {
-            return Err(HttpError::new(
-                ErrorCode::PermissionDenied,
-                format!(
-                    "this request needs the role {needed}; the token {:?} has {}",
-                    token.name, token.role
-                ),
-            ));
+        let caller = Self(Some(token.clone()));
+        caller.check_role(needed)?;
+        Ok(caller)
+    }
+
+    pub(crate) fn check_role(&self, needed: Role) -> Result<(), HttpError> {
+        let Some(token) = self.0.as_ref().filter(|token| !token.role.includes(needed)) else { return Ok(()) };
+        let message =
+            format!("this request needs the role {needed}; the token {:?} has {}", token.name, token.role);
+        Err(HttpError::new(ErrorCode::PermissionDenied, message))
+    }
+
+    pub(crate) fn is_cluster_admin(&self) -> bool {
+        self.is_admin() && !self.is_scoped()
+    }
+
+    pub(crate) fn may_write(&self, namespace: &NamespaceName) -> bool {
+        self.allows(namespace)
+    }
+
+    pub(crate) fn check_read(&self, namespace: &NamespaceName) -> Result<(), HttpError> {
+        self.check(namespace)
+    }
+
+    pub(crate) fn may_read_key(&self, _key: &str) -> bool {
+        self.check_config().is_ok()
+    }
+
+    pub(crate) fn check_write_key(&self, key: &ConfigKey) -> Result<(), HttpError> {
+        if key.as_str() != API_TOKENS || self.is_cluster_admin() {
+            return self.check_config();
         }
-        Ok(Self(Some(token.clone())))
+        let message = format!("only a token with the role admin for all namespaces may change {API_TOKENS}");
+        Err(HttpError::new(ErrorCode::PermissionDenied, message))
     }
 
     pub(crate) fn token_hash(&self) -> Option<TokenHash> {
