@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{ClusterId, MemberId, Revision, Timestamp};
 
 /// The address of a member's HTTP API.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct MemberAddress {
     /// The member's id.
     pub id: MemberId,
@@ -16,7 +17,7 @@ pub struct MemberAddress {
 }
 
 /// A member's present role in the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberRole {
     /// Orders all writes and receives the nodes' heartbeats.
@@ -44,7 +45,7 @@ impl fmt::Display for MemberRole {
 }
 
 /// The answer of `/healthz`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
     /// `up`
     pub status: String,
@@ -54,7 +55,7 @@ pub struct Health {
 }
 
 /// The cluster as one member sees it: the answer of `cluster/status`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
     /// `None` until all members have started for the first time.
     pub cluster_id: Option<ClusterId>,
@@ -127,7 +128,7 @@ pub enum Outage<'a> {
 
 /// Body of `cluster/replaces`: makes the gateways of an earlier cluster follow this one. The answer lists all
 /// clusters that this one has replaced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterReplaces {
     /// The id of the earlier cluster.
@@ -135,7 +136,7 @@ pub struct ClusterReplaces {
 }
 
 /// Body of `member/replace`: gives a member a new data directory after the old one was lost.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberReplace {
     /// The member's id.
@@ -146,7 +147,7 @@ pub struct MemberReplace {
 }
 
 /// Body of `member/add`: adds a member that runs already, with an empty data directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberAdd {
     /// The id that the member was started with. No other member has it.
@@ -159,7 +160,7 @@ pub struct MemberAdd {
 }
 
 /// Body of `member/promote` and `member/remove`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberSelect {
     /// The member's id.
@@ -167,7 +168,7 @@ pub struct MemberSelect {
 }
 
 /// Body of `transfer-leader`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferLeader {
     /// The next leader. Default: the member that has the most log entries.
@@ -177,7 +178,7 @@ pub struct TransferLeader {
 
 /// Answer to a change of the membership. Each request takes one step: repeat it until the step is
 /// [`MemberStep::Done`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberProgress {
     /// The member's id.
     pub id: MemberId,
@@ -188,7 +189,7 @@ pub struct MemberProgress {
 }
 
 /// A step of a change of the membership.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberStep {
     /// The old data directory was removed from the cluster and no longer counts towards a quorum.
@@ -204,7 +205,7 @@ pub enum MemberStep {
 }
 
 /// Identifies the replicated state of a member after an entry of the log. All members must have the same one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StateDigest {
     /// The index of the log entry.
     pub index: u64,
@@ -217,7 +218,7 @@ pub struct StateDigest {
 }
 
 /// The state of a member's disk, measured every ten seconds.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DiskStatus {
     /// Free space of the file system with the data directory. 0 if it is unknown, together with `total_bytes`.
     pub free_bytes: u64,
@@ -262,7 +263,7 @@ impl DiskStatus {
 }
 
 /// The state of one member. Values that only the member itself knows are `None` while it is unreachable.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberStatus {
     /// The member's id.
     pub id: MemberId,

@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ use crate::{ConfigId, ConfigKey, Description, Invalid, Revision, Timestamp, pars
 pub const API_TOKENS: &str = "api_tokens";
 
 /// The type of a configuration value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ValueType {
     /// Text.
@@ -173,7 +174,7 @@ fn is_deeper_than(max: usize, value: &Value) -> bool {
 }
 
 /// An entry of the configuration, as the API returns it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigEntry {
     /// Never used for another entry.
     pub id: ConfigId,
@@ -194,7 +195,7 @@ pub struct ConfigEntry {
 }
 
 /// One change of the configuration, in the feed of `GET /api/config/watch`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ConfigChange {
     /// An entry was added or changed.

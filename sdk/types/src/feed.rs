@@ -33,6 +33,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::MemberAddress;
@@ -78,7 +79,7 @@ impl EventName {
 
 /// The whole state at one revision, restricted to the subscriber's namespaces. Replaces everything received
 /// before.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SnapshotEvent {
     /// The cluster that the member belongs to.
     pub cluster_id: ClusterId,
@@ -122,7 +123,7 @@ impl SnapshotEvent {
 }
 
 /// All changes of one revision. Apply them together.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeEvent {
     /// The revision after the changes.
     pub revision: Revision,
@@ -141,7 +142,7 @@ impl ChangeEvent {
 }
 
 /// The fields that [extend](crate::Extended) a [`SnapshotEvent`] or a [`ChangeEvent`] since release 0.4.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct FeedExtension {
     /// Completes each [`Namespace`] in the event. One without an entry has the defaults from this revision on.
@@ -167,7 +168,7 @@ impl FromIterator<(NamespaceName, NamespaceExtension)> for FeedExtension {
 
 /// The properties of a [`Namespace`] since release 0.4. They change only together with its `mod_revision`, so the
 /// [`FeedDigest`] covers them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct NamespaceExtension {
@@ -177,7 +178,7 @@ pub struct NamespaceExtension {
 
 /// Reports the feed's position and the leader when there are no changes. Each stream has one at its start
 /// (after the snapshot, if there is one), and then one every five seconds without another event.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BookmarkEvent {
     /// The cluster that the member belongs to.
     pub cluster_id: ClusterId,
@@ -206,7 +207,7 @@ impl BookmarkEvent {
 
 /// The last event of a stream: the member has lost its leader, or is not the leader any more. Connect again,
 /// to the new leader if one is given.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaderEvent {
     /// The cluster that the member belongs to.
     pub cluster_id: ClusterId,
@@ -217,7 +218,7 @@ pub struct LeaderEvent {
 }
 
 /// One change to a namespace or a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Change {
     /// A namespace was created or changed.
@@ -267,7 +268,7 @@ impl Change {
 }
 
 /// The reason why a node changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeCause {
     /// The service registered the node, for the first time or with other values.

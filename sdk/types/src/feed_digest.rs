@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::schema::describe;
 use crate::{NamespaceId, NodeId, Revision};
 
 /// The sum of a checksum for each namespace and each node, in any order. Silent nodes do not count.
@@ -15,6 +16,11 @@ use crate::{NamespaceId, NodeId, Revision};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct FeedDigest(u64);
+
+describe!(FeedDigest, "A checksum of the objects that a subscriber must have.", {
+    "type": "string",
+    "pattern": "^[0-9a-f]{16}$",
+});
 
 impl FeedDigest {
     /// Returns the part of a namespace.

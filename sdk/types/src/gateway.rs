@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::Deref;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -19,7 +20,7 @@ use crate::{ClusterId, Extended, GatewayName, HealthPath, NamespaceName, Node, N
 
 /// Body of `gateway/report`. Unlike in other requests, unknown fields are allowed: the gateway may run a later release
 /// than the members.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GatewayReport {
     /// The gateway's name, by default its host name and the port of its admin API.
     pub gateway: GatewayName,
@@ -54,7 +55,7 @@ pub struct GatewayReport {
 }
 
 /// A node as a gateway uses it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeUse {
     /// The registration of the node.
     pub id: NodeId,
@@ -66,7 +67,7 @@ pub struct NodeUse {
 }
 
 /// The requests of one namespace. Each attempt counts, for the version of the node that it was sent to.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NamespaceTraffic {
     /// By the `version` in the metadata of the nodes; empty for nodes without one. At most 8
     /// ([`REPORT_MAX_VERSIONS`](crate::limits::REPORT_MAX_VERSIONS)); further ones are counted together as `…`.
@@ -89,7 +90,7 @@ impl NamespaceTraffic {
 }
 
 /// The requests since the present step of a rollout came into force.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StepTraffic {
     /// The id of the rollout.
     pub rollout: Revision,
@@ -113,7 +114,7 @@ pub struct StepTraffic {
 }
 
 /// Users that got bad answers from a version.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BadUsers {
     /// They got none, an incomplete one, or one with a status of 500 or more.
     pub failed: Places,
@@ -135,7 +136,7 @@ impl BadUsers {
 pub const LATE_AFTER: Duration = Duration::from_secs(5);
 
 /// The requests to the nodes of one version.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionTraffic {
     /// All requests.
     pub requests: u64,
@@ -196,7 +197,7 @@ impl VersionTraffic {
 }
 
 /// A draining node as a gateway sees it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrainingNode {
     /// The registration of the node.
     pub id: NodeId,
@@ -207,7 +208,7 @@ pub struct DrainingNode {
 }
 
 /// The state of a gateway's reports.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GatewayStatus {
     /// It reports.
@@ -221,7 +222,7 @@ pub enum GatewayStatus {
 }
 
 /// A gateway or another reader of the routing data, as the answer of `gateway/list` has it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Gateway {
     /// The gateway's name. For readers that cannot report, their address and program.
     pub name: GatewayName,
@@ -250,7 +251,7 @@ pub struct Gateway {
 }
 
 /// Answer of `gateway/wait`: whether every gateway routes by a revision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Propagation {
     /// The requested revision.
     pub revision: Revision,
@@ -263,7 +264,7 @@ pub struct Propagation {
 }
 
 /// Answer of `node/drain`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrainProgress {
     /// The node after the request.
     pub node: Node,
@@ -276,7 +277,7 @@ pub struct DrainProgress {
 }
 
 /// A gateway that has not applied a change yet, or that still uses a draining node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Delay {
     /// The name of the gateway.
     pub gateway: GatewayName,
@@ -285,7 +286,7 @@ pub struct Delay {
 }
 
 /// Problems of a gateway, and what it observes in rollouts. Releases before 0.4 neither send nor read them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Diagnostics {
     /// The gateway follows this other cluster and rejects all changes. Set by the registry, and ignored in reports.
@@ -318,7 +319,7 @@ impl Diagnostics {
 
 /// A health check that cannot detect a broken node: no node of the version has ever returned the expected status, so the
 /// gateway accepts any status below 500.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct IneffectiveCheck {
     /// The namespace of the nodes.
@@ -357,8 +358,9 @@ impl fmt::Display for IneffectiveCheck {
 }
 
 /// A [`GatewayReport`] or a [`Gateway`] with its diagnostics. In JSON, the fields of both are in one object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
+#[schemars(rename = "{T}WithDiagnostics")]
 pub struct WithDiagnostics<T> {
     /// The report or the gateway.
     #[serde(flatten)]
@@ -390,7 +392,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for WithDiagnostics<T> {
 }
 
 /// Body of `gateway/forget`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct GatewayForget {
@@ -406,7 +408,7 @@ impl GatewayForget {
 }
 
 /// Response of `gateway/forget`. Both numbers are 0 if the name is unknown.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ForgetOutcome {
     /// The number of dead processes that were removed.

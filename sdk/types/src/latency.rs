@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Number of buckets. The first one is below 64 µs, and the last one from 67 s on.
@@ -26,7 +27,7 @@ pub fn upper_bound_us(bucket: usize) -> u64 {
 }
 
 /// Counts by [`bucket`], without empty buckets.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Latencies(BTreeMap<u8, u64>);
 
 impl Latencies {

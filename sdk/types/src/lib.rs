@@ -48,6 +48,7 @@ pub mod places;
 pub mod rollout;
 pub mod rollout_options;
 pub mod rollout_plan;
+mod schema;
 pub mod silence;
 pub mod split;
 pub mod step_report;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::Invalid;
 use crate::limits::{METADATA_KEY_MAX_BYTES, METADATA_MAX_PAIRS, METADATA_VALUE_MAX_BYTES};
+use crate::schema::{PRINTABLE, describe, string};
 use crate::unique_keys::read_map;
 
 /// The metadata key for the version of the service that a node runs. Canary release distinguishes nodes by
@@ -26,6 +27,13 @@ pub struct Metadata(
 );
 
 type Pair = (Box<str>, Box<str>);
+
+describe!(Metadata, "Key-value pairs that describe a node.", {
+    "type": "object",
+    "propertyNames": string(1, METADATA_KEY_MAX_BYTES, PRINTABLE),
+    "additionalProperties": string(0, METADATA_VALUE_MAX_BYTES, PRINTABLE),
+    "maxProperties": METADATA_MAX_PAIRS,
+});
 
 impl Metadata {
     /// Returns the value of `key`, if there is one.

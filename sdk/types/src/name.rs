@@ -14,13 +14,16 @@ use crate::limits::{
     CONFIG_KEY_MAX_BYTES, DESCRIPTION_MAX_BYTES, FIELD_NAME_MAX_BYTES, GATEWAY_NAME_MAX_BYTES,
     HEALTH_PATH_DEFAULT, HEALTH_PATH_MAX_BYTES, HOST_MAX_BYTES, METADATA_VALUE_MAX_BYTES, NAME_MAX_BYTES,
 };
+use crate::schema::{PRINTABLE, describe, string};
 use crate::{Invalid, parse};
 
 macro_rules! text {
-    ($(#[$doc:meta])* $name:ident, $read:path) => {
-        $(#[$doc])*
+    ($(#[doc = $doc:literal])* $name:ident, $read:path, $schema:expr) => {
+        $(#[doc = $doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(Arc<str>);
+
+        describe!($name, concat!($($doc, "\n"),*), |_| $schema);
 
         impl $name {
             /// Returns the value as text.
@@ -92,12 +95,14 @@ macro_rules! text {
 text!(
     /// The name of a namespace: 1 to 64 of the characters `A-Z a-z 0-9 . _ -`.
     NamespaceName,
-    read_name
+    read_name,
+    string(1, NAME_MAX_BYTES, "^[A-Za-z0-9._-]+$")
 );
 text!(
     /// The availability zone or machine room of a node: 1 to 64 characters of `A-Z a-z 0-9 . _ -`.
     Zone,
-    read_name
+    read_name,
+    string(1, NAME_MAX_BYTES, "^[A-Za-z0-9._-]+$")
 );
 text!(
     /// The host of a node: an IPv4 address, an IPv6 address without brackets, or a host name (RFC 1123) of at
@@ -106,35 +111,41 @@ text!(
     /// Different spellings of one host become equal when they are parsed, or a node could be registered
     /// twice: names are converted to lower case, IPv6 addresses to the form of RFC 5952.
     Host,
-    read_host
+    read_host,
+    string(1, HOST_MAX_BYTES, "^[A-Za-z0-9._:-]+$")
 );
 text!(
     /// The path of a health check. It starts with `/` and has at most 128 printable ASCII characters without
     /// spaces, because gateways send it in the request line unchanged. Default: `/api/status`.
     HealthPath,
-    read_health_path
+    read_health_path,
+    string(1, HEALTH_PATH_MAX_BYTES, "^/[!-~]*$")
 );
 text!(
     /// The purpose of a namespace, as a text for people: at most 255 bytes, without control characters.
     Description,
-    read_description
+    read_description,
+    string(0, DESCRIPTION_MAX_BYTES, PRINTABLE)
 );
 text!(
     /// The key of a configuration entry: 1 to 256 bytes without control characters.
     ConfigKey,
-    read_config_key
+    read_config_key,
+    string(1, CONFIG_KEY_MAX_BYTES, PRINTABLE)
 );
 text!(
     /// The name of a gateway, for people: 1 to 128 bytes without control characters.
     GatewayName,
-    read_gateway_name
+    read_gateway_name,
+    string(1, GATEWAY_NAME_MAX_BYTES, PRINTABLE)
 );
 
 text!(
     /// The version of a service, as its nodes have it in `metadata.version`: at most 512 bytes without control
     /// characters. Nodes without a version have the empty one.
     ServiceVersion,
-    read_version
+    read_version,
+    string(0, METADATA_VALUE_MAX_BYTES, PRINTABLE)
 );
 /// Stands for the version of nodes without one.
 const NO_VERSION: &str = "(none)";
@@ -167,12 +178,14 @@ impl ServiceVersion {
 text!(
     /// The value of a header or cookie that a rule looks for: at most 512 bytes without control characters.
     RuleValue,
-    read_rule_value
+    read_rule_value,
+    string(0, METADATA_VALUE_MAX_BYTES, PRINTABLE)
 );
 text!(
     /// The name of a header or cookie: 1 to 64 letters, digits and characters of ``!#$%&'*+-.^_`|~``.
     FieldName,
-    read_field_name
+    read_field_name,
+    string(1, FIELD_NAME_MAX_BYTES, "^[A-Za-z0-9!#$%&'*+.^_`|~-]+$")
 );
 
 /// Parses a string without copying it first.

@@ -7,13 +7,16 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::{TTL_SECONDS_MAX, TTL_SECONDS_MIN, WEIGHT_DEFAULT, WEIGHT_MAX};
+use crate::schema::describe;
 use crate::{Invalid, parse};
 
 macro_rules! bounded {
-    ($(#[$doc:meta])* $name:ident, $inner:ty, $read:ident, $what:literal, $min:expr, $max:expr $(, with_unit: $with_unit:path)?) => {
-        $(#[$doc])*
+    ($(#[doc = $doc:literal])* $name:ident, $inner:ty, $read:ident, $what:literal, $min:expr, $max:expr $(, with_unit: $with_unit:path)?) => {
+        $(#[doc = $doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name($inner);
+
+        describe!($name, concat!($($doc, "\n"),*), { "type": "integer", "minimum": $min, "maximum": $max });
 
         impl $name {
             fn rule(given: &dyn fmt::Display) -> Invalid {

@@ -1,11 +1,12 @@
 //! The outcomes of requests, as rollouts compare them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How a request to a node ended. Each request has exactly one outcome, whatever its duration.
 ///
 /// The classes do not depend on HTTP status codes: another protocol, such as gRPC, maps its final status to them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Outcome {
@@ -90,7 +91,7 @@ impl Counter {
 }
 
 /// The counters of a set of requests. In JSON, an array by [`Counter::index`] without trailing zeros.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "Vec<u64>", into = "Vec<u64>")]
 pub struct Counts([u64; Counter::COUNT]);
 

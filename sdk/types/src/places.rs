@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::schema::describe;
 use crate::{Invalid, Share};
 
 /// Number of 64-bit words that have a bit for each place.
@@ -11,6 +12,11 @@ pub const PLACE_WORDS: usize = (Share::ALL.get() as usize).div_ceil(64);
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Places(Vec<u64>);
+
+describe!(Places, "A bit set of users: hexadecimal words of 64 bits, separated by commas.", {
+    "type": "string",
+    "pattern": "^[0-9A-Fa-f,]*$",
+});
 
 impl Places {
     /// Returns the set with these bits.

@@ -6,9 +6,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::{JsonSchema, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ROLLOUT_MAX_STEPS;
+use crate::schema::describe;
 use crate::{Invalid, NamespaceName, Revision, ServiceVersion, Share, Timestamp, parse};
 
 /// The last step needs this many successful responses of the new version. If none of them failed, the failure rate is below 1%.
@@ -18,6 +20,14 @@ pub const ANSWERS_MIN: u64 = 300;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<Share>")]
 pub struct Steps(Vec<Share>);
+
+describe!(Steps, "The ascending shares of the new version. The last one is 100.", |generator| json_schema!({
+    "type": "array",
+    "items": generator.subschema_for::<Share>(),
+    "minItems": 1,
+    "maxItems": ROLLOUT_MAX_STEPS,
+    "uniqueItems": true,
+}));
 
 impl Steps {
     /// Returns the share of a step, which are counted from 1.
@@ -75,7 +85,7 @@ impl Default for Steps {
 }
 
 /// The state of a rollout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutState {
     /// No node of the new version is online yet.
@@ -121,7 +131,7 @@ impl fmt::Display for RolloutState {
 }
 
 /// The rules of a rollout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RolloutSettings {
     /// Shortest time of each step but the last.
@@ -152,7 +162,7 @@ impl Default for RolloutSettings {
 }
 
 /// The requests to one version in a step.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Tally {
     /// All requests that the split has given to the version.
     pub requests: u64,
@@ -163,7 +173,7 @@ pub struct Tally {
 }
 
 /// The figures that a decision was made from.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Evidence {
     /// The new version.
     pub canary: Tally,
@@ -178,7 +188,7 @@ pub struct Evidence {
 }
 
 /// A version of a service that shall replace another one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Replacement {
     /// The namespace of the service.
@@ -192,7 +202,7 @@ pub struct Replacement {
 }
 
 /// A rollout of a namespace.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rollout {
     /// The revision that started it. Rollouts with the same id are one release of several services.
     pub id: Revision,

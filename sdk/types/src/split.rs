@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::{JsonSchema, json_schema};
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::SPLIT_MAX_VERSIONS;
+use crate::schema::describe;
 use crate::unique_keys::read_map;
 use crate::{FieldName, Invalid, RuleValue, ServiceVersion, parse};
 
@@ -20,6 +22,8 @@ pub const OTHER_VERSIONS: &str = "*";
 /// A part of traffic, in steps of 0.01%. In JSON it is a number of percent, such as `5` or `0.01`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Share(u16);
+
+describe!(Share, "A percentage with at most two decimals.", { "type": "number", "minimum": 0, "maximum": 100 });
 
 impl Share {
     /// No traffic.
@@ -131,6 +135,18 @@ impl<'de> Deserialize<'de> for Share {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Shares(BTreeMap<ServiceVersion, Share>);
 
+describe!(
+    Shares,
+    "The share of each version; `*` is all others. The sum is 100.",
+    |generator| json_schema!({
+        "type": "object",
+        "propertyNames": generator.subschema_for::<ServiceVersion>(),
+        "additionalProperties": generator.subschema_for::<Share>(),
+        "minProperties": 1,
+        "maxProperties": SPLIT_MAX_VERSIONS,
+    })
+);
+
 impl Shares {
     /// Returns all listed versions with their shares, in the order of their names.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&ServiceVersion, Share)> {
@@ -212,7 +228,7 @@ impl TryFrom<BTreeMap<ServiceVersion, Share>> for Shares {
 }
 
 /// A property of a request. As text: `header:NAME`, `cookie:NAME` or `address`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RequestKey {
     /// The value of this header.
@@ -251,7 +267,7 @@ impl fmt::Display for RequestKey {
 }
 
 /// Sends requests with this value to this version, whatever its share is. As text: `KEY=VALUE=VERSION`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SplitRule {
     /// The property to look at.
     pub key: RequestKey,
@@ -293,7 +309,7 @@ impl fmt::Display for SplitRule {
 /// Otherwise, it is the number in the first 8 bytes of SHA-256 of the text `SALT:VALUE`, modulo 10000, so that all gateways
 /// choose the same version for a user. `sdk/contract/split_set.json` has examples. While several services are released together,
 /// the old version of each has the first places, so that a user gets only old or only new versions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Split {
     /// The shares of the versions.
     pub shares: Shares,

@@ -1,12 +1,13 @@
 //! What a gateway reports about the current step of a rollout. Since release 0.4. All counts are cumulative.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Revision;
 use crate::outcome::{Counts, Outcome};
 
 /// The requests of one gateway in one rollout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct StepReport {
     /// The id of the rollout.
@@ -57,7 +58,7 @@ impl StepReport {
 
 /// The requests of a cohort: sticky clients that move to the canary at about the same share. Cohort 0 has the requests
 /// that got their version independently of all others.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct CohortCounts {
@@ -77,7 +78,7 @@ pub struct CohortCounts {
 }
 
 /// The requests with one method and path pattern.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct PathCounts {
@@ -93,7 +94,7 @@ pub struct PathCounts {
 }
 
 /// Describes the canary's requests with one path pattern and outcome.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct OutcomeDetail {
     /// The outcome.
@@ -117,7 +118,7 @@ impl OutcomeDetail {
 }
 
 /// The health of a version's nodes as one gateway sees it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct VersionHealth {

@@ -7,6 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::WAIT_MAX_MS;
+use crate::schema::describe;
 use crate::{Invalid, parse};
 
 /// A time of the registry's wall clock, in JSON `"2026-01-02T03:04:05.678Z"`.
@@ -16,6 +17,8 @@ use crate::{Invalid, parse};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Timestamp(u64);
+
+describe!(Timestamp, "A time in UTC, to the millisecond.", { "type": "string", "format": "date-time" });
 
 /// 9999-12-31T23:59:59.999Z, the latest time that RFC 3339 can express.
 const LATEST_MS: u64 = 253_402_300_799_999;
@@ -68,6 +71,11 @@ impl From<Timestamp> for String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Wait(Duration);
+
+describe!(Wait, "A duration such as `500ms`, `30s` or `2m`, at most five minutes.", {
+    "type": "string",
+    "minLength": 1,
+});
 
 impl Wait {
     /// The longest time.

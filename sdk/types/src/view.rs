@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::rollout::Rollout;
@@ -13,7 +14,7 @@ use crate::{
 };
 
 /// The state of a node's heartbeats.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeStatus {
     /// The last heartbeat is not older than the node's time to live. The node takes traffic.
@@ -41,7 +42,7 @@ impl fmt::Display for NodeStatus {
 }
 
 /// A named pool of nodes: as a rule one service in one environment.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Namespace {
     /// Stays the same when the namespace is renamed; never reused.
     pub id: NamespaceId,
@@ -91,7 +92,7 @@ impl Namespace {
 }
 
 /// One instance of a user's service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Node {
     /// Identifies this registration. A node that registers again after it was removed gets a new id.
     pub id: NodeId,

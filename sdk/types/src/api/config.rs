@@ -1,5 +1,6 @@
 //! Requests and answers about the configuration. The original Python client, kengerkit, sends them, too.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
@@ -7,7 +8,7 @@ use crate::config::{ConfigEntry, ValueType};
 use crate::{ConfigId, ConfigKey, Description, Revision};
 
 /// Body of `config/add`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigAdd {
     /// The key, which no other entry may have.
@@ -30,7 +31,7 @@ impl ConfigAdd {
 
 /// Body of `config/update`. Names the entry by `id` or `key`; fields that are absent stay unchanged. If only the type
 /// changes, the present value is converted.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigUpdate {
     /// The entry's id.
@@ -54,7 +55,7 @@ pub struct ConfigUpdate {
 }
 
 /// Body of `config/delete`. Names the entry by `id` or `key`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigDelete {
     /// The entry's id.
@@ -69,7 +70,7 @@ pub struct ConfigDelete {
 }
 
 /// The answer of `config/list` and `config/search`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigPage {
     /// The number of entries on all pages.
     pub total: u64,

@@ -1,20 +1,22 @@
 //! Heartbeats of many nodes in one request, and the answers to heartbeats.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::node::NodeAddress;
 use crate::NodeStatus;
 
 /// Body of `heartbeat` for many nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HeartbeatBatch {
     /// At most [`HEARTBEAT_BATCH_MAX_NODES`](crate::limits::HEARTBEAT_BATCH_MAX_NODES) nodes.
+    #[schemars(length(max = crate::limits::HEARTBEAT_BATCH_MAX_NODES))]
     pub nodes: Vec<NodeAddress>,
 }
 
 /// Answer to a heartbeat of one node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HeartbeatAck {
     /// Always online: a heartbeat brings an offline node back.
     pub status: NodeStatus,
@@ -23,14 +25,14 @@ pub struct HeartbeatAck {
 }
 
 /// Answer to a [`HeartbeatBatch`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HeartbeatBatchAck {
     /// One result for each node, in the order of the request.
     pub nodes: Vec<HeartbeatBatchItem>,
 }
 
 /// The result for one node of a [`HeartbeatBatch`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub enum HeartbeatBatchItem {
     /// The heartbeat was accepted.

@@ -4,6 +4,7 @@
 //! weight. To build a request, call its `new` or `default`, and set optional fields with the struct update
 //! syntax; code written this way still compiles when a later version adds a field.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 mod config;
@@ -118,6 +119,8 @@ pub mod path {
     pub const READYZ: &str = "/readyz";
     /// `GET`: metrics for Prometheus.
     pub const METRICS: &str = "/metrics";
+    /// `GET`: the OpenAPI 3.1 description of these endpoints.
+    pub const OPENAPI: &str = "/openapi.json";
 }
 
 /// Names of the headers that Kenger defines.
@@ -140,7 +143,8 @@ pub mod header {
 pub const PAGE_TOKEN_COOKIE: &str = "kenger_token";
 
 /// The body of a successful answer: `{"code": 0, "message": "ok", "data": …}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline, description = "")]
 pub struct Envelope<T> {
     /// Always 0.
     pub code: u16,

@@ -1,11 +1,12 @@
 //! Requests that change namespaces.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Description, HealthPath, NamespaceId, NamespaceName, Revision};
 
 /// Body of `namespace/add`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NamespaceAdd {
     /// The name, which no other namespace may have.
@@ -26,7 +27,7 @@ impl NamespaceAdd {
 }
 
 /// Body of `namespace/update`. Names the namespace by `id` or `name`; fields that are absent stay unchanged.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NamespaceUpdate {
     /// The namespace's id.
@@ -50,7 +51,7 @@ pub struct NamespaceUpdate {
 }
 
 /// Body of `namespace/delete`. Names the namespace by `id` or `name`. Its nodes are deleted, too.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NamespaceDelete {
     /// The namespace's id.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::given;
@@ -10,7 +11,7 @@ use crate::{
 };
 
 /// Body of `node/register`. Registering the same namespace, host and port again updates the node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeRegister {
     /// The node's namespace. It is created if it does not exist, unless the cluster's configuration forbids
@@ -73,7 +74,7 @@ impl NodeRegister {
 }
 
 /// Identifies a node by its namespace, host and port. Also the body of `heartbeat` for one node.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeAddress {
     /// The node's namespace.
@@ -93,7 +94,7 @@ impl fmt::Display for NodeAddress {
 }
 
 /// Body of `node/deregister`: the service says that it stops.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeDeregister {
     /// The node's namespace.
@@ -116,8 +117,9 @@ impl NodeDeregister {
 }
 
 /// Body of `node/weight`: an operator sets a node's share of traffic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("required" = ["ns", "host", "port", "weight"]))]
 pub struct NodeWeight {
     /// The node's namespace.
     #[serde(alias = "namespace")]
@@ -144,7 +146,7 @@ impl NodeWeight {
 
 /// Body of `node/drain`: the service is about to stop, and its node shall get no new requests. The mark ends with the
 /// registration. The answer is a [`DrainProgress`](crate::gateway::DrainProgress).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeDrain {
     /// The node's namespace.
@@ -175,7 +177,7 @@ impl NodeDrain {
 
 /// Body of `node/update`. Fields that are `None` (absent) stay unchanged; `Some(None)` (`null`) resets a
 /// field to its default.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeUpdate {
     /// The node's id.
@@ -206,7 +208,7 @@ impl NodeUpdate {
 
 /// Body of `node/delete`. Names the node by `id`, or by `ns`, `host` and `port`. Can also name a node that
 /// has expired or deregistered, to make the registry forget it before its day is over.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeDelete {
     /// The node's id.

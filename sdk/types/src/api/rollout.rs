@@ -1,5 +1,6 @@
 //! Requests about rollouts.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rollout_request::{RolloutRequest, seconds};
@@ -104,7 +105,7 @@ impl From<RolloutStart> for RolloutRequest {
 
 /// Body of `rollout/pause`, `resume`, `promote` and `abort`. If the rollout belongs to a release of several services, the request
 /// concerns all of them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RolloutSelect {
     /// The name of the namespace.
@@ -116,7 +117,7 @@ pub struct RolloutSelect {
 }
 
 /// Body of `rollout/promote`. With `from_step`, the request is idempotent, so a retry cannot skip a step.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RolloutPromote {
@@ -155,7 +156,7 @@ impl RolloutPromote {
 }
 
 /// The fields that [extend](crate::Extended) responses about the last rollout of a namespace since release 0.4.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct RolloutDetails {
@@ -174,7 +175,7 @@ impl RolloutDetails {
 }
 
 /// The rollouts of a namespace in the answer of `rollout/list`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NamespaceRollouts {
     /// The name of the namespace.
     pub ns: NamespaceName,
@@ -186,7 +187,7 @@ pub struct NamespaceRollouts {
 }
 
 /// The figures of an active rollout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RolloutNow {
     /// The step.
     pub step: u8,

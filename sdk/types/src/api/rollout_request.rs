@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -11,7 +12,7 @@ use crate::rollout_options::{AllowedChange, RolloutOptions};
 use crate::{HealthPath, NamespaceName, Revision, ServiceVersion};
 
 /// Body of `rollout/start`: gives a new version more and more of the traffic of a namespace.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RolloutRequest {
@@ -26,6 +27,7 @@ pub struct RolloutRequest {
     /// Other services of the same release: a request gets either only their new versions or only the old ones, and if one
     /// of them fails, all are rolled back. At most 15.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = crate::limits::ROLLOUT_MAX_SERVICES - 1))]
     pub with: Vec<Replacement>,
     /// The shares of the new version. By default they [follow the traffic](crate::rollout_plan::steps_within).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -50,6 +52,7 @@ pub struct RolloutRequest {
     pub hold_new: bool,
     /// See [`RolloutOptions::checks`].
     #[serde(default, deserialize_with = "checks", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = RolloutOptions::CHECKS_MAX))]
     pub checks: Vec<HealthPath>,
     /// See [`RolloutOptions::allow`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

@@ -1,5 +1,6 @@
 //! Requests that change the split of a namespace.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::given;
@@ -8,7 +9,7 @@ use crate::{NamespaceName, Revision, Shares};
 
 /// Body of `split/set`: divides the traffic of a namespace among versions. Fields other than the shares stay unchanged
 /// if they are absent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SplitSet {
     /// The name of the namespace.
@@ -21,6 +22,7 @@ pub struct SplitSet {
     pub sticky: Option<Option<RequestKey>>,
     /// Rules by which some requests get another version, at most 16. Replaces all earlier ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = crate::limits::SPLIT_MAX_RULES))]
     pub rules: Option<Vec<SplitRule>>,
     /// If set, the request is refused unless the namespace's `mod_revision` equals it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -35,7 +37,7 @@ impl SplitSet {
 }
 
 /// Body of `split/clear`: all nodes of the namespace get requests by their weights again.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SplitClear {
     /// The name of the namespace.

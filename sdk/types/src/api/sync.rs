@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{HealthPath, Host, Metadata, NamespaceName, Port, Revision, Weight};
 
 /// Answer of `sync`: an [`Envelope`](crate::Envelope) with a `version`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SyncEnvelope {
     /// Always 0.
     pub code: u16,
@@ -21,7 +22,7 @@ pub struct SyncEnvelope {
 }
 
 /// One namespace in a [`SyncEnvelope`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SyncNamespace {
     /// The path of health checks for nodes that have none of their own.
     pub health_path: HealthPath,
@@ -31,7 +32,7 @@ pub struct SyncNamespace {
 }
 
 /// One node in a [`SyncEnvelope`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SyncNode {
     /// The address or host name at which the node is reached.
     pub host: Host,
