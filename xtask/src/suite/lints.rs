@@ -1,7 +1,30 @@
-//! Static checks besides clippy: rustdoc, dependency licenses and bans, and Python outside of the SDK.
+//! Static checks: formatting, clippy, rustdoc, dependency licenses and bans, and Python outside of the SDK.
 
 use std::path::Path;
 use std::process::Command;
+
+use super::machine;
+use super::summary::Outcome;
+
+pub(super) fn formatting() -> Result<Command, Outcome> {
+    component("rustfmt", "fmt", &["--all", "--check"])
+}
+
+pub(super) fn clippy() -> Result<Command, Outcome> {
+    let arguments = ["--workspace", "--all-targets", "--locked", "--keep-going", "--", "--deny", "warnings"];
+    component("clippy", "clippy", &arguments)
+}
+
+/// Returns the command of a toolchain component, or a skip if it is not installed.
+fn component(name: &str, subcommand: &str, arguments: &[&str]) -> Result<Command, Outcome> {
+    if !machine::succeeds(&["cargo", subcommand, "--version"]) {
+        return Err(Outcome::Skipped(format!("this toolchain has no {name}; `rustup component add {name}`")));
+    }
+
+    let mut command = Command::new("cargo");
+    command.arg(subcommand).args(arguments);
+    Ok(command)
+}
 
 pub(super) fn rustdoc() -> Command {
     let mut command = Command::new("cargo");

@@ -81,7 +81,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     let before = suite.changed_files();
     suite.checks();
     if options.quick {
-        suite.clippy();
+        suite.check("clippy", lints::clippy());
     } else {
         suite.everything(options);
     }
@@ -129,30 +129,14 @@ impl Suite {
 
     /// Runs the checks that need no build.
     fn checks(&mut self) {
-        self.component_step("formatting", "fmt", "rustfmt", &["fmt", "--all", "--check"]);
+        self.check("formatting", lints::formatting());
         self.step("tidy", |suite| tidy_step(&suite.root).into());
-    }
-
-    fn clippy(&mut self) {
-        let clippy = [
-            "clippy",
-            "--workspace",
-            "--all-targets",
-            "--locked",
-            "--keep-going",
-            "--",
-            "--deny",
-            "warnings",
-        ];
-        self.component_step("clippy", "clippy", "clippy", &clippy);
     }
 
     fn everything(&mut self, options: &Options) {
         let engine = !options.no_docker && docker::engine_answers();
         self.step("system packages", |suite| suite.system_packages(engine));
         self.step("python packages", Self::python_packages);
-        self.clippy();
-        self.step("rustdoc", |suite| suite.run(&mut lints::rustdoc(), CHECK_LIMIT));
         self.step("licenses and bans", |suite| match machine::cargo_deny(&suite.target) {
             Ok(cargo_deny) => suite.run(&mut lints::licenses_and_bans(&cargo_deny), CHECK_LIMIT),
             Err(why) => Outcome::Failed(why).into(),
@@ -173,10 +157,22 @@ impl Suite {
             self.step("compatibility", |suite| {
                 suite.python(&["pytest", "-p", "no:cacheprovider", "tests/compatibility"])
             });
-            self.step("upgrade under load", Self::upgrade_latest_release);
-            self.step("rollouts with 0.3", Self::mixed_releases);
+
+            // These hold cargo's lock, so they overlap the steps that mostly wait and do not call cargo.
+            let clippy = self.background("clippy", |_| lints::clippy());
+            let rustdoc = self.background("rustdoc", |_| Ok(lints::rustdoc()));
+            let release = self.background("build of 0.3", |suite| {
+                suite.require_commit(upgrade::LATEST_RELEASE)?;
+                Ok(upgrade::build_command(&suite.root, upgrade::LATEST_RELEASE))
+            });
             self.step("clusters under faults", Self::short_mix);
             self.step("mutants", Self::mutants);
+            self.join("build of 0.3", release);
+            self.step("upgrade under load", Self::upgrade_latest_release);
+            self.join("clippy", clippy);
+            self.join("rustdoc", rustdoc);
+
+            self.step("rollouts with 0.3", Self::mixed_releases);
             if let Some(name) = self.join("docker image", image) {
                 self.environment.push((TEST_IMAGE, name.into()));
             }
@@ -216,16 +212,9 @@ impl Suite {
         last
     }
 
-    /// Runs a component of the toolchain as a step, or skips the step if the component is not installed.
-    fn component_step(&mut self, name: &str, subcommand: &str, component: &str, arguments: &[&str]) {
-        self.step(name, |suite| {
-            if machine::succeeds(&["cargo", subcommand, "--version"]) {
-                suite.cargo(arguments, CHECK_LIMIT)
-            } else {
-                let why = format!("this toolchain has no {component}; `rustup component add {component}`");
-                Outcome::Skipped(why).into()
-            }
-        });
+    /// Runs a static check as a step, unless `command` says that this machine cannot run it.
+    fn check(&mut self, name: &str, command: Result<Command, Outcome>) {
+        self.step(name, |suite| command.map_or_else(Done::from, |mut it| suite.run(&mut it, CHECK_LIMIT)));
     }
 
     /// Runs one step and adds its outcome to the summary. Returns false if it failed.
@@ -384,14 +373,20 @@ impl Suite {
 
     /// Builds `kenger` of a released commit, and passes its path to `test`.
     fn with_release(&mut self, commit: &str, test: impl FnOnce(&mut Self, PathBuf) -> Done) -> Done {
-        if !machine::succeeds(&["git", "-C", &self.root.to_string_lossy(), "cat-file", "-e", commit]) {
-            return Outcome::Skipped(format!("the git history has no commit {commit}; use a full clone"))
-                .into();
+        if let Err(skipped) = self.require_commit(commit) {
+            return skipped.into();
         }
         match upgrade::build(&self.root, commit) {
             Ok(old) => test(self, old),
             Err(why) => Outcome::Failed(why).into(),
         }
+    }
+
+    fn require_commit(&self, commit: &str) -> Result<(), Outcome> {
+        if machine::succeeds(&["git", "-C", &self.root.to_string_lossy(), "cat-file", "-e", commit]) {
+            return Ok(());
+        }
+        Err(Outcome::Skipped(format!("the git history has no commit {commit}; use a full clone")))
     }
 
     fn no_unexpected_skips(&self, options: &Options) -> Done {
