@@ -28,13 +28,19 @@ pub enum ProposeError {
     /// The member is stopping. Nothing was done.
     #[error("the member is stopping; ask another one")]
     Stopping,
+    /// Not every member could read the command. Nothing was done. Never sent between members.
+    #[error("a member still runs an earlier release; upgrade all members, then try again")]
+    Unsupported,
 }
 
 impl ProposeError {
     /// Returns true if nothing was done, so that the same command may be sent again.
     pub const fn is_retryable(&self) -> bool {
         match self {
-            ProposeError::NoLeader(_) | ProposeError::TooMany(_) | ProposeError::Stopping => true,
+            ProposeError::NoLeader(_)
+            | ProposeError::TooMany(_)
+            | ProposeError::Stopping
+            | ProposeError::Unsupported => true,
             ProposeError::Rejected(_) | ProposeError::Unknown(_) => false,
         }
     }

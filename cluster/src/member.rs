@@ -3,8 +3,8 @@
 //! The folder `member/` puts the parts of the other modules together: [`start`] builds them, [`admission`]
 //! and [`service`] answer the other members.
 //!
-//! Modules import each other in one direction: `publisher` ← `replica` ← `parts` ← `disk_watch`, `incoming_snapshot` ←
-//! `service` ← `admission` ← `start`.
+//! Modules import each other in one direction: `publisher` ← `replica` ← `parts` ← `disk_watch`, `incoming_snapshot`,
+//! `schema_gate` ← `service` ← `admission` ← `start`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use kenger_state::{Command, NodeRecord, Schema, State};
+use kenger_state::{Actor, Command, NodeRecord, Schema, State};
 use kenger_types::api::{NodeAddress, RolloutDetails, RolloutNow};
 use kenger_types::cluster::{ClusterStatus, MemberProgress, MemberStep};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
@@ -37,6 +37,7 @@ mod incoming_snapshot;
 mod parts;
 mod publisher;
 mod replica;
+mod schema_gate;
 mod service;
 mod start;
 mod stats;
@@ -174,15 +175,16 @@ impl Member {
     }
 
     /// Carries out a command, on this member or on the leader. Never repeats a command that may have been
-    /// applied.
+    /// applied. Rejects a command that a member of an earlier release could not read.
     ///
     /// # Errors
     /// See [`ProposeError`].
-    pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
+    pub async fn propose(&self, command: Command, actor: Actor) -> Result<Committed, ProposeError> {
         if self.parts().stopping().is_cancelled() {
             return Err(ProposeError::Stopping);
         }
-        let committed = self.parts().proposer.propose(command).await?;
+        self.parts().check_schema(&command, &actor).await?;
+        let committed = self.parts().proposer.propose(command, actor).await?;
 
         // A write that was synced just before the loss may have been applied too late for the backup.
         if self.0.has_lost_directory.load(Ordering::SeqCst) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kenger_api::WebhookMetrics;
 use kenger_cluster::Member;
 use kenger_cluster::state::outbox::{Event, EventId};
-use kenger_cluster::state::{Command, Schema};
+use kenger_cluster::state::{Actor, Command, Schema};
 use kenger_types::Timestamp;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -157,7 +157,7 @@ impl Dispatcher {
 
     /// The commands of the outbox are idempotent. After a failure, the next step proposes the command again.
     async fn propose(&self, command: Command) {
-        if let Err(error) = self.member.propose(command).await {
+        if let Err(error) = self.member.propose(command, Actor::Leader).await {
             tracing::debug!(%error, "cannot update the webhook outbox");
         }
     }

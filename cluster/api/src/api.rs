@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::response::Response;
 use kenger_cluster::Member;
-use kenger_cluster::state::{ConfigRecord, Schema};
+use kenger_cluster::state::ConfigRecord;
 use kenger_types::config::API_TOKENS;
 use kenger_types::{ClusterId, ErrorCode};
 use tokio::sync::watch::{Receiver, Sender};
@@ -143,15 +143,6 @@ impl Api {
             self.member().read_barrier().await?;
         }
         self.cluster_id().map(|_| ())
-    }
-
-    /// Fails unless every member runs a release that understands `schema`.
-    pub(crate) async fn require(&self, schema: Schema) -> Result<(), HttpError> {
-        if self.member().supports(schema).await {
-            return Ok(());
-        }
-        let message = "a member still runs an earlier release; upgrade all members, then try again";
-        Err(HttpError::new(ErrorCode::NotReady, message))
     }
 
     /// Adds to the response of a stale read how long ago this member heard from a leader.

@@ -142,7 +142,7 @@ impl From<ProposeError> for HttpError {
             ProposeError::NoLeader(_) => ErrorCode::NoLeader,
             ProposeError::TooMany(_) => ErrorCode::TooManyRequests,
             ProposeError::Unknown(_) => ErrorCode::OutcomeUnknown,
-            ProposeError::Stopping => ErrorCode::NotReady,
+            ProposeError::Stopping | ProposeError::Unsupported => ErrorCode::NotReady,
         };
         Self::new(code, message)
     }

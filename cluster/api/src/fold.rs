@@ -98,7 +98,7 @@ mod tests {
     /// Returns a namespace with a split between v1 and v2, and nodes with these weights.
     fn state(canary: &str, nodes: &[(&str, i64)]) -> Registry {
         let mut state = Registry::default();
-        let mut apply = |command| state.apply(&Proposal { proposed_at_ms: 1, command }).result.unwrap();
+        let mut apply = |command| state.apply(&Proposal::new(1, command)).result.unwrap();
         apply(Command::Upgrade { schema: Schema::NEWEST });
         for (port, (version, weight)) in (1..).zip(nodes) {
             let metadata = BTreeMap::from([("version".to_owned(), (*version).to_owned())]);

@@ -171,7 +171,7 @@ mod tests {
         let key = NodeAddress { ns, host, port };
         let node = NodeSpec { weight: Weight::try_from(5_000).unwrap(), metadata, ..NodeSpec::default() };
         let command = Command::Register { key, node, create_namespace: true, if_revision: None };
-        state.apply(&Proposal { proposed_at_ms: 0, command }).result.unwrap();
+        state.apply(&Proposal::new(0, command)).result.unwrap();
         state
     }
 

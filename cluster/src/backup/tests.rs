@@ -79,7 +79,7 @@ fn state() -> State {
     let mut state = State::default();
     let node = kenger_state::NodeSpec::default();
     let command = Command::Register { key: address(), node, create_namespace: true, if_revision: None };
-    state.apply(&Proposal { proposed_at_ms: 1_700_000_000_123, command });
+    state.apply(&Proposal::new(1_700_000_000_123, command));
     state
 }
 

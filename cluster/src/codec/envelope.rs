@@ -28,6 +28,11 @@ pub(crate) fn schema_of(envelope: &[u8]) -> Option<Schema> {
     Schema::from_number(u16::from_le_bytes([*envelope.get(4)?, *envelope.get(5)?]))
 }
 
+/// Returns the oldest schema that can represent `value`.
+pub(crate) fn needed_schema<T: Serialize + ?Sized>(value: &T) -> Schema {
+    since::needed_schema(|| options().serialized_size(value)).1
+}
+
 /// Encodes `value` in the format of the oldest schema that can represent it.
 ///
 /// # Errors

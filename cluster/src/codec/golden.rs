@@ -292,7 +292,7 @@ fn register_with_new_fields() -> Command {
 }
 
 pub(crate) fn entry(command: Command) -> EntryOf<TypeConfig> {
-    let proposal = Proposal { proposed_at_ms: 1_700_000_000_123, command };
+    let proposal = Proposal::new(1_700_000_000_123, command);
     EntryOf::<TypeConfig> { log_id: log_id(7, 2, 1_000), payload: EntryPayload::Normal(proposal) }
 }
 
@@ -333,7 +333,7 @@ fn snapshot_body(schema: Schema) -> Sample {
     let upgrade = (schema > Schema::V1).then_some(Command::Upgrade { schema });
     let commands = commands().into_iter().filter(|command| command.since() <= schema);
     let apply = |state: &mut State, command| {
-        state.apply(&Proposal { proposed_at_ms: 1_700_000_000_123, command });
+        state.apply(&Proposal::new(1_700_000_000_123, command));
     };
     for command in upgrade.into_iter().chain(commands) {
         apply(&mut state, command);

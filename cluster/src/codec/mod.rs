@@ -35,6 +35,6 @@ mod stream;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use envelope::{HEADER_BYTES, decode, encode, schema_of};
+pub(crate) use envelope::{HEADER_BYTES, decode, encode, needed_schema, schema_of};
 pub(crate) use kind::Kind;
 pub(crate) use stream::{check_stream, decode_stream, stream_bytes, write_stream};

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
-use kenger_state::{Applied, Command, Proposal, State};
+use kenger_state::{Actor, Applied, Command, Proposal, Schema, State};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::impls::ProgressResponder;
 use openraft::impls::leader_id_adv::LeaderId;
@@ -59,22 +59,33 @@ impl Proposer {
     }
 
     /// Carries out a command, on this member or on the leader.
-    pub(crate) async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
+    pub(crate) async fn propose(&self, command: Command, actor: Actor) -> Result<Committed, ProposeError> {
         let attempt = |leader| {
             let command = command.clone();
+            let actor = actor.clone();
             async move {
                 match leader {
-                    Leader::This => self.propose_here(command, None).await,
-                    Leader::Other(address) => self.forward(&address, command).await,
+                    Leader::This => self.propose_as(actor, command, None).await,
+                    Leader::Other(address) => self.forward(&address, command, actor).await,
                 }
             }
         };
         self.leader.until_answered(attempt).await
     }
 
-    /// Carries out a command on this member, which must lead, in `term` if one is given. Never forwards.
+    /// Carries out a decision of this member as the leader. See [`Proposer::propose_as`].
     pub(crate) async fn propose_here(
         &self,
+        command: Command,
+        term: Option<LeadTerm>,
+    ) -> Result<Committed, ProposeError> {
+        self.propose_as(Actor::Leader, command, term).await
+    }
+
+    /// Carries out a command on this member, which must lead, in `term` if one is given. Never forwards.
+    pub(crate) async fn propose_as(
+        &self,
+        actor: Actor,
         command: Command,
         term: Option<LeadTerm>,
     ) -> Result<Committed, ProposeError> {
@@ -90,8 +101,13 @@ impl Proposer {
         if term.is_none() {
             self.first_write.wait().await;
         }
-        let proposal = Proposal { proposed_at_ms: self.leader.env.unix_ms(), command };
+        let proposal = Proposal::new(self.leader.env.unix_ms(), command).by(self.representable(actor));
         self.append(proposal, term, place).await.inspect_err(|error| self.count(error))
+    }
+
+    /// Drops the actor while a member may run a release that cannot read it.
+    fn representable(&self, actor: Actor) -> Actor {
+        if self.first_write.state().schema() >= Schema::V4 { actor } else { Actor::Unknown }
     }
 
     async fn append(
@@ -125,7 +141,12 @@ impl Proposer {
         }
     }
 
-    async fn forward(&self, leader: &PeerAddress, command: Command) -> Result<Committed, ProposeError> {
+    async fn forward(
+        &self,
+        leader: &PeerAddress,
+        command: Command,
+        actor: Actor,
+    ) -> Result<Committed, ProposeError> {
         let Ok(_place) = Arc::clone(&self.places).try_acquire_owned() else {
             let is_stopping = self.leader.stopping.is_cancelled();
             let too_many = ProposeError::TooMany(PROPOSALS_IN_FLIGHT_MAX);
@@ -136,7 +157,7 @@ impl Proposer {
             Response::Proposed(outcome) => Ok(outcome),
             other => Err(other),
         };
-        let request = Request::Propose(command);
+        let request = Request::Propose(command, self.representable(actor));
         let answered = self.leader.ask(leader, Purpose::Client, &request, limit, answer).await;
         answered.inspect_err(|error| self.count(error))
     }

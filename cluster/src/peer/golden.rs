@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kenger_state::{Command, NamespaceKey, Output, Proposal, Rejection, Schema, State};
+use kenger_state::{Actor, Command, NamespaceKey, Output, Proposal, Rejection, Schema, State};
 use kenger_types::cluster::{DiskStatus, MemberProgress, MemberRole, MemberStep, StateDigest};
 use kenger_types::{ClusterId, Incarnation, MemberId, NodeId, NodeStatus, Revision};
 use openraft::raft::{
@@ -57,7 +57,7 @@ fn requests() -> Vec<Request> {
         Request::SnapshotBegin(head),
         Request::SnapshotChunk(SnapshotChunk { offset: 1 << 20, bytes: Bytes::from_static(b"piece") }),
         Request::SnapshotFinish,
-        Request::Propose(deregister()),
+        Request::Propose(deregister(), Actor::Unknown),
         Request::ReadIndex,
         Request::Heartbeats(vec![address()]),
         Request::LastHeard(vec!["shop.prod".parse().unwrap()]),
@@ -129,7 +129,7 @@ fn outcomes() -> Vec<(String, Response)> {
     let mut state = State::default();
     let mut apply = |place: usize| {
         let command = commands().swap_remove(place);
-        state.apply(&Proposal { proposed_at_ms: 1_700_000_000_123, command }).result.unwrap()
+        state.apply(&Proposal::new(1_700_000_000_123, command)).result.unwrap()
     };
     let (Output::Namespace(namespace), Output::Node(node)) = (apply(0), apply(3)) else { panic!() };
     let add_config = commands().iter().position(|command| command.name() == "add_config");

@@ -1,7 +1,7 @@
 //! The requests between members and their answers. Variants and fields are only added at the end.
 
 use bytes::Bytes;
-use kenger_state::{Command, Schema, since};
+use kenger_state::{Actor, Command, Schema, since};
 use kenger_types::api::NodeAddress;
 use kenger_types::cluster::{DiskStatus, MemberProgress, MemberRole, StateDigest};
 use kenger_types::{ClusterId, Incarnation, MemberId, NamespaceName, NodeId, Revision};
@@ -40,7 +40,7 @@ pub(crate) enum Request {
     /// Installs the snapshot, which is complete.
     SnapshotFinish,
     /// Proposes a command on the leader. Other members refuse it, and never forward it.
-    Propose(Command),
+    Propose(Command, #[serde(with = "since::v4")] Actor),
     /// Asks the leader for the index that a linearizable read must include.
     ReadIndex,
     /// Brings heartbeats of nodes to the leader.
@@ -78,7 +78,7 @@ impl Request {
             Request::SnapshotBegin(_) => "snapshot begin",
             Request::SnapshotChunk(_) => "snapshot chunk",
             Request::SnapshotFinish => "snapshot finish",
-            Request::Propose(_) => "propose",
+            Request::Propose(..) => "propose",
             Request::ReadIndex => "read index",
             Request::Heartbeats(_) => "heartbeats",
             Request::LastHeard(_) => "last heard",
@@ -114,7 +114,7 @@ impl Request {
             Request::SnapshotBegin(_) | Request::SnapshotChunk(_) | Request::SnapshotFinish => {
                 matches!(purpose, Purpose::Snapshot)
             }
-            Request::Propose(_)
+            Request::Propose(..)
             | Request::ReadIndex
             | Request::Status
             | Request::Position(..)

@@ -16,6 +16,7 @@ use kenger_types::{
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::actor::Actor;
 use crate::outbox::EventId;
 use crate::record::NodeRecord;
 use crate::schema::Schema;
@@ -27,6 +28,21 @@ pub struct Proposal {
     /// The leader's wall clock in milliseconds since 1970.
     pub proposed_at_ms: u64,
     pub command: Command,
+    #[serde(with = "since::v4")]
+    pub actor: Actor,
+}
+
+impl Proposal {
+    /// Returns a proposal whose actor is unknown.
+    pub const fn new(proposed_at_ms: u64, command: Command) -> Self {
+        Self { proposed_at_ms, command, actor: Actor::Unknown }
+    }
+
+    /// Sets the actor.
+    #[must_use]
+    pub fn by(self, actor: Actor) -> Self {
+        Self { actor, ..self }
+    }
 }
 
 /// Identifies a namespace by number or by name.
@@ -228,8 +244,7 @@ pub struct NodeEpoch {
 }
 
 impl Command {
-    /// Returns the oldest schema whose format can represent the command. The command must not be proposed
-    /// before every member knows this schema.
+    /// Returns the oldest schema that has this variant. The values of its fields may need a later one.
     pub const fn since(&self) -> Schema {
         match self {
             Command::AddNamespace { .. }
@@ -254,6 +269,22 @@ impl Command {
             | Command::StartRollout { .. }
             | Command::SteerRollout { .. } => Schema::V3,
             Command::SubscribeEvents { .. } | Command::RemoveEvent { .. } => Schema::V4,
+        }
+    }
+
+    /// Returns false for housekeeping, and for what services do to their own nodes.
+    pub fn is_audited(&self, actor: &Actor) -> bool {
+        let has_reason = actor.client().is_some_and(|client| client.reason.is_some());
+        match self {
+            Command::Expire { .. }
+            | Command::Return { .. }
+            | Command::Upgrade { .. }
+            | Command::Checkpoint
+            | Command::SubscribeEvents { .. }
+            | Command::RemoveEvent { .. } => false,
+            Command::Register { .. } | Command::Deregister { .. } => has_reason,
+            Command::Drain { .. } => has_reason || actor.client().is_some_and(|client| client.is_admin),
+            _ => true,
         }
     }
 

@@ -4,9 +4,10 @@
 //! [`Proposal`] alone: no clock, no randomness, no IO. So members that have applied the same commands have
 //! equal states. A state is copied in O(1) (persistent maps), so readers and snapshots never block `apply`.
 //!
-//! Modules import each other in one direction: `schema` ← `since` ← `record`, `outbox` ← `command` ← `outcome` ← `state`
+//! Modules import each other in one direction: `schema` ← `since` ← `actor`, `record`, `outbox` ← `command` ← `outcome` ← `state`
 //! ← `stored` (how a state is serialized) and `apply` (what each command does).
 
+mod actor;
 mod apply;
 pub mod command;
 pub mod outbox;
@@ -17,6 +18,7 @@ pub mod since;
 mod state;
 mod stored;
 
+pub use actor::{Actor, ClientActor};
 pub use command::{
     Command, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, RolloutAction, SeenRollout,
 };

@@ -9,7 +9,7 @@ use kenger_types::api::NodeAddress;
 use kenger_types::{Metadata, NodeId};
 
 fn apply(state: &mut State, command: Command) {
-    state.apply(&Proposal { proposed_at_ms: 1, command }).result.unwrap();
+    state.apply(&Proposal::new(1, command)).result.unwrap();
 }
 
 /// Registers a node and lets it expire.

@@ -50,13 +50,12 @@ fn register(number: u32) -> Proposal {
     let metadata = Metadata::try_from(std::collections::BTreeMap::from(pairs)).unwrap();
     let node = NodeSpec { metadata, ..NodeSpec::default() };
     let command = Command::Register { key, node, create_namespace: true, if_revision: None };
-    Proposal { proposed_at_ms: 1_700_000_000_000, command }
+    Proposal::new(1_700_000_000_000, command)
 }
 
 /// Marks all nodes offline and deletes them, as when the network between services and registry is down.
 fn expire_all(state: &mut State) {
-    let mut apply =
-        |command| state.apply(&Proposal { proposed_at_ms: 1_700_000_000_001, command }).result.unwrap();
+    let mut apply = |command| state.apply(&Proposal::new(1_700_000_000_001, command)).result.unwrap();
     apply(Command::Upgrade { schema: Schema::V2 });
     let seen = |number: u64| NodeEpoch { id: NodeId(number + 1), epoch: number + 1 };
     let all: Vec<_> = (0..=u64::from(NODES)).map(seen).collect();

@@ -13,7 +13,7 @@ fn register(ns: &str, host: &str) -> Proposal {
         NodeAddress { ns: ns.parse().unwrap(), host: host.parse().unwrap(), port: 80.try_into().unwrap() };
     let node = NodeSpec::default();
     let command = Command::Register { key, node, create_namespace: true, if_revision: None };
-    Proposal { proposed_at_ms: 1, command }
+    Proposal::new(1, command)
 }
 
 /// Two namespaces with two nodes each, as JSON that a test can modify.
@@ -75,20 +75,20 @@ fn invalid_values_are_refused() {
 #[test]
 fn inconsistent_records_of_later_schemas_are_refused() {
     let mut state = State::default();
-    state.apply(&Proposal { proposed_at_ms: 1, command: Command::Upgrade { schema: Schema::NEWEST } });
+    state.apply(&Proposal::new(1, Command::Upgrade { schema: Schema::NEWEST }));
     for host in ["h1", "h2"] {
         state.apply(&register("a", host)).result.unwrap();
     }
     let seen = vec![NodeEpoch { id: NodeId(1), epoch: 1 }];
     for (offline, delete) in [(seen.clone(), Vec::new()), (Vec::new(), seen)] {
         let command = Command::Expire { offline, delete };
-        state.apply(&Proposal { proposed_at_ms: 2, command }).result.unwrap();
+        state.apply(&Proposal::new(2, command)).result.unwrap();
     }
     for key in ["k1", "k2"] {
         let value = ConfigValue::new(ValueType::Int, &json!(1)).unwrap();
         let command =
             Command::AddConfig { key: key.parse().unwrap(), value, description: Description::default() };
-        state.apply(&Proposal { proposed_at_ms: 3, command }).result.unwrap();
+        state.apply(&Proposal::new(3, command)).result.unwrap();
     }
     let stored = serde_json::to_value(&state).unwrap();
     assert_eq!(serde_json::from_value::<State>(stored.clone()).unwrap(), state);

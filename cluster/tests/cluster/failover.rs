@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use kenger_cluster::state::Actor;
 use kenger_cluster::{MemberConfig, ProposeError, ReadError, StoreKind};
 use tokio::time::Instant;
 
@@ -49,14 +50,14 @@ async fn a_leader_without_a_quorum_acknowledges_nothing_and_serves_stale_reads_o
     cluster.cut_off(leader);
     // At first, the leader does not know that it is cut off and appends the command. Later it refuses.
     for port in 8_001..8_004 {
-        match cluster.member(leader).propose(register(port)).await {
+        match cluster.member(leader).propose(register(port), Actor::Leader).await {
             Err(ProposeError::Unknown(_) | ProposeError::NoLeader(_)) => {}
             other => panic!("{other:?}"),
         }
     }
     let read = cluster.member(leader).read_barrier().await;
     assert!(matches!(read, Err(ReadError::NoLeader(_))), "{read:?}");
-    let refused = cluster.member(leader).propose(register(8_009)).await;
+    let refused = cluster.member(leader).propose(register(8_009), Actor::Leader).await;
     assert!(matches!(refused, Err(ProposeError::NoLeader(_))), "{refused:?}");
     let heartbeat = cluster.member(leader).heartbeat(vec![address(8_000)]).await;
     assert!(matches!(heartbeat, Err(ReadError::NoLeader(_))), "{heartbeat:?}");
@@ -116,7 +117,7 @@ async fn a_follower_that_was_cut_off_does_not_cause_an_election_when_it_returns(
     let follower = others(leader)[0];
     cluster.cut_off(follower);
     eventually("the follower knows", || cluster.member(follower).leadership().leader.is_none()).await;
-    let refused = cluster.member(follower).propose(register(8_000)).await;
+    let refused = cluster.member(follower).propose(register(8_000), Actor::Leader).await;
     assert!(matches!(refused, Err(ProposeError::NoLeader(_))), "{refused:?}");
     // Enough time for several elections that it cannot win.
     tokio::time::sleep(Duration::from_secs(4)).await;
@@ -158,7 +159,7 @@ async fn a_stopped_member_refuses_all_requests() {
     let member = cluster.member(1).clone();
     register_until_committed(&member, 8_000).await;
     cluster.stop(1).await;
-    assert!(matches!(member.propose(register(8_001)).await, Err(ProposeError::Stopping)));
+    assert!(matches!(member.propose(register(8_001), Actor::Leader).await, Err(ProposeError::Stopping)));
     assert!(matches!(member.read_barrier().await, Err(ReadError::Stopping)));
     assert!(matches!(member.heartbeat(vec![]).await, Err(ReadError::Stopping)));
 }

@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use kenger_cluster::config::{Compaction, Founding, LeaseTimes, StaticMember, Timing};
 use kenger_cluster::env::{BoxStream, Entropy, Network, WallClock};
-use kenger_cluster::state::{Command, NodeSpec};
+use kenger_cluster::state::{Actor, Command, NodeSpec};
 use kenger_cluster::{
     Committed, Env, Member, MemberChange, MemberConfig, MembershipError, ProposeError, StartError, StoreKind,
 };
@@ -311,7 +311,7 @@ pub(crate) async fn register_until_committed(member: &Member, port: i64) -> Comm
 pub(crate) async fn propose_until_committed(member: &Member, command: Command) -> Committed {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        match member.propose(command.clone()).await {
+        match member.propose(command.clone(), Actor::Leader).await {
             Ok(committed) => return committed,
             Err(error) if error.is_retryable() && Instant::now() < deadline => {}
             Err(ProposeError::Unknown(_)) if Instant::now() < deadline => {}

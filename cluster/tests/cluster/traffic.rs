@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kenger_cluster::state::Actor;
 use kenger_cluster::{FeedFilter, HeartbeatOutcome, ProposeError, StoreKind};
 use kenger_types::Metadata;
 use kenger_types::cluster::MemberRole;
@@ -56,7 +57,7 @@ async fn concurrent_writes_on_all_members_are_applied_once_each() {
         .map(|number| {
             let member = cluster.member(1 + number % 3).clone();
             let port = 10_000 + i64::try_from(number).unwrap();
-            tokio::spawn(async move { member.propose(register(port)).await.unwrap().revision })
+            tokio::spawn(async move { member.propose(register(port), Actor::Leader).await.unwrap().revision })
         })
         .collect();
     let mut revisions = BTreeSet::new();
@@ -86,7 +87,7 @@ async fn a_read_barrier_includes_writes_that_another_member_acknowledged() {
             tokio::spawn(async move {
                 for round in 0..50_i64 {
                     let port = 10_000 + 100 * i64::try_from(place).unwrap() + round;
-                    writer.propose(register(port)).await.unwrap();
+                    writer.propose(register(port), Actor::Leader).await.unwrap();
                     reader.read_barrier().await.unwrap();
                     assert!(ports(&reader).contains(&u16::try_from(port).unwrap()), "round {round}");
                 }
@@ -105,7 +106,7 @@ async fn a_follower_returns_rejections_of_the_leader() {
     let leader = cluster.agreed().await;
     for member in cluster.members() {
         let command = kenger_cluster::state::Command::Deregister { key: address(1), if_revision: None };
-        let error = member.propose(command).await.unwrap_err();
+        let error = member.propose(command, Actor::Leader).await.unwrap_err();
         assert!(
             matches!(error, ProposeError::Rejected(_)),
             "member {} (leader {leader}): {error:?}",

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kenger_cluster::state::{Schema, State};
+use kenger_cluster::state::{Actor, Schema, State};
 use kenger_cluster::{StartError, StoreKind};
 use kenger_types::{NodeId, Revision};
 
@@ -78,7 +78,7 @@ async fn a_data_directory_of_release_0_1_keeps_its_content() {
         }
         let member = cluster.start(1).await.unwrap();
         barrier(&member).await;
-        member.propose(register(9_000)).await.unwrap();
+        member.propose(register(9_000), Actor::Leader).await.unwrap();
         assert!(member.state().node_by_id(NodeId(6)).is_some(), "the id of a deleted node was used again");
         cluster.stop_all().await;
     }

@@ -27,6 +27,7 @@
 
 pub mod address;
 pub mod api;
+pub mod audit;
 pub mod cluster;
 pub mod config;
 pub mod error;

@@ -9,17 +9,22 @@ use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use kenger_cluster::FeedFilter;
+use kenger_cluster::state::Actor;
 use kenger_types::api::header::API_TOKEN;
 use kenger_types::config::API_TOKENS;
 use kenger_types::{ConfigKey, ErrorCode, NamespaceName};
 
+use super::origin::Origin;
 use crate::error::HttpError;
 use crate::token::{self, Role, Token, TokenHash};
 
 /// The sender of a request. Without a token everything is allowed: either the member runs with
 /// `--insecure-no-auth`, or the path needs no token.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Caller(Option<Arc<Token>>);
+pub(crate) struct Caller {
+    token: Option<Arc<Token>>,
+    origin: Origin,
+}
 
 impl Caller {
     /// Finds the token of a request and checks its role.
@@ -29,17 +34,19 @@ impl Caller {
         needed: Role,
     ) -> Result<Self, HttpError> {
         if tokens.is_empty() {
-            return Ok(Self(None));
+            return Ok(Self::default());
         }
         let presented = presented(headers).ok_or_else(HttpError::missing_token)?;
         let token = token::find(tokens, presented).ok_or_else(HttpError::unknown_token)?;
-        let caller = Self(Some(token.clone()));
+        let caller = Self { token: Some(token.clone()), ..Self::default() };
         caller.check_role(needed)?;
         Ok(caller)
     }
 
     pub(crate) fn check_role(&self, needed: Role) -> Result<(), HttpError> {
-        let Some(token) = self.0.as_ref().filter(|token| !token.role.includes(needed)) else { return Ok(()) };
+        let Some(token) = self.token.as_ref().filter(|token| !token.role.includes(needed)) else {
+            return Ok(());
+        };
         let message =
             format!("this request needs the role {needed}; the token {:?} has {}", token.name, token.role);
         Err(HttpError::new(ErrorCode::PermissionDenied, message))
@@ -69,31 +76,40 @@ impl Caller {
         Err(HttpError::new(ErrorCode::PermissionDenied, message))
     }
 
+    pub(crate) fn with_origin(self, origin: Origin) -> Self {
+        Self { origin, ..self }
+    }
+
+    /// Returns the caller as the audit log names it.
+    pub(crate) fn actor(&self) -> Actor {
+        self.origin.actor(self.token.as_ref().map(|token| token.name.as_str()), self.is_admin())
+    }
+
     pub(crate) fn token_hash(&self) -> Option<TokenHash> {
-        self.0.as_ref().map(|token| token.hash)
+        self.token.as_ref().map(|token| token.hash)
     }
 
     pub(crate) fn is_admin(&self) -> bool {
-        self.0.as_ref().is_none_or(|token| token.role == Role::Admin)
+        self.token.as_ref().is_none_or(|token| token.role == Role::Admin)
     }
 
     /// Returns true if the caller would be recognized with these tokens, too.
     pub(crate) fn is_among(&self, tokens: &[Arc<Token>]) -> bool {
-        self.0.as_ref().map_or(tokens.is_empty(), |token| tokens.contains(token))
+        self.token.as_ref().map_or(tokens.is_empty(), |token| tokens.contains(token))
     }
 
     /// Returns the token's name for logs; a dash without a token.
     pub(crate) fn name(&self) -> &str {
-        self.0.as_ref().map_or("-", |token| &token.name)
+        self.token.as_ref().map_or("-", |token| &token.name)
     }
 
     /// Returns true if the token is valid for some namespaces only.
     pub(crate) fn is_scoped(&self) -> bool {
-        self.0.as_ref().is_some_and(|token| !token.namespaces.is_empty())
+        self.token.as_ref().is_some_and(|token| !token.namespaces.is_empty())
     }
 
     pub(crate) fn allows(&self, namespace: &NamespaceName) -> bool {
-        self.0.as_ref().is_none_or(|token| token.allows(namespace))
+        self.token.as_ref().is_none_or(|token| token.allows(namespace))
     }
 
     /// Fails unless the token is valid for this namespace.
@@ -125,7 +141,7 @@ impl Caller {
     pub(crate) fn check_config(&self) -> Result<(), HttpError> {
         let allows =
             |token: &Token| token.allows_config || (token.role == Role::Admin && token.namespaces.is_empty());
-        if self.0.as_ref().is_none_or(|token| allows(token)) {
+        if self.token.as_ref().is_none_or(|token| allows(token)) {
             return Ok(());
         }
         Err(HttpError::new(
@@ -140,7 +156,7 @@ impl Caller {
 
     /// Limits a read to the requested namespaces; without any, to all that the token is valid for.
     pub(crate) fn filter(&self, requested: Option<BTreeSet<NamespaceName>>) -> Result<FeedFilter, HttpError> {
-        match (requested, &self.0) {
+        match (requested, &self.token) {
             (Some(names), _) => {
                 names.iter().try_for_each(|name| self.check(name))?;
                 Ok(FeedFilter::namespaces(names))
@@ -186,7 +202,7 @@ pub(super) mod tests {
     }
 
     pub(crate) fn caller(name: &str) -> Caller {
-        Caller(Some(token(name, Role::Register, &[])))
+        Caller { token: Some(token(name, Role::Register, &[])), ..Caller::default() }
     }
 
     fn tokens() -> Vec<Arc<Token>> {

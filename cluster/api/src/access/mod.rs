@@ -6,12 +6,14 @@ pub(crate) mod api_tokens;
 mod caller;
 mod client;
 mod limits;
+mod origin;
 mod quota;
 pub(crate) mod reader;
 
 pub(crate) use caller::Caller;
 pub(crate) use client::Client;
 pub(crate) use limits::{RequestKind, RequestLimits};
+pub(crate) use origin::Origin;
 pub(crate) use quota::{Quota, Reservation};
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use kenger_types::ErrorCode;
 use tokio::time::Instant;
 
-use crate::access::{Caller, Client, RequestKind, RequestLimits};
+use crate::access::{Caller, Client, Origin, RequestKind, RequestLimits};
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::metrics::RouteMetrics;
@@ -104,6 +104,7 @@ async fn handle(
         Some(role) => authenticate(admission, &tokens, client, request.headers(), role)?,
         None => Caller::default(),
     };
+    let caller = caller.with_origin(Origin::new(client.address, request.headers())?);
     if *access == Access::Config {
         caller.check_config()?;
     }

@@ -45,11 +45,7 @@ pub(crate) async fn replaces(
         return Err(HttpError::invalid("cluster_id", message));
     }
     let command = Command::ReplaceCluster { cluster_id };
-    if !api.member().supports(command.since()).await {
-        let message = "a member still runs an earlier release; upgrade all members, then try again";
-        return Err(HttpError::new(ErrorCode::NotReady, message));
-    }
-    let committed = api.member().propose(command).await?;
+    let committed = api.member().propose(command, caller.actor()).await?;
     match &committed.output {
         Output::Replaces(clusters) => Ok(response::ok_at(committed.revision, clusters)),
         other => Err(HttpError::unexpected(other)),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::{RawQuery, State};
 use axum::response::Response;
-use kenger_cluster::state::{Command, ConfigRecord, Output, Rejection, Schema};
+use kenger_cluster::state::{Command, ConfigRecord, Output, Rejection};
 use kenger_cluster::{Committed, ProposeError};
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
 use kenger_types::config::{API_TOKENS, ConfigValue, ValueType};
@@ -75,8 +75,8 @@ pub(crate) async fn add(
     Json(ConfigAdd { key, value, value_type, description }): Json<ConfigAdd>,
 ) -> Result<Response, HttpError> {
     let value = checked(&caller, &key, value_type, value)?;
-    api.require(Schema::V2).await?;
-    propose(&api, Command::AddConfig { key, value, description: description.unwrap_or_default() }).await
+    propose(&api, &caller, Command::AddConfig { key, value, description: description.unwrap_or_default() })
+        .await
 }
 
 pub(crate) async fn update(
@@ -98,7 +98,7 @@ pub(crate) async fn update(
             description: description.clone(),
             if_revision: if_revision.or(is_partial.then_some(before.mod_revision)),
         };
-        match api.member().propose(command).await {
+        match api.member().propose(command, caller.actor()).await {
             Err(ProposeError::Rejected(Rejection::RevisionMismatch { .. }))
                 if if_revision.is_none() && attempts < UPDATE_ATTEMPTS_MAX =>
             {
@@ -117,11 +117,11 @@ pub(crate) async fn delete(
 ) -> Result<Response, HttpError> {
     let record = find(&api, id, key.as_ref()).await?;
     check_key(&caller, &record.key)?;
-    propose(&api, Command::DeleteConfig { id: record.id, if_revision }).await
+    propose(&api, &caller, Command::DeleteConfig { id: record.id, if_revision }).await
 }
 
-async fn propose(api: &Api, command: Command) -> Result<Response, HttpError> {
-    answer(api, api.member().propose(command).await).await
+async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Response, HttpError> {
+    answer(api, api.member().propose(command, caller.actor()).await).await
 }
 
 async fn answer(api: &Api, result: Result<Committed, ProposeError>) -> Result<Response, HttpError> {

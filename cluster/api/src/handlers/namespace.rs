@@ -38,7 +38,7 @@ pub(crate) async fn add(
     caller.check(&name)?;
     let description = description.unwrap_or_default();
     let health_path = health_path.unwrap_or_default();
-    propose(&api, Command::AddNamespace { name, description, health_path }).await
+    propose(&api, &caller, Command::AddNamespace { name, description, health_path }).await
 }
 
 pub(crate) async fn update(
@@ -52,7 +52,8 @@ pub(crate) async fn update(
     if let Some(new_name) = &new_name {
         caller.check(new_name)?;
     }
-    propose(&api, Command::UpdateNamespace { key, new_name, description, health_path, if_revision }).await
+    propose(&api, &caller, Command::UpdateNamespace { key, new_name, description, health_path, if_revision })
+        .await
 }
 
 /// Deletes a namespace with its nodes. Returns its last state and the number of deleted nodes.
@@ -63,11 +64,11 @@ pub(crate) async fn delete(
 ) -> Result<Response, HttpError> {
     let key = key(id, name)?;
     check(&api, &caller, &key).await?;
-    propose(&api, Command::DeleteNamespace { key, if_revision }).await
+    propose(&api, &caller, Command::DeleteNamespace { key, if_revision }).await
 }
 
-pub(super) async fn propose(api: &Api, command: Command) -> Result<Response, HttpError> {
-    let committed = api.member().propose(command).await?;
+pub(super) async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Response, HttpError> {
+    let committed = api.member().propose(command, caller.actor()).await?;
     let namespace = match &committed.output {
         Output::Namespace(record) => with_counts(record, &api.member().state()),
         Output::NamespaceDeleted(record, nodes) => Namespace { node_count: Some(*nodes), ..record.view() },

@@ -129,8 +129,10 @@ pub(crate) async fn register(
     };
     let key = NodeAddress { ns, host, port };
     let node = NodeSpec { weight, health_path, metadata, ttl_seconds, zone };
-    let committed =
-        api.member().propose(Command::Register { key, node, create_namespace, if_revision }).await?;
+    let committed = api
+        .member()
+        .propose(Command::Register { key, node, create_namespace, if_revision }, caller.actor())
+        .await?;
     if let Output::Node(node) = &committed.output
         && api.member().state().is_held(node)
     {
@@ -150,7 +152,7 @@ pub(crate) async fn deregister(
     Json(NodeDeregister { ns, host, port, if_revision }): Json<NodeDeregister>,
 ) -> Result<Response, HttpError> {
     caller.check(&ns)?;
-    propose(&api, Command::Deregister { key: NodeAddress { ns, host, port }, if_revision }).await
+    propose(&api, &caller, Command::Deregister { key: NodeAddress { ns, host, port }, if_revision }).await
 }
 
 /// Marks a node as draining, and waits until no gateway uses it.
@@ -163,8 +165,7 @@ pub(crate) async fn drain(
     caller.check(&ns)?;
     let key = NodeAddress { ns, host, port };
     let command = Command::Drain { key, is_draining: draining, if_revision };
-    api.require(command.since()).await?;
-    let committed = api.member().propose(command).await?;
+    let committed = api.member().propose(command, caller.actor()).await?;
     let Output::Node(node) = &committed.output else { return Err(HttpError::unexpected(&committed.output)) };
     let is_last = || !has_other_node(&api.member().state(), node);
     let mut waiting_for = Vec::new();
@@ -200,7 +201,8 @@ pub(crate) async fn weight(
     Json(NodeWeight { ns, host, port, weight, if_revision }): Json<NodeWeight>,
 ) -> Result<Response, HttpError> {
     caller.check(&ns)?;
-    propose(&api, Command::SetWeight { key: NodeAddress { ns, host, port }, weight, if_revision }).await
+    propose(&api, &caller, Command::SetWeight { key: NodeAddress { ns, host, port }, weight, if_revision })
+        .await
 }
 
 pub(crate) async fn update(
@@ -211,7 +213,7 @@ pub(crate) async fn update(
     let NodeUpdate { id, weight, health_path, metadata, ttl_seconds, if_revision } = body;
     check(&api, &caller, id).await?;
     let patch = NodePatch { weight, health_path, metadata, ttl_seconds };
-    propose(&api, Command::UpdateNode { id, patch, if_revision }).await
+    propose(&api, &caller, Command::UpdateNode { id, patch, if_revision }).await
 }
 
 /// Removes a node at the request of an operator, also the record of a node that has left. Returns its last
@@ -234,11 +236,11 @@ pub(crate) async fn delete(
         }
         _ => return Err(HttpError::invalid("id", "give either the id of the node or its ns, host and port")),
     };
-    propose(&api, Command::DeleteNode { id, if_revision }).await
+    propose(&api, &caller, Command::DeleteNode { id, if_revision }).await
 }
 
-async fn propose(api: &Api, command: Command) -> Result<Response, HttpError> {
-    changed(api, &api.member().propose(command).await?)
+async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Response, HttpError> {
+    changed(api, &api.member().propose(command, caller.actor()).await?)
 }
 
 /// Returns the node after a change.

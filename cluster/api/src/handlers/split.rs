@@ -29,7 +29,7 @@ pub(crate) async fn set(
     check_versions(&api, &ns, |check| check.split(&shares, rules.as_deref().unwrap_or_default()))?;
 
     let key = NamespaceKey::Name(ns);
-    change(&api, Command::SetSplit { key, shares, sticky, rules, if_revision }).await
+    propose(&api, &caller, Command::SetSplit { key, shares, sticky, rules, if_revision }).await
 }
 
 pub(crate) async fn clear(
@@ -38,7 +38,7 @@ pub(crate) async fn clear(
     Json(SplitClear { ns, if_revision }): Json<SplitClear>,
 ) -> Result<Response, HttpError> {
     caller.check(&ns)?;
-    change(&api, Command::ClearSplit { key: NamespaceKey::Name(ns), if_revision }).await
+    propose(&api, &caller, Command::ClearSplit { key: NamespaceKey::Name(ns), if_revision }).await
 }
 
 /// Rejects mistyped versions before a command is proposed: the rules of `apply` are fixed for a released schema.
@@ -55,10 +55,4 @@ pub(super) fn check_versions(
     let current = namespace.split.as_ref().map(|split| &split.shares);
     check(&VersionCheck::new(nodes, current))
         .map_err(|error| HttpError::new(ErrorCode::Conflict, format!("{ns}: {error}")))
-}
-
-/// Returns the namespace after the change.
-async fn change(api: &Api, command: Command) -> Result<Response, HttpError> {
-    api.require(command.since()).await?;
-    propose(api, command).await
 }

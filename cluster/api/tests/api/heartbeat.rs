@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kenger_cluster::config::LeaseTimes;
-use kenger_cluster::state::{Command, NodeSpec};
+use kenger_cluster::state::{Actor, Command, NodeSpec};
 use kenger_cluster::{Member, ProposeError};
 use kenger_types::api::NodeAddress;
 use serde_json::json;
@@ -89,7 +89,7 @@ async fn write(member: Member, port: u16, stop: CancellationToken) {
             ..NodeSpec::default()
         };
         let command = Command::Register { key: key.clone(), node, create_namespace: true, if_revision: None };
-        match member.propose(command).await {
+        match member.propose(command, Actor::Leader).await {
             Ok(_) | Err(ProposeError::Unknown(_)) => {}
             Err(ProposeError::TooMany(_)) => tokio::time::sleep(Duration::from_millis(20)).await,
             Err(error) => panic!("{error}"),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kenger_api::token::{Role, Token, TokenHash};
 use kenger_api::{Api, ApiConfig};
 use kenger_cluster::config::{Compaction, Founding, LeaseTimes, StaticMember, Timing};
-use kenger_cluster::state::{Command, Schema};
+use kenger_cluster::state::{Actor, Command, Schema};
 use kenger_cluster::{Env, Member, MemberConfig, StoreKind};
 use kenger_types::MemberId;
 use reqwest::{Method, RequestBuilder};
@@ -134,7 +134,7 @@ pub(crate) async fn one(options: Options) -> Server {
 pub(crate) async fn upgraded(options: Options) -> Server {
     let server = one(options).await;
     // As a leader does once all members run this release.
-    server.member.propose(Command::Upgrade { schema: Schema::NEWEST }).await.unwrap();
+    server.member.propose(Command::Upgrade { schema: Schema::NEWEST }, Actor::Leader).await.unwrap();
     server
 }
 

@@ -100,7 +100,7 @@ async fn replacing_the_state_ends_subscriptions_at_older_revisions() {
 
     let mut ahead = publisher.state.clone();
     for port in 2..=5 {
-        ahead.apply(&Proposal { proposed_at_ms: 0, command: register("a", port, 100) });
+        ahead.apply(&Proposal::new(0, register("a", port, 100)));
     }
     publisher.hub.replace(&Arc::new(ahead.clone()));
     assert_eq!(next(&mut behind).await.unwrap_err(), FeedEnd::Replaced);
@@ -152,7 +152,7 @@ async fn a_revision_out_of_order_ends_subscriptions_instead_of_leaving_a_gap() {
     let mut subscription = publisher.hub.subscribe(Some(Revision(0)), FeedFilter::all());
     assert_eq!(expect_event(&mut subscription).await, Revision(1));
     // Applied, but not published.
-    publisher.state.apply(&Proposal { proposed_at_ms: 0, command: register("a", 2, 100) });
+    publisher.state.apply(&Proposal::new(0, register("a", 2, 100)));
     publisher.register("a", 3);
     assert_eq!(next(&mut subscription).await.unwrap_err(), FeedEnd::Replaced);
     let mut resumed = publisher.hub.subscribe(Some(Revision(1)), FeedFilter::all());

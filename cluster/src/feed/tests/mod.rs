@@ -45,7 +45,7 @@ impl Publisher {
     }
 
     fn run_at(&mut self, proposed_at_ms: u64, command: Command) -> Revision {
-        let applied = self.state.apply(&Proposal { proposed_at_ms, command });
+        let applied = self.state.apply(&Proposal::new(proposed_at_ms, command));
         applied.result.unwrap();
         self.hub.publish(&Arc::new(self.state.clone()), applied.revision, applied.changes, applied.config);
         applied.revision

@@ -89,7 +89,7 @@ async fn subscribers_at_any_speed_end_with_an_exact_copy_of_the_state() {
     let mut random = SmallRng::seed_from_u64(4_711);
     let mut state = State::default();
     for at in 0..COMMANDS {
-        let applied = state.apply(&Proposal { proposed_at_ms: at, command: random_command(&mut random) });
+        let applied = state.apply(&Proposal::new(at, random_command(&mut random)));
         hub.publish(&Arc::new(state.clone()), applied.revision, applied.changes, applied.config);
         if at % 16 == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -97,12 +97,12 @@ async fn subscribers_at_any_speed_end_with_an_exact_copy_of_the_state() {
         if at == COMMANDS / 2 {
             // As when a member that was far behind installs the leader's snapshot.
             for skipped in 0..50 {
-                state.apply(&Proposal { proposed_at_ms: skipped, command: random_command(&mut random) });
+                state.apply(&Proposal::new(skipped, random_command(&mut random)));
             }
             hub.replace(&Arc::new(state.clone()));
         }
     }
-    let applied = state.apply(&Proposal { proposed_at_ms: 0, command: add_namespace("the-end") });
+    let applied = state.apply(&Proposal::new(0, add_namespace("the-end")));
     last.store(applied.revision.0, Ordering::SeqCst);
     hub.publish(&Arc::new(state.clone()), applied.revision, applied.changes, applied.config);
 

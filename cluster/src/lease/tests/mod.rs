@@ -132,7 +132,7 @@ impl FakeCluster {
     fn apply(&self, command: Command) -> Output {
         let mut state = self.state.lock().unwrap();
         let proposed_at_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap();
-        let applied = state.apply(&Proposal { proposed_at_ms, command });
+        let applied = state.apply(&Proposal::new(proposed_at_ms, command));
         self.sessions.observe(&Arc::new(state.clone()), &applied.leases);
         applied.result.unwrap()
     }

@@ -237,7 +237,7 @@ async fn leases_begin_again_after_a_snapshot_has_replaced_the_state() {
     let fixture = Fixture::new();
     let before = session(&fixture, 1).unwrap();
     let mut other = State::default();
-    other.apply(&Proposal { proposed_at_ms: 0, command: register(&address(7), None) });
+    other.apply(&Proposal::new(0, register(&address(7), None)));
     *fixture.fake.state.lock().unwrap() = other.clone();
     fixture.sessions.replaced(&Arc::new(other));
     assert!(!fixture.sessions.is_current(before));

@@ -15,7 +15,7 @@ async fn heartbeats_of_many_nodes_are_measured() {
     let mut state = State::default();
     let nodes: Vec<NodeAddress> = (1..=NODES).map(address).collect();
     for node in &nodes {
-        state.apply(&Proposal { proposed_at_ms: 0, command: register(node, None) });
+        state.apply(&Proposal::new(0, register(node, None)));
     }
     sessions.replaced(&Arc::new(state));
     let keeper = LeaseKeeper::start(Arc::clone(&sessions), fake);

@@ -241,8 +241,7 @@ impl World {
     fn commit_one(&self, truth: &mut Truth) -> bool {
         let Some((command, answer)) = truth.pending.pop_front() else { return false };
         let before = truth.state.clone();
-        let output =
-            truth.state.apply(&Proposal { proposed_at_ms: 0, command: command.clone() }).result.unwrap();
+        let output = truth.state.apply(&Proposal::new(0, command.clone())).result.unwrap();
         match &output {
             Output::Expired { offline, .. } => truth.expired += usize::try_from(*offline).unwrap(),
             Output::Returned(nodes) => truth.returned += nodes.len(),
@@ -272,7 +271,7 @@ impl World {
         let Truth { committed, applied, .. } = truth;
         let (index, state) = &mut applied[member];
         for command in &committed[*index..] {
-            let applied = state.apply(&Proposal { proposed_at_ms: 0, command: command.clone() });
+            let applied = state.apply(&Proposal::new(0, command.clone()));
             self.sessions[member].observe(&Arc::new(state.clone()), &applied.leases);
         }
         *index = committed.len();

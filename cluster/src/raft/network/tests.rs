@@ -73,7 +73,7 @@ fn entry(index: u64) -> EntryOf<TypeConfig> {
     let value = ConfigValue::new(ValueType::Str, &text.into()).unwrap();
     let command =
         Command::AddConfig { key: "key".parse().unwrap(), value, description: Description::default() };
-    let proposal = Proposal { proposed_at_ms: 0, command };
+    let proposal = Proposal::new(0, command);
     EntryOf::<TypeConfig> { log_id: log_id(index), payload: EntryPayload::Normal(proposal) }
 }
 

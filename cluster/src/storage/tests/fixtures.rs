@@ -126,7 +126,7 @@ pub(super) fn namespace(term: u64, index: u64, name: &str) -> Entry {
 }
 
 pub(super) fn normal(term: u64, index: u64, command: Command) -> Entry {
-    let proposal = Proposal { proposed_at_ms: 1_700_000_000_000 + index, command };
+    let proposal = Proposal::new(1_700_000_000_000 + index, command);
     Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(proposal) }
 }
 

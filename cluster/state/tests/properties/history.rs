@@ -149,7 +149,7 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
 
 /// Makes a command for this state.
 pub(crate) fn proposal(state: &State, step: &Step, at_ms: u64) -> Proposal {
-    Proposal { proposed_at_ms: at_ms, command: Resolver { state, step }.command() }
+    Proposal::new(at_ms, Resolver { state, step }.command())
 }
 
 struct Resolver<'a> {

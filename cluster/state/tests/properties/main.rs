@@ -29,7 +29,7 @@ fn histories() -> impl Strategy<Value = (State, History)> {
         let mut state = State::default();
         if upgraded {
             let command = Command::Upgrade { schema: Schema::NEWEST };
-            state.apply(&Proposal { proposed_at_ms: STEP_MS, command }).result.unwrap();
+            state.apply(&Proposal::new(STEP_MS, command)).result.unwrap();
         }
         (state, (2..).map(|number| number * STEP_MS).zip(steps).collect())
     })

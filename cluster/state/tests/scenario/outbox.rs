@@ -7,7 +7,7 @@ use kenger_types::{ClusterId, Timestamp};
 use crate::parse;
 
 fn apply(state: &mut State, command: Command) {
-    state.apply(&Proposal { proposed_at_ms: 0, command }).result.unwrap();
+    state.apply(&Proposal::new(0, command)).result.unwrap();
 }
 
 fn run(state: &mut State, lines: &[&str]) {

@@ -122,7 +122,7 @@ pub(crate) fn proposal(line: &str) -> Proposal {
     let mut arguments = Arguments { line, positional, named };
     let command = command(name, &mut arguments);
     assert!(arguments.named.is_empty(), "{line:?} has unknown arguments: {:?}", arguments.named.keys());
-    Proposal { proposed_at_ms: parsed(time), command }
+    Proposal::new(parsed(time), command)
 }
 
 fn command(name: &str, from: &mut Arguments<'_>) -> Command {

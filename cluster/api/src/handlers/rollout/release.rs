@@ -20,9 +20,10 @@ pub(super) async fn check_release(api: &Api, caller: &Caller, ns: &NamespaceName
 /// Returns the revision and the namespace after the change.
 pub(super) async fn propose(
     api: &Api,
+    caller: &Caller,
     command: Command,
 ) -> Result<(Revision, Arc<NamespaceRecord>), HttpError> {
-    let committed = api.member().propose(command).await?;
+    let committed = api.member().propose(command, caller.actor()).await?;
     match committed.output {
         Output::Namespace(namespace) => Ok((committed.revision, namespace)),
         other => Err(HttpError::unexpected(&other)),

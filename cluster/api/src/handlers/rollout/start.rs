@@ -32,7 +32,6 @@ pub(crate) async fn start(
     for service in &services {
         caller.check(&service.ns)?;
     }
-    api.require(Schema::V3).await?;
     if replace {
         for service in &services {
             check_release(&api, &caller, &service.ns).await?;
@@ -64,7 +63,7 @@ pub(crate) async fn start(
     let by = caller.name().to_owned();
     let command =
         Command::StartRollout { services, steps, settings, by, again, replace, if_revision, options };
-    let (revision, namespace) = propose(&api, command).await?;
+    let (revision, namespace) = propose(&api, &caller, command).await?;
 
     let extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
     Ok(response::ok_at(revision, namespace.rollouts.last().map(|inner| Extended { inner, extension })))

@@ -2,9 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Response;
-use kenger_cluster::state::{
-    Command, NamespaceKey, Proposal, RolloutAction, Schema, SeenRollout, State as Registry,
-};
+use kenger_cluster::state::{Command, NamespaceKey, Proposal, RolloutAction, SeenRollout, State as Registry};
 use kenger_types::api::{RolloutPromote, RolloutSelect};
 use kenger_types::rollout::{Evidence, Rollout};
 use kenger_types::rollout_plan::PROMOTED_REFERENCE_SHARE;
@@ -54,7 +52,7 @@ async fn steer(
     if full {
         return Err(HttpError::invalid("full", "is only for promote"));
     }
-    Decision::new(&api, &caller, &ns, action).await?.apply(&api).await
+    Decision::new(&api, &caller, &ns, action).await?.apply(&api, &caller).await
 }
 
 pub(crate) async fn promote(
@@ -67,7 +65,7 @@ pub(crate) async fn promote(
         if body.full { RolloutAction::AdvanceToLast { rest } } else { RolloutAction::Advance { rest } };
     let decision = Decision::new(&api, &caller, &body.ns, action).await?;
     if body.rollout.is_none() && body.from_step.is_none() {
-        return decision.apply(&api).await;
+        return decision.apply(&api, &caller).await;
     }
 
     for _ in 0..PROMOTE_ATTEMPTS_MAX {
@@ -84,7 +82,7 @@ pub(crate) async fn promote(
         decision.dry_run(&state)?;
 
         let seen = last.map(|it| SeenRollout { id: it.id, step: it.step, state: it.state });
-        let (revision, namespace) = propose(&api, decision.command(seen)).await?;
+        let (revision, namespace) = propose(&api, &caller, decision.command(seen)).await?;
         // In the last step, `full` succeeds without leaving the step.
         let has_arrived = |it: &Rollout| body.full && it.is_last_step() && check_position(&body, it).is_ok();
         if let Some(rollout) = namespace.rollouts.last().filter(|it| body.is_fulfilled(it) || has_arrived(it))
@@ -130,7 +128,6 @@ impl Decision {
         action: RolloutAction,
     ) -> Result<Self, HttpError> {
         caller.check(ns)?;
-        api.require(Schema::V3).await?;
         check_release(api, caller, ns).await?;
 
         let reason = match action {
@@ -158,14 +155,14 @@ impl Decision {
     }
 
     /// Applies the decision whatever step the rollout is in, and responds with the rollout.
-    async fn apply(&self, api: &Api) -> Result<Response, HttpError> {
-        let (revision, namespace) = propose(api, self.command(None)).await?;
+    async fn apply(&self, api: &Api, caller: &Caller) -> Result<Response, HttpError> {
+        let (revision, namespace) = propose(api, caller, self.command(None)).await?;
         Ok(response::ok_at(revision, namespace.rollouts.last()))
     }
 
     /// Fails if [`Decision::apply`] would be rejected. The state machine skips these checks for a command with `seen`.
     fn dry_run(&self, state: &Registry) -> Result<(), HttpError> {
-        state.clone().apply(&Proposal { proposed_at_ms: 0, command: self.command(None) }).result?;
+        state.clone().apply(&Proposal::new(0, self.command(None))).result?;
         Ok(())
     }
 }
