@@ -8,6 +8,7 @@ import os
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -24,6 +25,7 @@ import requests
 TOKEN = "defaultToken"
 #: Seconds until something that a test waits for must have happened, even on a busy machine.
 LIMIT = 60.0
+TLS_HANDSHAKE = b"\x16"
 SERVICES = Path(__file__).parent / "services"
 
 
@@ -60,7 +62,7 @@ class FakeRegistry:
     requests: list[tuple[str, dict[str, Any], float]] = field(default_factory=list)
     #: Bodies of registrations by address.
     nodes: dict[tuple[str, str, int], dict[str, Any]] = field(default_factory=dict)
-    #: Status and body for requests whose path ends with the key.
+    #: Status and body for requests whose path ends with the key. The body of a 307 is its location.
     answers: dict[str, tuple[int, Any]] = field(default_factory=dict)
     #: While it is false, the gateways of this registry have requests under way to each node.
     is_drained: bool = True
@@ -68,6 +70,10 @@ class FakeRegistry:
     is_away: bool = False
     #: Requests get no answer before the registry ends.
     hangs: bool = False
+    #: With a context, the port also accepts TLS.
+    tls: ssl.SSLContext | None = None
+    #: The scheme and the Authorization header of each request.
+    authorizations: list[tuple[str, str | None]] = field(default_factory=list)
 
     def paths(self) -> list[str]:
         return [path for path, _, _ in self.requests]
@@ -116,6 +122,17 @@ def fake_registry(port: int = 0) -> Iterator[FakeRegistry]:
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
 
+        def handle(self) -> None:
+            if self.request.recv(1, socket.MSG_PEEK) != TLS_HANDSHAKE:
+                super().handle()
+            elif registry.tls is None:
+                self.request.recv(1 << 16)
+                self.request.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+            else:
+                with contextlib.suppress(OSError), registry.tls.wrap_socket(self.request, True) as self.request:
+                    self.setup()
+                    super().handle()
+
         def do_GET(self) -> None:
             self.do_POST()
 
@@ -126,13 +143,17 @@ def fake_registry(port: int = 0) -> Iterator[FakeRegistry]:
                 self.close_connection = True
                 return
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"] or 0)) or "{}")
-            if self.headers["Authorization"] == f"Bearer {TOKEN}":
+            scheme = "https" if isinstance(self.request, ssl.SSLSocket) else "http"
+            registry.authorizations.append((scheme, self.headers["Authorization"]))
+            if self.headers["Authorization"] == f"Bearer {TOKEN}" or self.path == "/api/tls/ca":
                 status, answer = registry.answer(self.path, body)
             else:
                 status, answer = error(401, "unauthenticated")
             text = answer if isinstance(answer, bytes) else json.dumps(answer).encode()
             with contextlib.suppress(OSError):
                 self.send_response(status)
+                if status == 307:
+                    self.send_header("Location", answer)
                 self.send_header("Content-Length", str(len(text)))
                 self.end_headers()
                 self.wfile.write(text)

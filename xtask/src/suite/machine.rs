@@ -53,6 +53,7 @@ const TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("chromedriver"), package: "chromium-driver", needed_for: "the web page" },
     Tool { probe: Probe::Program("node"), package: "nodejs", needed_for: "Node applications" },
     Tool { probe: Probe::Program("npm"), package: "npm", needed_for: "Node applications" },
+    Tool { probe: Probe::Program("openssl"), package: "openssl", needed_for: "Python clients" },
     Tool { probe: Probe::Program("curl"), package: "curl", needed_for: "the README's commands" },
     Tool { probe: Probe::Program("faketime"), package: "faketime", needed_for: "clock jumps" },
     Tool { probe: Probe::Program("ip"), package: "iproute2", needed_for: "partitions" },

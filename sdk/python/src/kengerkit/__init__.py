@@ -6,6 +6,7 @@ from .exceptions import (
     KengerKitError,
     NotFoundError,
     ServerError,
+    TrustError,
     ValidationError,
 )
 from .registry import ServiceRegistry
@@ -18,5 +19,6 @@ __all__ = [
     "NotFoundError",
     "ServerError",
     "ServiceRegistry",
+    "TrustError",
     "ValidationError",
 ]

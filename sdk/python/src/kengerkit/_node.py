@@ -7,7 +7,7 @@ from typing import Any, Callable, Optional
 
 import requests
 
-from .exceptions import KengerKitError, NotFoundError, ServerError
+from .exceptions import KengerKitError, NotFoundError, ServerError, TrustError
 from .http import HttpClient
 
 log = logging.getLogger("kengerkit")
@@ -115,4 +115,4 @@ def is_temporary(error: Exception) -> bool:
     if isinstance(error, KengerKitError):
         return isinstance(error, ServerError) or error.code == 429
     # A malformed address is a ValueError, too.
-    return isinstance(error, requests.RequestException) and not isinstance(error, ValueError)
+    return isinstance(error, requests.RequestException) and not isinstance(error, (ValueError, TrustError))

@@ -1,15 +1,11 @@
-"""Reads tokens and environment variables by the same rules as `kenger run`."""
+"""Reads environment variables by the same rules as `kenger run`."""
 
-import codecs
 import math
 import os
 import re
-from pathlib import Path
 from typing import Optional
 
 BOM = "\ufeff"
-#: Maximum number of bytes in a token file.
-TOKEN_FILE_MAX = 1 << 20
 UNIT_SECONDS = {
     **dict.fromkeys(("ns", "nsec", "nanos"), 1e-9),
     **dict.fromkeys(("us", "usec"), 1e-6),
@@ -65,30 +61,3 @@ def pairs(name: str) -> dict[str, str]:
             found.update(dict.fromkeys(filter(None, bare_keys), ""))
         found[key] = value.replace("\\,", ",")
     return found
-
-
-def token(given: Optional[str]) -> str:
-    """Returns the given token, or else the one in KENGER_TOKEN or in the file KENGER_TOKEN_FILE."""
-    text = trim(str(given or "")) or variable("KENGER_TOKEN") or _token_from_file()
-    if not text.isprintable():
-        # The error of `requests` would contain the token.
-        raise ValueError("the token contains a line break or a control character; it must be a single line")
-    return text
-
-
-def _token_from_file() -> str:
-    path = variable("KENGER_TOKEN_FILE")
-    if path is None:
-        return ""
-
-    try:
-        with Path(path).open("rb") as file:
-            content = file.read(TOKEN_FILE_MAX + 1)
-        # Windows PowerShell writes UTF-16.
-        is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        text = trim(content.decode("utf-16" if is_utf16 else "utf-8"))
-    except (OSError, UnicodeError) as error:
-        raise ValueError(f"KENGER_TOKEN_FILE: cannot read {path}: {error}") from None
-    if not text or len(content) > TOKEN_FILE_MAX:
-        raise ValueError(f"KENGER_TOKEN_FILE: {path} must contain one token")
-    return text

@@ -3,6 +3,7 @@
 from typing import Optional
 
 from . import _settings
+from ._credentials import FilePath, Pins
 from .config import ConfigClient
 from .email import EmailClient
 from .http import BaseUrl, HttpClient
@@ -14,18 +15,35 @@ class KengerClient:
     """A client of the registry.
 
     `base_url` is the address of one member, or of several as a list or a string with commas. `timeout` is in
-    seconds and limits the calls of `config` and `email`. An empty `token` is read from KENGER_TOKEN or from the file
-    KENGER_TOKEN_FILE.
+    seconds and limits the calls of `config` and `email`. An empty `token` is read from `token_file`, KENGER_TOKEN or
+    the file KENGER_TOKEN_FILE.
+
+    With a pinned token, every connection uses TLS. `pin`, `pin_file` and `ca_file` do the same for any token, and
+    replace its pin. Without these arguments, KENGER_PIN, KENGER_PIN_FILE and KENGER_CA_FILE apply. Files are reread
+    before each request.
     """
 
-    def __init__(self, base_url: BaseUrl, token: str, timeout: float = 30, email_token: Optional[str] = None) -> None:
-        self._http = HttpClient(base_url, token, timeout)
+    def __init__(
+        self,
+        base_url: BaseUrl,
+        token: str = "",
+        timeout: float = 30,
+        email_token: Optional[str] = None,
+        *,
+        token_file: Optional[FilePath] = None,
+        pin: Optional[Pins] = None,
+        pin_file: Optional[FilePath] = None,
+        ca_file: Optional[FilePath] = None,
+    ) -> None:
+        self._http = HttpClient(
+            base_url, token, timeout, token_file=token_file, pin=pin, pin_file=pin_file, ca_file=ca_file
+        )
         self.config = ConfigClient(self._http)
         self.email = EmailClient(self._http, email_token)
 
     @classmethod
     def from_env(cls, timeout: float = 30) -> "KengerClient":
-        """Reads KENGER_ENDPOINTS, and KENGER_TOKEN or KENGER_TOKEN_FILE, as `kenger run` does."""
+        """Reads KENGER_ENDPOINTS and the variables for the token and TLS, as `kenger run` does."""
         return cls(_settings.variable("KENGER_ENDPOINTS") or ENDPOINT_DEFAULT, "", timeout)
 
     @property

@@ -2,6 +2,8 @@
 
 from typing import Any, Optional
 
+import requests
+
 
 class KengerKitError(Exception):
     """Any refusal by the registry, and the base of the other errors."""
@@ -16,7 +18,7 @@ class KengerKitError(Exception):
 
 
 class AuthenticationError(KengerKitError):
-    """The token is missing or wrong (401)."""
+    """The token is missing, wrong, expired or revoked (401)."""
 
 
 class NotFoundError(KengerKitError):
@@ -29,3 +31,7 @@ class ValidationError(KengerKitError):
 
 class ServerError(KengerKitError):
     """The registry cannot answer now (500 and above)."""
+
+
+class TrustError(requests.exceptions.SSLError):
+    """A member does not match the pin or CA file, or does not support TLS. It has received no token."""

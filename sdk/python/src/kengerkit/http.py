@@ -9,10 +9,13 @@ from typing import Any, Optional, Union
 from urllib.parse import urlsplit
 
 import requests
+from requests.adapters import BaseAdapter
 from urllib3.exceptions import NewConnectionError
 
 from . import _settings
-from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, ValidationError
+from ._credentials import Credentials, FilePath, Pins
+from ._tls import NotSentError, TlsAdapter
+from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, TrustError, ValidationError
 
 BaseUrl = Union[str, Sequence[str]]
 
@@ -23,10 +26,30 @@ CONNECT_TIMEOUT = 2.0
 
 
 class _Session(requests.Session):
-    """Never uses a proxy for loopback: it would see the token, and connect to its own machine."""
+    """Never downgrades from TLS, and never uses a proxy for loopback."""
+
+    __attrs__ = [*requests.Session.__attrs__, "tls"]  # noqa: RUF012
+
+    #: Set once there is a pin or CA file. It then sends every request, whatever adapters are mounted.
+    tls: Optional[TlsAdapter] = None
+
+    def get_adapter(self, url: str) -> BaseAdapter:
+        return self.tls if self.tls and url.startswith("https://") else super().get_adapter(url)
+
+    def get_redirect_target(self, resp: requests.Response) -> Optional[str]:
+        target = super().get_redirect_target(resp)
+        return _with_tls(target) if target and resp.url.startswith("https://") else target
+
+    def close(self) -> None:
+        super().close()
+        if self.tls:
+            self.tls.close()
 
     def send(self, request: requests.PreparedRequest, **options: Any) -> requests.Response:
         url = request.url or ""
+        if self.tls:
+            request.url = url = _with_tls(url)
+        # A proxy would see the token, and connect to its own machine.
         if requests.utils.select_proxy(url, options.get("proxies")) and _is_loopback(urlsplit(url).hostname or ""):
             options["proxies"] = {}
         return super().send(request, **options)
@@ -35,16 +58,28 @@ class _Session(requests.Session):
 class HttpClient:
     """Sends requests to one member, and changes to the next one when it fails."""
 
-    def __init__(self, base_url: BaseUrl, token: str, timeout: float = 30) -> None:
+    def __init__(
+        self,
+        base_url: BaseUrl,
+        token: str,
+        timeout: float = 30,
+        *,
+        token_file: Optional[FilePath] = None,
+        pin: Optional[Pins] = None,
+        pin_file: Optional[FilePath] = None,
+        ca_file: Optional[FilePath] = None,
+    ) -> None:
         urls = base_url.split(",") if isinstance(base_url, str) else base_url
         self.members = [_member_url(url) for url in urls if url.strip()] or [""]
         #: The member that gets the next request.
         self.base_url = self.members[0]
-        self.token = _settings.token(token)
         self.timeout = timeout
         self.session = _Session()
-        self.session.headers.update({"Content-Type": "application/json", "Authorization": f"Bearer {self.token}"})
+        self.session.headers["Content-Type"] = "application/json"
         self._pid = os.getpid()
+        self._credentials = Credentials(token, token_file, pin, pin_file, ca_file)
+        self._secret: Optional[str] = None
+        self._refresh_credentials()
 
     def get(
         self, path: str, params: Optional[dict[str, Any]] = None, *, timeout: Optional[float] = None
@@ -70,15 +105,23 @@ class HttpClient:
         if self._pid != os.getpid():
             # The connections belong to the process that this one was forked from.
             self.session, self._pid = copy.deepcopy(self.session), os.getpid()
+        self._refresh_credentials()
+
         path = "/" + path.lstrip("/")
         # Callers of 0.2.1 may also pass None or a tuple, as `requests` takes them.
         timeouts = (min(timeout, CONNECT_TIMEOUT), timeout) if isinstance(timeout, (int, float)) else timeout
+        untrusted = None
         for is_last in [False] * (len(self.members) - 1) + [True]:
             member = self.base_url
             try:
                 response = self.session.request(method, member + path, timeout=timeouts, **body)
             except requests.RequestException as error:
                 self._leave(member)
+                if isinstance(error, TrustError):
+                    untrusted = error
+                elif is_last and untrusted and _was_not_sent(error):
+                    # A member that is down must not hide a wrong pin.
+                    raise untrusted from None
                 if is_last or not (repeatable or _was_not_sent(error)):
                     raise
                 continue
@@ -90,6 +133,15 @@ class HttpClient:
             return _parse(response)
         raise AssertionError("the last member's answer or error ends the loop")
 
+    def _refresh_credentials(self) -> None:
+        secret, trust = self._credentials.current()
+        # TLS is enabled first and never disabled, so that no thread sends a pinned secret in plaintext.
+        if trust and not (self.session.tls and self.session.tls.trust == trust):
+            self.session.tls = TlsAdapter(trust)
+        if secret != self._secret:
+            self.session.headers["Authorization"] = f"Bearer {secret}"
+            self.token = self._secret = secret
+
     def _leave(self, member: str) -> None:
         """Changes to the next member, unless another thread has done that already."""
         if self.base_url == member:
@@ -100,6 +152,14 @@ class HttpClient:
 def _member_url(text: str) -> str:
     url = _settings.trim(text).rstrip("/")
     return url if "://" in url else f"http://{url}"
+
+
+def _with_tls(url: str) -> str:
+    """Changes http to https. The port stays, because members serve both on the same one."""
+    parts = urlsplit(url)
+    if parts.scheme == "http":
+        parts = parts._replace(scheme="https", netloc=parts.netloc if parts.port else f"{parts.netloc}:80")
+    return parts.geturl()
 
 
 def _is_loopback(host: str) -> bool:
@@ -117,7 +177,8 @@ def _is_loopback(host: str) -> bool:
 
 def _was_not_sent(error: requests.RequestException) -> bool:
     reason = getattr(error.args[0], "reason", None) if error.args else None
-    return isinstance(error, requests.ConnectTimeout) or isinstance(reason, NewConnectionError)
+    before_request = (requests.ConnectTimeout, NotSentError, TrustError)
+    return isinstance(error, before_request) or isinstance(reason, NewConnectionError)
 
 
 def _parse(response: requests.Response) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from ._keepalive import KeepAlive
 from ._node import Node
 from ._processes import Processes
 from .client import KengerClient
-from .exceptions import NotFoundError
+from .exceptions import NotFoundError, TrustError
 
 log = logging.getLogger("kengerkit")
 
@@ -104,7 +104,7 @@ class ServiceRegistry:
         """Registers the service and begins to send heartbeats, in the background.
 
         If the registry does not answer, the service starts all the same and is registered later. Raises RuntimeError if
-        the registry refuses it, for example because of a wrong token.
+        the registry refuses it, for example because of a wrong token, or if it does not match the pin or CA file.
 
         Call it in the main thread: only there, SIGTERM and SIGINT can wait until gateways send no more requests.
         """
@@ -126,7 +126,8 @@ class ServiceRegistry:
             keepalive.begin()
         except Exception as error:
             _signals.restore()
-            raise RuntimeError(f"the registry refuses {address}: {error}") from error
+            what = "cannot register" if isinstance(error, TrustError) else "the registry refuses"
+            raise RuntimeError(f"{what} {address}: {error}") from error
         self._keepalive, self._pid = keepalive, os.getpid()
         if self.auto_deregister:
             atexit.register(self._exit)
