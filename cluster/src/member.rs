@@ -321,7 +321,7 @@ impl Member {
         self.parts().hub.subscribe(after, filter)
     }
 
-    /// Notifies after each change of the configuration.
+    /// Notifies after each change of the configuration or of a resource.
     pub fn config_changes(&self) -> watch::Receiver<()> {
         self.parts().hub.config_changes()
     }

@@ -126,9 +126,13 @@ impl From<Rejection> for HttpError {
             }
             Rejection::ConfigNotFound(_) => (ErrorCode::ConfigNotFound, ""),
             Rejection::ConfigExists(_) => (ErrorCode::ConfigExists, ""),
-            Rejection::ConfigFull(_) | Rejection::Rollout(_) => (ErrorCode::Conflict, ""),
+            Rejection::ConfigFull(_) | Rejection::Rollout(_) | Rejection::Resource(_) => {
+                (ErrorCode::Conflict, "")
+            }
             Rejection::NamespaceExists(_) => (ErrorCode::NamespaceExists, ""),
-            Rejection::RevisionMismatch { .. } => (ErrorCode::RevisionMismatch, ""),
+            Rejection::RevisionMismatch { .. } | Rejection::ResourceChanged { .. } => {
+                (ErrorCode::RevisionMismatch, "")
+            }
         };
         Self::new(code, format!("{rejection}{hint}"))
     }

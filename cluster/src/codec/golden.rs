@@ -11,11 +11,12 @@ use std::path::PathBuf;
 use bincode::Options;
 use kenger_state::outbox::EventId;
 use kenger_state::{
-    Command, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, RolloutAction, Schema, SeenRollout,
-    State,
+    Command, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, ResourceWrite, RolloutAction, Schema,
+    SeenRollout, State,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
+use kenger_types::resource::{Descriptor, Quota, ResourceKey, Scope, Visibility};
 use kenger_types::rollout::{Evidence, Replacement, RolloutSettings, RolloutState};
 use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
 use kenger_types::{
@@ -161,7 +162,25 @@ fn release_commands() -> Vec<Command> {
         },
         Command::SubscribeEvents { since: Timestamp::from_unix_ms(1_700_000_000_000) },
         Command::RemoveEvent { id: EventId { revision: Revision(301), rollout: Revision(300) } },
+        write_resources(),
     ]
+}
+
+/// Has each scope and each visibility.
+pub(crate) fn write_resources() -> Command {
+    let put = |kind: &str, scope, visibility| ResourceWrite {
+        key: ResourceKey { kind: kind.parse().unwrap(), name: "shop.prod".parse().unwrap() },
+        descriptor: Descriptor::new(scope, visibility, Quota { count: 300, bytes: 1 << 20 }),
+        spec: Some(serde_json::json!({"rate": 1.5}).try_into().unwrap()),
+        if_revision: None,
+    };
+    let writes = vec![
+        put("a", Scope::Namespace, Visibility::Public).if_revision(Revision(0)),
+        put("b", Scope::Cluster, Visibility::Secret),
+        put("c", Scope::Cluster, Visibility::Internal),
+        ResourceWrite { spec: None, ..put("d", Scope::Cluster, Visibility::Private) },
+    ];
+    Command::WriteResources { writes, create_namespaces: true }
 }
 
 fn registry_commands() -> Vec<Command> {

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use kenger_state::{ConfigEffect, State};
+use kenger_state::{Applied, ConfigEffect, ResourceEffect, State};
 use kenger_types::feed::{Change, FeedExtension, NamespaceExtension};
 use kenger_types::{Node, Revision, Split};
 
@@ -21,6 +21,8 @@ pub struct FeedEvent {
     /// Subscribers apply the changes in this order.
     pub changes: Vec<Change>,
     pub config: Option<ConfigEffect>,
+    /// Only those of public kinds.
+    pub resources: Vec<ResourceEffect>,
     /// Completes the namespaces in `changes`.
     pub extension: FeedExtension,
     encoded: OnceLock<Bytes>,
@@ -28,17 +30,27 @@ pub struct FeedEvent {
 
 impl FeedEvent {
     pub fn new(revision: Revision, changes: Vec<Change>, config: Option<ConfigEffect>) -> Self {
-        Self { revision, changes, config, extension: FeedExtension::default(), encoded: OnceLock::new() }
+        Self {
+            revision,
+            changes,
+            config,
+            resources: Vec::new(),
+            extension: FeedExtension::default(),
+            encoded: OnceLock::new(),
+        }
     }
 
-    /// Adds the extensions of the changed namespaces from the state at the event's revision.
-    pub(super) fn with_extension(self, state: &State) -> Self {
-        let changed = self.changes.iter().filter_map(|change| match change {
+    /// Returns the event of a command. `state` is the state after it.
+    pub(super) fn of(applied: Applied, state: &State) -> Self {
+        let Applied { revision, changes, config, mut resources, .. } = applied;
+        resources.retain(|effect| effect.record().descriptor.visibility.is_public());
+
+        let changed = changes.iter().filter_map(|change| match change {
             Change::NamespacePut { namespace } => state.namespace_by_id(namespace.id),
             _ => None,
         });
         let extension = changed.map(|namespace| (namespace.name.clone(), namespace.extension())).collect();
-        Self { extension, ..self }
+        Self { resources, extension, ..Self::new(revision, changes, config) }
     }
 
     /// Returns the encoded event. The first call encodes it with `encode`; all subscribers that want all of its
@@ -51,15 +63,16 @@ impl FeedEvent {
     pub fn is_wanted_whole(&self, filter: &FeedFilter) -> bool {
         self.config.is_some() == filter.is_config()
             && self.changes.iter().all(|change| filter.wants(change.namespace()))
+            && self.resources.iter().all(|effect| filter.wants_resource(effect.record()))
     }
 
     /// Returns whether the subscriber needs the event. Subscribers to all namespaces check that no revision is missing,
-    /// so they also need the events that change only the configuration.
+    /// so they need every event.
     pub fn is_wanted(&self, filter: &FeedFilter) -> bool {
-        if self.config.is_some() {
-            return filter.is_config() || filter.is_all();
-        }
-        self.changes.iter().any(|change| filter.wants(change.namespace()))
+        filter.is_all()
+            || (self.config.is_some() && filter.is_config())
+            || self.changes.iter().any(|change| filter.wants(change.namespace()))
+            || self.resources.iter().any(|effect| filter.wants_resource(effect.record()))
     }
 
     /// Estimates the memory that the event and its encoding need.
@@ -67,7 +80,9 @@ impl FeedEvent {
         let json = self.config.as_ref().map(|effect| effect.record().value.json());
         let config = json.map_or(0, |json| ENCODED_CHANGE_BYTES + 2 * json.len());
         let extensions: usize = self.extension.namespace_extensions.values().map(extension_bytes).sum();
-        size_of::<Self>() + config + extensions + self.changes.iter().map(estimated_bytes_of).sum::<usize>()
+        let resources: usize = self.resources.iter().map(resource_bytes).sum();
+        let changes: usize = self.changes.iter().map(estimated_bytes_of).sum();
+        size_of::<Self>() + config + extensions + resources + changes
     }
 }
 
@@ -84,6 +99,13 @@ fn estimated_bytes_of(change: &Change) -> usize {
         Change::NodeDeleted { ns, host, .. } => ns.as_str().len() + host.as_str().len(),
     };
     size_of::<Change>() + ENCODED_CHANGE_BYTES + texts
+}
+
+fn resource_bytes(effect: &ResourceEffect) -> usize {
+    let records = effect.before().into_iter().chain(effect.after());
+    records
+        .map(|record| ENCODED_CHANGE_BYTES + 2 * (record.key.name.as_str().len() + record.spec.json().len()))
+        .sum()
 }
 
 fn extension_bytes(extension: &NamespaceExtension) -> usize {

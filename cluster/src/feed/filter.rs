@@ -1,13 +1,16 @@
-//! Selects what a subscriber follows: namespaces or the configuration.
+//! Selects what a subscriber follows: namespaces and resources, or the configuration.
 
 use std::collections::BTreeSet;
 
-use kenger_types::NamespaceName;
+use kenger_state::{ResourceRecord, State};
+use kenger_types::resource::KindName;
+use kenger_types::{FeedDigest, NamespaceName};
 
 /// A set of namespaces, or the configuration. The empty set selects all namespaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct FeedFilter {
     namespaces: BTreeSet<NamespaceName>,
+    kinds: BTreeSet<KindName>,
     is_config: bool,
     needs_folded_splits: bool,
 }
@@ -33,6 +36,12 @@ impl FeedFilter {
         Self { needs_folded_splits: true, ..self }
     }
 
+    /// Also selects the public resources of these kinds: those of the selected namespaces and of the cluster.
+    #[must_use]
+    pub fn with_kinds(self, kinds: impl IntoIterator<Item = KindName>) -> Self {
+        Self { kinds: kinds.into_iter().collect(), ..self }
+    }
+
     pub fn needs_folded_splits(&self) -> bool {
         self.needs_folded_splits
     }
@@ -53,5 +62,24 @@ impl FeedFilter {
 
     pub fn wants(&self, namespace: &NamespaceName) -> bool {
         self.is_all() || self.namespaces.contains(namespace)
+    }
+
+    pub fn wants_resource(&self, record: &ResourceRecord) -> bool {
+        record.descriptor.visibility.is_public()
+            && self.kinds.contains(&record.key.kind)
+            && record.ns.as_ref().is_none_or(|ns| self.wants(ns))
+    }
+
+    /// Returns the selected resources, ordered by kind and name.
+    pub fn resources<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a ResourceRecord> {
+        let records = self.kinds.iter().flat_map(|kind| state.resource_records(kind.as_str()));
+        records.map(AsRef::as_ref).filter(|record| self.wants_resource(record))
+    }
+
+    /// Returns the digest of the selected resources; `None` if no kind is selected.
+    pub fn resource_digest(&self, state: &State) -> Option<FeedDigest> {
+        let parts =
+            self.resources(state).map(|record| FeedDigest::of_resource(&record.key, record.mod_revision));
+        (!self.kinds.is_empty()).then(|| parts.sum())
     }
 }

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kenger_mutant::{self as mutant, Mutant};
-use kenger_state::{ConfigEffect, State};
+use kenger_state::{Applied, State};
 use kenger_types::Revision;
-use kenger_types::feed::Change;
 use tokio::sync::watch;
 
 use super::event::FeedEvent;
@@ -39,21 +38,18 @@ impl Hub {
         Self { shared }
     }
 
-    /// Publishes the changes of an applied command. `state` is the state after it, and `revision` its revision.
+    /// Publishes the changes of an applied command. `state` is the state after it.
     /// A command without changes makes no event. `apply` calls this for each command in order; it never waits.
     ///
     /// A revision that does not follow the last one would leave a gap in the feed, so the feed restarts there as
     /// after [`Hub::replace`]. This is expected when an upgrade moves the revision.
-    pub(crate) fn publish(
-        &self,
-        state: &Arc<State>,
-        revision: Revision,
-        changes: Vec<Change>,
-        config: Option<ConfigEffect>,
-    ) {
-        let has_changes = !changes.is_empty() || config.is_some();
-        let event =
-            has_changes.then(|| Arc::new(FeedEvent::new(revision, changes, config).with_extension(state)));
+    pub(crate) fn publish(&self, state: &Arc<State>, applied: Applied) {
+        if applied.config.is_some() || !applied.resources.is_empty() {
+            self.shared.config_changed.send_replace(());
+        }
+
+        let revision = applied.revision;
+        let event = applied.has_changes().then(|| Arc::new(FeedEvent::of(applied, state)));
         let mut feed = self.shared.lock();
         let newest = feed.ring.newest();
         let expected = Revision(newest.0 + u64::from(event.is_some()));
@@ -66,13 +62,9 @@ impl Hub {
         }
         let before = std::mem::replace(&mut feed.latest, Arc::clone(state));
         let Some(event) = event else { return };
-        let has_config = event.config.is_some();
         let dropped = feed.ring.push(event);
         drop(feed);
         self.shared.published.notify_one();
-        if has_config {
-            self.shared.config_changed.send_replace(());
-        }
         // Dropping large values takes time, so it happens after the lock is released.
         drop((before, dropped));
     }
@@ -105,7 +97,7 @@ impl Hub {
         Subscription::new(Arc::clone(&self.shared), after, newest, filter)
     }
 
-    /// Notifies after each change of the configuration, and when the state was replaced.
+    /// Notifies after each change of the configuration or of a resource, and when the state was replaced.
     pub(crate) fn config_changes(&self) -> watch::Receiver<()> {
         self.shared.config_changed.subscribe()
     }

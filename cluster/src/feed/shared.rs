@@ -44,7 +44,7 @@ pub(super) struct Shared {
     feed: Mutex<Feed>,
     /// Wakes the task that sends `wake`.
     pub(super) published: Notify,
-    /// Notifies after each change of the configuration, and when the state was replaced.
+    /// Notifies after each change of the configuration or of a resource, and when the state was replaced.
     pub(super) config_changed: watch::Sender<()>,
     /// Wakes all subscriptions.
     pub(super) wake: watch::Sender<()>,

@@ -18,10 +18,9 @@ pub(super) struct Publisher {
 }
 
 impl ApplySink for Publisher {
-    fn applied(&self, state: &Arc<State>, applied: &mut Applied) {
+    fn applied(&self, state: &Arc<State>, applied: Applied) {
         self.sessions.observe(state, &applied.leases);
-        let (changes, config) = (std::mem::take(&mut applied.changes), applied.config.take());
-        self.hub.publish(state, applied.revision, changes, config);
+        self.hub.publish(state, applied);
     }
 
     fn replaced(&self, state: &Arc<State>) {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kenger_state::{Actor, Command, NamespaceKey, Output, Proposal, Rejection, Schema, State};
+use kenger_state::{
+    Actor, Command, NamespaceKey, Output, Proposal, Rejection, ResourceRecord, Schema, State,
+};
 use kenger_types::cluster::{DiskStatus, MemberProgress, MemberRole, MemberStep, StateDigest};
 use kenger_types::{ClusterId, Incarnation, MemberId, NodeId, NodeStatus, Revision};
 use openraft::raft::{
@@ -16,7 +18,9 @@ use super::message::{
 };
 use super::{handshake, introduction, starts};
 use crate::codec::Kind;
-use crate::codec::golden::{Sample, address, assert_complete, commands, entry, log_id, snapshot_meta, vote};
+use crate::codec::golden::{
+    Sample, address, assert_complete, commands, entry, log_id, snapshot_meta, vote, write_resources,
+};
 use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
 use crate::outcome::{Committed, HeartbeatOutcome};
@@ -134,6 +138,7 @@ fn outcomes() -> Vec<(String, Response)> {
     let (Output::Namespace(namespace), Output::Node(node)) = (apply(0), apply(3)) else { panic!() };
     let add_config = commands().iter().position(|command| command.name() == "add_config");
     let config = apply(add_config.unwrap());
+    let resource = resource();
     let outputs = vec![
         Output::Namespace(Arc::clone(&namespace)),
         Output::Node(Arc::clone(&node)),
@@ -144,6 +149,7 @@ fn outcomes() -> Vec<(String, Response)> {
         Output::Upgraded(Schema::V2),
         Output::Replaces(vec![ClusterId(0xab << 120)]),
         config,
+        Output::Resources(vec![Arc::clone(&resource)]),
     ];
     assert_complete::<Output>(outputs.len());
     let rejections = vec![
@@ -155,6 +161,12 @@ fn outcomes() -> Vec<(String, Response)> {
         Rejection::ConfigExists("shop.limits".to_owned()),
         Rejection::ConfigFull("10000 entries".to_owned()),
         Rejection::Rollout("it has a rollout already".to_owned()),
+        Rejection::ResourceChanged {
+            key: resource.key.clone(),
+            current: Revision(0),
+            expected: Revision(300),
+        },
+        Rejection::Resource("why".to_owned()),
     ];
     assert_complete::<Rejection>(rejections.len());
     let errors = vec![
@@ -195,6 +207,14 @@ fn outcomes() -> Vec<(String, Response)> {
     .into_iter()
     .flatten()
     .collect()
+}
+
+fn resource() -> Arc<ResourceRecord> {
+    let mut state = State::default();
+    for command in [Command::Upgrade { schema: Schema::V4 }, write_resources()] {
+        state.apply(&Proposal::new(1_700_000_000_123, command));
+    }
+    Arc::clone(state.resource_records("a").next().unwrap())
 }
 
 fn named(what: &str, responses: Vec<Response>) -> Vec<(String, Response)> {

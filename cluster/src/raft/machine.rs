@@ -28,7 +28,7 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 /// Receives applied commands in order, from within `apply`. Must never block.
 pub(crate) trait ApplySink: Send + Sync {
     /// A command was applied; `state` is the state after it.
-    fn applied(&self, state: &Arc<State>, applied: &mut Applied);
+    fn applied(&self, state: &Arc<State>, applied: Applied);
     /// A snapshot has replaced the state.
     fn replaced(&self, state: &Arc<State>);
     /// All members compare `state`, which is the one after the log entry `index`.
@@ -184,11 +184,11 @@ impl Machine {
                 if mutant::is(Mutant::ApplyTwice) {
                     state.apply(proposal);
                 }
-                let mut applied = state.apply(proposal);
+                let applied = state.apply(proposal);
                 self.state = Arc::new(state);
                 self.published.store(Arc::clone(&self.state));
                 let reply = Reply::of(&applied);
-                self.sink.applied(&self.state, &mut applied);
+                self.sink.applied(&self.state, applied);
                 if proposal.command == Command::Checkpoint {
                     self.sink.checkpoint(log_id.index(), &self.state);
                 }

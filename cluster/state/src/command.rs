@@ -19,6 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::actor::Actor;
 use crate::outbox::EventId;
 use crate::record::NodeRecord;
+use crate::resource::ResourceWrite;
 use crate::schema::Schema;
 use crate::since;
 
@@ -156,6 +157,12 @@ pub enum Command {
     SubscribeEvents { since: Timestamp },
     /// Removes an event from the outbox, if it is still there.
     RemoveEvent { id: EventId },
+    /// Puts and deletes resources atomically. Putting the stored spec or deleting a missing resource changes nothing.
+    WriteResources {
+        writes: Vec<ResourceWrite>,
+        /// Create the namespaces that the resources belong to if they do not exist.
+        create_namespaces: bool,
+    },
 }
 
 /// A rollout in a certain step and state.
@@ -244,6 +251,11 @@ pub struct NodeEpoch {
 }
 
 impl Command {
+    /// Returns a [`Command::WriteResources`] that creates no namespace.
+    pub fn write_resources(writes: impl IntoIterator<Item = ResourceWrite>) -> Self {
+        Command::WriteResources { writes: writes.into_iter().collect(), create_namespaces: false }
+    }
+
     /// Returns the oldest schema that has this variant. The values of its fields may need a later one.
     pub const fn since(&self) -> Schema {
         match self {
@@ -268,7 +280,9 @@ impl Command {
             | Command::ClearSplit { .. }
             | Command::StartRollout { .. }
             | Command::SteerRollout { .. } => Schema::V3,
-            Command::SubscribeEvents { .. } | Command::RemoveEvent { .. } => Schema::V4,
+            Command::SubscribeEvents { .. }
+            | Command::RemoveEvent { .. }
+            | Command::WriteResources { .. } => Schema::V4,
         }
     }
 
@@ -314,6 +328,7 @@ impl Command {
             Command::SteerRollout { .. } => "steer_rollout",
             Command::SubscribeEvents { .. } => "subscribe_events",
             Command::RemoveEvent { .. } => "remove_event",
+            Command::WriteResources { .. } => "write_resources",
         }
     }
 }

@@ -4,7 +4,7 @@
 //! [`Proposal`] alone: no clock, no randomness, no IO. So members that have applied the same commands have
 //! equal states. A state is copied in O(1) (persistent maps), so readers and snapshots never block `apply`.
 //!
-//! Modules import each other in one direction: `schema` ← `since` ← `actor`, `record`, `outbox` ← `command` ← `outcome` ← `state`
+//! Modules import each other in one direction: `schema` ← `since` ← `actor`, `record`, `resource`, `outbox` ← `command` ← `outcome` ← `state`
 //! ← `stored` (how a state is serialized) and `apply` (what each command does).
 
 mod actor;
@@ -13,6 +13,7 @@ pub mod command;
 pub mod outbox;
 pub mod outcome;
 pub mod record;
+mod resource;
 mod schema;
 pub mod since;
 mod state;
@@ -24,6 +25,7 @@ pub use command::{
 };
 pub use outcome::{Applied, ConfigEffect, LeaseEffect, Output, Rejection};
 pub use record::{ConfigRecord, NamespaceRecord, NodeRecord};
+pub use resource::{ResourceEffect, ResourceRecord, ResourceWrite, Typed};
 pub use schema::Schema;
 pub use state::{
     DELETED_NAMESPACE_KEPT_MS, DELETED_NAMESPACES_MAX, DEPARTED_KEPT_MS, DEPARTED_MAX_METADATA_BYTES,

@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use kenger_types::config::ConfigChange;
 use kenger_types::feed::Change;
+use kenger_types::resource::ResourceKey;
 use kenger_types::{ClusterId, NamespaceName, NodeId, Revision, TtlSeconds};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::command::NamespaceKey;
 use crate::record::{ConfigRecord, NamespaceRecord, NodeRecord};
+use crate::resource::{ResourceEffect, ResourceRecord};
 use crate::schema::Schema;
 
 /// Everything that one command did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The revision after the command. It grows by one if there are `changes`, and otherwise stays the same,
+    /// The revision after the command. It grows by one if the command [has changes](Self::has_changes), and otherwise stays the same,
     /// except that [`Upgrade`](crate::Command::Upgrade) moves it to the leader's clock.
     pub revision: Revision,
     /// The answer to the client that sent the command.
@@ -24,8 +26,19 @@ pub struct Applied {
     pub changes: Vec<Change>,
     /// For subscribers to the configuration.
     pub config: Option<ConfigEffect>,
+    /// Changes of resources, including secret ones.
+    pub resources: Vec<ResourceEffect>,
     /// For the leader's leases.
     pub leases: Vec<LeaseEffect>,
+}
+
+impl Applied {
+    /// Returns whether the command made a revision.
+    pub fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+            || self.config.is_some()
+            || self.resources.iter().any(ResourceEffect::has_revision)
+    }
 }
 
 /// The answer to a successful command. Records are as they are after the command; deleted ones as they last
@@ -49,6 +62,8 @@ pub enum Output {
     /// All clusters that this one has replaced, the latest last.
     Replaces(#[serde(with = "crate::since::v2")] Vec<ClusterId>),
     Config(Arc<ConfigRecord>),
+    /// One record for each put of a batch.
+    Resources(#[serde(with = "crate::since::v4")] Vec<Arc<ResourceRecord>>),
 }
 
 /// A change of one configuration entry.
@@ -116,6 +131,20 @@ pub enum Rejection {
     /// The state of a rollout does not allow the request.
     #[error("{0}")]
     Rollout(#[serde(with = "crate::since::v3")] String),
+    #[error(
+        "{key} has changed: if_revision is {expected}, but mod_revision is {current}; read it and try again"
+    )]
+    ResourceChanged {
+        key: ResourceKey,
+        /// 0 if the resource does not exist.
+        #[serde(with = "crate::since::v4")]
+        current: Revision,
+        #[serde(with = "crate::since::v4")]
+        expected: Revision,
+    },
+    /// A batch of resources exceeds a quota or is inconsistent.
+    #[error("{0}")]
+    Resource(#[serde(with = "crate::since::v4")] String),
 }
 
 fn namespace(key: &NamespaceKey) -> String {

@@ -2,7 +2,7 @@
 //!
 //! A state is written in the format of its own schema. The format of [`Schema::V1`] has the namespaces with their
 //! nodes. The format of [`Schema::V2`] is the same, followed by the temporary records and the configuration. Later schemas add
-//! fields to records, and [`Schema::V4`] appends the outbox.
+//! fields to records, and [`Schema::V4`] appends the outbox and the resources.
 //! Everything is ordered by its keys, so equal states give equal bytes. Indexes and counts are not stored.
 //!
 //! Reading refuses inconsistent data, because a snapshot comes from a disk or from another member.
@@ -23,7 +23,7 @@ use crate::outbox::Outbox;
 use crate::record::{ConfigRecord, NamespaceRecord, NodeRecord};
 use crate::schema::Schema;
 use crate::since;
-use crate::state::{Departed, State, StateAge};
+use crate::state::{Departed, Resources, State, StateAge};
 
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -31,7 +31,7 @@ impl Serialize for State {
         match self.schema {
             Schema::V1 => Registered(self).serialize(serializer),
             Schema::V2 | Schema::V3 | Schema::V4 => {
-                let mut fields = serializer.serialize_struct("StoredStateV2", 9)?;
+                let mut fields = serializer.serialize_struct("StoredStateV2", 10)?;
                 fields.serialize_field("registered", &Registered(self))?;
                 fields.serialize_field("age_ms", &self.age.ms)?;
                 fields.serialize_field("age_moved_at_ms", &self.age.moved_at_ms)?;
@@ -42,6 +42,7 @@ impl Serialize for State {
                 fields.serialize_field("config", &Config(self))?;
                 if self.schema >= Schema::V4 {
                     fields.serialize_field("outbox", &self.outbox)?;
+                    fields.serialize_field("resources", &self.resources)?;
                 }
                 fields.end()
             }
@@ -166,6 +167,8 @@ struct StoredStateV2 {
     config: Vec<ConfigRecord>,
     #[serde(default, with = "since::v4")]
     outbox: Arc<Outbox>,
+    #[serde(default, with = "since::v4")]
+    resources: Resources,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -287,6 +290,20 @@ impl Reader {
         for record in stored.config {
             self.add_config(record)?;
         }
+        self.add_resources(stored.resources)
+    }
+
+    fn add_resources(&mut self, resources: Resources) -> Result<(), String> {
+        for record in resources.iter() {
+            let key = &record.key;
+            if record.ns.as_ref().is_some_and(|ns| self.state.namespace(ns).is_none()) {
+                return Err(format!("{key} belongs to an unknown namespace"));
+            }
+            if record.descriptor.visibility.has_revision() && record.mod_revision > self.state.revision {
+                return Err(format!("{key} is newer than the state"));
+            }
+        }
+        self.state.resources = resources;
         Ok(())
     }
 

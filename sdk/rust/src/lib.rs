@@ -49,8 +49,8 @@ mod watch;
 
 pub use client::{
     ATTEMPT_TIMEOUT_DEFAULT, Answer, BackupDownload, CONNECT_TIMEOUT_DEFAULT, Client, ClientBuilder,
-    ConfigQuery, Consistency, GatewayFeed, GatewayNode, NodeQuery, RESPONSE_MAX_BYTES, SyncAnswer, SyncQuery,
-    TIMEOUT_DEFAULT,
+    ConfigQuery, Consistency, GatewayFeed, GatewayNode, NodeQuery, RESPONSE_MAX_BYTES, ResourceQuery,
+    SyncAnswer, SyncQuery, TIMEOUT_DEFAULT,
 };
 pub use endpoint::Endpoint;
 pub use error::{EndpointError, Error};

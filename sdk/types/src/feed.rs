@@ -7,6 +7,9 @@
 //! events, without namespaces and nodes. Here, subscribers to all namespaces get a `change` without changes instead, so
 //! that no revision is missing.
 //!
+//! The same holds for [resources](crate::resource), unless the subscriber names their kind in the header
+//! [`RESOURCES`](crate::api::header::RESOURCES). Then they are in the [`FeedExtension`] of snapshots and changes.
+//!
 //! # Silent nodes
 //!
 //! A node whose heartbeats are missing goes offline (`NodePut`) and is later deleted (`NodeDeleted`), both
@@ -38,6 +41,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::MemberAddress;
 use crate::config::{ConfigChange, ConfigEntry};
+use crate::resource::{Resource, ResourceKey};
 use crate::rollout_options::RolloutOptions;
 use crate::{
     ClusterId, FeedDigest, Host, MemberId, Namespace, NamespaceId, NamespaceName, Node, NodeId, Port,
@@ -148,6 +152,12 @@ pub struct FeedExtension {
     /// Completes each [`Namespace`] in the event. One without an entry has the defaults from this revision on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub namespace_extensions: BTreeMap<NamespaceName, NamespaceExtension>,
+    /// Resources of the subscribed kinds: all in a snapshot, the created and changed ones in a change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<Resource>,
+    /// Resources that a change deleted, also along with their namespace. None of them is in `resources`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleted_resources: Vec<ResourceKey>,
 }
 
 impl FeedExtension {
@@ -162,7 +172,7 @@ impl FromIterator<(NamespaceName, NamespaceExtension)> for FeedExtension {
     fn from_iter<I: IntoIterator<Item = (NamespaceName, NamespaceExtension)>>(entries: I) -> Self {
         let entries =
             entries.into_iter().filter(|(_, extension)| *extension != NamespaceExtension::default());
-        Self { namespace_extensions: entries.collect() }
+        Self { namespace_extensions: entries.collect(), ..Self::default() }
     }
 }
 
@@ -203,6 +213,15 @@ impl BookmarkEvent {
     pub fn is_from_leader(&self) -> bool {
         self.leader.as_ref().is_some_and(|leader| leader.id == self.member_id)
     }
+}
+
+/// The fields that [extend](crate::Extended) a [`BookmarkEvent`] since release 0.4.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BookmarkExtension {
+    /// As [`BookmarkEvent::digest`], for the subscribed resources.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resource_digest: Option<FeedDigest>,
 }
 
 /// The last event of a stream: the member has lost its leader, or is not the leader any more. Connect again,

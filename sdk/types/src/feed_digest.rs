@@ -1,10 +1,12 @@
 //! A checksum of what a subscriber of the feed has.
 
 use std::fmt;
+use std::iter::Sum;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::resource::ResourceKey;
 use crate::schema::describe;
 use crate::{NamespaceId, NodeId, Revision};
 
@@ -33,6 +35,12 @@ impl FeedDigest {
         Self(mix(mix(!id.0) ^ mod_revision.0))
     }
 
+    /// Returns the part of a resource. Resources have a [separate sum](crate::feed::BookmarkExtension).
+    pub fn of_resource(key: &ResourceKey, mod_revision: Revision) -> Self {
+        let bytes = key.kind.as_str().bytes().chain([0]).chain(key.name.as_str().bytes());
+        Self(bytes.fold(mix(mod_revision.0), |hash, byte| mix(hash ^ u64::from(byte))))
+    }
+
     /// Adds a part.
     #[must_use]
     pub fn plus(self, part: Self) -> Self {
@@ -43,6 +51,12 @@ impl FeedDigest {
     #[must_use]
     pub fn minus(self, part: Self) -> Self {
         Self(self.0.wrapping_sub(part.0))
+    }
+}
+
+impl Sum for FeedDigest {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), Self::plus)
     }
 }
 

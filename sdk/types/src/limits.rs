@@ -61,5 +61,13 @@ pub const CONFIG_VALUE_MAX_DEPTH: usize = 64;
 pub const CONFIG_MAX_ENTRIES: u64 = 10_000;
 /// Size of all configuration entries of a cluster in bytes.
 pub const CONFIG_MAX_BYTES: u64 = 16 << 20;
+/// Length of a resource's name in bytes.
+pub const RESOURCE_NAME_MAX_BYTES: usize = 512;
+/// Size of a resource's spec in bytes, as compact JSON.
+pub const RESOURCE_SPEC_MAX_BYTES: usize = 64 << 10;
+/// Number of writes in one batch of resources.
+pub const RESOURCE_BATCH_MAX_WRITES: usize = 10_000;
+/// Number of resource kinds that one watch follows.
+pub const FILTER_MAX_KINDS: usize = 32;
 /// Health path of a namespace that is created without one, as in the first Kenger, which was written in Python.
 pub const HEALTH_PATH_DEFAULT: &str = "/api/status";

@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::limits::{
     CONFIG_KEY_MAX_BYTES, DESCRIPTION_MAX_BYTES, FIELD_NAME_MAX_BYTES, GATEWAY_NAME_MAX_BYTES,
     HEALTH_PATH_DEFAULT, HEALTH_PATH_MAX_BYTES, HOST_MAX_BYTES, METADATA_VALUE_MAX_BYTES, NAME_MAX_BYTES,
+    RESOURCE_NAME_MAX_BYTES,
 };
 use crate::schema::{PRINTABLE, describe, string};
 use crate::{Invalid, parse};
@@ -188,6 +189,25 @@ text!(
     string(1, FIELD_NAME_MAX_BYTES, "^[A-Za-z0-9!#$%&'*+.^_`|~-]+$")
 );
 
+text!(
+    /// The name of a kind of resource: 1 to 64 of the characters `A-Z a-z 0-9 . _ -`.
+    KindName,
+    read_name,
+    string(1, NAME_MAX_BYTES, "^[A-Za-z0-9._-]+$")
+);
+text!(
+    /// The name of a resource: 1 to 512 bytes without control characters.
+    ResourceName,
+    read_resource_name,
+    string(1, RESOURCE_NAME_MAX_BYTES, PRINTABLE)
+);
+
+impl From<&NamespaceName> for ResourceName {
+    fn from(namespace: &NamespaceName) -> Self {
+        Self(Arc::clone(&namespace.0))
+    }
+}
+
 /// Parses a string without copying it first.
 struct Parsed<T>(PhantomData<T>);
 
@@ -314,6 +334,11 @@ fn read_description(text: &str) -> Result<Cow<'_, str>, Invalid> {
 fn read_config_key(text: &str) -> Result<Cow<'_, str>, Invalid> {
     check_length(text, "key", CONFIG_KEY_MAX_BYTES)?;
     check_printable(text, "key")
+}
+
+fn read_resource_name(text: &str) -> Result<Cow<'_, str>, Invalid> {
+    check_length(text, "name", RESOURCE_NAME_MAX_BYTES)?;
+    check_printable(text, "name")
 }
 
 fn read_gateway_name(text: &str) -> Result<Cow<'_, str>, Invalid> {

@@ -1,10 +1,14 @@
 //! Encodes the change feed as server-sent events.
 
 use axum::body::Bytes;
-use kenger_cluster::state::{ConfigEffect, NamespaceRecord, State as Registry};
+use kenger_cluster::state::{
+    ConfigEffect, NamespaceRecord, ResourceEffect, ResourceRecord, State as Registry,
+};
 use kenger_cluster::{FeedEvent, FeedFilter};
-use kenger_types::feed::{BookmarkEvent, ChangeEvent, EventName, FeedExtension, LeaderEvent};
-use kenger_types::{ClusterId, Node, Revision};
+use kenger_types::feed::{
+    BookmarkEvent, BookmarkExtension, ChangeEvent, EventName, FeedExtension, LeaderEvent,
+};
+use kenger_types::{ClusterId, Extended, Node, Revision};
 use serde::Serialize;
 
 use super::response::write_json;
@@ -29,6 +33,12 @@ fn changes(event: &FeedEvent, filter: &FeedFilter) -> Bytes {
 
     let mut wanted = event.extension.clone();
     wanted.namespace_extensions.retain(|name, _| filter.wants(name));
+    for effect in event.resources.iter().filter(|effect| filter.wants_resource(effect.record())) {
+        match effect {
+            ResourceEffect::Put { after, .. } => wanted.resources.push(after.view()),
+            ResourceEffect::Deleted(before) => wanted.deleted_resources.push(before.key.clone()),
+        }
+    }
     extension(&wanted, &mut out);
     out.push(b'}');
     end(out)
@@ -39,6 +49,14 @@ fn extension(extension: &FeedExtension, out: &mut Vec<u8>) {
     if !extension.namespace_extensions.is_empty() {
         out.extend_from_slice(br#","namespace_extensions":"#);
         write_json(&extension.namespace_extensions, out);
+    }
+    if !extension.resources.is_empty() {
+        out.extend_from_slice(br#","resources":"#);
+        write_json(&extension.resources, out);
+    }
+    if !extension.deleted_resources.is_empty() {
+        out.extend_from_slice(br#","deleted_resources":"#);
+        write_json(&extension.deleted_resources, out);
     }
 }
 
@@ -62,7 +80,11 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
     list(namespaces().map(|namespace| namespace.view()), &mut out);
     out.extend_from_slice(br#","nodes":"#);
     list(namespaces().flat_map(|namespace| nodes(state, namespace, filter)), &mut out);
-    extension(&namespaces().map(|it| (it.name.clone(), it.extension())).collect(), &mut out);
+
+    let mut wanted: FeedExtension = namespaces().map(|it| (it.name.clone(), it.extension())).collect();
+    wanted.resources = filter.resources(state).map(ResourceRecord::view).collect();
+    extension(&wanted, &mut out);
+
     if expired().next().is_some() {
         out.extend_from_slice(br#","silent":"#);
         list(expired().map(|node| node.view()), &mut out);
@@ -92,7 +114,7 @@ fn nodes<'a>(
     })
 }
 
-pub(crate) fn bookmark(event: &BookmarkEvent) -> Bytes {
+pub(crate) fn bookmark(event: &Extended<BookmarkEvent, BookmarkExtension>) -> Bytes {
     let mut out = head(EventName::Bookmark, Some(event.revision), 256);
     write_json(event, &mut out);
     end(out)

@@ -46,9 +46,9 @@ impl Publisher {
 
     fn run_at(&mut self, proposed_at_ms: u64, command: Command) -> Revision {
         let applied = self.state.apply(&Proposal::new(proposed_at_ms, command));
-        applied.result.unwrap();
-        self.hub.publish(&Arc::new(self.state.clone()), applied.revision, applied.changes, applied.config);
-        applied.revision
+        applied.result.as_ref().unwrap();
+        self.hub.publish(&Arc::new(self.state.clone()), applied);
+        self.state.revision()
     }
 
     fn register(&mut self, ns: &str, port: u16) -> Revision {

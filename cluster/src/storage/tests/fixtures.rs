@@ -76,7 +76,7 @@ pub(super) enum SinkCall {
 }
 
 impl ApplySink for RecordingSink {
-    fn applied(&self, state: &Arc<State>, applied: &mut Applied) {
+    fn applied(&self, state: &Arc<State>, applied: Applied) {
         assert_eq!(state.revision(), applied.revision);
         self.calls.lock().unwrap().push(SinkCall::Applied(applied.revision));
     }

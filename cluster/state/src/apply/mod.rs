@@ -8,6 +8,7 @@ mod liveness;
 mod namespace;
 mod node;
 mod outbox;
+mod resource;
 mod rollout;
 mod split;
 mod transition;
@@ -24,15 +25,19 @@ impl State {
     pub fn apply(&mut self, proposal: &Proposal) -> Applied {
         let mut transition = Transition::new(self, proposal.proposed_at_ms);
         let result = transition.run(&proposal.command);
-        let Transition { revision, changes, config, leases, .. } = transition;
+        let Transition { revision, changes, config, resources, leases, .. } = transition;
         debug_assert!(
-            result.is_ok() || (changes.is_empty() && config.is_none() && leases.is_empty()),
+            result.is_ok()
+                || (changes.is_empty() && config.is_none() && resources.is_empty() && leases.is_empty()),
             "a rejected command must change nothing"
         );
-        if !changes.is_empty() || config.is_some() {
+
+        let mut applied = Applied { revision: self.revision, result, changes, config, resources, leases };
+        if applied.has_changes() {
             self.revision = revision;
+            applied.revision = revision;
         }
-        Applied { revision: self.revision, result, changes, config, leases }
+        applied
     }
 }
 
@@ -81,6 +86,9 @@ impl Transition<'_> {
             }
             Command::SubscribeEvents { since } => Ok(self.update_outbox(|outbox| outbox.subscribe(*since))),
             Command::RemoveEvent { id } => Ok(self.update_outbox(|outbox| outbox.remove(*id))),
+            Command::WriteResources { writes, create_namespaces } => {
+                self.write_resources(writes, *create_namespaces)
+            }
             Command::Checkpoint => Ok(Output::Upgraded(self.state.schema)),
         }
     }

@@ -53,6 +53,7 @@ impl Transition<'_> {
         if new_name.is_some() {
             self.rename_nodes(&after);
             self.rename_departed(&after);
+            self.rename_resources(&before.name, &after.name);
         }
         Ok(Output::Namespace(after))
     }
@@ -66,6 +67,7 @@ impl Transition<'_> {
         check_revision(if_revision, namespace.mod_revision)?;
         check_release(&namespace)?;
         self.record_deletion(&namespace);
+        self.delete_resources_of(&namespace.name);
         let nodes = self.state.remove_namespace(namespace.id);
         self.leases.extend(nodes.iter().map(|node| LeaseEffect::Removed { id: node.id }));
         self.changes.push(Change::NamespaceDeleted { id: namespace.id, name: namespace.name.clone() });

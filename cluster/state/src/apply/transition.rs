@@ -7,6 +7,7 @@ use kenger_types::feed::{Change, NodeCause};
 
 use crate::outcome::{ConfigEffect, LeaseEffect, Rejection};
 use crate::record::NodeRecord;
+use crate::resource::ResourceEffect;
 use crate::state::State;
 
 /// A command that is being applied. All checks must come before the first write, because nothing can be undone.
@@ -18,13 +19,21 @@ pub(super) struct Transition<'a> {
     pub(super) revision: Revision,
     pub(super) changes: Vec<Change>,
     pub(super) config: Option<ConfigEffect>,
+    pub(super) resources: Vec<ResourceEffect>,
     pub(super) leases: Vec<LeaseEffect>,
 }
 
 impl<'a> Transition<'a> {
     pub(super) fn new(state: &'a mut State, at_ms: u64) -> Self {
-        let (changes, config, leases) = (Vec::new(), None, Vec::new());
-        Self { at_ms, revision: state.revision.next(), state, changes, config, leases }
+        Self {
+            at_ms,
+            revision: state.revision.next(),
+            state,
+            changes: Vec::new(),
+            config: None,
+            resources: Vec::new(),
+            leases: Vec::new(),
+        }
     }
 }
 

@@ -5,15 +5,18 @@ mod config;
 mod deleted_namespaces;
 mod departed;
 mod keys;
+mod resources;
 
 pub use deleted_namespaces::{DELETED_NAMESPACE_KEPT_MS, DELETED_NAMESPACES_MAX};
 pub use departed::{DEPARTED_KEPT_MS, DEPARTED_MAX_METADATA_BYTES, DEPARTED_MAX_NODES};
 pub(crate) use departed::{Departed, StateAge};
 pub(crate) use keys::NodeKey;
+pub(crate) use resources::Resources;
 
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use kenger_types::resource::{Kind, ResourceKey};
 use kenger_types::silence::are_silent_nodes_candidates;
 use kenger_types::{
     ClusterId, ConfigId, FeedDigest, Host, NamespaceId, NamespaceName, NodeId, NodeStatus, Port, Revision,
@@ -26,12 +29,13 @@ use self::departed::DepartedNodes;
 use self::keys::{AddressKey, NamespaceEdge};
 use crate::outbox::Outbox;
 use crate::record::{ConfigRecord, NamespaceRecord, NodeRecord};
+use crate::resource::{ResourceRecord, Typed};
 use crate::schema::Schema;
 
 /// Limit on the ids of replaced clusters that a state keeps. The oldest are dropped first.
 pub const REPLACED_CLUSTERS_MAX: usize = 16;
 
-/// All namespaces, nodes and configuration entries at one revision. Cloning is O(1), because clones share their structure.
+/// All namespaces, nodes, resources and configuration entries at one revision. Cloning is O(1), because clones share their structure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {
     pub(crate) schema: Schema,
@@ -46,6 +50,7 @@ pub struct State {
     /// Clusters that this one has replaced, the latest last.
     pub(crate) replaces: Vec<ClusterId>,
     pub(crate) config: ConfigStore,
+    pub(crate) resources: Resources,
     pub(crate) outbox: Arc<Outbox>,
     total: Counts,
     namespaces: OrdMap<NamespaceId, NamespaceEntry>,
@@ -100,6 +105,7 @@ impl Default for State {
             deleted_namespaces: DeletedNamespaces::default(),
             replaces: Vec::new(),
             config: ConfigStore::default(),
+            resources: Resources::default(),
             outbox: Arc::default(),
             total: Counts::default(),
             namespaces: OrdMap::new(),
@@ -277,6 +283,32 @@ impl State {
     /// Returns the configuration entry with this id.
     pub fn config_entry_by_id(&self, id: ConfigId) -> Option<&Arc<ConfigRecord>> {
         self.config.by_id(id)
+    }
+
+    /// Returns a resource and parses its spec. One that does not fit `K` counts as missing, so a field of a later
+    /// release must not be written until all members know it.
+    pub fn resource<K: Kind>(&self, name: &str) -> Option<Typed<K>> {
+        Typed::decode(self.resources.get(&ResourceKey::of::<K>(name).ok()?)?)
+    }
+
+    /// As [`State::resource`], for all resources of a kind, ordered by name.
+    pub fn resources<K: Kind>(&self) -> impl Iterator<Item = Typed<K>> {
+        self.resources.of_kind(K::NAME).filter_map(Typed::decode)
+    }
+
+    /// Increases with each change of a resource of this kind. For caches.
+    pub fn resource_version<K: Kind>(&self) -> u64 {
+        self.resources.version(K::NAME)
+    }
+
+    /// Returns a resource without parsing it.
+    pub fn resource_record(&self, key: &ResourceKey) -> Option<&Arc<ResourceRecord>> {
+        self.resources.get(key)
+    }
+
+    /// Returns the resources of a kind without parsing them, ordered by name.
+    pub fn resource_records(&self, kind: &str) -> impl Iterator<Item = &Arc<ResourceRecord>> + use<'_> {
+        self.resources.of_kind(kind)
     }
 
     /// Returns whether there are records of departed nodes or deleted namespaces, which are kept for a limited

@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use kenger_state::{
-    Applied, ConfigEffect, ConfigRecord, LeaseEffect, NamespaceRecord, NodeRecord, Output, State,
+    Applied, ConfigEffect, ConfigRecord, LeaseEffect, NamespaceRecord, NodeRecord, Output, ResourceRecord,
+    State,
 };
 use kenger_types::feed::Change;
 use kenger_types::rollout::Rollout;
@@ -34,6 +35,12 @@ pub(crate) fn applied(out: &mut String, before: Revision, applied: &Applied) {
                 ConfigEffect::Deleted(record) => format!("config_deleted #{} {}", record.id, record.key),
             },
         );
+    }
+    for effect in &applied.resources {
+        match effect.after() {
+            Some(record) => line(out, &format!("resource_put {}", resource(record))),
+            None => line(out, &format!("resource_deleted {}", effect.record().key)),
+        }
     }
     for effect in &applied.leases {
         line(out, &format!("lease {}", lease(*effect)));
@@ -78,11 +85,18 @@ fn output(output: &Output) -> String {
         Output::Upgraded(schema) => format!("schema {schema}"),
         Output::Replaces(clusters) => format!("replaces {clusters:?}"),
         Output::Config(record) => config_record(record),
+        Output::Resources(records) => format!("{} resources", records.len()),
         Output::Returned(ids) => {
             let ids: Vec<_> = ids.iter().map(|id| format!("#{id}")).collect();
             format!("returned [{}]", ids.join(" "))
         }
     }
+}
+
+fn resource(record: &ResourceRecord) -> String {
+    let ResourceRecord { key, ns, spec, created_at_ms, updated_at_ms, mod_revision, .. } = record;
+    let ns = given("ns", ns.as_ref());
+    format!("{key}{ns} {} created={created_at_ms} updated={updated_at_ms} rev={mod_revision}", spec.json())
 }
 
 fn render_change(change: &Change) -> String {

@@ -10,6 +10,7 @@ mod gateway;
 mod namespaces;
 mod nodes;
 mod probe;
+mod resources;
 mod rollouts;
 mod sync;
 
@@ -27,6 +28,7 @@ pub use call::RESPONSE_MAX_BYTES;
 pub use config::ConfigQuery;
 pub use gateway::{GatewayFeed, GatewayNode};
 pub use nodes::NodeQuery;
+pub use resources::ResourceQuery;
 pub use sync::{SyncAnswer, SyncQuery};
 
 use crate::Endpoint;

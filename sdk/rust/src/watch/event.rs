@@ -121,4 +121,7 @@ pub enum DisconnectReason {
     /// An event is larger than this many bytes.
     #[error("an event is larger than {0} bytes")]
     TooLarge(usize),
+    /// The received resources do not match the member's digest. The watch continues with a snapshot.
+    #[error("the received resources differ from the registry's")]
+    ResourcesDiffer,
 }

@@ -7,6 +7,7 @@ mod attempts;
 mod cursor;
 mod event;
 mod leader_search;
+mod resources;
 mod stream;
 
 use std::collections::VecDeque;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use kenger_types::feed::FeedExtension;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
+use kenger_types::resource::{Kind, Resource};
 use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::Instant;
 
@@ -27,6 +29,7 @@ use crate::{Client, Endpoint, Error};
 use attempts::{Attempt, Attempts};
 use cursor::Cursor;
 use leader_search::{LeaderSearch, LeaderStream};
+use resources::KnownResources;
 use stream::{FeedEvent, OpenError, Stream};
 
 /// The wait after the first round in which all endpoints failed.
@@ -110,6 +113,7 @@ impl Client {
             attempts: Attempts::new(self.endpoints().to_vec(), self.preferred_index(), from_leader),
             backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX, seed),
             request: stream::Request::new(&namespaces, config, stale, gateway.as_ref()),
+            resources: KnownResources::default(),
             client: self.clone(),
             state: State::Choosing,
             ready: VecDeque::new(),
@@ -122,6 +126,7 @@ pub struct Watch {
     client: Client,
     request: stream::Request,
     cursor: Cursor,
+    resources: KnownResources,
     attempts: Attempts,
     backoff: Backoff,
     state: State,
@@ -145,6 +150,17 @@ enum State {
 type Opening = Pin<Box<dyn Future<Output = Result<Stream, OpenError>> + Send>>;
 
 impl Watch {
+    /// Also follows the resources of kind `K`, which [`Watch::next_extended`] returns. Call it before the first event.
+    ///
+    /// `known` are those that the caller has at [`WatchOptions::last_revision`]. If a bookmark shows that they differ
+    /// from the registry's, the watch fetches a snapshot. A cluster of release 0.3 has none until it is upgraded.
+    #[must_use]
+    pub fn with_resources<'a, K: Kind>(mut self, known: impl IntoIterator<Item = &'a Resource>) -> Self {
+        self.request.kinds.push(K::NAME);
+        self.resources.extend(known.into_iter().filter(|resource| resource.kind.as_str() == K::NAME));
+        self
+    }
+
     /// Waits for the next event. Cancel-safe.
     ///
     /// Returns [`WatchEvent::Disconnected`] for each failed attempt, and tries again after waits of up to one
@@ -257,7 +273,13 @@ impl Watch {
             }),
             Ok(FeedEvent::Bookmark(event)) => {
                 self.attempts.set_leader(event.leader.as_ref());
-                self.cursor.bookmark(event)
+                let revision = event.revision;
+                self.cursor.bookmark(event.inner).and_then(|events| {
+                    if self.cursor.revision() == Some(revision) {
+                        self.resources.check(event.extension.resource_digest)?;
+                    }
+                    Ok(events)
+                })
             }
             Ok(FeedEvent::Snapshot(event)) => {
                 extension = event.extension;
@@ -276,6 +298,11 @@ impl Watch {
                     match event {
                         WatchEvent::Connected(_) => self.attempts.connected(attempt),
                         _ => self.backoff.ease(FAILURES_AFTER_DELIVERY),
+                    }
+                    match event {
+                        WatchEvent::Snapshot(_) => self.resources.snapshot(&extension),
+                        WatchEvent::Change(_) => self.resources.change(&extension),
+                        _ => {}
                     }
                     self.ready.push_back(match event {
                         WatchEvent::Snapshot(_) | WatchEvent::Change(_) => {
@@ -298,7 +325,9 @@ impl Watch {
             self.backoff.reset();
         }
         match reason {
-            DisconnectReason::Gap { .. } | DisconnectReason::Unreadable(_) => self.cursor.forget_revision(),
+            DisconnectReason::Gap { .. }
+            | DisconnectReason::Unreadable(_)
+            | DisconnectReason::ResourcesDiffer => self.cursor.forget_revision(),
             // Tries the next endpoint at once: it may belong to the right cluster, or be up to date.
             DisconnectReason::ForeignCluster { .. } | DisconnectReason::Behind { .. } => {
                 return self.report(attempt.endpoint, reason);

@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use kenger_types::api::{header, path};
-use kenger_types::feed::{BookmarkEvent, ChangeEvent, EventName, FeedExtension, LeaderEvent, SnapshotEvent};
+use kenger_types::feed::{
+    BookmarkEvent, BookmarkExtension, ChangeEvent, EventName, FeedExtension, LeaderEvent, SnapshotEvent,
+};
 use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
 use reqwest::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, LOCATION};
 use reqwest::{Method, StatusCode};
@@ -36,6 +38,8 @@ pub(super) struct Request {
     stale: bool,
     /// The value of the header [`header::GATEWAY`].
     gateway: Option<HeaderValue>,
+    /// The kinds of resources to follow.
+    pub(super) kinds: Vec<&'static str>,
 }
 
 impl Request {
@@ -52,7 +56,7 @@ impl Request {
         }
         let value = |(process, name): &(ProcessId, GatewayName)| format!("{process} {name}").try_into().ok();
         let path = if config { path::CONFIG_WATCH } else { path::WATCH };
-        Self { path, query, stale, gateway: gateway.and_then(value) }
+        Self { path, query, stale, gateway: gateway.and_then(value), kinds: Vec::new() }
     }
 
     /// Returns true if this attempt accepts a member that is behind.
@@ -80,6 +84,9 @@ impl Request {
         }
         if let Some(gateway) = &self.gateway {
             request = request.header(header::GATEWAY, gateway);
+        }
+        if !self.kinds.is_empty() {
+            request = request.header(header::RESOURCES, self.kinds.join(","));
         }
         if let Some(revision) = after {
             request = request.header("last-event-id", revision.to_string());
@@ -152,7 +159,7 @@ async fn excerpt(response: &mut TransportResponse) -> Vec<u8> {
 pub(super) enum FeedEvent {
     Snapshot(Extended<SnapshotEvent, FeedExtension>),
     Change(Extended<ChangeEvent, FeedExtension>),
-    Bookmark(BookmarkEvent),
+    Bookmark(Extended<BookmarkEvent, BookmarkExtension>),
     Leader(LeaderEvent),
 }
 

@@ -11,6 +11,7 @@ mod config;
 mod heartbeat;
 mod namespace;
 mod node;
+mod resource;
 mod rollout;
 mod rollout_request;
 mod split;
@@ -20,6 +21,7 @@ pub use config::{ConfigAdd, ConfigDelete, ConfigPage, ConfigUpdate};
 pub use heartbeat::{HeartbeatAck, HeartbeatBatch, HeartbeatBatchAck, HeartbeatBatchItem};
 pub use namespace::{NamespaceAdd, NamespaceDelete, NamespaceUpdate};
 pub use node::{NodeAddress, NodeDelete, NodeDeregister, NodeDrain, NodeRegister, NodeUpdate, NodeWeight};
+pub use resource::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
 pub use rollout::{
     NamespaceRollouts, RolloutDetails, RolloutNow, RolloutPromote, RolloutSelect, RolloutStart,
 };
@@ -99,6 +101,10 @@ pub mod path {
     pub const MEMBER_REPLACE: &str = "/api/cluster/member/replace";
     /// `GET`: the whole state as a file.
     pub const BACKUP: &str = "/api/cluster/backup";
+    /// `GET`: public [resources](crate::resource::Resource), filtered by `kind`, `name` and `ns`.
+    pub const RESOURCE_LIST: &str = "/api/resource/list";
+    /// `POST` [`ResourceBatch`](super::ResourceBatch).
+    pub const RESOURCE_BATCH: &str = "/api/resource/batch";
     /// `GET` [`ConfigPage`](super::ConfigPage): all configuration entries.
     pub const CONFIG_LIST: &str = "/api/config/list";
     /// `GET` [`ConfigPage`](super::ConfigPage): the configuration entries whose key contains the text `key`.
@@ -135,6 +141,9 @@ pub mod header {
     /// The id of a gateway's process and its name, separated by a space. Gateways send it with their requests for
     /// the feed.
     pub const GATEWAY: &str = "x-kenger-gateway";
+    /// The kinds of [resources](crate::resource) that a subscriber follows, separated by commas. It is a header
+    /// because members of release 0.3 reject unknown parameters.
+    pub const RESOURCES: &str = "x-kenger-resources";
     /// Milliseconds since the answering member last heard from a leader. Only on stale reads.
     pub const LEADER_LAG_MS: &str = "x-kenger-leader-lag-ms";
 }

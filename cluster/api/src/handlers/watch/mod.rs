@@ -8,6 +8,8 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use axum::response::Response;
 use kenger_cluster::{FeedFilter, Reader};
 use kenger_types::api::header;
+use kenger_types::limits::FILTER_MAX_KINDS;
+use kenger_types::resource::KindName;
 use kenger_types::{ClusterId, ErrorCode, Revision};
 
 use crate::access::{Caller, Client, reader};
@@ -29,7 +31,7 @@ pub(crate) async fn watch(
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
     let query = Query::parse(query.as_deref(), &["ns", "from", "consistency", "since", "last_event_id"])?;
-    let filter = caller.filter(query.namespaces()?)?;
+    let filter = caller.filter(query.namespaces()?)?.with_kinds(resource_kinds(&headers)?);
     let filter = if reader::knows_splits(&headers) { filter } else { filter.with_folded_splits() };
     open(api, client, caller, uri, query, headers, filter).await
 }
@@ -121,6 +123,23 @@ fn followed_cluster(headers: &HeaderMap) -> Result<Option<ClusterId>, HttpError>
     let Some(value) = headers.get(FOLLOWED_CLUSTER) else { return Ok(None) };
     let text = value.to_str().unwrap_or("");
     text.parse().map(Some).map_err(|e| HttpError::invalid(header::CLUSTER, e))
+}
+
+/// Returns the kinds of resources that the subscriber follows. It may name kinds of a later release, which are empty.
+fn resource_kinds(headers: &HeaderMap) -> Result<Vec<KindName>, HttpError> {
+    let mut kinds = Vec::new();
+    for value in headers.get_all(header::RESOURCES) {
+        let text = String::from_utf8_lossy(value.as_bytes());
+        for kind in text.split(',').map(str::trim).filter(|kind| !kind.is_empty()) {
+            kinds.push(kind.parse().map_err(|error| HttpError::invalid(header::RESOURCES, error))?);
+        }
+    }
+
+    if kinds.len() > FILTER_MAX_KINDS {
+        let message = format!("a watch follows at most {FILTER_MAX_KINDS} kinds, not {}", kinds.len());
+        return Err(HttpError::invalid(header::RESOURCES, message));
+    }
+    Ok(kinds)
 }
 
 /// Returns a redirect if another member is the leader.

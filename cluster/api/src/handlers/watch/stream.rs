@@ -15,8 +15,8 @@ use axum::response::Response;
 use futures_util::stream;
 use kenger_cluster::connections::InUse;
 use kenger_cluster::{FeedEvent, FeedItem, Leadership, Reader, Subscription};
-use kenger_types::feed::{BookmarkEvent, Change, LeaderEvent};
-use kenger_types::{ClusterId, Revision};
+use kenger_types::feed::{BookmarkEvent, BookmarkExtension, Change, LeaderEvent};
+use kenger_types::{ClusterId, Extended, Revision};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
@@ -229,15 +229,19 @@ impl EventStream {
         }
         let (state, filter) = (self.api.member().state(), self.subscription.filter());
         let has_digest = state.revision() == revision && !filter.is_config();
-        let event = events::bookmark(&BookmarkEvent {
+        let inner = BookmarkEvent {
             cluster_id: self.cluster_id,
             revision,
             member_id: self.api.member().id(),
             leader: self.api.member().leadership().leader,
             wants_report,
             digest: has_digest.then(|| state.feed_digest(|namespace| filter.wants(namespace))),
-        });
-        self.send(revision, event)
+        };
+        let mut extension = BookmarkExtension::default();
+        if has_digest {
+            extension.resource_digest = filter.resource_digest(&state);
+        }
+        self.send(revision, events::bookmark(&Extended { inner, extension }))
     }
 
     fn send(&mut self, revision: Revision, event: Bytes) -> Bytes {

@@ -1,0 +1,52 @@
+//! The kinds that clients can name in requests and files.
+
+use super::kind::{Descriptor, Kind};
+use super::spec::Spec;
+use crate::Invalid;
+
+/// All public kinds of this release.
+pub const PUBLIC_KINDS: &[PublicKind] = &[];
+
+/// A public [`Kind`] without its type.
+#[derive(Debug, Clone, Copy)]
+pub struct PublicKind {
+    /// [`Kind::NAME`]
+    pub name: &'static str,
+    /// [`Kind::DESCRIPTOR`]
+    pub descriptor: Descriptor,
+    normalize: fn(&Spec) -> Result<Spec, Invalid>,
+}
+
+impl PublicKind {
+    /// Returns the entry of `K`.
+    ///
+    /// # Panics
+    /// `K` is not public. In [`PUBLIC_KINDS`], that is a compile error.
+    pub const fn of<K: Kind>() -> Self {
+        assert!(K::DESCRIPTOR.visibility.is_public());
+        Self {
+            name: K::NAME,
+            descriptor: K::DESCRIPTOR,
+            normalize: |spec| Spec::encode(&spec.decode::<K>()?),
+        }
+    }
+
+    /// Looks up a kind.
+    ///
+    /// # Errors
+    /// No public kind has this name.
+    pub fn find(name: &str) -> Result<&'static Self, Invalid> {
+        PUBLIC_KINDS.iter().find(|kind| kind.name == name).ok_or_else(|| {
+            let names: Vec<_> = PUBLIC_KINDS.iter().map(|kind| kind.name).collect();
+            Invalid(format!("unknown kind {name:?}; expected {}", names.join(" or ")))
+        })
+    }
+
+    /// Validates a spec and returns it as the kind writes it, so that different spellings of a value become equal.
+    ///
+    /// # Errors
+    /// The spec is invalid. The message names the field.
+    pub fn normalize(&self, spec: &Spec) -> Result<Spec, Invalid> {
+        (self.normalize)(spec)
+    }
+}
