@@ -200,3 +200,22 @@ fn nodes_are_checked_at_the_configured_interval() {
         assert!((5..=25).contains(&checks), "{checks} checks in 20 intervals");
     });
 }
+
+#[test]
+fn a_check_follows_no_redirect() {
+    run(async {
+        let other = Service::named("other").await;
+        let location = format!("http://{}/api/status", other.address);
+        let redirecting = Service::answering(move |_| {
+            let response = http::Response::builder().status(302).header("location", &location);
+            std::future::ready(response.body(full("")).unwrap())
+        })
+        .await;
+        let health_path = Some("/moved".parse().unwrap());
+        let rig = rig(vec![Node { health_path, ..node(redirecting.address, 1) }]).await;
+
+        let status = async || rig.admin_json("/nodes?ns=demo").await[0]["check_status"].clone();
+        eventually("the redirect is the result", async || status().await == 302).await;
+        assert_eq!(other.connections(), 0);
+    });
+}

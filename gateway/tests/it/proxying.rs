@@ -267,6 +267,22 @@ fn a_client_cannot_forge_the_headers_of_the_gateway() {
 }
 
 #[test]
+fn a_client_cannot_remove_the_headers_of_the_gateway() {
+    run(async {
+        let service = Service::named("ok").await;
+        let rig = TestGateway::start(vec![node(service.address, 1)]).await;
+        let mut client = RawClient::connect(rig.address).await;
+        client.send("GET / HTTP/1.1\r\nHost: a\r\nConnection: X-Forwarded-Host, X-Forwarded-For, X-Real-IP\r\n\r\n").await;
+        assert_eq!(client.answer().await.status, 200);
+
+        let head = service.last_head();
+        for line in ["x-forwarded-host: a", "x-forwarded-for: 127.0.0.1", "x-real-ip: 127.0.0.1"] {
+            assert!(head.contains(&line.to_owned()), "{head:?}");
+        }
+    });
+}
+
+#[test]
 fn bytes_that_are_not_utf_8_reach_the_node_unchanged() {
     run(async {
         // Responds with the head that it has received.

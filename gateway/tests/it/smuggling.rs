@@ -1,6 +1,12 @@
 //! Request smuggling: ambiguous requests are refused.
 
+use http_body_util::BodyExt;
+use tokio::io::AsyncWriteExt;
+
+use crate::support::service::full;
 use crate::support::{RawClient, Service, TestGateway, eventually, node, run};
+
+const INNER_REQUEST: &str = "GET /inner HTTP/1.1\r\nHost: a\r\n\r\n";
 
 /// Sends these bytes. Returns the statuses of all responses, whether the connection was closed afterwards,
 /// and the heads that the node has received.
@@ -37,6 +43,9 @@ fn ambiguous_requests_get_a_400_and_are_not_forwarded() {
             ("unknown coding", b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: xchunked\r\n\r\n0\r\n\r\n"),
             ("chunked is not last", b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked, identity\r\n\r\n0\r\n\r\n"),
             ("two codings", b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
+            ("empty length", b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length:\r\n\r\nhello"),
+            ("empty and valid length", b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length:\r\nContent-Length: 5\r\n\r\nhello"),
+            ("empty name", b"POST / HTTP/1.1\r\nHost: a\r\n: x\r\nContent-Length: 5\r\n\r\nhello"),
             ("signed length", b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: +5\r\n\r\nhello"),
             ("two lengths", b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\nhello!"),
             ("the same length twice", b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\nContent-Length: 5\r\n\r\nhello"),
@@ -94,6 +103,52 @@ fn bytes_after_a_declined_upgrade_are_a_new_request() {
     });
 }
 
+/// A parser that keeps the length of a name in eight bits reads `Content-Length: 0` here (CVE-2021-40346).
+#[test]
+fn a_long_header_name_is_not_truncated() {
+    run(async {
+        let echo = Service::answering(|request| async move {
+            http::Response::new(full(request.into_body().collect().await.unwrap().to_bytes()))
+        })
+        .await;
+        let rig = TestGateway::start(vec![node(echo.address, 1)]).await;
+        let name = format!("content-length0{}", "a".repeat(255));
+
+        let mut client = RawClient::connect(rig.address).await;
+        let length = INNER_REQUEST.len();
+        client
+            .send(format!(
+                "POST / HTTP/1.1\r\nHost: a\r\n{name}:\r\nContent-Length: {length}\r\n\r\n{INNER_REQUEST}"
+            ))
+            .await;
+        assert_eq!(client.answer().await.text(), INNER_REQUEST);
+        assert!(echo.last_head().contains(&format!("{name}: ")));
+    });
+}
+
+#[test]
+fn the_body_that_follows_an_early_response_is_not_a_request() {
+    run(async {
+        let service = Service::named("ok").await;
+
+        // First the node responds early, then the gateway.
+        for (nodes, status) in [(vec![node(service.address, 1)], 200), (Vec::new(), 503)] {
+            let rig = TestGateway::start(nodes).await;
+            let mut client = RawClient::connect(rig.address).await;
+            let length = INNER_REQUEST.len();
+            client.send(format!("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n")).await;
+            assert_eq!(client.answer().await.status, status);
+
+            // The gateway may have closed the connection already.
+            let rest = format!("{INNER_REQUEST}TRACE / HTTP/1.1\r\nHost: a\r\n\r\n");
+            let _ = client.stream.write_all(rest.as_bytes()).await;
+            let next = client.try_answer().await;
+            assert!(next.as_ref().is_none_or(|response| response.status == 405), "{next:?}");
+        }
+        assert_eq!(service.requests(), 1);
+    });
+}
+
 #[test]
 fn lines_that_end_with_only_a_line_feed_are_normalized_or_refused() {
     run(async {
@@ -121,7 +176,7 @@ fn the_host_of_a_complete_url_replaces_the_host_header() {
 fn a_response_with_two_lengths_is_refused() {
     run(async {
         let service = Service::raw(|mut stream| async move {
-            use tokio::io::{AsyncReadExt, AsyncWriteExt};
+            use tokio::io::AsyncReadExt;
             let mut buffer = [0; 4096];
             let _ = stream.read(&mut buffer).await;
             let _ = stream
