@@ -250,6 +250,16 @@ pub struct Gateway {
     pub nodes: Vec<NodeUse>,
 }
 
+impl Gateway {
+    /// Returns whether it has reported a release before 0.4, which knows neither synthetic checks nor policies. Release 0.1
+    /// does not report, and the release is unknown until a gateway has reported to a new leader.
+    pub fn predates_0_4(&self) -> bool {
+        self.version
+            .as_ref()
+            .is_some_and(|release| release.starts_with("0.2.") || release.starts_with("0.3."))
+    }
+}
+
 /// Answer of `gateway/wait`: whether every gateway routes by a revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Propagation {
@@ -341,11 +351,14 @@ impl IneffectiveCheck {
 
 impl fmt::Display for IneffectiveCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { path, status, expected_status, .. } = self;
+        let Self { ns, path, status, expected_status } = self;
         let remedy = match status {
-            200..300 => "set the gateway's health_expected_status",
+            200..300 => &format!("run `kengerctl policy set {ns} --health-statuses 2xx`"),
             300..400 => "exempt the path from redirects",
-            400 | 421 => "accept the node's address in the Host header (Django: ALLOWED_HOSTS)",
+            400 | 421 => &format!(
+                "run `kengerctl policy set {ns} --health-host HOST` with a host that the service accepts \
+                 (Django: ALLOWED_HOSTS)"
+            ),
             401 | 403 => "exempt the path from authentication",
             _ => "add the path to the service",
         };

@@ -46,6 +46,7 @@ pub mod number;
 pub mod outcome;
 pub mod parse;
 pub mod places;
+pub mod policy;
 pub mod resource;
 pub mod rollout;
 pub mod rollout_options;

@@ -8,7 +8,7 @@ use kenger_types::rollout::Steps;
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::{HealthPath, Invalid, NamespaceName, Revision, ServiceVersion, parse};
 
-use super::values::{self, Condition, List, Stale};
+use super::values::{self, Condition, List, Stale, Switch};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RolloutCommand {
@@ -94,6 +94,9 @@ If they are already running, their traffic returns to the old version until the 
 Services that need each other's new version are released together: each request gets either
 only new or only old versions, and if one of them fails, all are rolled back.
 
+The namespace's policy may set other defaults; see `kengerctl policy show`. Flags override it,
+also `--manual=false`, `--check none` and `--allow none`.
+
 Examples:
   kengerctl rollout start web --to v2
   kengerctl rollout start web --to v2 --check / --check /api/items
@@ -126,26 +129,26 @@ pub(crate) struct RolloutStartArgs {
     #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
     pub(crate) warm_up: Option<u32>,
     /// Send synthetic GET requests for this path to both versions; repeatable, up to 8 paths
-    #[arg(long = "check", value_name = "PATH")]
-    pub(crate) checks: Vec<HealthPath>,
+    #[arg(long = "check", value_name = "PATH", value_parser = check)]
+    pub(crate) checks: Option<Vec<List<HealthPath>>>,
     /// Accept an intended difference from the old version: redirects, 4xx or latency
-    #[arg(long, value_name = "CHANGE,…", value_parser = parse::list::<AllowedChange>)]
-    pub(crate) allow: Vec<List<AllowedChange>>,
+    #[arg(long, value_name = "CHANGE,…", value_parser = allowed_changes)]
+    pub(crate) allow: Option<Vec<List<AllowedChange>>>,
     /// Do not retry on the old version a GET or HEAD that the new one fails with 5xx
-    #[arg(long)]
-    pub(crate) no_retry: bool,
+    #[arg(long, switch = parse::boolean)]
+    pub(crate) no_retry: Option<bool>,
     /// Do not set the cookie that keeps a page and its assets on one version
-    #[arg(long)]
-    pub(crate) no_cookie: bool,
+    #[arg(long, switch = parse::boolean)]
+    pub(crate) no_cookie: Option<bool>,
     /// Wait for `rollout promote` before each step
-    #[arg(long)]
-    pub(crate) manual: bool,
+    #[arg(long, switch = parse::boolean)]
+    pub(crate) manual: Option<bool>,
     /// Continue without traffic, too, if the new version passes its health checks
-    #[arg(long)]
-    pub(crate) quiet_ok: bool,
+    #[arg(long, switch = parse::boolean)]
+    pub(crate) quiet_ok: Option<bool>,
     /// Afterwards, give further new versions no requests before a rollout of their own
-    #[arg(long)]
-    pub(crate) hold_new: bool,
+    #[arg(long, switch = parse::boolean)]
+    pub(crate) hold_new: Option<bool>,
     /// Try a version again that was rolled back or aborted
     #[arg(long)]
     pub(crate) again: bool,
@@ -157,6 +160,15 @@ pub(crate) struct RolloutStartArgs {
     /// Wait for the end, as `rollout wait` does
     #[arg(long)]
     pub(crate) wait: bool,
+}
+
+/// Reads one path, which may contain commas, or the word `none`.
+fn check(text: &str) -> Result<List<HealthPath>, Invalid> {
+    if parse::is_keyword(text, "none") { Ok(Vec::new()) } else { Ok(vec![text.parse()?]) }
+}
+
+fn allowed_changes(text: &str) -> Result<List<AllowedChange>, Invalid> {
+    if parse::is_keyword(text, "none") { Ok(Vec::new()) } else { parse::list(text) }
 }
 
 /// A namespace, perhaps with its new version: `web` or `web=v2`.

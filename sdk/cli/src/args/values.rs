@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use clap::Args;
+use clap::builder::ValueParser;
+use clap::{Arg, Args};
 use kenger_types::{Host, Invalid, Port, Revision, ServiceVersion, parse};
 
 /// The comma-separated items of one argument. The alias keeps clap from treating them as separate values.
@@ -28,6 +29,21 @@ pub(crate) struct Stale {
     /// Accept outdated data; works without a leader
     #[arg(long)]
     pub(crate) stale: bool,
+}
+
+/// The attribute `#[arg(switch = PARSER)]`: `--flag` is short for `--flag=true`.
+pub(crate) trait Switch {
+    fn switch(self, parser: impl Into<ValueParser>) -> Self;
+}
+
+impl Switch for Arg {
+    fn switch(self, parser: impl Into<ValueParser>) -> Self {
+        self.value_name("BOOL")
+            .value_parser(parser.into())
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_missing_value("true")
+    }
 }
 
 /// Reads a version as tables show it: `(none)` stands for nodes without one.

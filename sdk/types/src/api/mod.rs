@@ -13,7 +13,7 @@ mod namespace;
 mod node;
 mod resource;
 mod rollout;
-mod rollout_request;
+pub(crate) mod rollout_request;
 mod split;
 mod sync;
 

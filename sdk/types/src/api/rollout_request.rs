@@ -12,6 +12,8 @@ use crate::rollout_options::{AllowedChange, RolloutOptions};
 use crate::{HealthPath, NamespaceName, Revision, ServiceVersion};
 
 /// Body of `rollout/start`: gives a new version more and more of the traffic of a namespace.
+///
+/// An absent field takes its value from the namespace's policy, or else has its built-in default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -42,27 +44,27 @@ pub struct RolloutRequest {
     #[serde(default, deserialize_with = "seconds", skip_serializing_if = "Option::is_none")]
     pub warm_up_seconds: Option<u32>,
     /// See [`RolloutSettings::manual`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub manual: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manual: Option<bool>,
     /// See [`RolloutSettings::quiet_ok`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub quiet_ok: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quiet_ok: Option<bool>,
     /// See [`RolloutSettings::hold_new`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub hold_new: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold_new: Option<bool>,
     /// See [`RolloutOptions::checks`].
-    #[serde(default, deserialize_with = "checks", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "checks", skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = RolloutOptions::CHECKS_MAX))]
-    pub checks: Vec<HealthPath>,
+    pub checks: Option<Vec<HealthPath>>,
     /// See [`RolloutOptions::allow`].
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub allow: BTreeSet<AllowedChange>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow: Option<BTreeSet<AllowedChange>>,
     /// See [`RolloutOptions::no_retry`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub no_retry: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_retry: Option<bool>,
     /// See [`RolloutOptions::no_cookie`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub no_cookie: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_cookie: Option<bool>,
     /// Start it although this version was rolled back or aborted before.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub again: bool,
@@ -86,13 +88,13 @@ impl RolloutRequest {
             step_seconds: None,
             bake_seconds: None,
             warm_up_seconds: None,
-            manual: false,
-            quiet_ok: false,
-            hold_new: false,
-            checks: Vec::new(),
-            allow: BTreeSet::new(),
-            no_retry: false,
-            no_cookie: false,
+            manual: None,
+            quiet_ok: None,
+            hold_new: None,
+            checks: None,
+            allow: None,
+            no_retry: None,
+            no_cookie: None,
             again: false,
             replace: false,
             if_revision: None,
@@ -106,30 +108,30 @@ impl RolloutRequest {
             step_seconds: self.step_seconds.unwrap_or(default.step_seconds),
             bake_seconds: self.bake_seconds.unwrap_or(default.bake_seconds),
             warm_up_seconds: self.warm_up_seconds.unwrap_or(default.warm_up_seconds),
-            manual: self.manual,
-            quiet_ok: self.quiet_ok,
-            hold_new: self.hold_new,
+            manual: self.manual.unwrap_or_default(),
+            quiet_ok: self.quiet_ok.unwrap_or_default(),
+            hold_new: self.hold_new.unwrap_or_default(),
         }
     }
 
     /// Returns the options, which apply to all services of the release.
     pub fn options(&self) -> RolloutOptions {
         RolloutOptions {
-            checks: self.checks.clone(),
-            allow: self.allow.clone(),
-            no_retry: self.no_retry,
-            no_cookie: self.no_cookie,
+            checks: self.checks.clone().unwrap_or_default(),
+            allow: self.allow.clone().unwrap_or_default(),
+            no_retry: self.no_retry.unwrap_or_default(),
+            no_cookie: self.no_cookie.unwrap_or_default(),
         }
     }
 }
 
-pub(super) fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
+pub(crate) fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
     from.deserialize_any(SecondsVisitor)
 }
 
 /// Reads the paths of synthetic checks, and drops duplicates.
-fn checks<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<HealthPath>, D::Error> {
-    let mut paths = Vec::<HealthPath>::deserialize(from)?;
+pub(crate) fn checks<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<HealthPath>>, D::Error> {
+    let Some(mut paths) = Option::<Vec<HealthPath>>::deserialize(from)? else { return Ok(None) };
     let mut seen = BTreeSet::new();
     paths.retain(|path| seen.insert(path.clone()));
 
@@ -138,5 +140,5 @@ fn checks<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<HealthPath>, D::Erro
             format!("a rollout has at most {} checks, not {}", RolloutOptions::CHECKS_MAX, paths.len());
         return Err(D::Error::custom(message));
     }
-    Ok(paths)
+    Ok(Some(paths))
 }

@@ -3,9 +3,10 @@
 use super::kind::{Descriptor, Kind};
 use super::spec::Spec;
 use crate::Invalid;
+use crate::policy::Policy;
 
 /// All public kinds of this release.
-pub const PUBLIC_KINDS: &[PublicKind] = &[];
+pub const PUBLIC_KINDS: &[PublicKind] = &[PublicKind::of::<Policy>()];
 
 /// A public [`Kind`] without its type.
 #[derive(Debug, Clone, Copy)]

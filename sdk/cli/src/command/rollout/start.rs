@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use kenger_sdk::{Client, Consistency, Error};
-use kenger_types::api::RolloutRequest;
+use kenger_types::Extended;
+use kenger_types::api::{RolloutDetails, RolloutRequest};
 use kenger_types::rollout::{Replacement, Rollout};
 use kenger_types::traffic::requests_per_second;
 
@@ -44,8 +45,8 @@ fn request(args: RolloutStartArgs) -> Result<RolloutRequest, CommandError> {
     body.step_seconds = args.step_time;
     body.bake_seconds = args.bake_time;
     body.warm_up_seconds = args.warm_up;
-    body.allow = args.allow.into_iter().flatten().collect();
-    body.checks = args.checks;
+    body.allow = args.allow.map(|lists| lists.into_iter().flatten().collect());
+    body.checks = args.checks.map(|lists| lists.concat());
     body.no_retry = args.no_retry;
     body.no_cookie = args.no_cookie;
     body.manual = args.manual;
@@ -99,20 +100,27 @@ fn explain(error: Error, body: &RolloutRequest) -> CommandError {
         return error.into();
     }
     let flags = body.options().flags().join(" ");
+    if flags.is_empty() {
+        return error.into();
+    }
     CommandError::Conflict(format!(
         "this member runs a release before 0.4; upgrade all members, or start without `{flags}`"
     ))
 }
 
 /// Describes a new rollout. Times are those of the service with the fewest requests.
-async fn plan(client: &Client, body: &RolloutRequest, rollout: &Rollout) -> Result<String, CommandError> {
+async fn plan(
+    client: &Client,
+    body: &RolloutRequest,
+    rollout: &Extended<Rollout, RolloutDetails>,
+) -> Result<String, CommandError> {
     let gateways = client.gateways_with_diagnostics().await?;
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
     let mut traffic = Traffic {
         requests_per_second: f64::INFINITY,
-        has_checks: !body.checks.is_empty(),
+        has_checks: !rollout.extension.options.checks.is_empty(),
         is_sticky: false,
-        has_cookie: !body.no_cookie,
+        has_cookie: !rollout.extension.options.no_cookie,
     };
 
     let mut text = String::new();
