@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
+use kenger_types::policy::{HealthPolicy, HostHeader, Period, StatusSet, TimeoutPolicy};
 use kenger_types::{GatewayName, NamespaceName, Network};
 
 /// The most nodes that one request is tried on, refused connections included.
@@ -101,6 +102,10 @@ pub struct HealthConfig {
     pub timeout: Duration,
     /// The status that a healthy node answers.
     pub expected_status: u16,
+    /// Replaces `expected_status`, and the fallback to any status below 500. Only a policy sets it.
+    pub statuses: Option<StatusSet>,
+    /// Replaces the node's address in the `Host` header. Only a policy sets it.
+    pub host: Option<HostHeader>,
     /// Good checks in a row that make a node healthy.
     pub rise: u32,
     /// Bad checks in a row that make a node unhealthy. A refused connection does so at once.
@@ -120,12 +125,40 @@ impl Default for HealthConfig {
             interval: Duration::from_secs(5),
             timeout: Duration::from_secs(2),
             expected_status: 200,
+            statuses: None,
+            host: None,
             rise: 2,
             fall: 2,
             panic_percent: 50,
             slow_start: Duration::from_secs(10),
             ejection_time: Duration::from_secs(30),
         }
+    }
+}
+
+impl HealthConfig {
+    /// Returns the settings for a namespace with this policy.
+    pub(crate) fn with_policy(&self, policy: &HealthPolicy) -> Self {
+        Self {
+            host: policy.host.clone(),
+            statuses: policy.statuses.clone(),
+            interval: policy.interval.map_or(self.interval, Period::get),
+            timeout: policy.timeout.map_or(self.timeout, Period::get),
+            rise: policy.rise.unwrap_or(self.rise),
+            fall: policy.fall.unwrap_or(self.fall),
+            panic_percent: policy.panic_percent.unwrap_or(self.panic_percent),
+            ..*self
+        }
+    }
+
+    /// Returns whether a status shows that a node is healthy.
+    pub(crate) fn expects(&self, status: u16) -> bool {
+        self.statuses.as_ref().map_or(status == self.expected_status, |statuses| statuses.contains(status))
+    }
+
+    /// Returns whether a status passes while the service may not have the health path.
+    pub(crate) fn tolerates(&self, status: u16) -> bool {
+        self.expects(status) || (self.statuses.is_none() && status < 500)
     }
 }
 
@@ -146,6 +179,25 @@ impl Default for ProxyConfig {
             shutdown_grace: Duration::from_secs(30),
         }
     }
+}
+
+impl ProxyConfig {
+    /// Returns the timeouts for a namespace with this policy.
+    pub(crate) fn timeouts(&self, policy: TimeoutPolicy) -> Timeouts {
+        Timeouts {
+            connect: policy.connect.map_or(self.upstream.connect_timeout, Period::get),
+            response: policy.response.map_or(self.upstream.response_timeout, Period::get),
+            tunnel_idle: policy.tunnel_idle.map_or(self.client.tunnel_idle_timeout, Period::get),
+        }
+    }
+}
+
+/// The timeouts in effect for one namespace.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Timeouts {
+    pub(crate) connect: Duration,
+    pub(crate) response: Duration,
+    pub(crate) tunnel_idle: Duration,
 }
 
 /// Connections of clients.

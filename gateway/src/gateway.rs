@@ -113,7 +113,7 @@ impl Gateway {
             router: Arc::clone(&router),
             feed: Arc::clone(&feed),
         });
-        let mut tasks = spawn_tasks(&config, &reporter, &sources, &dialer);
+        let mut tasks = spawn_tasks(&reporter, &sources, &dialer);
         if sockets.are_inherited && !knows_registry(&router).await {
             if predecessor.is_some() {
                 return Err(RunError::NotReplaced(
@@ -385,8 +385,7 @@ fn spawn_synthetic_checks(
     stop: &CancellationToken,
 ) {
     for table in router.namespaces().filter_map(|namespace| router.table(namespace)) {
-        let checks =
-            SyntheticChecks::new(Arc::clone(table), Arc::clone(dialer), config.proxy.upstream.clone());
+        let checks = SyntheticChecks::new(Arc::clone(table), Arc::clone(dialer), config.proxy.clone());
         let running = stop.clone().run_until_cancelled_owned(checks.run(router.registry_changed()));
         spawn(tasks, "the synthetic checks", async move {
             running.await;
@@ -395,16 +394,10 @@ fn spawn_synthetic_checks(
     }
 }
 
-fn spawn_tasks(
-    config: &Config,
-    reporter: &Reporter,
-    sources: &Sources,
-    dialer: &Arc<Dialer>,
-) -> JoinSet<&'static str> {
+fn spawn_tasks(reporter: &Reporter, sources: &Sources, dialer: &Arc<Dialer>) -> JoinSet<&'static str> {
     let mut tasks = JoinSet::new();
-    let (timeout, dialer) = (config.health.timeout, Arc::clone(dialer));
     let (router, counters) = (Arc::clone(&sources.router), Arc::clone(&sources.health));
-    spawn(&mut tasks, "the health checks", health::run(timeout, dialer, router, counters));
+    spawn(&mut tasks, "the health checks", health::run(Arc::clone(dialer), router, counters));
     let (router, feed) = (Arc::clone(&sources.router), Arc::clone(&sources.feed));
     let (client, identity) = (reporter.client.clone(), (reporter.process, reporter.name.clone()));
     spawn(&mut tasks, "discovery", async move {

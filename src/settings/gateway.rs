@@ -201,6 +201,7 @@ fn health(r: &mut Reader, default: &HealthConfig) -> HealthConfig {
             .setting("slow_start")
             .help("Time over which a new node ramps up to its full share of requests; 0s disables slow start")
             .time(Duration::ZERO..=*TIMES.end(), default.slow_start),
+        ..default.clone()
     };
     if health.timeout > health.interval {
         let what = format!(

@@ -7,6 +7,7 @@ use kenger_types::{NamespaceName, Timestamp};
 use serde_json::{Map, Value, json};
 
 use super::state::{Admin, ListenerLabels};
+use crate::config::HealthConfig;
 use crate::routing::NodeHealth;
 
 /// Returns the nodes of a namespace as a list, or the nodes of all namespaces as a map.
@@ -85,7 +86,8 @@ pub(super) fn config(admin: &Admin) -> Value {
     set("age_ms", json!(feed.age.map(milliseconds)));
     set("last_error", json!(feed.last_error));
     set("workers", json!(config.workers));
-    set("health_checks", health_checks(admin));
+    set("health_checks", health_checks(&config.health));
+    set("namespaces", namespace_settings(admin));
     Value::Object(body)
 }
 
@@ -98,13 +100,32 @@ fn listeners(admin: &Admin) -> Value {
     admin.sources.listeners.iter().map(one).collect()
 }
 
-fn health_checks(admin: &Admin) -> Value {
-    let health = &admin.config.health;
+/// Returns the settings in effect for each namespace: the gateway's, with the policy applied.
+fn namespace_settings(admin: &Admin) -> Value {
+    let router = &admin.sources.router;
+    let settings = |name: &NamespaceName| {
+        let table = router.table(name)?.load();
+        let timeouts = admin.config.proxy.timeouts(table.policy.timeouts);
+        let settings = json!({
+            "health_checks": health_checks(&admin.config.health.with_policy(&table.policy.health)),
+            "connect_timeout_ms": milliseconds(timeouts.connect),
+            "response_timeout_ms": milliseconds(timeouts.response),
+            "tunnel_idle_timeout_ms": milliseconds(timeouts.tunnel_idle),
+        });
+        Some((name.to_string(), settings))
+    };
+    router.namespaces().filter_map(settings).collect()
+}
+
+fn health_checks(health: &HealthConfig) -> Value {
     json!({
         "on": health.is_on,
         "interval_ms": milliseconds(health.interval),
         "timeout_ms": milliseconds(health.timeout),
         "expected_status": health.expected_status,
+        "statuses": health.statuses,
+        "host": health.host,
+        "panic_percent": health.panic_percent,
         "rise": health.rise,
         "fall": health.fall,
         "ejection_time_ms": milliseconds(health.ejection_time),

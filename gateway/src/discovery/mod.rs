@@ -14,11 +14,12 @@ use std::time::Duration;
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_sdk::{Client, DisconnectReason, Watch, WatchEvent, WatchOptions};
 use kenger_types::feed::{Change, FeedExtension, SnapshotEvent};
+use kenger_types::policy::Policy;
 use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::Instant;
 
 use crate::clock::wall_clock_now;
-use crate::routing::{FeedUpdate, Router};
+use crate::routing::{FeedUpdate, Router, decode_policy};
 use cache::Cached;
 pub(crate) use status::FeedStatus;
 
@@ -55,6 +56,8 @@ fn restore(cached: Cached, file: &Path, router: &Router, status: &FeedStatus) {
         followed.clear();
     }
 
+    warn_of_unreadable_policies(&snapshot.extension);
+
     let age_ms = wall_clock_now().unix_ms().saturating_sub(saved_at.unix_ms());
     let (revision, cluster_id) = (snapshot.revision, snapshot.cluster_id);
     if let Err(error) = router.restore(snapshot, &followed) {
@@ -79,7 +82,7 @@ pub(crate) async fn follow(
     let mut position = router.resumable_position();
     loop {
         let options = WatchOptions { gateway: Some(identity.clone()), ..options(&router, position) };
-        let mut watch = client.watch(options)?;
+        let mut watch = client.watch(options)?.with_resources::<Policy>(&router.policies());
         follow_watch(&mut watch, &router, &status).await;
         // An event was rejected. Request a new snapshot of the same cluster.
         position = router.position().map(|(cluster_id, _)| (cluster_id, Revision(0)));
@@ -159,6 +162,15 @@ fn warn_of_missing_namespaces(router: &Router, is_missing: impl Fn(&NamespaceNam
     }
 }
 
+fn warn_of_unreadable_policies(extension: &FeedExtension) {
+    for resource in &extension.resources {
+        if let Err(error) = decode_policy(resource) {
+            let error = error.to_string();
+            tracing::warn!(namespace = %resource.name, error, "ignoring an unreadable policy; upgrade this gateway");
+        }
+    }
+}
+
 /// Records an event in the status. Returns the update for the router, if the event has one.
 fn handle(
     event: Extended<WatchEvent, FeedExtension>,
@@ -166,6 +178,8 @@ fn handle(
     status: &FeedStatus,
 ) -> Option<FeedUpdate> {
     let Extended { inner: event, extension } = event;
+    warn_of_unreadable_policies(&extension);
+
     let update = match event {
         WatchEvent::Connected(connected) => {
             tracing::info!(endpoint = %connected.endpoint, "following the feed");

@@ -33,12 +33,7 @@ pub(crate) struct HealthCounters {
 }
 
 /// Makes the health checks of the router. Runs as long as the router exists.
-pub(crate) async fn run(
-    timeout: Duration,
-    dialer: Arc<Dialer>,
-    router: Arc<Router>,
-    counters: Arc<HealthCounters>,
-) {
+pub(crate) async fn run(dialer: Arc<Dialer>, router: Arc<Router>, counters: Arc<HealthCounters>) {
     let mut registry_changed = router.registry_changed();
     let mut running: JoinSet<(CheckId, CheckResult)> = JoinSet::new();
     let mut results = Vec::new();
@@ -68,8 +63,6 @@ pub(crate) async fn run(
             }
             Some(ended) = running.join_next() => {
                 if let Ok((id, result)) = ended {
-                    let is_good = matches!(result, CheckResult::Connected | CheckResult::Status(..500));
-                    if is_good { &counters.good } else { &counters.bad }.increment();
                     results.push((id, result));
                     report_at = report_at.or_else(soon);
                 }
@@ -77,7 +70,7 @@ pub(crate) async fn run(
             () = sleep_until(rebuild_at) => router.record_checks([]),
             () = sleep_until(due) => {
                 for check in router.take_due_checks(places) {
-                    running.spawn(run_check(check, Arc::clone(&dialer), timeout));
+                    running.spawn(run_check(check, Arc::clone(&dialer), Arc::clone(&counters)));
                 }
             }
             changed = registry_changed.changed() => {
@@ -95,8 +88,18 @@ async fn error_counted_after(router: &Router, at: Instant) {
     router.error_counted().await;
 }
 
-async fn run_check(check: DueCheck, dialer: Arc<Dialer>, timeout: Duration) -> (CheckId, CheckResult) {
-    let result = probe(&check, &dialer, timeout).await;
+async fn run_check(
+    check: DueCheck,
+    dialer: Arc<Dialer>,
+    counters: Arc<HealthCounters>,
+) -> (CheckId, CheckResult) {
+    let result = probe(&check, &dialer).await;
+    let is_good = match result {
+        CheckResult::Status(status) => check.config.tolerates(status),
+        other => other == CheckResult::Connected,
+    };
+    if is_good { &counters.good } else { &counters.bad }.increment();
+
     tracing::debug!(host = %check.endpoint.host, port = %check.endpoint.port, ?result, "a health check has ended");
     (check.id, result)
 }

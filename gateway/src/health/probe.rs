@@ -4,13 +4,14 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use kenger_types::HealthPath;
+use kenger_types::policy::HostHeader;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::dial::{DialError, Dialer};
 use crate::head::RequestHead;
-use crate::routing::{CheckResult, DueCheck, Endpoint};
+use crate::routing::{CheckResult, DueCheck};
 
 /// Maximum size of the interim responses and the final status line together.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
@@ -19,8 +20,9 @@ const REST_BYTES_MAX: u64 = 64 << 10;
 /// Longest wait for the rest. It does not matter if the node leaves the connection open.
 const REST_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Checks a node; `timeout` includes connecting and the response.
-pub(crate) async fn probe(check: &DueCheck, dialer: &Dialer, timeout: Duration) -> CheckResult {
+/// Checks a node. The timeout includes connecting and the response.
+pub(crate) async fn probe(check: &DueCheck, dialer: &Dialer) -> CheckResult {
+    let timeout = check.config.timeout;
     let until = Instant::now() + timeout;
     let mut stream = match check.endpoint.connect(dialer, timeout).await {
         Ok(stream) => stream,
@@ -28,7 +30,7 @@ pub(crate) async fn probe(check: &DueCheck, dialer: &Dialer, timeout: Duration) 
         Err(error) => return CheckResult::no_connection(error.kind()),
     };
     let Some(path) = &check.path else { return CheckResult::Connected };
-    match tokio::time::timeout_at(until, request_status(&mut stream, &check.endpoint, path)).await {
+    match tokio::time::timeout_at(until, request_status(&mut stream, check, path)).await {
         Ok(Ok(status)) => {
             // Errors in the rest of the response do not matter.
             let mut rest = stream.take(REST_BYTES_MAX);
@@ -41,8 +43,9 @@ pub(crate) async fn probe(check: &DueCheck, dialer: &Dialer, timeout: Duration) 
     }
 }
 
-async fn request_status(stream: &mut TcpStream, endpoint: &Endpoint, path: &HealthPath) -> io::Result<u16> {
-    let head = request_head(path, &endpoint.authority, "kenger-gateway");
+async fn request_status(stream: &mut TcpStream, check: &DueCheck, path: &HealthPath) -> io::Result<u16> {
+    let host = check.config.host.as_ref().map_or(&*check.endpoint.authority, HostHeader::as_str);
+    let head = request_head(path, host, "kenger-gateway");
     stream.write_all(&[head.as_bytes(), b"\r\n"].concat()).await?;
     final_status(stream).await
 }

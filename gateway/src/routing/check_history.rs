@@ -65,6 +65,7 @@ pub(super) struct Verdict {
 impl Verdict {
     fn add(&mut self, is_good: bool, config: &HealthConfig) {
         if self.passes == Some(is_good) {
+            self.has_passed |= is_good;
             self.against = 0;
             return;
         }
@@ -87,18 +88,29 @@ impl Verdict {
 pub(super) struct CheckHistory {
     /// Only the expected status is good.
     pub(super) strict: Verdict,
-    /// Any status below 500 is good. For services that do not have the health path.
+    /// Any status below 500 is good, unless a policy names the statuses. For services that do not have the health path.
     pub(super) lenient: Verdict,
     pub(super) last: Option<CheckResult>,
 }
 
 impl CheckHistory {
+    /// Forgets all results except the verdict in effect, which stands until new results overturn it.
+    pub(super) fn restart(&mut self, is_strict: bool) {
+        let verdict = Verdict { passes: self.passes(is_strict), ..Verdict::default() };
+        self.strict = verdict;
+        self.lenient = verdict;
+    }
+
+    /// Returns the verdict by one of the two rules.
+    pub(super) fn passes(&self, is_strict: bool) -> Option<bool> {
+        if is_strict { self.strict.passes } else { self.lenient.passes }
+    }
+
     /// Adds a result. Returns whether the node has failed the check.
     pub(super) fn add(&mut self, result: CheckResult, config: &HealthConfig) -> bool {
         self.last = Some(result);
         let (strict, lenient) = match result {
-            CheckResult::Status(status) if status == config.expected_status => (true, true),
-            CheckResult::Status(status) => (false, status < 500),
+            CheckResult::Status(status) => (config.expects(status), config.tolerates(status)),
             CheckResult::Connected => (true, true),
             CheckResult::NoResponse(_) | CheckResult::NoConnection(_) | CheckResult::Barred(..) => {
                 (false, false)

@@ -12,6 +12,7 @@ use kenger_types::{HealthPath, NamespaceName};
 use tokio::time::Instant;
 
 use super::endpoint::{Address, Endpoint};
+use crate::config::HealthConfig;
 
 /// Waits vary by this percentage, so that several gateways do not check a node at the same moment.
 const JITTER_PERCENT: u32 = 10;
@@ -30,6 +31,8 @@ pub(crate) struct DueCheck {
     pub(crate) endpoint: Arc<Endpoint>,
     /// The path to request. `None`: it is sufficient that the node accepts a connection.
     pub(crate) path: Option<HealthPath>,
+    /// The settings of the node's namespace.
+    pub(crate) config: Arc<HealthConfig>,
     /// Counts this check as running until it is dropped.
     pub(super) _place: CheckPlace,
 }

@@ -5,6 +5,8 @@
 //! the nodes that serve, and [`table`] divides the requests among them. [`namespace`] has the targets of one namespace, and rebuilds its table when one of
 //! them has changed. [`router`] passes all reports on to the namespaces.
 //!
+//! The [`policy`] of a namespace overrides the gateway's health settings and timeouts, and reaches requests with the table.
+//!
 //! [`outlier`] ejects a node whose responses are much worse than those of the others, whatever its health checks say.
 //!
 //! If the namespace has a split, [`choice`] chooses the version of each request, and the table has the nodes of each
@@ -29,6 +31,7 @@ mod endpoint;
 mod failover;
 mod namespace;
 mod outlier;
+mod policy;
 mod public_origin;
 mod registry_view;
 mod release;
@@ -49,6 +52,7 @@ pub(crate) use check_schedule::{CheckId, DueCheck};
 pub(crate) use choice::{Choice, X_REAL_IP};
 pub(crate) use decisions::LocalStop;
 pub(crate) use endpoint::{Endpoint, EndpointId, FAILURES_MAX, InFlight};
+pub(crate) use policy::decode_policy;
 pub(crate) use public_origin::PublicOrigin;
 pub(crate) use release::{Mark, Side};
 pub(crate) use router::{FeedUpdate, Router};

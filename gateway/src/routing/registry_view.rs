@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_types::feed::{Change, ChangeEvent, FeedExtension, NamespaceExtension, NodeCause, SnapshotEvent};
+use kenger_types::policy::Policy;
+use kenger_types::resource::{Kind, Resource};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::{
     ClusterId, Extended, FeedDigest, HealthPath, Namespace, NamespaceName, Node, NodeStatus, Revision,
@@ -53,6 +55,8 @@ impl NodeRecord {
 pub(crate) struct NamespaceView {
     pub(crate) namespace: Namespace,
     extension: NamespaceExtension,
+    /// As the registry sent it, so that the cache keeps the fields of later releases.
+    pub(crate) policy: Option<Resource>,
     /// The registry has the namespace. If not, it is known from the registry that the present one has replaced.
     is_listed: bool,
     pub(crate) nodes: BTreeMap<Address, NodeRecord>,
@@ -60,7 +64,7 @@ pub(crate) struct NamespaceView {
 
 impl NamespaceView {
     fn new(namespace: Namespace, extension: NamespaceExtension, is_listed: bool) -> Self {
-        Self { namespace, extension, is_listed, nodes: BTreeMap::new() }
+        Self { namespace, extension, policy: None, is_listed, nodes: BTreeMap::new() }
     }
 
     /// Returns the options of the namespace's last rollout.
@@ -201,6 +205,7 @@ impl RegistryView {
         let (cluster_id, revision) = (Some(event.cluster_id), event.revision);
         *self = Self { cluster_id, revision, has_changes: false, namespaces };
         *touched = Touched::All;
+        self.apply_policies(extension, touched);
         Ok(())
     }
 
@@ -223,9 +228,28 @@ impl RegistryView {
             touched.add(&change);
             self.apply(change, &mut extension);
         }
+        self.apply_policies(extension, touched);
         self.revision = found;
         self.has_changes = true;
         Ok(())
+    }
+
+    /// Must be called after the namespaces of the same event were applied.
+    fn apply_policies(&mut self, extension: FeedExtension, touched: &mut Touched) {
+        let deleted = extension.deleted_resources.into_iter().map(|key| (key, None));
+        let put = extension.resources.into_iter().map(|resource| (resource.key(), Some(resource)));
+
+        for (key, policy) in deleted.chain(put).filter(|(key, _)| key.kind.as_str() == Policy::NAME) {
+            let Some(view) = self.namespaces.get_mut(key.name.as_str()) else { continue };
+            view.policy = policy;
+            if let Touched::Some(namespaces) = touched {
+                namespaces.insert(view.namespace.name.clone(), TouchedNodes::All);
+            }
+        }
+    }
+
+    pub(crate) fn policies(&self) -> Vec<Resource> {
+        self.namespaces.values().filter_map(|view| view.policy.clone()).collect()
     }
 
     /// Compares this copy with the digest of the registry. A difference means that a change was lost on its way, or applied in
@@ -261,8 +285,9 @@ impl RegistryView {
         namespaces.sort_by(|a, b| a.name.cmp(&b.name));
         let views = namespaces.iter().filter_map(|namespace| self.namespaces.get(&namespace.name));
         let nodes = views.flat_map(|view| view.nodes.values().cloned()).collect();
-        let extension =
+        let mut extension: FeedExtension =
             self.namespaces.iter().map(|(name, view)| (name.clone(), view.extension.clone())).collect();
+        extension.resources = self.policies();
         Some(ViewCopy { cluster_id: self.cluster_id?, revision: self.revision, namespaces, extension, nodes })
     }
 

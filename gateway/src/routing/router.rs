@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kenger_types::feed::{ChangeEvent, FeedExtension, SnapshotEvent};
 use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse};
+use kenger_types::resource::Resource;
 use kenger_types::step_report::StepReport;
 use kenger_types::{ClusterId, Extended, FeedDigest, NamespaceName, Revision};
 use tokio::sync::{Notify, watch};
@@ -71,7 +72,7 @@ impl Router {
         };
         let tables: BTreeMap<_, _> = namespaces.into_iter().map(|name| (name, unknown())).collect();
         let served = |(name, table): (&NamespaceName, &SharedTable)| {
-            (name.clone(), ServedNamespace::new(name.clone(), Arc::clone(table)))
+            (name.clone(), ServedNamespace::new(name.clone(), Arc::clone(table), config.clone()))
         };
         let endpoints = Endpoints::new(workers);
         Self {
@@ -203,7 +204,7 @@ impl Router {
             return 0;
         }
 
-        let nodes = namespaces.values_mut().map(|namespace| namespace.detect_outliers(&shared.config)).sum();
+        let nodes = namespaces.values_mut().map(ServedNamespace::detect_outliers).sum();
         self.rebuild_tables(state);
         nodes
     }
@@ -233,13 +234,11 @@ impl Router {
     /// node is planned when [`Router::record_checks`] gets the result.
     pub(crate) fn take_due_checks(&self, mut places: usize) -> Vec<DueCheck> {
         let mut state = self.lock();
-        let State { namespaces, shared: SharedState { schedule, config, .. }, .. } = &mut *state;
+        let State { namespaces, shared: SharedState { schedule, .. }, .. } = &mut *state;
         let mut checks = Vec::new();
         while let Some((id, place, namespace, address)) = schedule.take_due(places) {
             let namespace = namespaces.get(namespace);
-            if let Some(check) =
-                namespace.and_then(|namespace| namespace.due_check(id, place, address, config))
-            {
+            if let Some(check) = namespace.and_then(|namespace| namespace.due_check(id, place, address)) {
                 checks.push(check);
                 places -= 1;
             }
@@ -274,6 +273,11 @@ impl Router {
         state.view.cluster_id().map(|cluster_id| (cluster_id, revision))
     }
 
+    /// Returns the policies at that position.
+    pub(crate) fn policies(&self) -> Vec<Resource> {
+        self.lock().view.policies()
+    }
+
     /// Returns true if all requests are routed by the current tables.
     pub(crate) fn has_settled(&self) -> bool {
         self.lock().namespaces.values_mut().all(ServedNamespace::has_settled)
@@ -300,10 +304,10 @@ impl Router {
 
     /// Returns the outcomes of the requests in all active rollouts.
     pub(crate) fn step_reports(&self) -> BTreeMap<NamespaceName, StepReport> {
-        let State { namespaces, shared, .. } = &*self.lock();
-        namespaces
+        self.lock()
+            .namespaces
             .iter()
-            .filter_map(|(name, namespace)| Some((name.clone(), namespace.step_report(&shared.config)?)))
+            .filter_map(|(name, namespace)| Some((name.clone(), namespace.step_report()?)))
             .collect()
     }
 
@@ -367,22 +371,19 @@ impl Router {
             .view
             .namespace(namespace)
             .and(state.namespaces.get(namespace))
-            .map(|namespace| namespace.node_healths(&state.shared.config))
+            .map(ServedNamespace::node_healths)
     }
 
     /// Returns whether it is known which nodes can serve.
     pub(crate) fn is_assessed(&self) -> bool {
-        let state = self.lock();
-        state.namespaces.values().all(|namespace| namespace.is_assessed(&state.shared.config))
+        self.lock().namespaces.values().all(ServedNamespace::is_assessed)
     }
 
     /// As [`Router::node_healths`], for all served namespaces that the registry has.
     pub(crate) fn all_node_healths(&self) -> BTreeMap<NamespaceName, Vec<NodeHealth>> {
         let state = self.lock();
         let existing = state.namespaces.iter().filter(|(name, _)| state.view.namespace(name).is_some());
-        existing
-            .map(|(name, namespace)| (name.clone(), namespace.node_healths(&state.shared.config)))
-            .collect()
+        existing.map(|(name, namespace)| (name.clone(), namespace.node_healths())).collect()
     }
 
     /// Returns the addresses and counters of the `limit` endpoints with the most requests, and the number of
@@ -404,9 +405,8 @@ impl Router {
     /// Replaces all stale tables.
     fn rebuild_tables(&self, mut state: MutexGuard<'_, State>) {
         state.remove_lost();
-        let State { view, namespaces, shared, .. } = &mut *state;
-        let rebuild =
-            |namespace: &mut ServedNamespace| namespace.rebuild_table(view.revision(), &shared.config);
+        let State { view, namespaces, .. } = &mut *state;
+        let rebuild = |namespace: &mut ServedNamespace| namespace.rebuild_table(view.revision());
         let updates: Vec<_> = namespaces.values_mut().filter_map(rebuild).collect();
         drop(state);
         if updates.iter().any(|update| update.has_removed_endpoint) {

@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use kenger_types::policy::Policy;
 use kenger_types::{Revision, ServiceVersion, Share};
 
 use super::active_rollout::ActiveRollout;
@@ -123,6 +124,7 @@ pub(crate) struct Table {
     pub(crate) ignores_split: bool,
     /// The number of nodes that outlier detection has ejected.
     pub(crate) ejected: usize,
+    pub(crate) policy: Arc<Policy>,
     pub(crate) rollout: Option<ActiveRollout>,
     pub(super) skew: Option<SkewProtection>,
     selection: Selection,
@@ -149,6 +151,7 @@ impl Table {
             serving: Serving::Unavailable(why),
             ignores_split: false,
             ejected: 0,
+            policy: Arc::default(),
             rollout: None,
             skew: None,
             selection: Selection::Nothing,
@@ -205,6 +208,7 @@ impl Table {
             serving: if selection.is_in_panic() { Serving::Panic } else { Serving::Normal },
             ignores_split,
             ejected: candidates.iter().filter(|candidate| candidate.is_ejected).count(),
+            policy: Arc::default(),
             rollout: None,
             skew: None,
             groups: groups.drain(..).flatten().collect(),

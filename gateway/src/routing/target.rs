@@ -204,6 +204,11 @@ impl Target {
         }
     }
 
+    /// Must be called when the request or the accepted statuses of checks change.
+    pub(super) fn restart_checks(&mut self, strict: &StrictVersions) {
+        self.history.restart(strict.contains(&self.version));
+    }
+
     /// Records the result of a check. Returns the same as [`Target::next_check_after`].
     pub(super) fn record_check(
         &mut self,
@@ -293,11 +298,11 @@ impl Target {
 
     /// Returns why the node is no evidence that its version is healthy. Unlike routing, this never trusts an unchecked node.
     pub(super) fn problem(&self, strict: &StrictVersions, config: &HealthConfig) -> Option<String> {
-        let verdict = if strict.contains(&self.version) { self.history.strict } else { self.history.lenient };
+        let passes = self.history.passes(strict.contains(&self.version));
         match self.health(strict) {
             Health::Healthy if self.is_lost() => Some("no heartbeats".to_owned()),
             Health::Healthy if self.weight == 0 => Some("its weight is 0".to_owned()),
-            Health::Healthy if config.is_on && verdict.passes.is_none() => self.failure(Health::Starting),
+            Health::Healthy if config.is_on && passes.is_none() => self.failure(Health::Starting),
             health => self.failure(health),
         }
     }
@@ -315,9 +320,7 @@ impl Target {
     /// Nodes of strict versions must respond with the expected status. For all others, any status below 500
     /// is good, because their service may not have the health path.
     fn health(&self, strict: &StrictVersions) -> Health {
-        let is_strict = strict.contains(&self.version);
-        let verdict = if is_strict { self.history.strict } else { self.history.lenient };
-        match verdict.passes {
+        match self.history.passes(strict.contains(&self.version)) {
             _ if self.reachability != Reachability::Reachable => Health::Unreachable,
             Some(false) if self.is_trusted => Health::Unhealthy,
             None if !self.is_trusted => Health::Starting,
@@ -411,7 +414,8 @@ impl Target {
         config: &HealthConfig,
     ) -> Option<IneffectiveCheck> {
         let expected = config.expected_status;
-        let status = self.check_status().filter(|status| *status != expected && *status < 500)?;
+        let status =
+            self.check_status().filter(|status| !config.expects(*status) && config.tolerates(*status))?;
         let is_lenient = self.is_reachable() && !strict.contains(&self.version);
         is_lenient.then(|| IneffectiveCheck::new(self.node.ns.clone(), self.path.clone(), status, expected))
     }

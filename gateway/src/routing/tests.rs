@@ -15,6 +15,7 @@ use crate::testing::{change, deleted, namespace, node, put, snapshot};
 
 mod failover;
 mod outliers;
+mod policy;
 mod silent;
 mod slow_start;
 mod split;

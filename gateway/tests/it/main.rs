@@ -19,6 +19,7 @@ mod health;
 mod interim_responses;
 mod keep_alive;
 mod lifecycle;
+mod policy;
 mod proxying;
 mod registry_api;
 mod retries;

@@ -14,7 +14,7 @@ use crate::rollouts::{misbehaving, nodes, response, roll_out, step_report};
 use crate::support::{RawClient, Service, TestGateway, eventually, run};
 
 /// Waits until the check of a path has had these outcomes on the canary and on the stable version.
-async fn wait_for_check(rig: &TestGateway, path: &str, canary: Outcome, stable: Outcome) {
+pub(crate) async fn wait_for_check(rig: &TestGateway, path: &str, canary: Outcome, stable: Outcome) {
     let matches = |check: &PathCounts| {
         check.pattern == format!("GET {path}")
             && check.canary.get(Counter::Ended(canary)) > 0

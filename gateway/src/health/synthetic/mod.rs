@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::outcome::Outcome;
+use kenger_types::policy::HostHeader;
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::rollout_plan::CHECKS_PER_SECOND;
 use kenger_types::{HealthPath, Revision};
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::request::{Check, CheckReport, HostChoice};
-use crate::config::UpstreamConfig;
+use crate::config::ProxyConfig;
 use crate::dial::Dialer;
 use crate::routing::{SharedTable, Side};
 
@@ -32,7 +33,7 @@ const HANG_SLACK: Duration = Duration::from_secs(2);
 pub(crate) struct SyntheticChecks {
     table: SharedTable,
     dialer: Arc<Dialer>,
-    config: UpstreamConfig,
+    config: ProxyConfig,
     /// The rollout that `paths` belongs to.
     rollout: Option<Revision>,
     paths: Vec<CheckedPath>,
@@ -55,7 +56,7 @@ struct Round {
 }
 
 impl SyntheticChecks {
-    pub(crate) fn new(table: SharedTable, dialer: Arc<Dialer>, config: UpstreamConfig) -> Self {
+    pub(crate) fn new(table: SharedTable, dialer: Arc<Dialer>, config: ProxyConfig) -> Self {
         Self { table, dialer, config, rollout: None, paths: Vec::new(), rounds: 0 }
     }
 
@@ -92,15 +93,18 @@ impl SyntheticChecks {
         let path_index = self.rounds % self.paths.len();
         let CheckedPath { path, host, .. } = &self.paths[path_index];
         let origin = table.side_routes(Side::Old).find_map(|route| route.endpoint.public_origin.get());
+        let timeouts = self.config.timeouts(table.policy.timeouts);
         let check = |side| {
             let node_index = turn.checked_rem(table.side_routes(side).count())?;
             let route = table.side_routes(side).nth(node_index)?;
-            let mut head = host.request_head(path, &route.endpoint, origin);
+            let health_host =
+                table.policy.health.host.as_ref().map_or(&*route.endpoint.authority, HostHeader::as_str);
+            let mut head = host.request_head(path, health_host, origin);
             if let Some(mark) = table.mark(route, None) {
                 mark.write(&mut head);
             }
             let attempt = active.begin_check(side, &head);
-            Some(Check::new(Arc::clone(&route.endpoint), head, attempt))
+            Some(Check::new(Arc::clone(&route.endpoint), head, attempt, timeouts))
         };
 
         let allows_latency = active.options.allow.contains(&AllowedChange::Latency);
@@ -113,14 +117,14 @@ impl SyntheticChecks {
         let Round { path_index, mut canary, stable, allows_latency } = round;
         let path = &mut self.paths[path_index];
         let Some(mut stable) = stable else {
-            canary.send(&self.dialer, &self.config).await;
+            canary.send(&self.dialer, &self.config.upstream).await;
             canary.finish();
             return;
         };
 
         {
-            let mut to_canary = pin!(canary.send(&self.dialer, &self.config));
-            let mut to_stable = pin!(stable.send(&self.dialer, &self.config));
+            let mut to_canary = pin!(canary.send(&self.dialer, &self.config.upstream));
+            let mut to_stable = pin!(stable.send(&self.dialer, &self.config.upstream));
             let (first, other) = tokio::select! {
                 first = &mut to_canary => (first, to_stable),
                 first = &mut to_stable => (first, to_canary),
@@ -142,7 +146,7 @@ impl SyntheticChecks {
 
 impl CheckedPath {
     fn new(path: &HealthPath) -> Self {
-        Self { path: path.clone(), host: HostChoice::NodeAddress, slowest_success: Duration::ZERO }
+        Self { path: path.clone(), host: HostChoice::HealthCheck, slowest_success: Duration::ZERO }
     }
 
     fn learn(&mut self, canary: CheckReport, stable: CheckReport) {

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::config::UpstreamConfig;
+use crate::config::{Timeouts, UpstreamConfig};
 use crate::dial::Dialer;
 use crate::head::RequestHead;
 use crate::health::probe::request_head;
@@ -27,8 +27,8 @@ const READ_BYTES: usize = 16 << 10;
 /// The `Host` header of a check. Each is tried in turn while the service rejects the request.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum HostChoice {
-    /// As in health checks. It comes first, because no client can influence it.
-    NodeAddress,
+    /// That of the policy, or else the node's address. It comes first, because no client can influence it.
+    HealthCheck,
     /// That of a client's successful request to the stable version, if there was one.
     Public,
     Localhost,
@@ -37,20 +37,20 @@ pub(super) enum HostChoice {
 impl HostChoice {
     pub(super) fn next(self) -> Self {
         match self {
-            Self::NodeAddress => Self::Public,
+            Self::HealthCheck => Self::Public,
             Self::Public => Self::Localhost,
-            Self::Localhost => Self::NodeAddress,
+            Self::Localhost => Self::HealthCheck,
         }
     }
 
     pub(super) fn request_head(
         self,
         path: &HealthPath,
-        endpoint: &Endpoint,
+        health_host: &str,
         origin: Option<&PublicOrigin>,
     ) -> RequestHead {
         match (self, origin) {
-            (Self::NodeAddress, _) => request_head(path, &endpoint.authority, PRODUCT),
+            (Self::HealthCheck, _) => request_head(path, health_host, PRODUCT),
             (Self::Public, None) | (Self::Localhost, _) => request_head(path, "localhost", PRODUCT),
             (Self::Public, Some(origin)) => {
                 let mut head = request_head(path, &origin.host, PRODUCT);
@@ -72,6 +72,7 @@ pub(super) struct Check {
     endpoint: Arc<Endpoint>,
     head: RequestHead,
     attempt: Attempt,
+    timeouts: Timeouts,
     began: Instant,
     silent_since: Instant,
     status: Option<u16>,
@@ -80,20 +81,25 @@ pub(super) struct Check {
 }
 
 impl Check {
-    pub(super) fn new(endpoint: Arc<Endpoint>, head: RequestHead, attempt: Attempt) -> Self {
+    pub(super) fn new(
+        endpoint: Arc<Endpoint>,
+        head: RequestHead,
+        attempt: Attempt,
+        timeouts: Timeouts,
+    ) -> Self {
         let now = Instant::now();
-        Self { endpoint, head, attempt, began: now, silent_since: now, status: None, report: None }
+        Self { endpoint, head, attempt, timeouts, began: now, silent_since: now, status: None, report: None }
     }
 
     /// Sends the request and reads the response. The future may be dropped at any time.
     pub(super) async fn send(&mut self, dialer: &Dialer, config: &UpstreamConfig) -> CheckReport {
         let mut received = Vec::with_capacity(READ_BYTES);
-        let responded = timeout(config.response_timeout, self.read_head(dialer, config, &mut received)).await;
+        let responded = timeout(self.timeouts.response, self.read_head(dialer, config, &mut received)).await;
         let Ok(Some((stream, head))) = responded else { return self.end(Outcome::NoResponse) };
 
         self.status = Some(head.status);
         self.attempt.record_head(head.status);
-        let transfer = self.read_body(stream, head.body, received, config.response_timeout).await;
+        let transfer = self.read_body(stream, head.body, received).await;
         self.end(transfer)
     }
 
@@ -123,7 +129,7 @@ impl Check {
         config: &UpstreamConfig,
         received: &mut Vec<u8>,
     ) -> Option<(TcpStream, ResponseHead)> {
-        let mut stream = self.endpoint.connect(dialer, config.connect_timeout).await.ok()?;
+        let mut stream = self.endpoint.connect(dialer, self.timeouts.connect).await.ok()?;
         stream.write_all(&[self.head.as_bytes(), b"\r\n"].concat()).await.ok()?;
 
         // The rules only affect the head for the client, and there is no client.
@@ -138,13 +144,7 @@ impl Check {
         None
     }
 
-    async fn read_body(
-        &mut self,
-        mut stream: TcpStream,
-        mut body: Body,
-        mut received: Vec<u8>,
-        silence_max: Duration,
-    ) -> Outcome {
+    async fn read_body(&mut self, mut stream: TcpStream, mut body: Body, mut received: Vec<u8>) -> Outcome {
         let began = Instant::now();
         let mut body_bytes = 0;
         loop {
@@ -156,7 +156,7 @@ impl Check {
             }
 
             received.clear();
-            match timeout(silence_max, stream.read_buf(&mut received)).await {
+            match timeout(self.timeouts.response, stream.read_buf(&mut received)).await {
                 Ok(Ok(0)) if body.end(&mut Vec::new()).is_ok() => return Outcome::Success,
                 Ok(Ok(0) | Err(_)) => return Outcome::BrokenBody,
                 Ok(Ok(_)) => {}

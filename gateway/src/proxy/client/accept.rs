@@ -1,6 +1,7 @@
 //! Accepts the connections of clients. If there are too many, closes those that have been idle for the
 //! longest time, as nginx does, so that idle clients cannot lock others out.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -102,6 +103,7 @@ impl Acceptor {
             listener: Rc::clone(&self.listener),
             forwarded: Forwarded::new(config.forwarded, peer, self.listener.port),
             timer: Rc::clone(&timer),
+            timeout_policy: Cell::default(),
         };
         self.connections.add(timer, |registration| {
             let task = self.tasks.spawn_local(async move {

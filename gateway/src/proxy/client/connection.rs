@@ -124,9 +124,9 @@ async fn run_tunnel(context: &ClientContext, mut client: Stream, mut upstream: U
     let (node_tcp, from_node, to_node) = upstream.stream.parts();
     let client_end = tunnel::End { tcp: client_tcp, read_before: [to_node, from_client].concat() };
     let node_end = tunnel::End { tcp: node_tcp, read_before: [to_client, from_node].concat() };
-    let (counters, idle_timeout) = (context.counters(), context.worker.config.client.tunnel_idle_timeout);
+    let counters = context.counters();
     counters.tunnels_opened.increment();
-    if let Err(error) = tunnel::run(client_end, node_end, idle_timeout).await {
+    if let Err(error) = tunnel::run(client_end, node_end, context.timeouts().tunnel_idle).await {
         tracing::debug!(%error, "a tunnel ended");
     }
     counters.tunnels_closed.increment();

@@ -60,6 +60,8 @@ impl<'a> Attempts<'a> {
         request: &Request,
     ) -> Result<(Self, Picked<'a>), ProxyError> {
         let table = context.listener.table.load();
+        context.timeout_policy.set(table.policy.timeouts);
+
         let (choice, pin) = table.choose(&request.head, &mut context.worker.random.borrow_mut());
         let is_shielded = request.is_repeatable
             && table.rollout.as_ref().is_some_and(|rollout| rollout.shields(&choice, &request.head));

@@ -5,10 +5,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_types::policy::TimeoutPolicy;
 use tokio::time::Instant;
 
 use super::retry_budget::RetryBudget;
-use crate::config::ProxyConfig;
+use crate::config::{ProxyConfig, Timeouts};
 use crate::dial::Dialer;
 use crate::proxy::counters::{ListenerCounters, WorkerCounters};
 use crate::proxy::message::Forwarded;
@@ -42,6 +43,8 @@ pub(crate) struct ClientContext {
     pub(crate) listener: Rc<Listener>,
     pub(crate) forwarded: Forwarded,
     pub(crate) timer: Rc<StallTimer>,
+    /// Copied from the table when a request begins, because a request must not hold the table.
+    pub(crate) timeout_policy: Cell<TimeoutPolicy>,
 }
 
 impl WorkerContext {
@@ -65,6 +68,11 @@ impl WorkerContext {
 }
 
 impl ClientContext {
+    /// Returns the timeouts of the current request.
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        self.worker.config.timeouts(self.timeout_policy.get())
+    }
+
     pub(crate) fn counters(&self) -> &ListenerCounters {
         &self.worker.counters.listeners[self.listener.index]
     }

@@ -145,7 +145,7 @@ fn end(context: &ClientContext, relay: Relay<'_>, head: &ResponseHead) -> After 
         // Otherwise the local port would be in use for another minute. The response has no more parts that could be lost.
         let _ = relay.upstream.stream.tcp.set_zero_linger();
     } else if relay.has_unsent() {
-        tokio::task::spawn_local(send_rest(relay.upstream, context.worker.config.upstream.response_timeout));
+        tokio::task::spawn_local(send_rest(relay.upstream, context.timeouts().response));
     }
     if keeps_connection { After::Continue } else { After::Close }
 }
@@ -309,7 +309,7 @@ async fn connect(
 ) -> Result<Box<UpstreamConnection>, FailedAttempt> {
     let worker = &context.worker;
     let has_others = context.listener.table.load().endpoints().take(ATTEMPTS_MAX).count() > tried;
-    let timeout = worker.config.upstream.connect_timeout;
+    let timeout = context.timeouts().connect;
     // Passed to the dialer, which divides it among the addresses of a name.
     let timeout = if has_others { timeout.min(CONNECT_PATIENCE) } else { timeout };
 

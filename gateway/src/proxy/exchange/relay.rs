@@ -186,7 +186,7 @@ impl<'a> Relay<'a> {
             }
             self.await_node(cx);
         }
-        ready!(self.poll_node_stalled(self.context.worker.config.upstream.response_timeout, cx));
+        ready!(self.poll_node_stalled(self.context.timeouts().response, cx));
         error(if awaits_client { ProxyError::ClientBodyTimeout } else { ProxyError::ResponseTimeout })
     }
 
@@ -280,16 +280,15 @@ impl<'a> Relay<'a> {
         } else if self.poll_client_gone(cx).is_ready() {
             return Poll::Ready(Err(Failed::Receiver));
         }
-        let config = &self.context.worker.config;
         let (limit, failed) = if self.client.has_unsent() {
-            (config.client.io_timeout, Failed::Receiver)
+            (self.context.worker.config.client.io_timeout, Failed::Receiver)
         } else if response.body.is_complete() || (uploaded.is_pending() && !self.upstream.stream.has_unsent())
         {
             // The node may be waiting for the rest of the request.
-            (config.upstream.response_timeout, Failed::Receiver)
+            (self.context.timeouts().response, Failed::Receiver)
         } else {
             self.await_node(cx);
-            (config.upstream.response_timeout, Failed::Silent)
+            (self.context.timeouts().response, Failed::Silent)
         };
         timer.poll_stalled(limit, cx).map(|()| if response.body.is_complete() { Ok(()) } else { Err(failed) })
     }

@@ -7,7 +7,10 @@ use std::sync::{Arc, Mutex};
 use kenger_types::cluster::MemberAddress;
 use kenger_types::feed::{BookmarkEvent, Change, ChangeEvent, EventName, NodeCause, SnapshotEvent};
 use kenger_types::gateway::{GatewayReport, WithDiagnostics};
+use kenger_types::policy::Policy;
+use kenger_types::resource::{Resource, ResourceKey};
 use kenger_types::{ClusterId, FeedDigest, MemberId, Namespace, NamespaceId, Node, Revision, Timestamp};
+use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -24,6 +27,7 @@ struct State {
     namespaces: Vec<Namespace>,
     nodes: Vec<Node>,
     silent: Vec<Node>,
+    policy: Option<Resource>,
     /// The raw text of each event after the first snapshot, with its revision.
     log: Vec<(Revision, String)>,
     /// If set, `/watch` redirects to this address.
@@ -65,6 +69,7 @@ impl Registry {
             namespaces: vec![namespace("demo")],
             nodes,
             silent: Vec::new(),
+            policy: None,
             log: Vec::new(),
             leader: None,
             watches: 0,
@@ -108,7 +113,8 @@ impl Registry {
         let (revision, already) = {
             let mut state = self.state.lock().unwrap();
             let revision = state.revision;
-            let bookmark = BookmarkEvent { wants_report: true, ..bookmark(&state, self.address) };
+            let mut bookmark = bookmark(&state, self.address);
+            bookmark["wants_report"] = true.into();
             state.log.push((revision, encode(EventName::Bookmark, revision, &bookmark)));
             (revision, state.reports.len())
         };
@@ -152,18 +158,40 @@ impl Registry {
     }
 
     /// Replaces the namespace `demo`. Only this event has the options of its rollout; later snapshots do not.
-    pub(crate) fn put_namespace(&self, namespace: Namespace, options: &serde_json::Value) {
+    pub(crate) fn put_namespace(&self, namespace: Namespace, options: &Value) {
         let mut state = self.state.lock().unwrap();
         let revision = state.revision.next();
         state.revision = revision;
         state.namespaces = vec![namespace.clone()];
 
-        let mut event =
-            serde_json::json!(ChangeEvent::new(revision, vec![Change::NamespacePut { namespace }]));
+        let mut event = json!(ChangeEvent::new(revision, vec![Change::NamespacePut { namespace }]));
         event["namespace_extensions"]["demo"]["rollout_options"] = options.clone();
         state.log.push((revision, encode(EventName::Change, revision, &event)));
         drop(state);
         self.wake.send_modify(|_| ());
+    }
+
+    /// Sets the policy of `demo`.
+    pub(crate) fn put_policy(&self, spec: Value) {
+        let policy = self.put_policy_silently(spec);
+        let mut event = json!(ChangeEvent::new(policy.mod_revision, Vec::new()));
+        event["resources"] = json!([policy]);
+        self.send_raw(encode(EventName::Change, policy.mod_revision, &event));
+    }
+
+    /// The same, but loses the event.
+    pub(crate) fn put_policy_silently(&self, spec: Value) -> Resource {
+        let mut state = self.state.lock().unwrap();
+        state.revision = state.revision.next();
+        let key = ResourceKey::of::<Policy>("demo").unwrap();
+        let policy = Resource::new(
+            key,
+            "demo".parse().ok(),
+            spec.try_into().unwrap(),
+            Timestamp::from_unix_ms(0),
+            state.revision,
+        );
+        state.policy.insert(policy).clone()
     }
 
     /// Registers a node, and loses the event.
@@ -329,15 +357,18 @@ async fn serve(
     Ok(())
 }
 
-fn bookmark(state: &State, own: SocketAddr) -> BookmarkEvent {
-    BookmarkEvent {
+fn bookmark(state: &State, own: SocketAddr) -> Value {
+    let mut event = json!(BookmarkEvent {
         cluster_id: state.cluster_id,
         revision: state.revision,
         member_id: MemberId(1),
         leader: Some(MemberAddress { id: MemberId(1), api: own.to_string() }),
         wants_report: false,
         digest: Some(digest(state)),
-    }
+    });
+    let policy = state.policy.as_ref().map(|it| FeedDigest::of_resource(&it.key(), it.mod_revision));
+    event["resource_digest"] = json!(policy.unwrap_or_default());
+    event
 }
 
 /// Returns the digest of everything that a gateway must have.
@@ -370,6 +401,8 @@ fn beginning(state: &State, own: SocketAddr, last_event_id: Option<&str>) -> (St
                 state.nodes.clone(),
             );
             snapshot.silent.clone_from(&state.silent);
+            let mut snapshot = json!(snapshot);
+            snapshot["resources"] = json!(state.policy.as_slice());
             text += &encode(EventName::Snapshot, state.revision, &snapshot);
             (text + &bookmark, state.log.len())
         }
