@@ -6,12 +6,15 @@ use std::sync::Arc;
 
 use kenger_types::{Invalid, parse};
 
-/// The address of a member's HTTP API: `http://HOST:PORT`, with an IPv6 address in brackets. Parsing also
-/// accepts `HOST:PORT`.
+const HTTPS_PORT: u16 = 443;
+
+/// The address of a member's API: `http://HOST:PORT` or `https://HOST[:PORT]`, with an IPv6 address in brackets.
+/// Parsing also accepts `HOST:PORT`.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Endpoint {
     /// `HOST:PORT`, with an IPv6 address in brackets.
     authority: Arc<str>,
+    is_https: bool,
 }
 
 impl Endpoint {
@@ -20,16 +23,25 @@ impl Endpoint {
         &self.authority
     }
 
+    /// Returns true if the scheme is `https`. A client with a pin or a CA file uses TLS with either scheme.
+    pub fn is_https(&self) -> bool {
+        self.is_https
+    }
+
+    pub(crate) fn with_https(self, is_https: bool) -> Self {
+        Self { is_https, ..self }
+    }
+
     /// Returns the URL of a path, which must start with `/`.
     pub(crate) fn url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.authority)
+        format!("{self}{path}")
     }
 
     /// Extracts the endpoint from the absolute URL of a `Location` header, with which a member names the leader.
     pub fn from_location(location: &str) -> Option<Self> {
-        let rest = location.strip_prefix("http://")?;
+        let (scheme, rest) = location.split_once("://")?;
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-        rest.get(..end)?.parse().ok()
+        format!("{scheme}://{}", rest.get(..end)?).parse().ok()
     }
 }
 
@@ -46,23 +58,26 @@ impl FromStr for Endpoint {
         if text.contains(char::is_whitespace) {
             return Err(invalid("separate several addresses by commas"));
         }
-        let rest = match text.split_once("://") {
-            None => text,
-            Some((scheme, rest)) if parse::is_keyword(scheme, "http") => rest,
-            Some((scheme, _)) if parse::is_keyword(scheme, "https") => {
-                return Err(invalid("TLS is not supported yet"));
-            }
-            Some(_) => return Err(invalid("the scheme must be http")),
+        let (is_https, rest) = match text.split_once("://") {
+            None => (false, text),
+            Some((scheme, rest)) if parse::is_keyword(scheme, "http") => (false, rest),
+            Some((scheme, rest)) if parse::is_keyword(scheme, "https") => (true, rest),
+            Some(_) => return Err(invalid("the scheme must be http or https")),
         };
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
-        let (host, port) = parse::host_port(rest).map_err(|Invalid(why)| invalid(&why))?;
-        Ok(Self { authority: host.authority(port).into() })
+
+        let mut address = rest.strip_suffix('/').unwrap_or(rest).to_owned();
+        if is_https && (address.ends_with(']') || !address.contains(':')) {
+            address = format!("{address}:{HTTPS_PORT}");
+        }
+        let (host, port) = parse::host_port(&address).map_err(|Invalid(why)| invalid(&why))?;
+        Ok(Self { authority: host.authority(port).into(), is_https })
     }
 }
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "http://{}", self.authority)
+        let scheme = if self.is_https { "https" } else { "http" };
+        write!(f, "{scheme}://{}", self.authority)
     }
 }
 
@@ -90,7 +105,6 @@ mod tests {
         for (text, why) in [
             ("", "port is missing"),
             ("127.0.0.1", "port is missing"),
-            ("https://127.0.0.1:5000", "TLS"),
             ("ftp://127.0.0.1:5000", "scheme"),
             ("::1:5000", "brackets"),
             ("[127.0.0.1]:5000", "brackets"),
@@ -112,6 +126,7 @@ mod tests {
         assert_eq!(member("http://[fd00::1]:5000/api?x=http://y").as_deref(), Some("http://[fd00::1]:5000"));
         assert_eq!(member("http://a:1"), Some("http://a:1".into()));
         assert_eq!(member("/api/upstream/watch"), None);
-        assert_eq!(member("https://a:1/"), None);
+        assert_eq!(member("https://a/"), Some("https://a:443".into()));
+        assert_eq!(member("/watch?from=http://a:1"), None);
     }
 }

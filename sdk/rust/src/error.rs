@@ -38,6 +38,12 @@ pub enum Error {
         /// True if the request is idempotent, so that it can safely be sent again.
         repeatable: bool,
     },
+    /// No member could be verified: the pin or the CA is wrong, or the server does not speak TLS. Nothing was sent.
+    #[error("no registry member could be verified: {}", list(.failures))]
+    Untrusted {
+        /// The reason of each endpoint, in the order in which they were tried.
+        failures: Vec<EndpointError>,
+    },
     /// The answer is not that of a registry member.
     #[error("{endpoint} is not a Kenger registry: {reason}")]
     Unexpected {
@@ -59,7 +65,10 @@ impl Error {
             Error::Refused { error, .. } => Some(error.error),
             Error::Unavailable { failures } => failures.iter().find_map(|failure| failure.code),
             Error::OutcomeUnknown { .. } => Some(ErrorCode::OutcomeUnknown),
-            Error::Config(_) | Error::Unexpected { .. } | Error::StopTimedOut(_) => None,
+            Error::Config(_)
+            | Error::Untrusted { .. }
+            | Error::Unexpected { .. }
+            | Error::StopTimedOut(_) => None,
         }
     }
 
@@ -70,7 +79,7 @@ impl Error {
             Error::Refused { error, .. } => error.error.is_retryable(),
             Error::Unavailable { .. } | Error::StopTimedOut(_) => true,
             Error::OutcomeUnknown { repeatable, .. } => *repeatable,
-            Error::Config(_) | Error::Unexpected { .. } => false,
+            Error::Config(_) | Error::Untrusted { .. } | Error::Unexpected { .. } => false,
         }
     }
 

@@ -33,13 +33,14 @@
 //! - Every call has a time limit ([`ClientBuilder::timeout`]), and every response a size limit.
 //! - Connections are direct: proxy settings of the environment are ignored. Only a watch follows redirects,
 //!   from a member to the leader.
-//!
-//! TLS is not supported yet: endpoints are `http://HOST:PORT`.
+//! - With a pinned token, a pin, a CA file ([`Credentials`]) or an `https://` endpoint, every connection uses TLS.
+//!   The token is sent only to a verified member, and there is no fallback to plaintext.
 
 #![warn(missing_docs)]
 
 mod backoff;
 mod client;
+mod credentials;
 mod endpoint;
 mod error;
 mod registration;
@@ -52,11 +53,12 @@ pub use client::{
     ConfigQuery, Consistency, GatewayFeed, GatewayNode, NodeQuery, RESPONSE_MAX_BYTES, ResourceQuery,
     SyncAnswer, SyncQuery, TIMEOUT_DEFAULT,
 };
+pub use credentials::Credentials;
 pub use endpoint::Endpoint;
 pub use error::{EndpointError, Error};
 pub use kenger_types as types;
 pub use registration::{KeepOptions, Registration, RegistrationPhase, RegistrationStatus};
-pub use transport::{BoxFuture, Chunks, Transport, TransportError, TransportResponse};
+pub use transport::{BoxFuture, Chunks, Connection, Transport, TransportError, TransportResponse};
 pub use watch::{Connected, DisconnectReason, Disconnected, Watch, WatchEvent, WatchOptions};
 
 /// The name of [`EndpointError`] in release 0.1.

@@ -1,16 +1,33 @@
-//! Sends requests over TCP, or over a transport that a test provides.
+//! Sends requests over TCP or TLS, or over a transport that a test provides.
+//!
+//! Modules import each other in one direction: `error`, `request`, `resolver` ← `tls` ← `connector` ← `pool`.
 
+mod connector;
+mod error;
+mod pool;
+mod request;
 mod resolver;
+mod tls;
 
 use std::future::Future;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, StatusCode};
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue, Request, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use kenger_types::Invalid;
 
-use crate::error::root_cause;
-pub(crate) use resolver::Resolver;
+use crate::{Credentials, Endpoint};
+pub use connector::Connection;
+pub(crate) use error::SendError;
+pub use error::TransportError;
+pub(crate) use pool::PoolOptions;
+use pool::ReloadingPool;
+pub(crate) use request::RequestBuilder;
 
 /// A boxed future, so that [`Transport`] can be a trait object.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -20,24 +37,6 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub trait Transport: Send + Sync {
     /// Sends a request and waits for the head of the response. The client sets the time limit.
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Result<TransportResponse, TransportError>>;
-}
-
-/// The reason why there is no response, or only a part of it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TransportError {
-    /// No connection was made, so nothing was sent.
-    NotConnected(String),
-    /// The connection broke after the request may have been received.
-    Lost(String),
-}
-
-impl TransportError {
-    /// Returns the reason, for people.
-    pub(crate) fn into_reason(self) -> String {
-        match self {
-            TransportError::NotConnected(reason) | TransportError::Lost(reason) => reason,
-        }
-    }
 }
 
 /// A response whose body is still arriving.
@@ -58,44 +57,62 @@ pub trait Chunks: Send {
 
 /// The transport of a client.
 #[derive(Clone)]
-pub(crate) enum AnyTransport {
-    Tcp(reqwest::Client, Resolver),
-    Custom(Arc<dyn Transport>),
+pub(crate) struct AnyTransport {
+    pool: Arc<ReloadingPool>,
+    /// Replaces the connections of the pool.
+    custom: Option<Arc<dyn Transport>>,
 }
 
 impl AnyTransport {
-    pub(crate) async fn send(
-        &self,
-        request: reqwest::RequestBuilder,
-    ) -> Result<TransportResponse, TransportError> {
-        let request = request.build().map_err(|error| TransportError::NotConnected(root_cause(&error)))?;
-        match self {
-            AnyTransport::Tcp(http, resolver) => {
-                let response = http.execute(request).await.map_err(failed)?;
-                if let Some((host, address)) = response.url().domain().zip(response.remote_addr()) {
-                    resolver.prefer(host, address.ip());
-                }
-                let (status, headers) = (response.status(), response.headers().clone());
-                Ok(TransportResponse { status, headers, body: Box::new(response) })
-            }
-            AnyTransport::Custom(transport) => {
-                let request: Request<reqwest::Body> =
-                    request.try_into().map_err(|error| TransportError::NotConnected(root_cause(&error)))?;
-                let whole = |body: reqwest::Body| Bytes::copy_from_slice(body.as_bytes().unwrap_or_default());
-                transport.send(request.map(whole)).await
-            }
+    pub(crate) fn new(
+        credentials: &Credentials,
+        options: PoolOptions,
+        custom: Option<Arc<dyn Transport>>,
+    ) -> Result<Self, Invalid> {
+        Ok(Self { pool: Arc::new(ReloadingPool::new(credentials, options)?), custom })
+    }
+
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.pool.current().uses_tls()
+    }
+
+    pub(crate) fn authorization(&self) -> Option<HeaderValue> {
+        self.pool.current().credentials.authorization.clone()
+    }
+
+    pub(crate) async fn connect(&self, endpoint: &Endpoint) -> io::Result<Connection> {
+        let uri = endpoint.url("/").parse().map_err(io::Error::other)?;
+        self.pool.refreshed().await.connect(&uri).await.map_err(io::Error::other)
+    }
+
+    /// Sends a request with the client's token.
+    pub(crate) async fn send(&self, request: RequestBuilder) -> Result<TransportResponse, SendError> {
+        let pool = self.pool.refreshed().await;
+        let mut request = request.build().map_err(|error| SendError::NotConnected(error.to_string()))?;
+        if let Some(value) = &pool.credentials.authorization {
+            request.headers_mut().insert(AUTHORIZATION, value.clone());
         }
+
+        if let Some(transport) = &self.custom {
+            return Ok(transport.send(request).await?);
+        }
+        let (head, body) = pool.send(request).await?.into_parts();
+        Ok(TransportResponse {
+            status: head.status,
+            headers: head.headers,
+            body: Box::new(ResponseBody(body)),
+        })
     }
 }
 
-impl Chunks for reqwest::Response {
+struct ResponseBody(Incoming);
+
+impl Chunks for ResponseBody {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>> {
-        Box::pin(async { self.chunk().await.map_err(failed) })
+        Box::pin(async {
+            let frame = self.0.frame().await.transpose().map_err(|error| TransportError::lost(&error))?;
+            // A frame without data has the trailers, which end the body.
+            Ok(frame.and_then(|frame| frame.into_data().ok()))
+        })
     }
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "the signature for `map_err`")]
-fn failed(error: reqwest::Error) -> TransportError {
-    let reason = root_cause(&error);
-    if error.is_connect() { TransportError::NotConnected(reason) } else { TransportError::Lost(reason) }
 }

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use http::StatusCode;
+use http::header::{ETAG, HeaderMap};
 use kenger_types::api::header;
 use kenger_types::{ApiError, ErrorCode, Revision};
-use reqwest::StatusCode;
-use reqwest::header::{ETAG, HeaderMap};
 use serde::Deserialize;
+
+use crate::transport::SendError;
 
 /// A complete response.
 #[derive(Debug)]
@@ -55,6 +57,18 @@ pub(crate) enum AttemptError {
     Unknown(Option<ErrorCode>, String),
     /// The response is not that of a registry member.
     Unexpected(String),
+    /// The server could not be verified, so nothing was sent.
+    Untrusted(String),
+}
+
+impl From<SendError> for AttemptError {
+    fn from(error: SendError) -> Self {
+        match error {
+            SendError::NotConnected(reason) => Self::NotDone(None, reason),
+            SendError::Untrusted(reason) => Self::Untrusted(reason),
+            SendError::Lost(reason) => Self::Unknown(None, reason),
+        }
+    }
 }
 
 /// An [`ApiError`] whose error code may be from a later version.

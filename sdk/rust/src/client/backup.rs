@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::Method;
+use http::header::{CONTENT_LENGTH, HeaderMap};
 use kenger_types::Revision;
 use kenger_types::api::{header, path};
-use reqwest::Method;
-use reqwest::header::{CONTENT_LENGTH, HeaderMap};
 use tokio::time::timeout;
 
 use super::answer::{AttemptError, check_response};
+use super::failures::Failures;
 use super::{Client, Consistency};
-use crate::transport::{Chunks, TransportError, TransportResponse};
+use crate::transport::{Chunks, RequestBuilder, TransportError, TransportResponse};
 use crate::{Endpoint, EndpointError, Error};
 
 /// The time that a member may take to begin, and between two chunks.
@@ -35,21 +36,16 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn backup(&self, consistency: Consistency) -> Result<BackupDownload, Error> {
-        let mut failures = Vec::new();
+        let mut failures = Failures::default();
         for index in self.order() {
             let endpoint = self.inner.endpoints[index].clone();
             match self.open_backup(&endpoint, consistency).await {
                 Ok(download) => return Ok(download),
                 Err(AttemptError::Refused(error)) => return Err(Error::Refused { endpoint, error }),
-                Err(AttemptError::NotDone(code, reason) | AttemptError::Unknown(code, reason)) => {
-                    failures.push(EndpointError { endpoint, code, reason });
-                }
-                Err(AttemptError::Unexpected(reason)) => {
-                    failures.push(EndpointError { endpoint, code: None, reason });
-                }
+                Err(error) => failures.push(&endpoint, error),
             }
         }
-        Err(Error::Unavailable { failures })
+        Err(failures.into_error())
     }
 
     async fn open_backup(
@@ -57,14 +53,13 @@ impl Client {
         endpoint: &Endpoint,
         consistency: Consistency,
     ) -> Result<BackupDownload, AttemptError> {
-        let mut request = self.request(Method::GET, endpoint, path::BACKUP);
+        let mut request = RequestBuilder::new(Method::GET, endpoint, path::BACKUP);
         if consistency == Consistency::Stale {
             request = request.query(&[("consistency", "stale")]);
         }
         let sent = timeout(SILENCE_MAX, self.transport().send(request)).await;
-        let sent = sent.unwrap_or_else(|_| Err(silent()));
         let TransportResponse { status, headers, mut body } =
-            sent.map_err(|error| AttemptError::NotDone(None, error.into_reason()))?;
+            sent.unwrap_or_else(|_| Err(silent().into()))?;
         if !status.is_success() {
             let text = body.next().await.ok().flatten().unwrap_or_default();
             check_response(status, &text)?;

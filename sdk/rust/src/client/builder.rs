@@ -1,17 +1,17 @@
 //! Builds clients.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use kenger_types::{Invalid, parse};
-use reqwest::header::HeaderValue;
+use kenger_types::Invalid;
+use kenger_types::trust::Pin;
 
 use super::{Client, Inner};
-use crate::error::root_cause;
-use crate::transport::{AnyTransport, Resolver, Transport};
-use crate::{Endpoint, Error};
+use crate::transport::{AnyTransport, PoolOptions, Transport};
+use crate::{Credentials, Endpoint, Error};
 
 /// Default of [`ClientBuilder::timeout`].
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -21,16 +21,11 @@ pub const ATTEMPT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(4);
 /// Default of [`ClientBuilder::connect_timeout`].
 pub const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
-/// Idle connections are closed after this time.
-const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of idle connections that are kept for each endpoint.
-const POOL_MAX_IDLE: usize = 32;
-
 /// Builds a [`Client`]. Created by [`Client::builder`].
 #[derive(Clone)]
 pub struct ClientBuilder {
     endpoints: Vec<String>,
-    token: Option<String>,
+    credentials: Credentials,
     timeout: Duration,
     attempt_timeout: Duration,
     connect_timeout: Duration,
@@ -41,7 +36,7 @@ impl Default for ClientBuilder {
     fn default() -> Self {
         Self {
             endpoints: Vec::new(),
-            token: None,
+            credentials: Credentials::default(),
             timeout: TIMEOUT_DEFAULT,
             attempt_timeout: ATTEMPT_TIMEOUT_DEFAULT,
             connect_timeout: CONNECT_TIMEOUT_DEFAULT,
@@ -51,7 +46,9 @@ impl Default for ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// Adds registry members, each as `http://HOST:PORT` or `HOST:PORT`. They are tried in this order.
+    /// Adds registry members, each as `HOST:PORT` or a URL. They are tried in this order.
+    ///
+    /// If one is `https://`, all connections use TLS. Without a pin or a CA file, the system's roots are trusted.
     #[must_use]
     pub fn endpoints<E: Into<String>>(mut self, endpoints: impl IntoIterator<Item = E>) -> Self {
         self.endpoints.extend(endpoints.into_iter().map(Into::into));
@@ -59,10 +56,46 @@ impl ClientBuilder {
     }
 
     /// Sets the token that authenticates the client. A watch sends it also to the leader that a member
-    /// redirects to.
+    /// redirects to. A pinned token (`kenger1.PIN.SECRET`) switches TLS on.
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.token = Some(token.into());
+        self.credentials.token = Some(token.into());
+        self
+    }
+
+    /// Reads the token from a file, also when the file changes.
+    #[must_use]
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.credentials.token_file = Some(path.into());
+        self
+    }
+
+    /// Uses TLS, and trusts the CAs with these pins instead of the one that the token names.
+    #[must_use]
+    pub fn pins(mut self, pins: impl IntoIterator<Item = Pin>) -> Self {
+        self.credentials.pins.extend(pins);
+        self
+    }
+
+    /// Reads the [`pins`](Self::pins) from a file, also when the file changes.
+    #[must_use]
+    pub fn pin_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.credentials.pin_file = Some(path.into());
+        self
+    }
+
+    /// Uses TLS, and trusts the CAs in a PEM file instead of the one that the token names. A member's certificate
+    /// must name the host of its endpoint.
+    #[must_use]
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.credentials.ca_file = Some(path.into());
+        self
+    }
+
+    /// Replaces the token, the pins and the CA file.
+    #[must_use]
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = credentials;
         self
     }
 
@@ -89,7 +122,7 @@ impl ClientBuilder {
     }
 
     /// Replaces TCP connections, for tests in a simulated network. The transport must limit the time for
-    /// connecting itself.
+    /// connecting itself, and pins and CA files have no effect on it.
     #[must_use]
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.transport = Some(transport);
@@ -99,52 +132,28 @@ impl ClientBuilder {
     /// Builds the client, which connects when it is first used.
     ///
     /// # Errors
-    /// [`Error::Config`] if there is no endpoint, an endpoint is invalid, or the token cannot be sent in a
-    /// header.
+    /// [`Error::Config`] if there is no endpoint, or an endpoint, the token or a file is invalid.
     pub fn build(self) -> Result<Client, Error> {
         let endpoints =
             self.endpoints.iter().map(|text| text.parse::<Endpoint>()).collect::<Result<Vec<_>, Invalid>>();
-        let mut endpoints = endpoints.map_err(|Invalid(why)| Error::Config(why))?;
-        let mut seen = std::collections::HashSet::new();
-        endpoints.retain(|endpoint| seen.insert(endpoint.clone()));
+        let endpoints = endpoints.map_err(|Invalid(why)| Error::Config(why))?;
         if endpoints.is_empty() {
             return Err(Error::Config(
                 "at least one endpoint like http://192.0.2.1:5000 is needed".to_owned(),
             ));
         }
-        let resolver = Resolver::default();
-        let http = reqwest::Client::builder()
-            .no_proxy()
-            .dns_resolver(resolver.clone())
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(self.connect_timeout)
-            .pool_idle_timeout(POOL_IDLE_TIMEOUT)
-            .pool_max_idle_per_host(POOL_MAX_IDLE)
-            .user_agent(concat!("kenger-sdk-rust/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|error| {
-                Error::Config(format!("the HTTP client cannot be created: {}", root_cause(&error)))
-            })?;
-        let transport =
-            self.transport.map_or_else(|| AnyTransport::Tcp(http.clone(), resolver), AnyTransport::Custom);
-        let inner = Inner {
-            http,
-            transport,
-            endpoints,
-            preferred: AtomicUsize::new(0),
-            authorization: self.token.as_deref().map(authorization).transpose()?,
-            timeout: self.timeout,
-        };
+
+        let is_https = endpoints.iter().any(Endpoint::is_https);
+        let options = PoolOptions { connect_timeout: self.connect_timeout, is_https };
+        let transport = AnyTransport::new(&self.credentials, options, self.transport)
+            .map_err(|Invalid(why)| Error::Config(why))?;
+
+        let mut seen = std::collections::HashSet::new();
+        let endpoints = endpoints.into_iter().map(|endpoint| endpoint.with_https(transport.uses_tls()));
+        let endpoints = endpoints.filter(|endpoint| seen.insert(endpoint.clone())).collect();
+        let inner = Inner { transport, endpoints, preferred: AtomicUsize::new(0), timeout: self.timeout };
         Ok(Client { inner: Arc::new(inner), attempt_timeout: self.attempt_timeout, retries_soon: false })
     }
-}
-
-fn authorization(token: &str) -> Result<HeaderValue, Error> {
-    let token = parse::token(token).map_err(|Invalid(why)| Error::Config(why))?;
-    let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-        .map_err(|_| Error::Config("the token cannot stand in a header".to_owned()))?;
-    value.set_sensitive(true);
-    Ok(value)
 }
 
 impl fmt::Debug for ClientBuilder {

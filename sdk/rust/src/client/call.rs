@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::Method;
+use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use kenger_types::Revision;
 use kenger_types::api::Envelope;
-use reqwest::Method;
-use reqwest::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::answer::{AttemptError, RawAnswer, check_response};
+use super::failures::Failures;
 use super::{Answer, Client, Consistency};
-use crate::transport::{AnyTransport, TransportError, TransportResponse};
+use crate::transport::{AnyTransport, RequestBuilder, SendError, TransportResponse};
 use crate::{Endpoint, EndpointError, Error};
 
 /// The size limit of a response in bytes.
@@ -121,16 +122,15 @@ impl Client {
     pub(super) async fn send(&self, call: &Call) -> Result<(Endpoint, RawAnswer), CallError> {
         let deadline = Instant::now() + self.inner.timeout + call.wait;
         let mut order = self.order();
-        let mut failures = Vec::new();
+        let mut failures = Failures::default();
         let mut unknown: Option<EndpointError> = None;
-        let mut unexpected = 0;
         while let Some(&next) = order.first() {
             let index = match call.repeat {
                 Repeat::Read | Repeat::Idempotent => next,
                 Repeat::Never => match self.first_to_answer(&order, deadline).await {
                     Ok(index) => index,
                     Err(unreachable) => {
-                        failures.extend(unreachable);
+                        failures.append(unreachable);
                         break;
                     }
                 },
@@ -141,40 +141,37 @@ impl Client {
             if left.is_zero() {
                 break;
             }
-            let failure = |code, reason| EndpointError { endpoint: endpoint.clone(), code, reason };
             let answer = self.attempt(endpoint, call, left, order.is_empty()).await;
             match answer.and_then(RawAnswer::require_json) {
                 Ok(raw) => {
                     self.prefer(index);
                     return Ok((endpoint.clone(), raw));
                 }
-                Err(AttemptError::NotDone(code, reason)) => {
-                    self.avoid(index);
-                    failures.push(failure(code, reason));
-                }
                 Err(AttemptError::Unknown(code, reason)) => {
                     self.avoid(index);
-                    let failed = failure(code, reason);
+                    let failed = EndpointError { endpoint: endpoint.clone(), code, reason: reason.clone() };
                     match call.repeat {
                         Repeat::Read => {}
-                        Repeat::Idempotent => unknown = Some(failed.clone()),
+                        Repeat::Idempotent => unknown = Some(failed),
                         Repeat::Never => {
                             let error = Error::OutcomeUnknown { failure: failed, repeatable: false };
                             return Err(CallError { error, after_unknown: true });
                         }
                     }
-                    failures.push(failed);
+                    failures.push(endpoint, AttemptError::Unknown(code, reason));
                 }
                 Err(AttemptError::Refused(error)) => {
                     self.prefer(index);
                     let error = Error::Refused { endpoint: endpoint.clone(), error };
                     return Err(CallError { error, after_unknown: unknown.is_some() });
                 }
-                Err(AttemptError::Unexpected(reason)) => {
-                    // Perhaps another program uses the address now.
+                Err(
+                    error @ (AttemptError::NotDone(..)
+                    | AttemptError::Untrusted(_)
+                    | AttemptError::Unexpected(_)),
+                ) => {
                     self.avoid(index);
-                    failures.push(failure(None, reason));
-                    unexpected += 1;
+                    failures.push(endpoint, error);
                 }
             }
             tracing::debug!(%endpoint, path = call.path, "call failed, trying the next endpoint");
@@ -183,7 +180,7 @@ impl Client {
             Some(failure) => {
                 CallError { error: Error::OutcomeUnknown { failure, repeatable: true }, after_unknown: true }
             }
-            None => CallError { error: unavailable(failures, unexpected), after_unknown: false },
+            None => CallError { error: failures.into_error(), after_unknown: false },
         })
     }
 
@@ -193,6 +190,9 @@ impl Client {
         self.exchange(&endpoint, call, self.inner.timeout).await.map_err(|error| match error {
             AttemptError::NotDone(code, reason) | AttemptError::Unknown(code, reason) => {
                 Error::Unavailable { failures: vec![EndpointError { endpoint, code, reason }] }
+            }
+            AttemptError::Untrusted(reason) => {
+                Error::Untrusted { failures: vec![EndpointError { endpoint, code: None, reason }] }
             }
             AttemptError::Refused(error) => Error::Refused { endpoint, error },
             AttemptError::Unexpected(reason) => Error::Unexpected { endpoint, reason },
@@ -229,7 +229,7 @@ impl Client {
         call: &Call,
         timeout: Duration,
     ) -> Result<RawAnswer, AttemptError> {
-        let mut request = self.request(call.method.clone(), endpoint, call.path).query(&call.query);
+        let mut request = RequestBuilder::new(call.method.clone(), endpoint, call.path).query(&call.query);
         if let Some((name, value)) = &call.header {
             request = request.header(name, value);
         }
@@ -238,53 +238,22 @@ impl Client {
         }
         match tokio::time::timeout(timeout, exchange(self.transport(), request)).await {
             Ok(Ok(raw)) => check_response(raw.status, &raw.body).map(|()| raw),
-            Ok(Err(ExchangeError::Transport(TransportError::NotConnected(reason)))) => {
-                Err(AttemptError::NotDone(None, reason))
-            }
-            Ok(Err(ExchangeError::Transport(TransportError::Lost(reason)))) => {
-                Err(AttemptError::Unknown(None, reason))
-            }
-            Ok(Err(ExchangeError::TooLarge)) => Err(AttemptError::Unknown(
-                None,
-                format!("the answer is larger than {RESPONSE_MAX_BYTES} bytes"),
-            )),
+            Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(AttemptError::Unknown(None, format!("no answer within {timeout:.0?}"))),
         }
-    }
-}
-
-/// Returns the error if no endpoint has carried out the call. If `unexpected` shows that none is a member, trying again is
-/// of no use.
-fn unavailable(mut failures: Vec<EndpointError>, unexpected: usize) -> Error {
-    match failures.pop() {
-        Some(EndpointError { endpoint, reason, .. }) if unexpected > failures.len() => {
-            Error::Unexpected { endpoint, reason }
-        }
-        last => Error::Unavailable { failures: failures.into_iter().chain(last).collect() },
-    }
-}
-
-pub(super) enum ExchangeError {
-    Transport(TransportError),
-    TooLarge,
-}
-
-impl From<TransportError> for ExchangeError {
-    fn from(error: TransportError) -> Self {
-        ExchangeError::Transport(error)
     }
 }
 
 /// Sends a request and reads the whole response.
 pub(super) async fn exchange(
     transport: &AnyTransport,
-    request: reqwest::RequestBuilder,
-) -> Result<RawAnswer, ExchangeError> {
+    request: RequestBuilder,
+) -> Result<RawAnswer, SendError> {
     let TransportResponse { status, headers, body: mut chunks } = transport.send(request).await?;
     let mut body = Vec::new();
     while let Some(chunk) = chunks.next().await? {
         if body.len() + chunk.len() > RESPONSE_MAX_BYTES {
-            return Err(ExchangeError::TooLarge);
+            return Err(SendError::Lost(format!("the answer is larger than {RESPONSE_MAX_BYTES} bytes")));
         }
         body.extend_from_slice(&chunk);
     }

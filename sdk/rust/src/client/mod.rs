@@ -6,6 +6,7 @@ mod builder;
 mod call;
 mod cluster;
 mod config;
+mod failures;
 mod gateway;
 mod namespaces;
 mod nodes;
@@ -14,12 +15,12 @@ mod resources;
 mod rollouts;
 mod sync;
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use std::{fmt, io};
 
-use reqwest::header::HeaderValue;
+use http::header::HeaderValue;
 
 pub(crate) use answer::{AttemptError, check_response};
 pub use backup::BackupDownload;
@@ -32,7 +33,7 @@ pub use resources::ResourceQuery;
 pub use sync::{SyncAnswer, SyncQuery};
 
 use crate::Endpoint;
-use crate::transport::AnyTransport;
+use crate::transport::{AnyTransport, Connection};
 
 /// A client of the registry. It knows several members and starts each call with the member that answered
 /// last.
@@ -48,13 +49,10 @@ pub struct Client {
 }
 
 struct Inner {
-    /// Builds requests; also sends them, unless there is a custom transport.
-    http: reqwest::Client,
     transport: AnyTransport,
     endpoints: Vec<Endpoint>,
     /// The index of the endpoint that the next call tries first.
     preferred: AtomicUsize,
-    authorization: Option<HeaderValue>,
     timeout: Duration,
 }
 
@@ -77,6 +75,24 @@ impl Client {
     /// Returns the endpoint that the next call tries first.
     pub fn preferred(&self) -> &Endpoint {
         &self.inner.endpoints[self.preferred_index()]
+    }
+
+    /// Returns true if connections use TLS. Once true, it stays true.
+    pub fn uses_tls(&self) -> bool {
+        self.transport().uses_tls()
+    }
+
+    /// Opens a connection that is verified like the client's own, for a caller that writes requests itself.
+    ///
+    /// # Errors
+    /// The member cannot be reached or verified.
+    pub async fn connect(&self, endpoint: &Endpoint) -> io::Result<Connection> {
+        self.transport().connect(endpoint).await
+    }
+
+    /// Returns the `Authorization` header for requests on a [`Connection`].
+    pub fn authorization(&self) -> Option<HeaderValue> {
+        self.transport().authorization()
     }
 
     /// Returns a client that gives up earlier on each endpoint, for a caller that retries soon. Calls that
@@ -109,20 +125,6 @@ impl Client {
     /// whole time of the next call, too.
     fn avoid(&self, index: usize) {
         self.prefer((index + 1) % self.inner.endpoints.len());
-    }
-
-    /// Starts a request with the client's token.
-    pub(crate) fn request(
-        &self,
-        method: reqwest::Method,
-        endpoint: &Endpoint,
-        path: &str,
-    ) -> reqwest::RequestBuilder {
-        let request = self.inner.http.request(method, endpoint.url(path));
-        match &self.inner.authorization {
-            Some(value) => request.header(reqwest::header::AUTHORIZATION, value.clone()),
-            None => request,
-        }
     }
 }
 

@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use http::Method;
 use kenger_types::api::path;
-use reqwest::Method;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Client;
-use super::call::{ExchangeError, exchange};
-use crate::{Endpoint, EndpointError, Error};
+use super::answer::AttemptError;
+use super::call::exchange;
+use super::failures::Failures;
+use crate::transport::{RequestBuilder, SendError};
+use crate::{Endpoint, Error};
 
 /// If an endpoint has not answered a call for this time, the client probes it.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
@@ -25,10 +28,10 @@ impl Client {
     /// which waits longer for an endpoint that hangs than calls do.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if no endpoint answers within two seconds.
+    /// [`Error::Unavailable`] if no endpoint answers within two seconds, or [`Error::Untrusted`].
     pub async fn prefer_responsive(&self) -> Result<(), Error> {
         let index = self.first_to_answer(&self.order(), Instant::now() + SEARCH_TIMEOUT).await;
-        self.prefer(index.map_err(|failures| Error::Unavailable { failures })?);
+        self.prefer(index.map_err(Failures::into_error)?);
         Ok(())
     }
 
@@ -38,17 +41,18 @@ impl Client {
         &self,
         order: &[usize],
         deadline: Instant,
-    ) -> Result<usize, Vec<EndpointError>> {
+    ) -> Result<usize, Failures> {
         let probe = |index: usize| async move {
             let endpoint = &self.inner.endpoints[index];
-            let reason = match timeout_at(deadline, self.probe(endpoint)).await {
-                Ok(Ok(())) => return Ok(index),
-                Ok(Err(reason)) => reason,
-                Err(_) => "no answer".to_owned(),
-            };
-            Err(EndpointError { endpoint: endpoint.clone(), code: None, reason })
+            match timeout_at(deadline, self.probe(endpoint)).await {
+                Ok(Ok(())) => Ok(index),
+                Ok(Err(error)) => Err((endpoint, error.into())),
+                Err(_) => Err((endpoint, AttemptError::NotDone(None, "no answer".to_owned()))),
+            }
         };
-        let (mut order, mut probes, mut failures) = (order.iter(), FuturesUnordered::new(), Vec::new());
+        let mut order = order.iter();
+        let mut probes = FuturesUnordered::new();
+        let mut failures = Failures::default();
         loop {
             match order.next() {
                 Some(&index) => probes.push(probe(index)),
@@ -58,7 +62,7 @@ impl Client {
             tokio::select! {
                 Some(probed) = probes.next() => match probed {
                     Ok(index) => return Ok(index),
-                    Err(failure) => failures.push(failure),
+                    Err((endpoint, error)) => failures.push(endpoint, error),
                 },
                 () = sleep(PROBE_TIMEOUT), if order.len() > 0 => {}
             }
@@ -74,11 +78,7 @@ impl Client {
     }
 
     /// Waits for any answer. The error is the reason why there is none.
-    async fn probe(&self, endpoint: &Endpoint) -> Result<(), String> {
-        let request = self.request(Method::GET, endpoint, path::HEALTHZ);
-        match exchange(self.transport(), request).await {
-            Ok(_) | Err(ExchangeError::TooLarge) => Ok(()),
-            Err(ExchangeError::Transport(error)) => Err(error.into_reason()),
-        }
+    async fn probe(&self, endpoint: &Endpoint) -> Result<(), SendError> {
+        exchange(self.transport(), RequestBuilder::new(Method::GET, endpoint, path::HEALTHZ)).await.map(drop)
     }
 }

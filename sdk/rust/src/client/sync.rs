@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use http::StatusCode;
+use http::header::{HeaderValue, IF_NONE_MATCH};
 use kenger_types::api::path;
 use kenger_types::{NamespaceName, Revision, SyncEnvelope};
-use reqwest::StatusCode;
-use reqwest::header::{HeaderValue, IF_NONE_MATCH};
 
 use super::call::{Call, parse};
 use super::{Client, Consistency};

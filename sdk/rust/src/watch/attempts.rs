@@ -97,6 +97,7 @@ impl Attempts {
 
     /// Handles a redirect to the leader. Returns false after too many redirects in one round.
     pub(super) fn redirected(&mut self, leader: Endpoint) -> bool {
+        let leader = self.with_scheme(leader);
         self.leader = Some(leader.clone());
         if self.unreachable.as_ref() == Some(&leader) {
             return true;
@@ -126,7 +127,12 @@ impl Attempts {
 
     /// Remembers the leader that a member reported, if its address is valid.
     pub(super) fn set_leader(&mut self, leader: Option<&MemberAddress>) {
-        self.leader = leader.and_then(|leader| leader.api.parse().ok());
+        self.leader = leader.and_then(|leader| leader.api.parse().ok()).map(|api| self.with_scheme(api));
+    }
+
+    /// Gives an address that a member has named the client's scheme, so that it equals a configured endpoint.
+    fn with_scheme(&self, endpoint: Endpoint) -> Endpoint {
+        endpoint.with_https(self.endpoints.iter().any(Endpoint::is_https))
     }
 
     /// One attempt for each endpoint.

@@ -73,7 +73,7 @@ pub(super) fn search(
 ) -> Search {
     Box::pin(async move {
         while let Some(attempt) = attempts.next() {
-            let request = request.build(&client, &attempt, cluster, after);
+            let request = request.build(&attempt, cluster, after);
             match stream::open(client.transport().clone(), request).await {
                 Ok(mut stream) => match stream.next().await {
                     Ok(first) if follows(cluster, &first) => {

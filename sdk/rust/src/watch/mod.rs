@@ -221,7 +221,7 @@ impl Watch {
             None => State::WaitingUntil(Instant::now() + self.backoff.next()),
             Some(attempt) => {
                 let (cluster, after) = (self.cursor.cluster(), self.cursor.revision());
-                let request = self.request.build(&self.client, &attempt, cluster, after);
+                let request = self.request.build(&attempt, cluster, after);
                 State::Connecting(attempt, Box::pin(stream::open(self.client.transport().clone(), request)))
             }
         };

@@ -3,22 +3,22 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, LOCATION};
+use http::{Method, StatusCode};
 use kenger_types::api::{header, path};
 use kenger_types::feed::{
     BookmarkEvent, BookmarkExtension, ChangeEvent, EventName, FeedExtension, LeaderEvent, SnapshotEvent,
 };
 use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
-use reqwest::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, LOCATION};
-use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::attempts::Attempt;
 use super::event::DisconnectReason;
+use crate::Endpoint;
 use crate::client::{AttemptError, check_response};
 use crate::sse::{Parser, SseEvent, TooLarge};
-use crate::transport::{AnyTransport, TransportError, TransportResponse};
-use crate::{Client, Endpoint};
+use crate::transport::{AnyTransport, RequestBuilder, SendError, TransportResponse};
 
 /// The time limit for the head of the response. A member without a leader holds it back for three seconds.
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,12 +67,11 @@ impl Request {
     /// Builds the request of one attempt. The feed continues after the revision `after` of `cluster`.
     pub(super) fn build(
         &self,
-        client: &Client,
         attempt: &Attempt,
         cluster: Option<ClusterId>,
         after: Option<Revision>,
-    ) -> reqwest::RequestBuilder {
-        let mut request = client.request(Method::GET, &attempt.endpoint, self.path).query(&self.query);
+    ) -> RequestBuilder {
+        let mut request = RequestBuilder::new(Method::GET, &attempt.endpoint, self.path).query(&self.query);
         if attempt.from_leader {
             request = request.query(&[("from", "leader")]);
         }
@@ -107,13 +106,10 @@ pub(super) enum OpenError {
 }
 
 /// Opens a stream.
-pub(super) async fn open(
-    transport: AnyTransport,
-    request: reqwest::RequestBuilder,
-) -> Result<Stream, OpenError> {
-    let connection = |error: TransportError| match error {
-        TransportError::NotConnected(reason) => OpenError::NotConnected(reason),
-        TransportError::Lost(reason) => OpenError::Other(DisconnectReason::Connection(reason)),
+pub(super) async fn open(transport: AnyTransport, request: RequestBuilder) -> Result<Stream, OpenError> {
+    let connection = |error: SendError| match error {
+        SendError::NotConnected(reason) | SendError::Untrusted(reason) => OpenError::NotConnected(reason),
+        SendError::Lost(reason) => OpenError::Other(DisconnectReason::Connection(reason)),
     };
     let late = || OpenError::NotConnected(format!("no answer within {HEADERS_TIMEOUT:?}"));
     let response =
@@ -138,7 +134,9 @@ pub(super) async fn open(
         Err(AttemptError::NotDone(_, reason) | AttemptError::Unknown(_, reason)) => {
             DisconnectReason::Unavailable(reason)
         }
-        Err(AttemptError::Unexpected(reason)) => DisconnectReason::Unexpected(reason),
+        Err(AttemptError::Unexpected(reason) | AttemptError::Untrusted(reason)) => {
+            DisconnectReason::Unexpected(reason)
+        }
     }))
 }
 

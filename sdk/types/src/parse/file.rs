@@ -57,6 +57,13 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Invalid> {
     }
 }
 
+/// Normalizes PEM text (RFC 7468) for a strict parser. It removes indentation, and what concatenating files leaves
+/// behind: byte order marks, and two boundaries on one line.
+pub fn pem(text: &str) -> String {
+    let text = text.replace(BYTE_ORDER_MARK, "").replace("----------BEGIN", "-----\n-----BEGIN");
+    text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect()
+}
+
 fn decode_utf16(bytes: &[u8], code_unit: fn([u8; 2]) -> u16) -> Result<String, Invalid> {
     let (units, remainder) = bytes.as_chunks();
     match char::decode_utf16(units.iter().copied().map(code_unit)).collect() {

@@ -1,0 +1,43 @@
+//! Turns the failed attempts of a call into one error.
+
+use super::answer::AttemptError;
+use crate::{Endpoint, EndpointError, Error};
+
+/// The attempts that did not carry out a call.
+#[derive(Default)]
+pub(super) struct Failures(Vec<(Endpoint, AttemptError)>);
+
+impl Failures {
+    pub(super) fn push(&mut self, endpoint: &Endpoint, error: AttemptError) {
+        self.0.push((endpoint.clone(), error));
+    }
+
+    pub(super) fn append(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    /// The error is retryable, unless all endpoints have the same lasting problem.
+    pub(super) fn into_error(self) -> Error {
+        let all = |is: fn(&AttemptError) -> bool| self.0.iter().all(|(_, error)| is(error));
+        let is_untrusted = all(|error| matches!(error, AttemptError::Untrusted(_)));
+        let is_unexpected = all(|error| matches!(error, AttemptError::Unexpected(_)));
+
+        let failures: Vec<_> = self.0.into_iter().map(describe).collect();
+        match failures.last().cloned() {
+            Some(_) if is_untrusted => Error::Untrusted { failures },
+            Some(EndpointError { endpoint, reason, .. }) if is_unexpected => {
+                Error::Unexpected { endpoint, reason }
+            }
+            _ => Error::Unavailable { failures },
+        }
+    }
+}
+
+fn describe((endpoint, error): (Endpoint, AttemptError)) -> EndpointError {
+    let (code, reason) = match error {
+        AttemptError::Refused(error) => (Some(error.error), error.message),
+        AttemptError::NotDone(code, reason) | AttemptError::Unknown(code, reason) => (code, reason),
+        AttemptError::Untrusted(reason) | AttemptError::Unexpected(reason) => (None, reason),
+    };
+    EndpointError { endpoint, code, reason }
+}
