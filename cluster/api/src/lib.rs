@@ -1,20 +1,22 @@
 //! The HTTP API of a registry member.
 //!
-//! `server` accepts connections, `routes` lists every path, and `admission` checks a request (host, token,
-//! limits) before its handler runs. A handler parses the request, calls the
-//! [`Member`](kenger_cluster::Member) and renders the result. Only `error` chooses HTTP statuses.
+//! `server` accepts connections, `routes` declares every endpoint, and `admission` checks a request (host, token,
+//! limits). `endpoint` then parses it, calls one of the `operations` and renders the result. Operations authorize,
+//! validate and call the [`Member`](kenger_cluster::Member), whatever the protocol. Only `error` chooses HTTP statuses.
 //!
 //! Modules import each other in one direction: `token`, `fold`, `figures` ← `error` ← `access`, `wire` ← `registration`,
-//! `metrics` ← `api` ← `admission`, `handlers` ← `page` ← `routes` ← `server`.
+//! `metrics` ← `api` ← `admission`, `operations` ← `endpoint` ← `handlers`, `page` ← `routes` ← `server`.
 
 mod access;
 mod admission;
 mod api;
+mod endpoint;
 mod error;
 mod figures;
 mod fold;
 mod handlers;
 mod metrics;
+mod operations;
 mod page;
 mod registration;
 mod routes;
@@ -25,4 +27,5 @@ mod wire;
 pub use api::{Api, ApiConfig};
 pub use metrics::WebhookMetrics;
 pub use registration::{HostPattern, RegistrationLimits};
+pub use routes::endpoints;
 pub use server::{Listener, serve};

@@ -1,91 +1,103 @@
-//! Every path of the API: its method, the role that it needs, and the limit that it counts against.
+//! Every endpoint, declared once. The router, the role check and `/openapi.json` follow from this table.
+
+use std::sync::LazyLock;
 
 use axum::Router;
 use axum::handler::Handler as _;
 use axum::http::{Method, Uri};
 use axum::middleware::{from_fn, from_fn_with_state};
-use axum::routing::{MethodRouter, get, post};
 use kenger_types::ErrorCode;
 use kenger_types::api::path;
 
-use crate::access::RequestKind;
-use crate::admission::{self, Access, Admission};
+use crate::access::Access;
+use crate::access::RequestKind::{Heartbeat, Poll, Probe, Read, Write};
+use crate::admission::{self, Admission};
 use crate::api::Api;
+use crate::endpoint::openapi::Document;
+use crate::endpoint::{Endpoint, Ignored, get, post, undocumented};
 use crate::error::HttpError;
-use crate::handlers::{
-    backup, cluster, config, email, gateway, heartbeat, namespace, node, rollout, split, sync, watch,
-};
+use crate::handlers::{backup, email, heartbeat, probe, sync, watch};
+use crate::operations::{self, Authorized, cluster, config, gateway, namespace, node, role, rollout, split};
 use crate::page;
 use crate::token::Role;
 
-type Handler = fn() -> MethodRouter<Api>;
+const VIEWER: Access = Access::Role(Role::Read);
 
-const READ: Access = Access::Role(Role::Read);
-const REGISTER: Access = Access::Role(Role::Register);
-const GATEWAY: Access = Access::Role(Role::Gateway);
-const ADMIN: Access = Access::Role(Role::Admin);
-const CONFIG: Access = Access::Config;
+/// A line has the path, the limit that requests count against, the operation and a summary. The role and the types of
+/// request and response are those in the operation's signature.
+fn table() -> Vec<Endpoint> {
+    vec![
+        get(path::NAMESPACE_LIST, Read, namespace::list, "List namespaces"),
+        post(path::NAMESPACE_ADD, Write, namespace::add, "Create a namespace"),
+        post(path::NAMESPACE_UPDATE, Write, namespace::update, "Change or rename a namespace"),
+        post(path::NAMESPACE_DELETE, Write, namespace::delete, "Delete a namespace and its nodes"),
+        get(path::NODE_LIST, Read, node::list, "List nodes"),
+        post(path::NODE_REGISTER, Write, node::register, "Register a node"),
+        post(path::NODE_DEREGISTER, Write, node::deregister, "Deregister a node"),
+        post(path::NODE_DRAIN, Poll, node::drain, "Drain a node"),
+        post(path::NODE_WEIGHT, Write, node::weight, "Override the weight of a node"),
+        post(path::NODE_UPDATE, Write, node::update, "Change a node"),
+        post(path::NODE_DELETE, Write, node::delete, "Delete a node"),
+        post(path::SPLIT_SET, Write, split::set, "Split traffic among versions"),
+        post(path::SPLIT_CLEAR, Write, split::clear, "Remove a split"),
+        get(path::ROLLOUT_LIST, Read, rollout::list, "List rollouts"),
+        post(path::ROLLOUT_START, Write, rollout::start, "Start a rollout"),
+        post(path::ROLLOUT_PAUSE, Write, rollout::pause, "Pause a rollout"),
+        post(path::ROLLOUT_RESUME, Write, rollout::resume, "Resume a rollout"),
+        post(path::ROLLOUT_PROMOTE, Write, rollout::promote, "Advance a rollout"),
+        post(path::ROLLOUT_ABORT, Write, rollout::abort, "Roll back a rollout"),
+        post(path::HEARTBEAT, Heartbeat, heartbeat::renew, "Renew the leases of one or many nodes"),
+        get(path::SYNC, Poll, sync::poll, "Poll the nodes that receive traffic"),
+        get(path::WATCH, Read, watch::watch, "Follow the change feed"),
+        post(path::GATEWAY_REPORT, Heartbeat, gateway::report, "Report the state of a gateway"),
+        get(path::GATEWAY_LIST, Read, gateway::list, "List gateways"),
+        get(path::GATEWAY_WAIT, Poll, gateway::wait, "Wait until gateways have applied a revision"),
+        post(path::GATEWAY_FORGET, Write, gateway::forget, "Forget a dead gateway"),
+        get(path::CLUSTER_STATUS, Read, cluster::status, "Get the status of all members"),
+        post(path::CLUSTER_REPLACES, Write, cluster::replaces, "Take over the gateways of another cluster"),
+        get(path::BACKUP, Read, backup::download, "Download a backup"),
+        post(path::TRANSFER_LEADER, Write, cluster::transfer_leader, "Transfer leadership"),
+        post(path::MEMBER_ADD, Write, cluster::add_member, "Add a member"),
+        post(path::MEMBER_PROMOTE, Write, cluster::promote_member, "Make a learner a voter"),
+        post(path::MEMBER_REMOVE, Write, cluster::remove_member, "Remove a member"),
+        post(path::MEMBER_REPLACE, Write, cluster::replace_member, "Replace a member that lost its data"),
+        get(path::CONFIG_LIST, Read, config::list, "List configuration entries"),
+        get(path::CONFIG_SEARCH, Read, config::list, "Search configuration entries by key"),
+        post(path::CONFIG_ADD, Write, config::add, "Add a configuration entry"),
+        post(path::CONFIG_UPDATE, Write, config::update, "Change a configuration entry"),
+        post(path::CONFIG_DELETE, Write, config::delete, "Delete a configuration entry"),
+        get(path::CONFIG_WATCH, Read, watch::watch_config, "Follow configuration changes"),
+        post(path::EMAIL_SEND, Write, email::send, "Not supported: always responds with 501"),
+        get(path::HEALTHZ, Probe, probe::health, "Check liveness"),
+        get(path::READYZ, Probe, probe::ready, "Check readiness"),
+        get(path::METRICS, Probe, probe::metrics, "Get Prometheus metrics"),
+        get(path::OPENAPI, Read, openapi, "Get this document"),
+        undocumented(Method::GET, "/", Access::Open, Probe, page::root),
+        undocumented(Method::GET, "/ui/", VIEWER, Read, page::show),
+        undocumented(Method::GET, "/ui/ns/{name}", VIEWER, Read, page::show),
+        undocumented(Method::GET, "/ui/action", VIEWER, Read, page::action),
+        undocumented(Method::POST, "/ui/login", VIEWER, Write, page::login),
+        undocumented(Method::POST, "/ui/logout", Access::Open, Read, page::logout),
+        undocumented(Method::GET, "/ui/page.js", Access::Open, Read, page::script),
+        undocumented(Method::GET, "/ui/page.css", Access::Open, Read, page::style),
+    ]
+}
 
-static ROUTES: [(&str, Access, RequestKind, Handler); 52] = [
-    (path::NAMESPACE_LIST, READ, RequestKind::Read, || get(namespace::list)),
-    (path::NAMESPACE_ADD, ADMIN, RequestKind::Write, || post(namespace::add)),
-    (path::NAMESPACE_UPDATE, ADMIN, RequestKind::Write, || post(namespace::update)),
-    (path::NAMESPACE_DELETE, ADMIN, RequestKind::Write, || post(namespace::delete)),
-    (path::NODE_LIST, READ, RequestKind::Read, || get(node::list)),
-    (path::NODE_REGISTER, REGISTER, RequestKind::Write, || post(node::register)),
-    (path::NODE_DEREGISTER, REGISTER, RequestKind::Write, || post(node::deregister)),
-    (path::NODE_DRAIN, REGISTER, RequestKind::Poll, || post(node::drain)),
-    (path::NODE_WEIGHT, ADMIN, RequestKind::Write, || post(node::weight)),
-    (path::NODE_UPDATE, ADMIN, RequestKind::Write, || post(node::update)),
-    (path::NODE_DELETE, ADMIN, RequestKind::Write, || post(node::delete)),
-    (path::SPLIT_SET, ADMIN, RequestKind::Write, || post(split::set)),
-    (path::SPLIT_CLEAR, ADMIN, RequestKind::Write, || post(split::clear)),
-    (path::ROLLOUT_LIST, READ, RequestKind::Read, || get(rollout::list)),
-    (path::ROLLOUT_START, ADMIN, RequestKind::Write, || post(rollout::start)),
-    (path::ROLLOUT_PAUSE, ADMIN, RequestKind::Write, || post(rollout::pause)),
-    (path::ROLLOUT_RESUME, ADMIN, RequestKind::Write, || post(rollout::resume)),
-    (path::ROLLOUT_PROMOTE, ADMIN, RequestKind::Write, || post(rollout::promote)),
-    (path::ROLLOUT_ABORT, ADMIN, RequestKind::Write, || post(rollout::abort)),
-    (path::HEARTBEAT, REGISTER, RequestKind::Heartbeat, || post(heartbeat::heartbeat)),
-    (path::SYNC, READ, RequestKind::Poll, || get(sync::sync)),
-    (path::WATCH, READ, RequestKind::Read, || get(watch::watch)),
-    (path::GATEWAY_REPORT, GATEWAY, RequestKind::Heartbeat, || post(gateway::report)),
-    (path::GATEWAY_LIST, READ, RequestKind::Read, || get(gateway::list)),
-    (path::GATEWAY_WAIT, READ, RequestKind::Poll, || get(gateway::wait)),
-    (path::GATEWAY_FORGET, ADMIN, RequestKind::Write, || post(gateway::forget)),
-    (path::CLUSTER_STATUS, READ, RequestKind::Read, || get(cluster::status)),
-    (path::CLUSTER_REPLACES, ADMIN, RequestKind::Write, || post(cluster::replaces)),
-    (path::BACKUP, ADMIN, RequestKind::Read, || get(backup::backup)),
-    (path::TRANSFER_LEADER, ADMIN, RequestKind::Write, || post(cluster::transfer_leader)),
-    (path::MEMBER_ADD, ADMIN, RequestKind::Write, || post(cluster::add_member)),
-    (path::MEMBER_PROMOTE, ADMIN, RequestKind::Write, || post(cluster::promote_member)),
-    (path::MEMBER_REMOVE, ADMIN, RequestKind::Write, || post(cluster::remove_member)),
-    (path::MEMBER_REPLACE, ADMIN, RequestKind::Write, || post(cluster::replace_member)),
-    (path::CONFIG_LIST, CONFIG, RequestKind::Read, || get(config::list)),
-    (path::CONFIG_SEARCH, CONFIG, RequestKind::Read, || get(config::list)),
-    (path::CONFIG_ADD, CONFIG, RequestKind::Write, || post(config::add)),
-    (path::CONFIG_UPDATE, CONFIG, RequestKind::Write, || post(config::update)),
-    (path::CONFIG_DELETE, CONFIG, RequestKind::Write, || post(config::delete)),
-    (path::CONFIG_WATCH, CONFIG, RequestKind::Read, || get(watch::watch_config)),
-    (path::EMAIL_SEND, READ, RequestKind::Write, || post(email::send)),
-    (path::HEALTHZ, Access::Open, RequestKind::Probe, || get(cluster::health)),
-    (path::READYZ, Access::Open, RequestKind::Probe, || get(cluster::ready)),
-    (path::METRICS, Access::Metrics, RequestKind::Probe, || get(cluster::metrics)),
-    ("/", Access::Open, RequestKind::Probe, || get(page::root)),
-    ("/ui/", READ, RequestKind::Read, || get(page::show)),
-    ("/ui/ns/{name}", READ, RequestKind::Read, || get(page::show)),
-    ("/ui/action", READ, RequestKind::Read, || get(page::action)),
-    ("/ui/login", READ, RequestKind::Write, || post(page::login)),
-    ("/ui/logout", Access::Open, RequestKind::Read, || post(page::logout)),
-    ("/ui/page.js", Access::Open, RequestKind::Read, || get(page::script)),
-    ("/ui/page.css", Access::Open, RequestKind::Read, || get(page::style)),
-];
+/// Returns the method and path of every endpoint, including those of the dashboard.
+pub fn endpoints() -> impl Iterator<Item = (Method, &'static str)> {
+    table().into_iter().map(|endpoint| (endpoint.method, endpoint.path))
+}
+
+async fn openapi(_: &Api, _: &Authorized<role::Anyone>, _: Ignored) -> operations::Result<Document> {
+    static DOCUMENT: LazyLock<Document> = LazyLock::new(|| Document::new(&table()));
+    Ok(DOCUMENT.clone())
+}
 
 pub(crate) fn router(api: Api) -> Router {
     let mut router = Router::new();
-    for (path, access, kind, handler) in &ROUTES {
-        let admission = Admission::new(&api, path, *access, *kind);
-        let handler = handler().fallback(method_not_allowed);
+    for Endpoint { path, access, kind, handler, .. } in table() {
+        let admission = Admission::new(&api, path, access, kind);
+        let handler = handler.fallback(method_not_allowed);
         let route = handler.layer(from_fn_with_state(admission, admission::admit));
         let is_page = path.starts_with(page::ROOT);
         router = router.route(path, if is_page { route.layer(from_fn(page::explain_errors)) } else { route });

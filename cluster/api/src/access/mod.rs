@@ -9,12 +9,14 @@ mod limits;
 mod origin;
 mod quota;
 pub(crate) mod reader;
+mod rule;
 
 pub(crate) use caller::Caller;
 pub(crate) use client::Client;
 pub(crate) use limits::{RequestKind, RequestLimits};
 pub(crate) use origin::Origin;
 pub(crate) use quota::{Quota, Reservation};
+pub(crate) use rule::Access;
 
 #[cfg(test)]
 pub(crate) mod testing {

@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use kenger_types::ErrorCode;
 use tokio::time::Instant;
 
-use crate::access::{Caller, Client, Origin, RequestKind, RequestLimits};
+use crate::access::{Access, Caller, Client, Origin, RequestKind, RequestLimits};
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::metrics::RouteMetrics;
@@ -25,18 +25,6 @@ use crate::token::{Role, Token};
 
 /// Everything below has shorter limits, so a handler that takes longer is stuck.
 const HANDLER_MAX: Duration = Duration::from_secs(30);
-
-/// The callers that may use a path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
-    Open,
-    /// Tokens whose role includes this one.
-    Role(Role),
-    /// Tokens that are valid for the configuration.
-    Config,
-    /// Tokens with the role `read`; open if `metrics_without_token` is set.
-    Metrics,
-}
 
 /// The rules of one path.
 #[derive(Clone)]
@@ -97,6 +85,7 @@ async fn handle(
     let needed = match access {
         Access::Open => None,
         Access::Role(role) => Some(*role),
+        Access::ClusterAdmin => Some(Role::Admin),
         Access::Config => Some(Role::Read),
         Access::Metrics => (!config.metrics_without_token).then_some(Role::Read),
     };

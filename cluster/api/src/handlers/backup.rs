@@ -3,7 +3,6 @@
 use std::fmt::Display;
 
 use axum::body::Body;
-use axum::extract::{RawQuery, State};
 use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::Response;
@@ -11,41 +10,47 @@ use kenger_cluster::backup::Backup;
 use kenger_types::ErrorCode;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
-use crate::access::Caller;
 use crate::api::Api;
+use crate::endpoint::{Description, Reply};
 use crate::error::HttpError;
-use crate::wire::query::Query;
-use crate::wire::response;
+use crate::operations::{At, Authorized, ReadQuery, Result, cluster, role};
 
 /// The member writes this far ahead of the client.
 const BUFFER_BYTES: usize = 256 << 10;
 
-const BINARY: HeaderValue = HeaderValue::from_static("application/octet-stream");
+const BINARY: &str = "application/octet-stream";
 
 /// Streams the whole state as a backup file.
-pub(crate) async fn backup(
-    State(api): State<Api>,
-    caller: Caller,
-    RawQuery(query): RawQuery,
-) -> Result<Response, HttpError> {
-    let query = Query::parse(query.as_deref(), &["consistency"])?;
-    // The state has the hashes of all tokens.
-    caller.check_unscoped()?;
-    let stale = query.is_stale()?;
-    api.prepare_read(stale).await?;
-    let backup = api.member().backup().ok_or_else(|| not_possible(&"no cluster"))?;
-    let revision = backup.revision();
-    tracing::info!(token = caller.name(), %revision, "sending a backup");
-    let (bytes, body) = stream(backup).await?;
-    let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, BINARY);
-    // If the member fails to write everything, the client sees that the body is too short.
-    response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(bytes));
-    Ok(api.mark_stale(stale, response::with_revision(response, revision)))
+pub(crate) async fn download(
+    api: &Api,
+    caller: &Authorized<role::ClusterAdmin>,
+    query: ReadQuery,
+) -> Result<At<File>> {
+    let At { revision, leader_lag, value } = cluster::backup(api, caller, query).await?;
+    Ok(At { revision, leader_lag, value: stream(value).await? })
 }
 
-/// Writes the backup on a thread of its own, at the speed of the client. Returns its length, too.
-async fn stream(backup: Backup) -> Result<(u64, Body), HttpError> {
+pub(crate) struct File {
+    bytes: u64,
+    body: Body,
+}
+
+impl Reply for File {
+    fn render(self) -> Response {
+        let mut response = Response::new(self.body);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(BINARY));
+        // If the member fails to write everything, the client sees that the body is too short.
+        response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(self.bytes));
+        response
+    }
+
+    fn describe(description: &mut Description<'_>) {
+        description.opaque_response(BINARY, "A file for `kenger restore`.");
+    }
+}
+
+/// Writes the backup on a dedicated thread, at the speed of the client.
+async fn stream(backup: Backup) -> Result<File> {
     let measured = tokio::task::spawn_blocking(move || backup.bytes().map(|bytes| (bytes, backup))).await;
     let (bytes, backup) =
         measured.map_err(|error| not_possible(&error))?.map_err(|error| not_possible(&error))?;
@@ -56,7 +61,7 @@ async fn stream(backup: Backup) -> Result<(u64, Body), HttpError> {
             tracing::warn!("a backup was not sent completely: {error}");
         }
     });
-    Ok((bytes, Body::from_stream(ReaderStream::with_capacity(reader, BUFFER_BYTES))))
+    Ok(File { bytes, body: Body::from_stream(ReaderStream::with_capacity(reader, BUFFER_BYTES)) })
 }
 
 fn not_possible(reason: &dyn Display) -> HttpError {

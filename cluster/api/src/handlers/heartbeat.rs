@@ -1,20 +1,17 @@
 //! `/api/upstream/heartbeat`, for one node or many. This is the busiest path of the API.
 
-use axum::extract::State;
-use axum::response::Response;
-use kenger_cluster::HeartbeatOutcome;
-use kenger_types::api::{HeartbeatAck, HeartbeatBatchAck, HeartbeatBatchItem, NodeAddress};
-use kenger_types::limits::HEARTBEAT_BATCH_MAX_NODES;
-use kenger_types::{ErrorCode, Host, NamespaceName, Port};
-use serde::Deserialize;
+use std::borrow::Cow;
+
+use kenger_types::api::{HeartbeatAck, HeartbeatBatch, HeartbeatBatchAck, NodeAddress};
+use kenger_types::{Host, NamespaceName, Port};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, MapAccess, Visitor};
+use serde::{Deserialize, Serialize};
 
-use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::wire::json::Json;
-use crate::wire::response;
+use crate::operations::{Authorized, Result, heartbeat, role};
 
 /// Both forms of the body in one type, so that it is parsed once.
 #[derive(Debug, Deserialize)]
@@ -25,6 +22,17 @@ pub(crate) struct Heartbeat {
     host: Option<Host>,
     port: Option<Port>,
     nodes: Option<Vec<AddressObject>>,
+}
+
+impl JsonSchema for Heartbeat {
+    fn schema_name() -> Cow<'static, str> {
+        "Heartbeat".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let forms = [generator.subschema_for::<NodeAddress>(), generator.subschema_for::<HeartbeatBatch>()];
+        json_schema!({ "oneOf": forms })
+    }
 }
 
 /// A [`NodeAddress`] that must be a JSON object; serde would accept an array, too.
@@ -65,10 +73,6 @@ impl Heartbeat {
                 port: port.ok_or_else(|| missing("port"))?,
             })),
             Self { ns: None, host: None, port: None, nodes: Some(nodes) } => {
-                if nodes.len() > HEARTBEAT_BATCH_MAX_NODES {
-                    let message = format!("has {} nodes, at most {HEARTBEAT_BATCH_MAX_NODES}", nodes.len());
-                    return Err(HttpError::invalid("nodes", message));
-                }
                 Ok(Nodes::Many(nodes.into_iter().map(|node| node.0).collect()))
             }
             Self { nodes: Some(_), .. } => {
@@ -78,43 +82,23 @@ impl Heartbeat {
     }
 }
 
-pub(crate) async fn heartbeat(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(body): Json<Heartbeat>,
-) -> Result<Response, HttpError> {
+/// The result of a heartbeat, in the form of its request.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub(crate) enum HeartbeatResult {
+    One(HeartbeatAck),
+    Many(HeartbeatBatchAck),
+}
+
+pub(crate) async fn renew(
+    api: &Api,
+    caller: &Authorized<role::Register>,
+    body: Heartbeat,
+) -> Result<HeartbeatResult> {
     match body.into_nodes()? {
-        Nodes::One(node) => {
-            caller.check(&node.ns)?;
-            let outcomes = api.member().heartbeat(vec![node.clone()]).await?;
-            match outcomes.first() {
-                Some(HeartbeatOutcome::Alive { status, ttl_seconds }) => {
-                    Ok(response::ok(HeartbeatAck { status: *status, ttl_seconds: *ttl_seconds }))
-                }
-                Some(HeartbeatOutcome::NotFound) => Err(not_found(&node)),
-                None => Err(HttpError::unexpected(&outcomes)),
-            }
-        }
-        Nodes::Many(nodes) => {
-            nodes.iter().try_for_each(|node| caller.check(&node.ns))?;
-            let outcomes = api.member().heartbeat(nodes).await?;
-            Ok(response::ok(HeartbeatBatchAck { nodes: outcomes.into_iter().map(item).collect() }))
-        }
+        Nodes::One(node) => heartbeat::one(api, caller, node).await.map(HeartbeatResult::One),
+        Nodes::Many(nodes) => heartbeat::batch(api, caller, nodes).await.map(HeartbeatResult::Many),
     }
-}
-
-fn item(outcome: HeartbeatOutcome) -> HeartbeatBatchItem {
-    match outcome {
-        HeartbeatOutcome::Alive { status, ttl_seconds } => {
-            HeartbeatBatchItem::Ok(HeartbeatAck { status, ttl_seconds })
-        }
-        HeartbeatOutcome::NotFound => HeartbeatBatchItem::NodeNotFound,
-    }
-}
-
-fn not_found(NodeAddress { ns, host, port }: &NodeAddress) -> HttpError {
-    let message = format!("there is no node {} in {ns:?}; register it again", host.authority(*port));
-    HttpError::new(ErrorCode::NodeNotFound, message)
 }
 
 #[cfg(test)]
@@ -163,13 +147,5 @@ mod tests {
         ] {
             assert_eq!(nodes(body), Err(field.to_owned()), "{body}");
         }
-    }
-
-    #[test]
-    fn a_batch_is_bounded() {
-        let one = r#"{"ns":"a","host":"h","port":1}"#;
-        let batch = |n| format!(r#"{{"nodes":[{}]}}"#, vec![one; n].join(","));
-        assert!(nodes(&batch(HEARTBEAT_BATCH_MAX_NODES)).is_ok());
-        assert_eq!(nodes(&batch(HEARTBEAT_BATCH_MAX_NODES + 1)), Err("nodes".to_owned()));
     }
 }

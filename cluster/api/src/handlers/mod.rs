@@ -1,14 +1,10 @@
-//! The handlers of all paths. Each parses the request, calls the member and renders the result.
+//! The HTTP side of the few endpoints that are more than JSON in and JSON out: streams, files, conditional requests.
 
 pub(crate) mod backup;
-pub(crate) mod cluster;
-pub(crate) mod config;
+mod config;
 pub(crate) mod email;
-pub(crate) mod gateway;
+mod gateway;
 pub(crate) mod heartbeat;
-pub(crate) mod namespace;
-pub(crate) mod node;
-pub(crate) mod rollout;
-pub(crate) mod split;
+pub(crate) mod probe;
 pub(crate) mod sync;
 pub(crate) mod watch;

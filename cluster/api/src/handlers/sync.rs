@@ -1,102 +1,65 @@
 //! `/api/upstream/sync`: the nodes that receive traffic, for gateways that poll.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
-use std::time::Duration;
+use std::iter::once;
 
-use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::{RawQuery, State};
+use axum::http::HeaderValue;
 use axum::http::header::{ETAG, IF_NONE_MATCH};
-use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
-use kenger_cluster::state::{NodeRecord, State as Registry};
-use kenger_cluster::{FeedFilter, FeedItem, Reader};
+use kenger_cluster::Reader;
 use kenger_types::api::SyncNode;
-use kenger_types::{ErrorCode, HealthPath, NamespaceName, Revision, Wait, Weight};
+use kenger_types::{ErrorCode, HealthPath, NamespaceName, SyncEnvelope};
 
-use crate::access::{Caller, Client, reader};
+use crate::access::reader;
 use crate::api::Api;
+use crate::endpoint::{Description, Http, Reply};
 use crate::error::{self, HttpError};
-use crate::fold::FoldedWeights;
-use crate::wire::query::Query;
+use crate::operations::sync::{self, Pool, Pools, SyncQuery};
+use crate::operations::{At, Authorized, Result, role};
 use crate::wire::response;
 
-/// Lists nodes by namespace: online nodes, and silent nodes while they are most of the namespace (see
-/// [`kenger_types::silence`]). Recently deleted namespaces have an empty list. With `since` and `wait`, the
-/// response waits for a change after that revision.
-pub(crate) async fn sync(
-    State(api): State<Api>,
-    Extension(client): Extension<Client>,
-    caller: Caller,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Result<Response, HttpError> {
-    let query = Query::parse(query.as_deref(), &["ns", "since", "wait", "consistency"])?;
-    let filter = caller.filter(query.namespaces()?)?;
-    let stale = query.is_stale()?;
-    let waiting = waiting(&query)?;
-    api.prepare_read(stale).await?;
-    if let Some((since, wait)) = waiting {
-        let mut token_changes = api.token_changes();
-        let has_changed = tokio::select! {
-            biased;
-            () = token_changes.removed(&api, &caller) => return Err(HttpError::unknown_token()),
-            has_changed = changed_since(&api, since, &filter, wait) => has_changed,
-        };
-        if !has_changed {
-            // No change arrived here, but another member may have acknowledged one in the meantime.
-            api.prepare_read(stale).await?;
-        }
-    }
-    let state = api.member().state();
-    let etag = etag(&api, &state, &filter)?;
-    let known = headers.get_all(IF_NONE_MATCH).iter().any(|value| matches(value, &etag));
-    let mut response = if known {
-        error::not_modified(etag)
-    } else {
-        let mut response = response::json(response::body(rendered(&state, &filter)));
-        response.headers_mut().insert(ETAG, etag);
+pub(crate) async fn poll(
+    api: &Api,
+    caller: &Authorized<role::Read>,
+    request: Http<SyncQuery>,
+) -> Result<At<Tagged>> {
+    let pools = sync::pools(api, caller, request.input).await?;
+    let etag = etag(api, &pools.value)?;
+    let is_known = request.headers.get_all(IF_NONE_MATCH).iter().any(|value| matches(value, &etag));
+
+    let poller = reader::poller(&request.client, &request.headers, &pools.value.filter);
+    api.member().note_reader(Reader { revision: pools.revision, ..poller });
+
+    Ok(pools.map(|pools| Tagged { etag, pools: (!is_known).then_some(pools) }))
+}
+
+pub(crate) struct Tagged {
+    etag: HeaderValue,
+    /// `None` if the client has them already.
+    pools: Option<Pools>,
+}
+
+impl Reply for Tagged {
+    fn render(self) -> Response {
+        let Some(pools) = self.pools else { return error::not_modified(self.etag) };
+
+        let mut response = response::json(response::body(rendered(&pools)));
+        response.headers_mut().insert(ETAG, self.etag);
         response
-    };
-    let poller = reader::poller(&client, &headers, &filter);
-    api.member().note_reader(Reader { revision: state.revision(), ..poller });
-    response = response::with_revision(response, state.revision());
-    Ok(api.mark_stale(stale, response))
-}
+    }
 
-fn waiting(query: &Query) -> Result<Option<(Revision, Duration)>, HttpError> {
-    let since = query.value::<Revision>("since")?;
-    let Some(wait) = query.value::<Wait>("wait")? else { return Ok(None) };
-    let since =
-        since.ok_or_else(|| HttpError::invalid("since", "is needed with wait: the revision of your data"))?;
-    Ok(Some((since, wait.get())))
-}
-
-/// Waits until a change after `since` matches the filter. Returns false after `wait`. Returns true at once if the
-/// feed does not have `since`.
-async fn changed_since(api: &Api, since: Revision, filter: &FeedFilter, wait: Duration) -> bool {
-    let mut subscription = api.member().subscribe(Some(since), filter.clone());
-    let changed = async {
-        loop {
-            match subscription.next().await {
-                Ok(FeedItem::UpToDate(_)) => {}
-                // Only the configuration has changed.
-                Ok(FeedItem::Event(event)) if event.changes.is_empty() => {}
-                Ok(FeedItem::Event(_) | FeedItem::Snapshot(_)) | Err(_) => return,
-            }
-        }
-    };
-    tokio::select! {
-        () = changed => true,
-        () = tokio::time::sleep(wait) => false,
-        () = api.stopping().cancelled() => true,
+    fn describe(description: &mut Description<'_>) {
+        description.json_response::<SyncEnvelope>();
+        description.response_header::<String>(ETAG.as_str(), "Equal tags mean equal bodies.");
+        description.request_header::<String>(IF_NONE_MATCH.as_str(), "The `ETag` of the previous response.");
+        description.empty_response(304, "Nothing has changed.");
     }
 }
 
 /// Equal tags mean equal bodies. The number of deleted namespaces is part of the tag because they are forgotten
 /// without a new revision.
-fn etag(api: &Api, state: &Registry, filter: &FeedFilter) -> Result<HeaderValue, HttpError> {
+fn etag(api: &Api, Pools { state, filter }: &Pools) -> Result<HeaderValue> {
     let cluster_id = api.cluster_id()?;
     let mut visible = DefaultHasher::new();
     filter.hash(&mut visible);
@@ -114,31 +77,19 @@ fn matches(if_none_match: &HeaderValue, etag: &HeaderValue) -> bool {
 enum Piece {
     Text(String),
     Namespace { name: NamespaceName, health_path: HealthPath, is_first: bool },
-    Node { record: Arc<NodeRecord>, weight: Weight, default_path: HealthPath, is_first: bool },
+    Node { node: SyncNode, is_first: bool },
 }
 
-fn rendered(state: &Registry, filter: &FeedFilter) -> impl Iterator<Item = Bytes> + use<> {
-    let mut pieces =
-        vec![Piece::Text(format!(r#"{{"code":0,"message":"ok","version":{},"data":{{"#, state.revision()))];
-    let present = state.namespaces().filter(|namespace| filter.wants(&namespace.name));
-    let deleted = state.deleted_namespaces().filter(|name| filter.wants(name));
-    let all = present
-        .map(|it| {
-            (&it.name, it.health_path.clone(), state.candidates_of(it.id), FoldedWeights::new(state, it))
-        })
-        .chain(deleted.map(|name| (name, HealthPath::default(), Vec::new(), None)));
-    for (name, health_path, nodes, folded) in all {
-        let is_first = pieces.len() == 1;
-        pieces.push(Piece::Namespace { name: name.clone(), health_path: health_path.clone(), is_first });
-        pieces.extend(nodes.into_iter().enumerate().map(|(i, record)| Piece::Node {
-            weight: folded.as_ref().map_or_else(|| record.weight(), |folded| folded.of(&record)),
-            record,
-            default_path: health_path.clone(),
-            is_first: i == 0,
-        }));
-        pieces.push(Piece::Text("]}".to_owned()));
-    }
-    pieces.push(Piece::Text("}}".to_owned()));
+fn rendered(pools: &Pools) -> impl Iterator<Item = Bytes> + use<> {
+    let head = format!(r#"{{"code":0,"message":"ok","version":{},"data":{{"#, pools.state.revision());
+    let pools: Vec<_> = pools.iter().collect();
+    let data = pools.into_iter().enumerate().flat_map(|(i, Pool { name, health_path, nodes })| {
+        once(Piece::Namespace { name, health_path, is_first: i == 0 })
+            .chain(nodes.enumerate().map(|(i, node)| Piece::Node { node, is_first: i == 0 }))
+            .chain([Piece::Text("]}".to_owned())])
+    });
+    let pieces = once(Piece::Text(head)).chain(data).chain([Piece::Text("}}".to_owned())]);
+
     response::chunks(pieces, |piece, out| match piece {
         Piece::Text(text) => out.extend_from_slice(text.as_bytes()),
         Piece::Namespace { name, health_path, is_first } => {
@@ -148,15 +99,8 @@ fn rendered(state: &Registry, filter: &FeedFilter) -> impl Iterator<Item = Bytes
             response::write_json(&health_path, out);
             out.extend_from_slice(br#","nodes":["#);
         }
-        Piece::Node { record, weight, default_path, is_first } => {
+        Piece::Node { node, is_first } => {
             separate(is_first, out);
-            let node = SyncNode {
-                host: record.host.clone(),
-                port: record.port,
-                weight,
-                health_path: record.health_path.clone().unwrap_or(default_path),
-                metadata: record.metadata.clone(),
-            };
             response::write_json(&node, out);
         }
     })
@@ -186,22 +130,5 @@ mod tests {
         ] {
             assert_eq!(matches(&HeaderValue::from_static(value), &etag), same, "{value}");
         }
-    }
-
-    #[test]
-    fn wait_needs_a_revision_and_has_a_limit() {
-        let parse = |text: &str| {
-            let query = Query::parse(Some(text), &["since", "wait"]).unwrap();
-            waiting(&query).map_err(|error| error.error().field.clone().unwrap())
-        };
-        assert_eq!(parse("since=7&wait=30s"), Ok(Some((Revision(7), Duration::from_secs(30)))));
-        assert_eq!(parse("since=7&wait=1500ms"), Ok(Some((Revision(7), Duration::from_millis(1_500)))));
-        assert_eq!(parse("since=7"), Ok(None));
-        assert_eq!(parse(""), Ok(None));
-        assert_eq!(parse("wait=30s"), Err("since".to_owned()));
-        for wrong in ["wait=3M&since=1", "wait=301s&since=1", "wait=-1s&since=1", "wait=&since=1"] {
-            assert_eq!(parse(wrong), Err("wait".to_owned()), "{wrong}");
-        }
-        assert_eq!(parse("wait=1s&since=x"), Err("since".to_owned()));
     }
 }

@@ -14,8 +14,8 @@ use kenger_types::{NamespaceName, Node, NodeId, NodeStatus, Timestamp};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::handlers::gateway;
-use crate::wire::query::Query;
+use crate::operations::gateway;
+use crate::wire::query;
 
 const ROWS_PER_PAGE: usize = 50;
 /// The overview shows at most this many namespaces with a rollout or with silent nodes.
@@ -35,14 +35,20 @@ pub(super) struct View {
     page: usize,
 }
 
+#[derive(serde::Deserialize)]
+struct ViewQuery {
+    q: Option<String>,
+    page: Option<usize>,
+}
+
 impl View {
     pub(super) fn parse(uri: &Uri) -> Result<Self, HttpError> {
-        let query = Query::parse(uri.query(), &["q", "page"])?;
+        let query: ViewQuery = query::parse(uri.query())?;
         let name = uri.path().strip_prefix(NAMESPACES);
         let namespace =
             name.map(|name| name.parse().map_err(|error| HttpError::invalid("ns", error))).transpose()?;
-        let search = query.text("q").unwrap_or_default().trim().to_lowercase();
-        Ok(Self { namespace, search, page: query.value("page")?.unwrap_or(1) })
+        let search = query.q.unwrap_or_default().trim().to_lowercase();
+        Ok(Self { namespace, search, page: query.page.unwrap_or(1) })
     }
 
     pub(super) fn title(&self) -> &str {

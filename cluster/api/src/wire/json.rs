@@ -1,30 +1,26 @@
 //! JSON bodies. An error names the wrong field, or the place in the text.
 
-use axum::body::Bytes;
-use axum::extract::{FromRequest, Request};
-use http_body_util::BodyExt;
+use axum::body::{Bytes, to_bytes};
+use axum::extract::Request;
+use axum::http::Method;
+use axum::http::request::Parts;
 use kenger_types::ErrorCode;
+use kenger_types::limits::BODY_MAX_BYTES;
 use kenger_types::parse::decode;
 use serde::de::DeserializeOwned;
 
 use crate::error::HttpError;
 
-/// Extracts a JSON object from a body that has arrived already (see `admission`).
-pub(crate) struct Json<T>(pub(crate) T);
-
-impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
-    type Rejection = HttpError;
-
-    async fn from_request(request: Request, _state: &S) -> Result<Self, HttpError> {
-        parse(&body(request).await?).map(Self)
+/// Returns the head of a request, and the body of a `POST`, which `admission` has received within its limits.
+pub(crate) async fn split(request: Request) -> Result<(Parts, Bytes), HttpError> {
+    let (head, body) = request.into_parts();
+    if head.method != Method::POST {
+        return Ok((head, Bytes::new()));
     }
-}
 
-/// Returns a body that has arrived already.
-pub(crate) async fn body(request: Request) -> Result<Bytes, HttpError> {
-    let body = request.into_body().collect().await;
+    let body = to_bytes(body, BODY_MAX_BYTES).await;
     let body = body.map_err(|e| HttpError::new(ErrorCode::Internal, format!("reading the body: {e}")))?;
-    Ok(body.to_bytes())
+    Ok((head, body))
 }
 
 /// Parses a JSON object.
@@ -56,7 +52,7 @@ fn explain<T: DeserializeOwned>(text: &str, error: &serde_json::Error) -> HttpEr
 
 /// Returns the path of the wrong field. serde's path ends at the object if a field is missing, unknown or given
 /// twice; its message has the name then.
-fn field(path: &str, message: &str) -> String {
+pub(super) fn field(path: &str, message: &str) -> String {
     let named = ["missing field `", "unknown field `", "duplicate field `"]
         .into_iter()
         .find_map(|start| message.strip_prefix(start)?.split('`').next());

@@ -1,123 +1,174 @@
 //! Query parameters. An error names the parameter.
 
-use std::collections::BTreeSet;
-use std::fmt::Display;
-use std::str::FromStr;
+use kenger_types::parse::{boolean, keyword};
+use serde::de::value::{Error, MapDeserializer};
+use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
+use serde::forward_to_deserialize_any;
 
-use kenger_types::limits::FILTER_MAX_NAMESPACES;
-use kenger_types::{NamespaceName, parse};
-
+use super::json;
 use crate::error::HttpError;
 
-/// The parameters of one request.
-#[derive(Debug)]
-pub(crate) struct Query(Vec<(String, String)>);
+/// Parses a query string as a flat struct, or as `()` if there must be no parameters. Unknown parameters are rejected:
+/// with a misspelt `ns`, a list would have the nodes of all namespaces.
+pub(crate) fn parse<T: DeserializeOwned>(query: Option<&str>) -> Result<T, HttpError> {
+    let mut rejected = None;
+    let parsed =
+        serde_path_to_error::deserialize(Parameters { query: query.unwrap_or(""), rejected: &mut rejected });
 
-impl Query {
-    /// Parses a query string. Unknown parameters are refused: with a misspelt `ns`, a list would have the nodes
-    /// of all namespaces.
-    pub(crate) fn parse(raw: Option<&str>, known: &[&str]) -> Result<Self, HttpError> {
-        let mut pairs: Vec<(String, String)> = Vec::new();
-        for (name, value) in form_urlencoded::parse(raw.unwrap_or("").as_bytes()) {
-            let name = if name == "namespace" { "ns".into() } else { name };
-            if !known.contains(&&*name) {
+    parsed.map_err(|error| {
+        let message = error.inner().to_string();
+        let name = rejected.unwrap_or_else(|| json::field(&error.path().to_string(), &message));
+        HttpError::invalid(name, message)
+    })
+}
+
+struct Parameters<'a> {
+    query: &'a str,
+    /// Receives the name of an unknown or repeated parameter.
+    rejected: &'a mut Option<String>,
+}
+
+impl Parameters<'_> {
+    fn pairs(self, known: &[&str]) -> Result<Vec<(String, Text)>, Error> {
+        let mut pairs: Vec<(String, Text)> = Vec::new();
+        for (name, value) in form_urlencoded::parse(self.query.as_bytes()).into_owned() {
+            let name = if name == "namespace" { "ns".to_owned() } else { name };
+
+            if !known.contains(&name.as_str()) {
+                *self.rejected = Some(name);
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-                return Err(HttpError::invalid(
-                    name,
-                    format!("is not a parameter of this path, which has {known}"),
-                ));
+                return Err(Error::custom(format!("is not a parameter of this path, which has {known}")));
             }
             if pairs.iter().any(|(other, _)| *other == name) {
-                return Err(HttpError::invalid(name, "is given twice"));
+                *self.rejected = Some(name);
+                return Err(Error::custom("is given twice"));
             }
-            pairs.push((name.into_owned(), value.into_owned()));
+            pairs.push((name, Text(value)));
         }
-        Ok(Self(pairs))
+        Ok(pairs)
+    }
+}
+
+impl<'de> Deserializer<'de> for Parameters<'_> {
+    type Error = Error;
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _name: &str,
+        fields: &[&str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_map(MapDeserializer::new(self.pairs(fields)?.into_iter()))
     }
 
-    pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.pairs(&[])?;
+        visitor.visit_unit()
     }
 
-    pub(crate) fn value<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, HttpError> {
-        self.text(name).map(|text| text.parse().map_err(|e| HttpError::invalid(name, e))).transpose()
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+    }
+}
+
+/// The value of a parameter. The type of its field decides how it is read, with the spellings that flags accept.
+struct Text(String);
+
+impl IntoDeserializer<'_> for Text {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+impl<'de> Deserializer<'de> for Text {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_string(self.0)
     }
 
-    /// `?ns=a,b`
-    pub(crate) fn namespaces(&self) -> Result<Option<BTreeSet<NamespaceName>>, HttpError> {
-        let Some(text) = self.text("ns") else { return Ok(None) };
-        let names = BTreeSet::from_iter(parse::list(text).map_err(|e| HttpError::invalid("ns", e))?);
-        if names.len() > FILTER_MAX_NAMESPACES {
-            return Err(HttpError::invalid(
-                "ns",
-                format!("{} namespaces are more than the limit of {FILTER_MAX_NAMESPACES}", names.len()),
-            ));
-        }
-        Ok(Some(names))
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_some(self)
     }
 
-    /// Returns true for `?consistency=stale`, which reads this member's own state without a quorum.
-    pub(crate) fn is_stale(&self) -> Result<bool, HttpError> {
-        self.choice("consistency", "linearizable", "stale")
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_bool(boolean(&self.0).map_err(Error::custom)?)
     }
 
-    /// Reads a parameter with two possible values. Returns true if it has the value `other`.
-    pub(crate) fn choice(&self, name: &str, default: &str, other: &str) -> Result<bool, HttpError> {
-        let Some(text) = self.text(name) else { return Ok(false) };
-        parse::keyword(text, &[(default, false), (other, true)]).map_err(|e| HttpError::invalid(name, e))
+    fn deserialize_u32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_u64(visitor)
     }
 
-    /// Reads a boolean parameter, which defaults to false.
-    pub(crate) fn boolean(&self, name: &str) -> Result<bool, HttpError> {
-        self.text(name).map_or(Ok(false), parse::boolean).map_err(|e| HttpError::invalid(name, e))
+    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let invalid = |_| Error::custom(format!("`{}` is not a whole number from 0 to {}", self.0, u64::MAX));
+        visitor.visit_u64(self.0.parse().map_err(invalid)?)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _name: &str,
+        variants: &[&str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let choices: Vec<_> = variants.iter().map(|name| (*name, *name)).collect();
+        visitor.visit_enum(keyword(&self.0, &choices).map_err(Error::custom)?.into_deserializer())
+    }
+
+    forward_to_deserialize_any! {
+        i8 i16 i32 i64 u8 u16 f32 f64 char str string bytes byte_buf unit unit_struct newtype_struct seq tuple
+        tuple_struct map struct identifier ignored_any
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use kenger_types::Revision;
+    use kenger_types::limits::FILTER_MAX_NAMESPACES;
 
-    const KNOWN: [&str; 3] = ["ns", "since", "consistency"];
+    use super::*;
+    use crate::operations::sync::SyncQuery;
 
-    fn field<T: std::fmt::Debug>(result: Result<T, HttpError>) -> String {
-        result.unwrap_err().error().field.clone().unwrap()
+    fn wrong<T: DeserializeOwned>(query: &str) -> String {
+        let Err(error) = parse::<T>(Some(query)) else { panic!("{query} was accepted") };
+        error.error().field.clone().unwrap()
     }
 
     #[test]
     fn parameters_are_decoded_and_namespace_is_another_spelling_of_ns() {
-        let query = Query::parse(Some("namespace=a%2Cb,c&since=7&consistency=stale"), &KNOWN).unwrap();
-        let names: Vec<_> = query.namespaces().unwrap().unwrap().into_iter().map(String::from).collect();
+        let query: SyncQuery = parse(Some("namespace=a%2Cb,c&since=7&consistency=Stale")).unwrap();
+        let names: Vec<_> = query.ns.unwrap().0.into_iter().map(String::from).collect();
         assert_eq!(names, ["a", "b", "c"]);
-        assert_eq!(query.value("since").unwrap(), Some(Revision(7)));
-        assert!(query.is_stale().unwrap());
-        let none = Query::parse(None, &KNOWN).unwrap();
-        assert_eq!(none.namespaces().unwrap(), None);
-        assert!(!none.is_stale().unwrap());
+        assert_eq!(query.since, Some(Revision(7)));
+        assert!(query.consistency.is_stale());
+
+        let none: SyncQuery = parse(None).unwrap();
+        assert!(none.ns.is_none() && !none.consistency.is_stale());
     }
 
     #[test]
-    fn unknown_repeated_and_wrong_parameters_are_named() {
-        assert_eq!(field(Query::parse(Some("nss=a"), &KNOWN)), "nss");
-        assert_eq!(field(Query::parse(Some("ns=a&namespace=b"), &KNOWN)), "ns");
-        assert_eq!(field(Query::parse(Some("ns="), &KNOWN).unwrap().namespaces()), "ns");
-        assert_eq!(field(Query::parse(Some("ns=a,,b"), &KNOWN).unwrap().namespaces()), "ns");
-        assert_eq!(field(Query::parse(Some("ns=%ff"), &KNOWN).unwrap().namespaces()), "ns");
-        assert_eq!(field(Query::parse(Some("ns=a/b"), &KNOWN).unwrap().namespaces()), "ns");
-        assert_eq!(
-            field(Query::parse(Some("since=-1"), &KNOWN).unwrap().value::<Revision>("since")),
-            "since"
-        );
-        assert_eq!(
-            field(Query::parse(Some("consistency=eventual"), &KNOWN).unwrap().is_stale()),
-            "consistency"
-        );
+    fn unknown_repeated_missing_and_wrong_parameters_are_named() {
+        for (query, name) in [
+            ("nss=a", "nss"),
+            ("ns=a&namespace=b", "ns"),
+            ("ns=", "ns"),
+            ("ns=a,,b", "ns"),
+            ("ns=%ff", "ns"),
+            ("ns=a/b", "ns"),
+            ("since=-1", "since"),
+            ("consistency=eventual", "consistency"),
+        ] {
+            assert_eq!(wrong::<SyncQuery>(query), name, "{query}");
+        }
+        assert_eq!(wrong::<()>("x=1"), "x");
+        assert_eq!(wrong::<kenger_types::cluster::MemberSelect>(""), "id");
     }
 
     #[test]
     fn a_filter_is_bounded() {
         let names: Vec<_> = (0..=FILTER_MAX_NAMESPACES).map(|i| format!("n{i}")).collect();
-        let query = Query::parse(Some(&format!("ns={}", names.join(","))), &KNOWN);
-        assert_eq!(field(query.unwrap().namespaces()), "ns");
+        assert_eq!(wrong::<SyncQuery>(&format!("ns={}", names.join(","))), "ns");
     }
 }

@@ -1,5 +1,6 @@
 //! Successful responses: the envelope, and long bodies that are rendered in chunks.
 
+use std::borrow::Cow;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -29,9 +30,22 @@ pub(crate) fn ok<T: Serialize>(data: T) -> Response {
     json(Body::from(body))
 }
 
-/// The same, with the revision of the data in a header.
-pub(crate) fn ok_at<T: Serialize>(revision: Revision, data: T) -> Response {
-    with_revision(ok(data), revision)
+/// The same in chunks, for data that is an array between two pieces of JSON text.
+pub(crate) fn ok_list<T: Serialize + Send + 'static>(
+    before: &str,
+    items: impl Iterator<Item = T> + Send + 'static,
+    after: &str,
+) -> Response {
+    let head = (Cow::from(format!(r#"{{"code":0,"message":"ok","data":{before}["#)), None);
+    let items = items.enumerate().map(|(i, item)| (Cow::from(if i == 0 { "" } else { "," }), Some(item)));
+    let tail = (Cow::from(format!("]{after}}}")), None);
+
+    json(body(chunks([head].into_iter().chain(items).chain([tail]), |(text, item), out| {
+        out.extend_from_slice(text.as_bytes());
+        if let Some(item) = item {
+            write_json(&item, out);
+        }
+    })))
 }
 
 /// Returns a response with a body that is JSON already.

@@ -1,9 +1,8 @@
 //! `/api/upstream/watch` and `/api/config/watch`: the change feed as server-sent events.
 
+mod query;
 mod stream;
 
-use axum::Extension;
-use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use axum::response::Response;
 use kenger_cluster::{FeedFilter, Reader};
@@ -12,52 +11,63 @@ use kenger_types::limits::FILTER_MAX_KINDS;
 use kenger_types::resource::KindName;
 use kenger_types::{ClusterId, ErrorCode, Revision};
 
-use crate::access::{Caller, Client, reader};
+use crate::access::{Caller, reader};
 use crate::api::Api;
+use crate::endpoint::{Description, Http, Reply};
 use crate::error::{self, HttpError};
-use crate::wire::query::Query;
+use crate::operations::{Authorized, role};
+use query::{ConfigWatchQuery, FeedSource, WatchQuery};
 use stream::{Condition, EventStream};
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 const FOLLOWED_CLUSTER: HeaderName = HeaderName::from_static(header::CLUSTER);
 
+/// An event stream, or a redirect to the leader's.
+pub(crate) struct Feed(Response);
+
+impl Reply for Feed {
+    fn render(self) -> Response {
+        self.0
+    }
+
+    fn describe(description: &mut Description<'_>) {
+        description.opaque_response("text/event-stream", "The events `snapshot`, `change` and `bookmark`.");
+        description.request_header::<Revision>(LAST_EVENT_ID.as_str(), "Takes precedence over `since`.");
+        description.request_header::<ClusterId>(header::CLUSTER, "The cluster that the client has followed.");
+        description.request_header::<String>(header::RESOURCES, "Kinds of resources, separated by commas.");
+        description.empty_response(307, "With `from=leader`: another member is the leader.");
+    }
+}
+
 /// Opens an event stream about namespaces and nodes.
 pub(crate) async fn watch(
-    State(api): State<Api>,
-    Extension(client): Extension<Client>,
-    caller: Caller,
-    uri: Uri,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Result<Response, HttpError> {
-    let query = Query::parse(query.as_deref(), &["ns", "from", "consistency", "since", "last_event_id"])?;
-    let filter = caller.filter(query.namespaces()?)?.with_kinds(resource_kinds(&headers)?);
-    let filter = if reader::knows_splits(&headers) { filter } else { filter.with_folded_splits() };
-    open(api, client, caller, uri, query, headers, filter).await
+    api: &Api,
+    caller: &Authorized<role::Read>,
+    request: Http<WatchQuery>,
+) -> Result<Feed, HttpError> {
+    let filter = caller.filter(request.input.ns.clone().map(Into::into))?;
+    let filter = filter.with_kinds(resource_kinds(&request.headers)?);
+    let filter = if reader::knows_splits(&request.headers) { filter } else { filter.with_folded_splits() };
+    open(api.clone(), Caller::clone(caller), request, filter).await.map(Feed)
 }
 
 /// Opens an event stream about the configuration.
 pub(crate) async fn watch_config(
-    State(api): State<Api>,
-    Extension(client): Extension<Client>,
-    caller: Caller,
-    uri: Uri,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Result<Response, HttpError> {
-    let query = Query::parse(query.as_deref(), &["from", "consistency", "since", "last_event_id"])?;
-    open(api, client, caller, uri, query, headers, FeedFilter::config()).await
+    api: &Api,
+    caller: &Authorized<role::Config>,
+    request: Http<ConfigWatchQuery>,
+) -> Result<Feed, HttpError> {
+    open(api.clone(), Caller::clone(caller), request, FeedFilter::config()).await.map(Feed)
 }
 
 async fn open(
     api: Api,
-    client: Client,
     caller: Caller,
-    uri: Uri,
-    query: Query,
-    headers: HeaderMap,
+    request: Http<impl Into<WatchQuery>>,
     filter: FeedFilter,
 ) -> Result<Response, HttpError> {
+    let Http { input, client, uri, headers } = request;
+    let query = input.into();
     let after = cursor(&query, &headers)?;
     let condition = condition(&query)?;
     if condition == Condition::IsLeader
@@ -91,12 +101,12 @@ async fn open(
 }
 
 /// Returns the condition under which the stream continues.
-fn condition(query: &Query) -> Result<Condition, HttpError> {
-    match (query.choice("from", "any", "leader")?, query.is_stale()?) {
-        (false, false) => Ok(Condition::HasLeader),
-        (true, false) => Ok(Condition::IsLeader),
-        (false, true) => Ok(Condition::None),
-        (true, true) => {
+fn condition(query: &WatchQuery) -> Result<Condition, HttpError> {
+    match (query.from, query.consistency.is_stale()) {
+        (FeedSource::Any, false) => Ok(Condition::HasLeader),
+        (FeedSource::Leader, false) => Ok(Condition::IsLeader),
+        (FeedSource::Any, true) => Ok(Condition::None),
+        (FeedSource::Leader, true) => {
             let message = "stale cannot be combined with from=leader, whose feed is always current";
             Err(HttpError::invalid("consistency", message))
         }
@@ -105,12 +115,12 @@ fn condition(query: &Query) -> Result<Condition, HttpError> {
 
 /// Returns the last revision that the subscriber has. Browsers send `Last-Event-ID` when they reconnect; the
 /// parameters are for people with curl.
-fn cursor(query: &Query, headers: &HeaderMap) -> Result<Option<Revision>, HttpError> {
+fn cursor(query: &WatchQuery, headers: &HeaderMap) -> Result<Option<Revision>, HttpError> {
     if let Some(value) = headers.get(LAST_EVENT_ID) {
         let text = value.to_str().unwrap_or("");
         return text.parse().map(Some).map_err(|e| HttpError::invalid("Last-Event-ID", e));
     }
-    match (query.value("since")?, query.value("last_event_id")?) {
+    match (query.since, query.last_event_id) {
         (Some(_), Some(_)) => {
             Err(HttpError::invalid("since", "is the same as last_event_id; give one of them"))
         }

@@ -1,4 +1,4 @@
-//! `/api/upstream/rollout/*`
+//! Lists, starts and steers rollouts.
 
 mod list;
 mod release;

@@ -1,80 +1,71 @@
-//! `/api/upstream/namespace/*`
+//! Lists and changes namespaces.
 
-use axum::extract::{RawQuery, State};
-use axum::response::Response;
 use kenger_cluster::state::{Command, NamespaceKey, NamespaceRecord, Output, Rejection, State as Registry};
 use kenger_types::api::{NamespaceAdd, NamespaceDelete, NamespaceUpdate};
 use kenger_types::{Namespace, NamespaceId, NamespaceName};
 
+use super::{At, Authorized, ReadQuery, Result, propose, read, role};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::wire::json::Json;
-use crate::wire::query::Query;
-use crate::wire::response;
 
 pub(crate) async fn list(
-    State(api): State<Api>,
-    caller: Caller,
-    RawQuery(query): RawQuery,
-) -> Result<Response, HttpError> {
-    let stale = Query::parse(query.as_deref(), &["consistency"])?.is_stale()?;
-    api.prepare_read(stale).await?;
-    let state = api.member().state();
-    let namespaces: Vec<Namespace> = state
-        .namespaces()
-        .filter(|record| caller.allows(&record.name))
-        .map(|record| with_counts(record, &state))
-        .collect();
-    let response = response::ok_at(state.revision(), namespaces);
-    Ok(api.mark_stale(stale, response))
+    api: &Api,
+    caller: &Authorized<role::Read>,
+    query: ReadQuery,
+) -> Result<At<Vec<Namespace>>> {
+    Ok(read(api, query.consistency).await?.map(|state| {
+        let visible = state.namespaces().filter(|record| caller.allows(&record.name));
+        visible.map(|record| with_counts(record, &state)).collect()
+    }))
 }
 
 pub(crate) async fn add(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(NamespaceAdd { name, description, health_path }): Json<NamespaceAdd>,
-) -> Result<Response, HttpError> {
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    NamespaceAdd { name, description, health_path }: NamespaceAdd,
+) -> Result<At<Namespace>> {
     caller.check(&name)?;
     let description = description.unwrap_or_default();
     let health_path = health_path.unwrap_or_default();
-    propose(&api, &caller, Command::AddNamespace { name, description, health_path }).await
+    change(api, caller, Command::AddNamespace { name, description, health_path }).await
 }
 
 pub(crate) async fn update(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(body): Json<NamespaceUpdate>,
-) -> Result<Response, HttpError> {
-    let NamespaceUpdate { id, name, new_name, description, health_path, if_revision } = body;
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    request: NamespaceUpdate,
+) -> Result<At<Namespace>> {
+    let NamespaceUpdate { id, name, new_name, description, health_path, if_revision } = request;
     let key = key(id, name)?;
-    check(&api, &caller, &key).await?;
+    check(api, caller, &key).await?;
     if let Some(new_name) = &new_name {
         caller.check(new_name)?;
     }
-    propose(&api, &caller, Command::UpdateNamespace { key, new_name, description, health_path, if_revision })
+    change(api, caller, Command::UpdateNamespace { key, new_name, description, health_path, if_revision })
         .await
 }
 
 /// Deletes a namespace with its nodes. Returns its last state and the number of deleted nodes.
 pub(crate) async fn delete(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(NamespaceDelete { id, name, if_revision }): Json<NamespaceDelete>,
-) -> Result<Response, HttpError> {
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    NamespaceDelete { id, name, if_revision }: NamespaceDelete,
+) -> Result<At<Namespace>> {
     let key = key(id, name)?;
-    check(&api, &caller, &key).await?;
-    propose(&api, &caller, Command::DeleteNamespace { key, if_revision }).await
+    check(api, caller, &key).await?;
+    change(api, caller, Command::DeleteNamespace { key, if_revision }).await
 }
 
-pub(super) async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Response, HttpError> {
-    let committed = api.member().propose(command, caller.actor()).await?;
+/// Returns the namespace after the change.
+pub(super) async fn change(api: &Api, caller: &Caller, command: Command) -> Result<At<Namespace>> {
+    let committed = propose(api, caller, command).await?;
     let namespace = match &committed.output {
         Output::Namespace(record) => with_counts(record, &api.member().state()),
         Output::NamespaceDeleted(record, nodes) => Namespace { node_count: Some(*nodes), ..record.view() },
         other => return Err(HttpError::unexpected(other)),
     };
-    Ok(response::ok_at(committed.revision, namespace))
+    Ok(At::new(committed.revision, namespace))
 }
 
 fn with_counts(record: &NamespaceRecord, state: &Registry) -> Namespace {
@@ -82,7 +73,7 @@ fn with_counts(record: &NamespaceRecord, state: &Registry) -> Namespace {
     Namespace { node_count: Some(nodes), online_count: Some(online), ..record.view() }
 }
 
-fn key(id: Option<NamespaceId>, name: Option<NamespaceName>) -> Result<NamespaceKey, HttpError> {
+fn key(id: Option<NamespaceId>, name: Option<NamespaceName>) -> Result<NamespaceKey> {
     match (id, name) {
         (Some(id), None) => Ok(NamespaceKey::Id(id)),
         (None, Some(name)) => Ok(NamespaceKey::Name(name)),
@@ -95,7 +86,7 @@ fn key(id: Option<NamespaceId>, name: Option<NamespaceName>) -> Result<Namespace
 
 /// Fails unless the caller's token is valid for this namespace. Tokens have names of namespaces, so an id must
 /// be looked up.
-async fn check(api: &Api, caller: &Caller, key: &NamespaceKey) -> Result<(), HttpError> {
+async fn check(api: &Api, caller: &Caller, key: &NamespaceKey) -> Result<()> {
     let id = match key {
         NamespaceKey::Name(name) => return caller.check(name),
         NamespaceKey::Id(_) if !caller.is_scoped() => return Ok(()),

@@ -2,32 +2,38 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{RawQuery, State};
-use axum::response::Response;
 use kenger_cluster::state::NamespaceRecord;
 use kenger_types::Extended;
 use kenger_types::api::{NamespaceRollouts, RolloutDetails, RolloutNow};
 use kenger_types::rollout::Rollout;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
-use crate::access::Caller;
 use crate::api::Api;
-use crate::error::HttpError;
-use crate::wire::query::Query;
-use crate::wire::response;
+use crate::operations::{At, Authorized, Consistency, Namespaces, Result, read, role};
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct ListQuery {
+    pub(crate) ns: Option<Namespaces>,
+    #[serde(default)]
+    pub(crate) consistency: Consistency,
+}
 
 /// Lists the rollouts of each namespace that has any, with the current stats of active ones.
 pub(crate) async fn list(
-    State(api): State<Api>,
-    caller: Caller,
-    RawQuery(query): RawQuery,
-) -> Result<Response, HttpError> {
-    let query = Query::parse(query.as_deref(), &["ns", "consistency"])?;
-    let filter = caller.filter(query.namespaces()?)?;
-    let stale = query.is_stale()?;
-    api.prepare_read(stale).await?;
-    let state = api.member().state();
-    let shown: Vec<_> =
-        state.namespaces().filter(|it| filter.wants(&it.name) && !it.rollouts.is_empty()).cloned().collect();
+    api: &Api,
+    caller: &Authorized<role::Read>,
+    query: ListQuery,
+) -> Result<At<Vec<Extended<NamespaceRollouts, RolloutDetails>>>> {
+    let filter = caller.filter(query.ns.map(Into::into))?;
+    let stale = query.consistency.is_stale();
+    let state = read(api, query.consistency).await?;
+    let shown: Vec<_> = state
+        .value
+        .namespaces()
+        .filter(|it| filter.wants(&it.name) && !it.rollouts.is_empty())
+        .cloned()
+        .collect();
     let is_active = shown.iter().any(|namespace| namespace.active_rollout().is_some());
 
     // Only the leader has stats.
@@ -35,7 +41,7 @@ pub(crate) async fn list(
         if is_active && !stale { api.member().rollouts().await.unwrap_or_default() } else { BTreeMap::new() };
     let rollouts: Vec<_> =
         shown.iter().map(|namespace| view(namespace, stats.remove(&namespace.name))).collect();
-    Ok(api.mark_stale(stale, response::ok_at(state.revision(), rollouts)))
+    Ok(state.map(|_| rollouts))
 }
 
 fn view(

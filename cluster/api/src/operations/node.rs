@@ -1,10 +1,8 @@
-//! `/api/upstream/node/*`
+//! Lists, registers, changes and removes nodes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use axum::extract::{RawQuery, State};
-use axum::response::Response;
 use kenger_cluster::state::{
     Command, NamespaceKey, NodePatch, NodeRecord, NodeSpec, Output, Rejection, Schema, State as Registry,
 };
@@ -15,36 +13,49 @@ use kenger_types::api::{
 use kenger_types::gateway::DrainProgress;
 use kenger_types::log::THROTTLED;
 use kenger_types::{Node, NodeId, NodeStatus, Timestamp, Weight};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
+use super::{At, Authorized, Consistency, List, Namespaces, Result, gateway, propose, read, role};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::handlers::gateway;
-use crate::wire::json::Json;
-use crate::wire::query::Query;
-use crate::wire::response;
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct ListQuery {
+    pub(crate) ns: Option<Namespaces>,
+    /// Only nodes with this status.
+    pub(crate) status: Option<NodeStatus>,
+    /// Only nodes with this `metadata.version`.
+    pub(crate) version: Option<String>,
+    #[serde(default)]
+    pub(crate) consistency: Consistency,
+}
 
 /// Lists nodes, sorted by namespace, host and port.
 pub(crate) async fn list(
-    State(api): State<Api>,
-    caller: Caller,
-    RawQuery(query): RawQuery,
-) -> Result<Response, HttpError> {
-    let query = Query::parse(query.as_deref(), &["ns", "status", "version", "consistency"])?;
-    let requested = query.namespaces()?;
-    let status = query.value("status")?;
-    let stale = query.is_stale()?;
+    api: &Api,
+    caller: &Authorized<role::Read>,
+    query: ListQuery,
+) -> Result<At<List<Node>>> {
+    let requested = query.ns.map(BTreeSet::from);
     let filter = caller.filter(requested.clone())?;
-    api.prepare_read(stale).await?;
-    let state = api.member().state();
-    if let Some(missing) = requested.iter().flatten().find(|name| state.namespace(name).is_none()) {
+
+    let state = read(api, query.consistency).await?;
+    if let Some(missing) = requested.iter().flatten().find(|name| state.value.namespace(name).is_none()) {
         return Err(Rejection::NamespaceNotFound(NamespaceKey::Name(missing.clone())).into());
     }
-    let nodes = select(&state, &filter, status, query.text("version"));
-    let last_heard = last_heard(&api, &filter, stale).await;
-    let response =
-        response::json(response::body(rendered(api.member().clone(), state.clone(), nodes, last_heard)));
-    Ok(api.mark_stale(stale, response::with_revision(response, state.revision())))
+
+    let last_heard = last_heard(api, &filter, query.consistency.is_stale()).await;
+    let member = api.member().clone();
+    Ok(state.map(|state| {
+        let nodes = select(&state, &filter, query.status, query.version.as_deref());
+        List::new(nodes.into_iter().map(move |node| Node {
+            last_heartbeat: last_heartbeat(&member, &node, last_heard.get(&node.id).copied()),
+            held: state.is_held(&node),
+            ..node.view()
+        }))
+    }))
 }
 
 fn select(
@@ -75,53 +86,26 @@ async fn last_heard(api: &Api, filter: &FeedFilter, stale: bool) -> HashMap<Node
     })
 }
 
-enum Piece {
-    Text(&'static str),
-    Node(Arc<NodeRecord>),
-    NextNode(Arc<NodeRecord>),
-}
-
-fn rendered(
-    member: Member,
-    state: Arc<Registry>,
-    nodes: Vec<Arc<NodeRecord>>,
-    last_heard: HashMap<NodeId, u64>,
-) -> impl Iterator<Item = axum::body::Bytes> {
-    let mut nodes = nodes.into_iter();
-    let head = [Piece::Text(r#"{"code":0,"message":"ok","data":["#)]
-        .into_iter()
-        .chain(nodes.next().map(Piece::Node));
-    let pieces = head.chain(nodes.map(Piece::NextNode)).chain([Piece::Text("]}")]);
-    response::chunks(pieces, move |piece, out| {
-        let node = match piece {
-            Piece::Text(text) => return out.extend_from_slice(text.as_bytes()),
-            Piece::Node(node) => node,
-            Piece::NextNode(node) => {
-                out.push(b',');
-                node
-            }
-        };
-        let by_leader = last_heard.get(&node.id).copied();
-        let heard_at_ms = by_leader.unwrap_or(0).max(node.heard_at_ms);
-        // A new leader has not received a heartbeat of every node yet, and the state has only the time of the
-        // last registration or return. For an online node that may be long ago.
-        let is_known =
-            by_leader.is_some() || node.status == NodeStatus::Offline || member.is_recent(&node, heard_at_ms);
-        let last_heartbeat = is_known.then(|| Timestamp::from_unix_ms(heard_at_ms));
-        response::write_json(&Node { last_heartbeat, held: state.is_held(&node), ..node.view() }, out);
-    })
+fn last_heartbeat(member: &Member, node: &NodeRecord, by_leader_ms: Option<u64>) -> Option<Timestamp> {
+    let heard_at_ms = by_leader_ms.unwrap_or(0).max(node.heard_at_ms);
+    // A new leader has not received a heartbeat of every node yet, and the state has only the time of the
+    // last registration or return. For an online node that may be long ago.
+    let is_known =
+        by_leader_ms.is_some() || node.status == NodeStatus::Offline || member.is_recent(node, heard_at_ms);
+    is_known.then(|| Timestamp::from_unix_ms(heard_at_ms))
 }
 
 pub(crate) async fn register(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(body): Json<NodeRegister>,
-) -> Result<Response, HttpError> {
-    caller.check(&body.ns)?;
+    api: &Api,
+    caller: &Authorized<role::Register>,
+    request: NodeRegister,
+) -> Result<At<Node>> {
+    caller.check(&request.ns)?;
     let config = api.config();
-    config.registration.check(&caller, &api.member().state(), &body)?;
+    config.registration.check(caller, &api.member().state(), &request)?;
     let create_namespace = config.auto_create_namespace;
-    let NodeRegister { ns, host, port, weight, health_path, metadata, ttl_seconds, zone, if_revision } = body;
+    let NodeRegister { ns, host, port, weight, health_path, metadata, ttl_seconds, zone, if_revision } =
+        request;
     // Members of release 0.1 could not read a command with a zone.
     let zone = match zone {
         Some(zone) if api.member().supports(Schema::V2).await => Some(zone),
@@ -129,10 +113,8 @@ pub(crate) async fn register(
     };
     let key = NodeAddress { ns, host, port };
     let node = NodeSpec { weight, health_path, metadata, ttl_seconds, zone };
-    let committed = api
-        .member()
-        .propose(Command::Register { key, node, create_namespace, if_revision }, caller.actor())
-        .await?;
+    let committed =
+        propose(api, caller, Command::Register { key, node, create_namespace, if_revision }).await?;
     if let Output::Node(node) = &committed.output
         && api.member().state().is_held(node)
     {
@@ -142,30 +124,30 @@ pub(crate) async fn register(
             "a node gets no requests: the split of its namespace has no share for its version"
         );
     }
-    changed(&api, &committed)
+    changed(api, &committed)
 }
 
 /// Removes a node at the request of its service. Returns its last state.
 pub(crate) async fn deregister(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(NodeDeregister { ns, host, port, if_revision }): Json<NodeDeregister>,
-) -> Result<Response, HttpError> {
+    api: &Api,
+    caller: &Authorized<role::Register>,
+    NodeDeregister { ns, host, port, if_revision }: NodeDeregister,
+) -> Result<At<Node>> {
     caller.check(&ns)?;
-    propose(&api, &caller, Command::Deregister { key: NodeAddress { ns, host, port }, if_revision }).await
+    change(api, caller, Command::Deregister { key: NodeAddress { ns, host, port }, if_revision }).await
 }
 
 /// Marks a node as draining, and waits until no gateway uses it.
 pub(crate) async fn drain(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(body): Json<NodeDrain>,
-) -> Result<Response, HttpError> {
-    let NodeDrain { ns, host, port, draining, wait, if_revision } = body;
+    api: &Api,
+    caller: &Authorized<role::Register>,
+    request: NodeDrain,
+) -> Result<At<DrainProgress>> {
+    let NodeDrain { ns, host, port, draining, wait, if_revision } = request;
     caller.check(&ns)?;
     let key = NodeAddress { ns, host, port };
     let command = Command::Drain { key, is_draining: draining, if_revision };
-    let committed = api.member().propose(command, caller.actor()).await?;
+    let committed = propose(api, caller, command).await?;
     let Output::Node(node) = &committed.output else { return Err(HttpError::unexpected(&committed.output)) };
     let is_last = || !has_other_node(&api.member().state(), node);
     let mut waiting_for = Vec::new();
@@ -175,7 +157,7 @@ pub(crate) async fn drain(
             namespace: Some(node.ns.clone()),
             draining: Some(Draining { id: node.id, is_last: is_last() }),
         };
-        (_, waiting_for) = gateway::until_met(&api, condition, wait).await;
+        (_, waiting_for) = gateway::until_met(api, condition, wait).await;
     }
     let progress = DrainProgress {
         node: node.view(),
@@ -183,7 +165,7 @@ pub(crate) async fn drain(
         last_node: is_last(),
         waiting_for,
     };
-    Ok(response::ok_at(committed.revision, progress))
+    Ok(At::new(committed.revision, progress))
 }
 
 /// Returns true if another node of the namespace takes traffic.
@@ -196,37 +178,36 @@ fn has_other_node(state: &Registry, node: &NodeRecord) -> bool {
 
 /// Overrides the weight that the service declares, or ends the override.
 pub(crate) async fn weight(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(NodeWeight { ns, host, port, weight, if_revision }): Json<NodeWeight>,
-) -> Result<Response, HttpError> {
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    NodeWeight { ns, host, port, weight, if_revision }: NodeWeight,
+) -> Result<At<Node>> {
     caller.check(&ns)?;
-    propose(&api, &caller, Command::SetWeight { key: NodeAddress { ns, host, port }, weight, if_revision })
-        .await
+    change(api, caller, Command::SetWeight { key: NodeAddress { ns, host, port }, weight, if_revision }).await
 }
 
 pub(crate) async fn update(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(body): Json<NodeUpdate>,
-) -> Result<Response, HttpError> {
-    let NodeUpdate { id, weight, health_path, metadata, ttl_seconds, if_revision } = body;
-    check(&api, &caller, id).await?;
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    request: NodeUpdate,
+) -> Result<At<Node>> {
+    let NodeUpdate { id, weight, health_path, metadata, ttl_seconds, if_revision } = request;
+    check(api, caller, id).await?;
     let patch = NodePatch { weight, health_path, metadata, ttl_seconds };
-    propose(&api, &caller, Command::UpdateNode { id, patch, if_revision }).await
+    change(api, caller, Command::UpdateNode { id, patch, if_revision }).await
 }
 
 /// Removes a node at the request of an operator, also the record of a node that has left. Returns its last
 /// state.
 pub(crate) async fn delete(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(body): Json<NodeDelete>,
-) -> Result<Response, HttpError> {
-    let NodeDelete { id, ns, host, port, if_revision } = body;
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    request: NodeDelete,
+) -> Result<At<Node>> {
+    let NodeDelete { id, ns, host, port, if_revision } = request;
     let id = match (id, ns, host, port) {
         (Some(id), None, None, None) => {
-            check(&api, &caller, id).await?;
+            check(api, caller, id).await?;
             id
         }
         (None, Some(ns), Some(host), Some(port)) => {
@@ -236,19 +217,19 @@ pub(crate) async fn delete(
         }
         _ => return Err(HttpError::invalid("id", "give either the id of the node or its ns, host and port")),
     };
-    propose(&api, &caller, Command::DeleteNode { id, if_revision }).await
+    change(api, caller, Command::DeleteNode { id, if_revision }).await
 }
 
-async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Response, HttpError> {
-    changed(api, &api.member().propose(command, caller.actor()).await?)
+async fn change(api: &Api, caller: &Caller, command: Command) -> Result<At<Node>> {
+    changed(api, &propose(api, caller, command).await?)
 }
 
 /// Returns the node after a change.
-fn changed(api: &Api, committed: &Committed) -> Result<Response, HttpError> {
+fn changed(api: &Api, committed: &Committed) -> Result<At<Node>> {
     match &committed.output {
         Output::Node(node) | Output::NodeDeleted(node) => {
             let held = api.member().state().is_held(node);
-            Ok(response::ok_at(committed.revision, Node { held, ..node.view() }))
+            Ok(At::new(committed.revision, Node { held, ..node.view() }))
         }
         other => Err(HttpError::unexpected(other)),
     }
@@ -261,7 +242,7 @@ fn id_at(state: &Registry, address: &NodeAddress) -> Result<NodeId, Rejection> {
 }
 
 /// Fails unless the caller's token is valid for the namespace of this node.
-async fn check(api: &Api, caller: &Caller, id: NodeId) -> Result<(), HttpError> {
+async fn check(api: &Api, caller: &Caller, id: NodeId) -> Result<()> {
     if !caller.is_scoped() {
         return Ok(());
     }

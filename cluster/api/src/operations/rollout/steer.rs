@@ -1,93 +1,92 @@
 //! `rollout/pause`, `resume`, `abort` and `promote`: the decisions of operators.
 
-use axum::extract::State;
-use axum::response::Response;
 use kenger_cluster::state::{Command, NamespaceKey, Proposal, RolloutAction, SeenRollout, State as Registry};
 use kenger_types::api::{RolloutPromote, RolloutSelect};
 use kenger_types::rollout::{Evidence, Rollout};
 use kenger_types::rollout_plan::PROMOTED_REFERENCE_SHARE;
 use kenger_types::{ErrorCode, NamespaceId, NamespaceName};
 
-use super::release::{check_release, propose};
+use super::release::{change, check_release, last_rollout};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::wire::json::Json;
-use crate::wire::response;
+use crate::operations::{At, Authorized, Result, role};
 
 /// Maximum number of proposals for one conditional promotion. One has no effect if the leader blocks or unblocks the rollout
 /// at the same moment.
 const PROMOTE_ATTEMPTS_MAX: usize = 3;
 
 pub(crate) async fn pause(
-    api: State<Api>,
-    caller: Caller,
-    body: Json<RolloutSelect>,
-) -> Result<Response, HttpError> {
-    steer(api, caller, body, RolloutAction::Pause).await
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    request: RolloutSelect,
+) -> Result<At<Rollout>> {
+    steer(api, caller, request, RolloutAction::Pause).await
 }
 
 pub(crate) async fn resume(
-    api: State<Api>,
-    caller: Caller,
-    body: Json<RolloutSelect>,
-) -> Result<Response, HttpError> {
-    steer(api, caller, body, RolloutAction::Run).await
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    request: RolloutSelect,
+) -> Result<At<Rollout>> {
+    steer(api, caller, request, RolloutAction::Run).await
 }
 
 pub(crate) async fn abort(
-    api: State<Api>,
-    caller: Caller,
-    body: Json<RolloutSelect>,
-) -> Result<Response, HttpError> {
-    steer(api, caller, body, RolloutAction::Abort).await
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    request: RolloutSelect,
+) -> Result<At<Rollout>> {
+    steer(api, caller, request, RolloutAction::Abort).await
 }
 
 async fn steer(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(RolloutSelect { ns, full }): Json<RolloutSelect>,
+    api: &Api,
+    caller: &Caller,
+    RolloutSelect { ns, full }: RolloutSelect,
     action: RolloutAction,
-) -> Result<Response, HttpError> {
+) -> Result<At<Rollout>> {
     if full {
         return Err(HttpError::invalid("full", "is only for promote"));
     }
-    Decision::new(&api, &caller, &ns, action).await?.apply(&api, &caller).await
+    Decision::new(api, caller, &ns, action).await?.apply(api, caller).await
 }
 
 pub(crate) async fn promote(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(mut body): Json<RolloutPromote>,
-) -> Result<Response, HttpError> {
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    mut request: RolloutPromote,
+) -> Result<At<Rollout>> {
     let rest = PROMOTED_REFERENCE_SHARE;
     let action =
-        if body.full { RolloutAction::AdvanceToLast { rest } } else { RolloutAction::Advance { rest } };
-    let decision = Decision::new(&api, &caller, &body.ns, action).await?;
-    if body.rollout.is_none() && body.from_step.is_none() {
-        return decision.apply(&api, &caller).await;
+        if request.full { RolloutAction::AdvanceToLast { rest } } else { RolloutAction::Advance { rest } };
+    let decision = Decision::new(api, caller, &request.ns, action).await?;
+    if request.rollout.is_none() && request.from_step.is_none() {
+        return decision.apply(api, caller).await;
     }
 
     for _ in 0..PROMOTE_ATTEMPTS_MAX {
         let state = api.member().state();
-        let last = state.namespace(&body.ns).and_then(|namespace| namespace.rollouts.last());
+        let last = state.namespace(&request.ns).and_then(|namespace| namespace.rollouts.last());
         if let Some(rollout) = last {
-            body.rollout.get_or_insert(rollout.id);
-            body.from_step.get_or_insert(rollout.step);
-            if body.is_fulfilled(rollout) {
-                return Ok(response::ok_at(state.revision(), rollout));
+            request.rollout.get_or_insert(rollout.id);
+            request.from_step.get_or_insert(rollout.step);
+            if request.is_fulfilled(rollout) {
+                return Ok(At::new(state.revision(), Rollout::clone(rollout)));
             }
-            check_position(&body, rollout)?;
+            check_position(&request, rollout)?;
         }
         decision.dry_run(&state)?;
 
         let seen = last.map(|it| SeenRollout { id: it.id, step: it.step, state: it.state });
-        let (revision, namespace) = propose(&api, &caller, decision.command(seen)).await?;
+        let (revision, namespace) = change(api, caller, decision.command(seen)).await?;
         // In the last step, `full` succeeds without leaving the step.
-        let has_arrived = |it: &Rollout| body.full && it.is_last_step() && check_position(&body, it).is_ok();
-        if let Some(rollout) = namespace.rollouts.last().filter(|it| body.is_fulfilled(it) || has_arrived(it))
+        let has_arrived =
+            |it: &Rollout| request.full && it.is_last_step() && check_position(&request, it).is_ok();
+        if let Some(rollout) =
+            namespace.rollouts.last().filter(|it| request.is_fulfilled(it) || has_arrived(it))
         {
-            return Ok(response::ok_at(revision, rollout));
+            return Ok(At::new(revision, Rollout::clone(rollout)));
         }
         api.prepare_read(false).await?;
     }
@@ -95,10 +94,10 @@ pub(crate) async fn promote(
 }
 
 /// Fails unless `rollout` is the one that the client means, is active, and has reached the client's step.
-fn check_position(body: &RolloutPromote, rollout: &Rollout) -> Result<(), HttpError> {
+fn check_position(request: &RolloutPromote, rollout: &Rollout) -> Result<()> {
     let Rollout { id, state, step, .. } = rollout;
-    let ns = &body.ns;
-    let problem = match (body.rollout, body.from_step) {
+    let ns = &request.ns;
+    let problem = match (request.rollout, request.from_step) {
         (Some(expected), _) if expected != *id => {
             format!("the last rollout of {ns:?} is {id}, not {expected}")
         }
@@ -121,12 +120,7 @@ struct Decision {
 
 impl Decision {
     /// Also makes a linearizable read, so the member's state is up to date afterwards.
-    async fn new(
-        api: &Api,
-        caller: &Caller,
-        ns: &NamespaceName,
-        action: RolloutAction,
-    ) -> Result<Self, HttpError> {
+    async fn new(api: &Api, caller: &Caller, ns: &NamespaceName, action: RolloutAction) -> Result<Self> {
         caller.check(ns)?;
         check_release(api, caller, ns).await?;
 
@@ -154,14 +148,14 @@ impl Decision {
         }
     }
 
-    /// Applies the decision whatever step the rollout is in, and responds with the rollout.
-    async fn apply(&self, api: &Api, caller: &Caller) -> Result<Response, HttpError> {
-        let (revision, namespace) = propose(api, caller, self.command(None)).await?;
-        Ok(response::ok_at(revision, namespace.rollouts.last()))
+    /// Applies the decision whatever step the rollout is in, and returns the rollout.
+    async fn apply(&self, api: &Api, caller: &Caller) -> Result<At<Rollout>> {
+        let (revision, namespace) = change(api, caller, self.command(None)).await?;
+        Ok(At::new(revision, last_rollout(&namespace)?))
     }
 
     /// Fails if [`Decision::apply`] would be rejected. The state machine skips these checks for a command with `seen`.
-    fn dry_run(&self, state: &Registry) -> Result<(), HttpError> {
+    fn dry_run(&self, state: &Registry) -> Result<()> {
         state.clone().apply(&Proposal::new(0, self.command(None))).result?;
         Ok(())
     }

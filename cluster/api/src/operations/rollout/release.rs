@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use kenger_cluster::state::{Command, NamespaceRecord, Output};
+use kenger_types::rollout::Rollout;
 use kenger_types::{NamespaceName, Revision};
 
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
+use crate::operations::{Result, propose};
 
 /// Fails if the active rollout belongs to a release with a namespace that the caller may not change.
-pub(super) async fn check_release(api: &Api, caller: &Caller, ns: &NamespaceName) -> Result<(), HttpError> {
+pub(super) async fn check_release(api: &Api, caller: &Caller, ns: &NamespaceName) -> Result<()> {
     api.prepare_read(false).await?;
     let state = api.member().state();
     let active = state.namespace(ns).and_then(|namespace| namespace.active_rollout());
@@ -18,14 +20,20 @@ pub(super) async fn check_release(api: &Api, caller: &Caller, ns: &NamespaceName
 }
 
 /// Returns the revision and the namespace after the change.
-pub(super) async fn propose(
+pub(super) async fn change(
     api: &Api,
     caller: &Caller,
     command: Command,
-) -> Result<(Revision, Arc<NamespaceRecord>), HttpError> {
-    let committed = api.member().propose(command, caller.actor()).await?;
+) -> Result<(Revision, Arc<NamespaceRecord>)> {
+    let committed = propose(api, caller, command).await?;
     match committed.output {
         Output::Namespace(namespace) => Ok((committed.revision, namespace)),
         other => Err(HttpError::unexpected(&other)),
     }
+}
+
+/// Returns the rollout that a successful command has started or changed.
+pub(super) fn last_rollout(namespace: &NamespaceRecord) -> Result<Rollout> {
+    let rollout = namespace.rollouts.last().ok_or_else(|| HttpError::unexpected(namespace))?;
+    Ok(Rollout::clone(rollout))
 }

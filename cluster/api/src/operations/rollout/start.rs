@@ -2,31 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::State;
-use axum::response::Response;
 use kenger_cluster::state::{Command, Schema, State as Registry};
 use kenger_types::api::{RolloutDetails, RolloutRequest};
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
-use kenger_types::rollout::{Replacement, Steps};
+use kenger_types::rollout::{Replacement, Rollout, Steps};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::{ErrorCode, Extended, NamespaceName, NodeStatus, Share, rollout_plan, traffic};
 
-use super::release::{check_release, propose};
-use crate::access::Caller;
+use super::release::{change, check_release, last_rollout};
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::handlers::split::check_versions;
-use crate::wire::json::Json;
-use crate::wire::response;
+use crate::operations::split::check_versions;
+use crate::operations::{At, Authorized, Result, role};
 
 pub(crate) async fn start(
-    State(api): State<Api>,
-    caller: Caller,
-    Json(body): Json<RolloutRequest>,
-) -> Result<Response, HttpError> {
-    let settings = body.settings();
-    let options = body.options();
-    let RolloutRequest { ns, to, from, with, mut steps, again, replace, if_revision, .. } = body;
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    request: RolloutRequest,
+) -> Result<At<Extended<Rollout, RolloutDetails>>> {
+    let settings = request.settings();
+    let options = request.options();
+    let RolloutRequest { ns, to, from, with, mut steps, again, replace, if_revision, .. } = request;
     let mut services = vec![Replacement { ns, to, from }];
     services.extend(with);
     for service in &services {
@@ -34,14 +30,14 @@ pub(crate) async fn start(
     }
     if replace {
         for service in &services {
-            check_release(&api, &caller, &service.ns).await?;
+            check_release(api, caller, &service.ns).await?;
         }
     }
 
     api.prepare_read(false).await?;
-    check_members(&api, &options).await?;
+    check_members(api, &options).await?;
     for Replacement { ns, from, to } in &services {
-        check_versions(&api, ns, |check| check.rollout(from.as_ref(), to))?;
+        check_versions(api, ns, |check| check.rollout(from.as_ref(), to))?;
     }
 
     // A missing namespace has no gateway either, and `apply` has the better error for it.
@@ -63,14 +59,14 @@ pub(crate) async fn start(
     let by = caller.name().to_owned();
     let command =
         Command::StartRollout { services, steps, settings, by, again, replace, if_revision, options };
-    let (revision, namespace) = propose(&api, &caller, command).await?;
+    let (revision, namespace) = change(api, caller, command).await?;
 
     let extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
-    Ok(response::ok_at(revision, namespace.rollouts.last().map(|inner| Extended { inner, extension })))
+    Ok(At::new(revision, Extended { inner: last_rollout(&namespace)?, extension }))
 }
 
 /// Fails if a member could not store the options.
-async fn check_members(api: &Api, options: &RolloutOptions) -> Result<(), HttpError> {
+async fn check_members(api: &Api, options: &RolloutOptions) -> Result<()> {
     if *options == RolloutOptions::default() || api.member().supports(Schema::V4).await {
         return Ok(());
     }
@@ -87,7 +83,7 @@ fn check_gateways(
     gateways: &[WithDiagnostics<Gateway>],
     ns: &NamespaceName,
     options: &RolloutOptions,
-) -> Result<(), HttpError> {
+) -> Result<()> {
     let serving = || gateways.iter().filter(|gateway| gateway.namespaces.contains_key(ns));
     let reporting = || serving().filter(|gateway| gateway.status == GatewayStatus::Reporting);
     if reporting().any(|gateway| options.checks.is_empty() || !predates_checks(gateway)) {

@@ -1,0 +1,175 @@
+//! Lists and changes the entries of the configuration.
+
+use std::sync::Arc;
+
+use kenger_cluster::state::{Command, ConfigRecord, Output, Rejection};
+use kenger_cluster::{Committed, ProposeError};
+use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
+use kenger_types::config::{API_TOKENS, ConfigEntry, ConfigValue, ValueType};
+use kenger_types::limits::CONFIG_MAX_ENTRIES;
+use kenger_types::{ConfigId, ConfigKey, ErrorCode};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{At, Authorized, Consistency, List, Result, propose, read, role};
+use crate::access::{Caller, api_tokens};
+use crate::api::Api;
+use crate::error::HttpError;
+
+const PAGE_SIZE_DEFAULT: u64 = 10;
+/// An update of the value or the type alone depends on the other one. It starts again if another request changes the
+/// entry meanwhile.
+const UPDATE_ATTEMPTS_MAX: u32 = 50;
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct ListQuery {
+    /// Only entries whose key contains this text.
+    #[serde(default)]
+    pub(crate) key: String,
+    /// Default: 1.
+    #[schemars(range(min = 1))]
+    pub(crate) page: Option<u64>,
+    /// Default: 10.
+    #[schemars(range(min = 1, max = CONFIG_MAX_ENTRIES))]
+    pub(crate) page_size: Option<u64>,
+    #[serde(default)]
+    pub(crate) consistency: Consistency,
+}
+
+/// A [`ConfigPage`](kenger_types::api::ConfigPage) whose items are not built yet.
+pub(crate) struct Page {
+    pub(crate) total: usize,
+    pub(crate) page: u64,
+    pub(crate) page_size: u64,
+    pub(crate) items: List<ConfigEntry>,
+}
+
+/// Lists the entries whose key contains the text `key`, sorted by key.
+pub(crate) async fn list(
+    api: &Api,
+    _caller: &Authorized<role::Config>,
+    query: ListQuery,
+) -> Result<At<Page>> {
+    let text = query.key.as_str();
+    let page = in_range("page", query.page.unwrap_or(1), u64::MAX)?;
+    let page_size = in_range("page_size", query.page_size.unwrap_or(PAGE_SIZE_DEFAULT), CONFIG_MAX_ENTRIES)?;
+    let size = usize::try_from(page_size).unwrap_or(usize::MAX);
+    let skipped = usize::try_from(page - 1).unwrap_or(usize::MAX).saturating_mul(size);
+
+    Ok(read(api, query.consistency).await?.map(|state| {
+        let mut found: Vec<_> = state.config().filter(|record| record.key.as_str().contains(text)).collect();
+        // kengerkit looks for a key among the first 100 results of a search for it.
+        found.sort_by_key(|record| record.key.as_str() != text);
+
+        let total = found.len();
+        let records: Vec<_> = found.into_iter().skip(skipped).take(size).cloned().collect();
+        Page { total, page, page_size, items: List::new(records.into_iter().map(|record| record.view())) }
+    }))
+}
+
+fn in_range(name: &str, number: u64, max: u64) -> Result<u64> {
+    if (1..=max).contains(&number) {
+        return Ok(number);
+    }
+    Err(HttpError::invalid(name, format!("{number} is not from 1 to {max}")))
+}
+
+pub(crate) async fn add(
+    api: &Api,
+    caller: &Authorized<role::Config>,
+    ConfigAdd { key, value, value_type, description }: ConfigAdd,
+) -> Result<At<ConfigEntry>> {
+    let value = checked(caller, &key, value_type, value)?;
+    change(api, caller, Command::AddConfig { key, value, description: description.unwrap_or_default() }).await
+}
+
+pub(crate) async fn update(
+    api: &Api,
+    caller: &Authorized<role::Config>,
+    request: ConfigUpdate,
+) -> Result<At<ConfigEntry>> {
+    let ConfigUpdate { id, key, value, value_type, description, if_revision } = request;
+    let is_partial = value.is_none() || value_type.is_none();
+    let mut attempts = 1;
+    loop {
+        let before = find(api, id, key.as_ref()).await?;
+        let value_type = value_type.unwrap_or(before.value.value_type());
+        let value = value.clone().unwrap_or_else(|| before.value.value());
+        let value = checked(caller, &before.key, value_type, value)?;
+        let command = Command::UpdateConfig {
+            id: before.id,
+            value,
+            description: description.clone(),
+            if_revision: if_revision.or(is_partial.then_some(before.mod_revision)),
+        };
+        match propose(api, caller, command).await {
+            Err(ProposeError::Rejected(Rejection::RevisionMismatch { .. }))
+                if if_revision.is_none() && attempts < UPDATE_ATTEMPTS_MAX =>
+            {
+                attempts += 1;
+            }
+            result => return changed(api, result?).await,
+        }
+    }
+}
+
+/// Returns the last state of the deleted entry.
+pub(crate) async fn delete(
+    api: &Api,
+    caller: &Authorized<role::Config>,
+    ConfigDelete { id, key, if_revision }: ConfigDelete,
+) -> Result<At<ConfigEntry>> {
+    let record = find(api, id, key.as_ref()).await?;
+    check_key(caller, &record.key)?;
+    change(api, caller, Command::DeleteConfig { id: record.id, if_revision }).await
+}
+
+async fn change(api: &Api, caller: &Caller, command: Command) -> Result<At<ConfigEntry>> {
+    changed(api, propose(api, caller, command).await?).await
+}
+
+/// Returns the entry after a change.
+async fn changed(api: &Api, Committed { revision, output }: Committed) -> Result<At<ConfigEntry>> {
+    match output {
+        Output::Config(record) => {
+            if record.key.as_str() == API_TOKENS {
+                // This member must not accept a removed token in the next request. The change was made, even if this fails.
+                let _ = api.prepare_read(false).await;
+            }
+            Ok(At::new(revision, record.view()))
+        }
+        other => Err(HttpError::unexpected(&other)),
+    }
+}
+
+async fn find(api: &Api, id: Option<ConfigId>, key: Option<&ConfigKey>) -> Result<Arc<ConfigRecord>> {
+    let check = |name: &str| HttpError::invalid(name, "give either the id or the key of the entry");
+    api.prepare_read(false).await?;
+    let state = api.member().state();
+    let (found, sought) = match (id, key) {
+        (Some(id), None) => (state.config_entry_by_id(id), format!("with id {id}")),
+        (None, Some(key)) => (state.config_entry(key.as_str()), format!("{key:?}")),
+        (None, None) => return Err(check("key")),
+        (Some(_), Some(_)) => return Err(check("id")),
+    };
+    found.cloned().ok_or_else(|| Rejection::ConfigNotFound(sought).into())
+}
+
+/// Converts a value to its type. Tokens are replaced by their hashes before anything is stored or sent.
+fn checked(caller: &Caller, key: &ConfigKey, value_type: ValueType, mut value: Value) -> Result<ConfigValue> {
+    check_key(caller, key)?;
+    if key.as_str() == API_TOKENS {
+        value = api_tokens::hashed(value_type, value).map_err(|e| HttpError::invalid("value", e))?;
+    }
+    ConfigValue::new(value_type, &value).map_err(|e| HttpError::invalid("value", e))
+}
+
+/// Fails if the entry has tokens of the role `admin`, and the caller does not have this role itself.
+fn check_key(caller: &Caller, key: &ConfigKey) -> Result<()> {
+    if key.as_str() != API_TOKENS || (caller.is_admin() && !caller.is_scoped()) {
+        return Ok(());
+    }
+    let message = format!("only a token with the role admin for all namespaces may change {API_TOKENS}");
+    Err(HttpError::new(ErrorCode::PermissionDenied, message))
+}

@@ -1,0 +1,46 @@
+//! What clients can ask of a member, independent of their protocol.
+//!
+//! An operation is `async fn(&Api, &Authorized<ROLE>, Request) -> Result<Response>`. The type of its caller proves the
+//! role. The operation checks the caller's namespaces, validates the request, and then calls [`read`] or [`propose`].
+//! One line in `routes` makes it an HTTP endpoint.
+
+pub(crate) mod cluster;
+pub(crate) mod config;
+pub(crate) mod gateway;
+pub(crate) mod heartbeat;
+pub(crate) mod namespace;
+pub(crate) mod node;
+mod output;
+mod parameter;
+pub(crate) mod role;
+pub(crate) mod rollout;
+pub(crate) mod split;
+pub(crate) mod sync;
+
+use std::sync::Arc;
+
+use kenger_cluster::state::{Command, State};
+use kenger_cluster::{Committed, ProposeError};
+
+use crate::access::Caller;
+use crate::api::Api;
+use crate::error::HttpError;
+pub(crate) use output::{At, List};
+pub(crate) use parameter::{Consistency, Namespaces, ReadQuery};
+pub(crate) use role::Authorized;
+
+pub(crate) type Result<T, E = HttpError> = std::result::Result<T, E>;
+
+/// Returns the replicated state.
+async fn read(api: &Api, consistency: Consistency) -> Result<At<Arc<State>>> {
+    api.prepare_read(consistency.is_stale()).await?;
+
+    let state = api.member().state();
+    let leader_lag = consistency.is_stale().then(|| api.member().leadership().lag);
+    Ok(At { revision: state.revision(), leader_lag, value: state })
+}
+
+/// Changes the replicated state on behalf of a caller. Nothing else in this crate proposes a command.
+async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Committed, ProposeError> {
+    api.member().propose(command, caller.actor()).await
+}
