@@ -12,17 +12,18 @@ use tokio::task::JoinHandle;
 use crate::support::events::Events;
 use crate::support::{ADMIN, Options, Server, answer, cluster, member_without_cluster, until};
 
-/// All paths that read the replicated state.
-const READS: &[&str] = &[
-    "/api/upstream/sync",
-    "/api/upstream/node/list",
-    "/api/upstream/namespace/list",
-    "/api/upstream/rollout/list",
-    "/api/upstream/watch",
-    "/api/config/list",
-    "/api/config/search",
-    "/api/config/watch",
-];
+/// Returns the endpoints that read the replicated state: those with `consistency`, unless they need other parameters.
+async fn reads(server: &Server) -> Vec<String> {
+    let document = server.get("/openapi.json").await.json;
+    let reads = document["paths"].as_object().unwrap().iter().filter(|(_, item)| {
+        let parameters = || item["get"]["parameters"].as_array().into_iter().flatten();
+        parameters().any(|it| it["name"] == "consistency") && parameters().all(|it| it["required"] != true)
+    });
+
+    let paths: Vec<_> = reads.map(|(path, _)| path.clone()).collect();
+    assert!(paths.iter().any(|path| path == "/api/upstream/sync"), "{paths:?}");
+    paths
+}
 
 /// Returns the leader and the followers.
 fn split(mut servers: Vec<Server>) -> (Server, Vec<Server>) {
@@ -185,13 +186,13 @@ async fn without_a_quorum_only_stale_reads_work() {
     };
     assert_eq!(end.name, "leader");
 
-    for path in READS {
+    for path in &reads(&left).await {
         let refused = left.get(path).await;
         assert_eq!((refused.status, refused.error()), (503, "no_leader"), "{path}");
         assert_eq!(refused.header("retry-after"), Some("1"));
         if !path.ends_with("/watch") {
             let stale = left.get(&format!("{path}?consistency=stale")).await;
-            stale.data();
+            assert_eq!(stale.status, 200, "{path}");
             assert!(stale.header("x-kenger-leader-lag-ms").unwrap().parse::<u64>().unwrap() > 0, "{path}");
             assert!(stale.header("x-kenger-revision").is_some());
         }
@@ -217,7 +218,7 @@ async fn without_a_quorum_only_stale_reads_work() {
 async fn a_member_without_a_cluster_refuses_reads_instead_of_returning_nothing() {
     let server = member_without_cluster(Options::default()).await;
     assert_eq!(server.get("/healthz").await.status, 200);
-    for path in READS {
+    for path in &reads(&server).await {
         let stale = server.get(&format!("{path}?consistency=stale")).await;
         assert_eq!((stale.status, stale.error()), (503, "not_ready"), "{path}: {}", stale.text);
         let refused = server.get(path).await;
