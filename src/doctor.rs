@@ -32,8 +32,8 @@ const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// The round-trip time is the minimum of this many measurements.
 const RTT_SAMPLES: usize = 3;
-/// Round trips of the members' handshake, after the TCP connection is open.
-const HANDSHAKE_ROUND_TRIPS: u32 = 2;
+/// Round trips of the members' handshake with TLS, after the TCP connection is open.
+const HANDSHAKE_ROUND_TRIPS: u32 = 4;
 
 #[derive(Args)]
 pub(crate) struct DoctorCommand {

@@ -6,6 +6,7 @@ mod doctor;
 mod exit;
 mod gateway;
 mod logging;
+mod pin;
 mod process;
 mod restore;
 mod run;
@@ -137,6 +138,11 @@ enum Task {
     /// It takes all settings of `kenger serve`, from the same flags, variables and file.
     #[command(after_help = DOCTOR_EXAMPLES)]
     Doctor(Box<doctor::DoctorCommand>),
+    /// Print the pin by which clients recognize this member's cluster.
+    ///
+    /// It finds the data directory as `kenger serve` does, and needs no token.
+    #[command(after_help = "Example: export KENGER_PIN=$(kenger pin --config /etc/kenger.toml)")]
+    Pin(Box<Arguments<Member>>),
     /// Run a whole system on this machine, to try Kenger: three members, a gateway, two services.
     #[command(after_help = "Example: kenger dev --data-dir data")]
     Dev(dev::DevArgs),
@@ -171,6 +177,7 @@ fn definition() -> Command {
         .mut_subcommand("restore", hide_settings)
         .mut_subcommand("recover", hide_settings)
         .mut_subcommand("doctor", hide_settings)
+        .mut_subcommand("pin", hide_settings)
         .mut_subcommand("run", |run| run.mut_arg("namespace", |namespace| namespace.visible_alias("ns")))
 }
 
@@ -207,6 +214,7 @@ fn run(cli: Cli) -> ExitCode {
         Task::Restore(command) => restore::restore(&command),
         Task::Recover(command) => restore::recover(&command),
         Task::Doctor(command) => doctor::run(&command),
+        Task::Pin(arguments) => pin::run(&arguments),
         Task::Dev(args) => dev::run(&args),
         Task::DemoService(args) => dev::demo_service::run(args),
         Task::Healthcheck(args) => dev::healthcheck::run(&args),

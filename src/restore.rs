@@ -12,7 +12,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use kenger_cluster::backup::{self, BackupError, BackupFile, Survivor};
 use kenger_cluster::state::State;
-use kenger_cluster::{Env, Member, MemberConfig, StartError, doctor};
+use kenger_cluster::{Env, Inheritance, Member, MemberConfig, StartError, doctor, inheritance};
 use kenger_types::{MemberId, Timestamp};
 use nix::unistd::{geteuid, setegid, seteuid};
 use thiserror::Error;
@@ -139,6 +139,7 @@ fn restore_to(file: &Path, options: &Options, config: &MemberConfig) -> Result<(
         return Err(Problem::Refused(why));
     }
     act_as_owner(data_dir)?;
+    print_inheritance(config, backup.state())?;
     let used_by = Member::joined_as(&env, data_dir);
     let used = !matches!(used_by, Ok(None));
     if used {
@@ -211,6 +212,7 @@ fn recover_in(options: &Options, config: &MemberConfig) -> Result<(), Problem> {
         ),
         ("silent", if lost.is_empty() { "none".to_owned() } else { ids(lost.iter().copied()) }),
     ])?;
+    print_inheritance(config, survivor.state())?;
     if survivor.has_majority {
         return Err(Problem::Refused(format!(
             "nothing is lost: member {member} and the running ones are a majority. Start member {member}; if another \
@@ -264,6 +266,18 @@ fn ids(members: impl Iterator<Item = MemberId>) -> String {
 
 fn print(rows: &[(&str, String)]) -> Result<(), Problem> {
     rows.iter().try_for_each(|(title, value)| print_line(&format!("{title:10}  {value}")))
+}
+
+fn print_inheritance(config: &MemberConfig, state: &State) -> Result<(), Problem> {
+    let outcome = match inheritance(&Env::system(), config, state)? {
+        Inheritance::None => return Ok(()),
+        Inheritance::Kept => "kept; clients keep their pin",
+        Inheritance::Replaced => {
+            "sealed with another peer secret. The new cluster gets a new CA, and all clients need its pin (`kenger pin`). To \
+             keep the CA, set `previous_peer_secret` to the old secret before the first start"
+        }
+    };
+    print(&[("CA", outcome.to_owned())])
 }
 
 fn print_moved(folder: Option<&Path>) -> Result<(), Problem> {

@@ -1,8 +1,10 @@
 //! `kenger serve`: starts a member and its API, reloads settings, and stops both in order.
 
+mod contact;
 mod join;
 mod rescue;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +14,7 @@ use std::time::Duration;
 
 use kenger_api::token::Token;
 use kenger_api::{Api, ApiConfig};
-use kenger_cluster::{Env, FatalError, Member, MemberConfig, StartError, normalize_secret};
+use kenger_cluster::{Env, FatalError, Member, MemberConfig, PeerSecret, StartError};
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::signal::unix::Signal;
@@ -66,7 +68,7 @@ impl ServeError {
         match self {
             ServeError::Listen { .. } | ServeError::Join(_) => exit::UNAVAILABLE,
             ServeError::OpenFiles { .. } => exit::USAGE,
-            ServeError::Start(StartError::Raft(_))
+            ServeError::Start(StartError::Raft(_) | StartError::Tls(_))
             | ServeError::Failed(FatalError::Other(_))
             | ServeError::System(_) => exit::SOFTWARE,
             ServeError::Failed(FatalError::DataDir(_))
@@ -87,6 +89,7 @@ pub(crate) fn main(arguments: Arguments<settings::Member>) -> ExitCode {
         arguments,
         started_with: settings,
         peer_secret: config.member.peer_secret.clone(),
+        previous_peer_secret: config.member.previous_peer_secret.clone(),
         webhook: watch::Sender::new(config.webhook.clone()),
     };
     let run_and_report = |control| async move {
@@ -106,7 +109,6 @@ async fn run(mut config: ServeConfig, control: Control, reload: Reload) -> Resul
     let Control { stop, mut hangup, open_files_max } = control;
     config.api.connections_max = connections_max(open_files_max, config.api.connections_max)?;
     tracing::info!(open_files_max, clients_max = config.api.connections_max, "connection limits");
-    accept_members(&mut config.api, &config.member.peer_secret);
 
     let backup_dir = config.backups.as_ref().map(|schedule| schedule.directory.as_path());
     let rescue = Rescue::new(&config.member.data_dir, backup_dir).map_err(ServeError::System)?;
@@ -143,7 +145,9 @@ impl Server {
             return Ok(Ended::Stopped);
         };
         let (member, clients, join) = started?;
-        let api = Api::new(member.clone(), self.config.api.clone(), stop.clone());
+        let mut old_peers = member.old_peers_expected();
+        let config = self.reload.with_member_tokens(&self.config.api, &mut old_peers);
+        let api = Api::new(member.clone(), config, stop.clone());
         let dispatcher = Dispatcher::new(member.clone(), api.webhook_metrics());
         let dispatching = dispatcher.run(self.reload.webhook.subscribe(), stop.clone());
         let dispatching = AbortOnDropHandle::new(tokio::spawn(dispatching));
@@ -167,7 +171,7 @@ impl Server {
         };
         let ended = tokio::select! {
             reason = member.failed() => Err(ServeError::Failed(reason)),
-            never = self.reload.run(hangup, &api) => match never {},
+            never = self.reload.run(hangup, &api, self.config.api.clone(), old_peers) => match never {},
             never = backing_up => match never {},
             ended = joining => ended,
             () = stop.cancelled() => Ok(Ended::Stopped),
@@ -244,49 +248,69 @@ fn connections_max(open_files_max: u64, wanted: usize) -> Result<usize, ServeErr
 struct Reload {
     arguments: Arguments<settings::Member>,
     started_with: Vec<Setting>,
-    /// The secret at the start. Settings do not show whether it has changed. A single member makes its own at each
-    /// start.
-    peer_secret: Vec<u8>,
+    /// The secrets at the start. Settings do not show whether they have changed.
+    peer_secret: PeerSecret,
+    previous_peer_secret: Option<PeerSecret>,
     webhook: watch::Sender<Option<Arc<Webhook>>>,
 }
 
 impl Reload {
     /// Applies changed settings of the API and the webhook. Changes of other settings need a restart.
-    async fn run(&self, hangup: &mut Signal, api: &Api) -> Infallible {
-        while hangup.recv().await.is_some() {
-            match self.arguments.load() {
-                Ok(Loaded { mut config, settings, warnings, .. }) => {
-                    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-                    tracing::info!(tokens = config.api.tokens.len(), "SIGHUP: reloaded the settings");
-                    accept_members(&mut config.api, &self.peer_secret);
-                    api.reconfigure(config.api);
-                    self.webhook.send_replace(config.webhook);
-                    let pairs = settings.iter().zip(&self.started_with);
-                    let mut waiting: Vec<_> =
-                        pairs.filter(|(new, old)| new.needs_restart(old)).map(|(new, _)| new.key).collect();
-                    if config.member.members.len() > 1 && config.member.peer_secret != self.peer_secret {
-                        waiting.push("peer_secret");
-                    }
-                    if !waiting.is_empty() {
-                        tracing::warn!("a restart is needed for the new values of {}", waiting.join(", "));
-                    }
-                }
-                Err(mistakes) => tracing::error!("SIGHUP: nothing is changed, because {mistakes}"),
+    async fn run(
+        &self,
+        hangup: &mut Signal,
+        api: &Api,
+        mut config: ApiConfig,
+        mut old_peers: watch::Receiver<bool>,
+    ) -> Infallible {
+        loop {
+            tokio::select! {
+                Some(()) = hangup.recv() => match self.load() {
+                    Some(loaded) => config = loaded,
+                    None => continue,
+                },
+                Ok(()) = old_peers.changed() => {}
+                else => return std::future::pending().await,
             }
+            api.reconfigure(self.with_member_tokens(&config, &mut old_peers));
         }
-        std::future::pending().await
     }
-}
 
-/// Accepts members that know the peer secret, so that they can ask to join. Without tokens, all clients are accepted.
-fn accept_members(api: &mut ApiConfig, peer_secret: &[u8]) {
-    if !api.tokens.is_empty() {
-        let normalized = normalize_secret(peer_secret);
-        api.tokens.push(Token::for_members(&normalized).into());
-        // Members of release 0.3 derive their token from the verbatim secret.
-        if normalized != peer_secret {
-            api.tokens.push(Token::for_members(peer_secret).into());
+    /// Reads the settings again, and returns those of the API unless there is a mistake.
+    fn load(&self) -> Option<ApiConfig> {
+        let loaded = self.arguments.load();
+        let Loaded { config, settings, warnings, .. } = loaded
+            .inspect_err(|mistakes| tracing::error!("SIGHUP: nothing is changed, because {mistakes}"))
+            .ok()?;
+        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        tracing::info!(tokens = config.api.tokens.len(), "SIGHUP: reloaded the settings");
+        self.webhook.send_replace(config.webhook);
+
+        let pairs = settings.iter().zip(&self.started_with);
+        let mut waiting: Vec<_> =
+            pairs.filter(|(new, old)| new.needs_restart(old)).map(|(new, _)| new.key).collect();
+        if !config.member.peer_secret.is_generated() && config.member.peer_secret != self.peer_secret {
+            waiting.push("peer_secret");
         }
+        if config.member.previous_peer_secret != self.previous_peer_secret {
+            waiting.push("previous_peer_secret");
+        }
+        if !waiting.is_empty() {
+            tracing::warn!("a restart is needed for the new values of {}", waiting.join(", "));
+        }
+        Some(config.api)
+    }
+
+    /// Adds the admin tokens with which members join a cluster of release 0.3, as long as this may be one. They
+    /// travel in clear text, so they must not outlive the upgrade. Without tokens, all clients are accepted.
+    fn with_member_tokens(&self, config: &ApiConfig, old_peers: &mut watch::Receiver<bool>) -> ApiConfig {
+        let mut config = config.clone();
+        let secret = &self.peer_secret;
+        if *old_peers.borrow_and_update() && !config.tokens.is_empty() && *secret != PeerSecret::insecure() {
+            let forms = BTreeSet::from([secret.normalized(), secret.verbatim()]);
+            config.tokens.extend(forms.into_iter().map(|form| Token::for_members(form).into()));
+        }
+        config
     }
 }
 

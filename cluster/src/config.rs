@@ -8,6 +8,8 @@ use std::time::Duration;
 use kenger_types::MemberId;
 use serde::{Deserialize, Serialize};
 
+use crate::secret::PeerSecret;
+
 /// The storage engine of the log. A data directory works only with the engine that made it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreKind {
@@ -68,7 +70,9 @@ pub struct MemberConfig {
     pub data_dir: PathBuf,
     pub store: StoreKind,
     /// Members prove to each other that they know it. Never sent.
-    pub peer_secret: Vec<u8>,
+    pub peer_secret: PeerSecret,
+    /// Also offered and accepted while the secret is rotated.
+    pub previous_peer_secret: Option<PeerSecret>,
     pub timing: Timing,
     pub compaction: Compaction,
     pub lease: LeaseTimes,
@@ -77,6 +81,15 @@ pub struct MemberConfig {
 }
 
 impl MemberConfig {
+    /// Returns the current secret, then the previous one.
+    pub(crate) fn peer_secrets(&self) -> impl Iterator<Item = &PeerSecret> {
+        std::iter::once(&self.peer_secret).chain(&self.previous_peer_secret)
+    }
+
+    pub(crate) fn has_public_secret(&self) -> bool {
+        self.peer_secrets().any(PeerSecret::is_public)
+    }
+
     /// Returns the addresses of this member.
     pub(crate) fn own(&self) -> StaticMember {
         let own = self.members.iter().find(|member| member.id == self.id);

@@ -92,6 +92,6 @@ pub async fn ask_member(
     let incarnation = Incarnation(env.random_u128());
     let from = PeerIdentity { cluster: None, member: config.id, incarnation };
     let to = PeerAddress { member: member.id, address: member.peer.clone(), incarnation: None };
-    let answer = peer::probe(env, &config.peer_secret, from, &to).await;
+    let answer = peer::probe(env, config, from, &to).await;
     answer.map(|identity| identity.cluster).map_err(|error| error.to_string())
 }

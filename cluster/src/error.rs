@@ -84,6 +84,18 @@ fn named(leader: &Option<MemberId>) -> String {
     )
 }
 
+/// A CA was not added or retired, or the outcome is unknown.
+#[derive(Debug, Error)]
+pub enum TrustError {
+    /// The change is not possible now. Nothing was done.
+    #[error("{0}")]
+    Rejected(String),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
 /// A running member cannot continue.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum FatalError {
@@ -109,6 +121,8 @@ pub enum StartError {
     Store(String),
     #[error("raft: {0}")]
     Raft(String),
+    #[error(transparent)]
+    Tls(#[from] kenger_tls::Error),
 }
 
 impl StartError {

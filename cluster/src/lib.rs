@@ -5,7 +5,7 @@
 //! signatures.
 //!
 //! Modules import each other in one direction: `member` → `membership`, `lease`, `rollout` → `gateways` → `leader` → `raft` → `backup`
-//! → `peer` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
+//! → `peer` → `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
 //!
 //! Data also flows in one direction: `leader` (propose) → `storage` (log) → `raft` (apply) → `lease` and
 //! `feed`. There is one loop: `lease` proposes the expiry and the return of nodes like any other write.
@@ -29,17 +29,22 @@ mod peer;
 mod raft;
 mod raft_types;
 mod rollout;
+mod secret;
 mod storage;
+mod trust;
 
 pub use kenger_state as state;
+pub use kenger_tls as tls;
 
 pub use config::{MemberConfig, StoreKind};
 pub use env::Env;
-pub use error::{FatalError, MembershipError, ProposeError, ReadError, StartError};
+pub use error::{FatalError, MembershipError, ProposeError, ReadError, StartError, TrustError};
 pub use feed::{FeedEnd, FeedEvent, FeedFilter, FeedItem, FeedStats, Subscription};
 pub use gateways::{Condition, Draining, Reader};
 pub use leader::Leadership;
 pub use lease::LeaseStats;
 pub use member::{DirectoryLoss, Member, MemberStats};
 pub use outcome::{Committed, HeartbeatOutcome};
-pub use peer::{MemberChange, normalize_secret};
+pub use peer::{ClusterOutline, JoinClient, MemberChange};
+pub use secret::PeerSecret;
+pub use trust::{Inheritance, PIN_FILE, inheritance};

@@ -41,11 +41,9 @@ mod schema_gate;
 mod service;
 mod start;
 mod stats;
+mod trust;
 
 pub use stats::MemberStats;
-
-/// The leader may take this long for one step of a change of the membership.
-const MEMBERSHIP_STEP_MAX: Duration = Duration::from_secs(8);
 
 /// What remains of a member whose data directory was deleted, moved or replaced while it ran.
 #[derive(Debug)]
@@ -156,10 +154,13 @@ impl Member {
     }
 
     /// Returns true if a leader is known, and this member could replace it: it has applied nearly all committed entries, and
-    /// knows the gateways.
+    /// knows the gateways and the CA.
     pub fn is_ready(&self) -> bool {
-        let Parts { leader, gateways, .. } = self.parts();
-        self.leadership().leader.is_some() && leader.observer.is_caught_up() && gateways.can_succeed()
+        let Parts { leader, gateways, authority_keeper, .. } = self.parts();
+        self.leadership().leader.is_some()
+            && leader.observer.is_caught_up()
+            && gateways.can_succeed()
+            && authority_keeper.is_ready()
     }
 
     /// Waits until [`Member::state`] includes every write that any member acknowledged before this call
@@ -332,17 +333,7 @@ impl Member {
     /// # Errors
     /// See [`MembershipError`].
     pub async fn change_members(&self, change: MemberChange) -> Result<MemberProgress, MembershipError> {
-        let leader = &self.parts().leader;
-        let address = match leader.leader()? {
-            Leader::This => return self.0.parts.change_members(change).await,
-            Leader::Other(address) => address,
-        };
-        let answer = |response| match response {
-            Response::MembersChanged(progress) => Ok(progress),
-            other => Err(other),
-        };
-        let request = Request::ChangeMembers(change);
-        leader.ask(&address, Purpose::Client, &request, MEMBERSHIP_STEP_MAX, answer).await
+        self.0.parts.change_members_on_leader(change).await
     }
 
     /// Asks for this member's promotion if it is being readmitted after the loss of its data directory. The leader

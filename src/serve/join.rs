@@ -3,22 +3,20 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use kenger_api::token;
 use kenger_cluster::config::StaticMember;
-use kenger_cluster::{Env, FatalError, Member, MemberConfig, normalize_secret};
-use kenger_sdk::{Answer, Client, Endpoint, Error};
-use kenger_types::cluster::{
-    ClusterStatus, MemberAdd, MemberProgress, MemberReplace, MemberStatus, MemberStep,
-};
-use kenger_types::{ErrorCode, MemberId};
+use kenger_cluster::{ClusterOutline, Env, FatalError, Member, MemberChange, MemberConfig};
+use kenger_sdk::Endpoint;
+use kenger_types::MemberId;
+use kenger_types::cluster::{MemberProgress, MemberStep};
 
 use super::ServeError;
+use super::contact::{Contact, ContactError, Route};
 
 /// Pause between two requests.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Join {
-    clients: Clients,
+    contact: Contact,
     id: MemberId,
     /// The address at which the other members reach this one.
     peer: String,
@@ -47,13 +45,13 @@ pub(super) enum Joined {
 impl Join {
     /// Decides the id of this member. A new member also gets the list of the others. Waits until the cluster answers.
     pub(super) async fn prepare(cluster: &[Endpoint], member: &mut MemberConfig) -> Result<Self, ServeError> {
-        let mut clients = Clients::new(cluster, &member.peer_secret)?;
+        let mut contact = Contact::new(cluster, member).map_err(ServeError::Join)?;
         let peer = member.members.first().map(|own| own.peer.clone()).unwrap_or_default();
         let mut others = Vec::new();
         let (id, way) = match Member::joined_as(&Env::system(), &member.data_dir)? {
             Some((id, _)) => (id, Way::Return),
             None => {
-                others = members(&mut clients).await?;
+                others = members(&mut contact).await?;
                 let highest = others.iter().map(|other| other.id.0).max().unwrap_or(0);
                 let lost =
                     others.iter().position(|other| other.peer == peer).map(|place| others.remove(place));
@@ -62,9 +60,8 @@ impl Join {
         };
         member.id = id;
         member.members.iter_mut().for_each(|own| own.id = id);
-        let listed = |MemberStatus { id, peer, api, .. }| StaticMember { id, peer, api };
-        member.members.extend(others.into_iter().map(listed));
-        Ok(Self { clients, id, peer, way })
+        member.members.extend(others);
+        Ok(Self { contact, id, peer, way })
     }
 
     /// Asks the cluster to add this member, until it votes.
@@ -74,8 +71,11 @@ impl Join {
     pub(super) async fn until_voting(mut self, member: &Member) -> Result<Joined, ServeError> {
         let mut logged = String::new();
         loop {
-            let state = match self.clients.cluster_status().await {
-                Ok(status) => match self.advance(&status.data, member).await? {
+            if member.requires_tls_of_peers() {
+                self.contact.require_tls();
+            }
+            let state = match self.contact.describe().await {
+                Ok((route, cluster)) => match self.advance(&route, &cluster, member).await? {
                     ControlFlow::Break(joined) => return Ok(joined),
                     ControlFlow::Continue(state) => state,
                 },
@@ -91,12 +91,13 @@ impl Join {
 
     /// Takes the next step. Returns the outcome, or the progress for the log.
     async fn advance(
-        &self,
-        status: &ClusterStatus,
+        &mut self,
+        route: &Route,
+        cluster: &ClusterOutline,
         member: &Member,
     ) -> Result<ControlFlow<Joined, String>, ServeError> {
-        let is_taken = status.members.iter().any(|it| it.id == self.id && it.peer != self.peer);
-        match (member.cluster_id(), status.cluster_id) {
+        let is_taken = cluster.members.iter().any(|it| it.id == self.id && it.peer != self.peer);
+        match (member.cluster_id(), cluster.id) {
             (None, Some(_)) if is_taken => return Ok(ControlFlow::Break(Joined::IdTaken)),
             (Some(own), Some(other)) if own != other => {
                 let conflict = format!(
@@ -106,7 +107,7 @@ impl Join {
                 let is_established = member.has_peers()
                     || self.id != MemberId(1)
                     || !member.state().replaced_clusters().is_empty();
-                if is_established && !status.replaces.contains(&own) {
+                if is_established && !cluster.replaces.contains(&own) {
                     return Ok(ControlFlow::Continue(format!("{conflict}; this member stays in its own")));
                 }
                 return Err(ServeError::Failed(FatalError::DataDir(format!(
@@ -116,7 +117,10 @@ impl Join {
             _ => {}
         }
 
-        Ok(ControlFlow::Continue(match self.step().await {
+        if cluster.may_have_old_members {
+            member.expect_old_peers();
+        }
+        Ok(ControlFlow::Continue(match self.contact.change_members(route, self.change()).await {
             Ok(MemberProgress { step: MemberStep::Done, .. }) => {
                 if !matches!(self.way, Way::Return) {
                     tracing::info!(member = %self.id, "this member votes");
@@ -129,59 +133,24 @@ impl Join {
         }))
     }
 
-    async fn step(&self) -> Result<MemberProgress, Error> {
-        let (id, peer) = (self.id, self.peer.clone());
-        let client = &self.clients.current;
-        let answer = match self.way {
-            Way::Add => client.member_add(&MemberAdd { id, peer, learner: false }).await?,
-            Way::Replace => client.member_replace(&MemberReplace { id, peer: Some(peer) }).await?,
-            Way::Return => client.member_promote(id).await?,
-        };
-        Ok(answer.data)
-    }
-}
-
-/// A client for each form of the peer secret: members of release 0.3 accept only the verbatim one.
-struct Clients {
-    current: Client,
-    fallback: Client,
-}
-
-impl Clients {
-    fn new(cluster: &[Endpoint], secret: &[u8]) -> Result<Self, ServeError> {
-        let client = |secret: &[u8]| {
-            Client::builder()
-                .endpoints(cluster.iter().map(Endpoint::to_string))
-                .token(token::of_members(secret))
-                .build()
-                .map_err(|error| ServeError::Join(error.to_string()))
-        };
-        Ok(Self { current: client(&normalize_secret(secret))?, fallback: client(secret)? })
-    }
-
-    /// Returns the status, and switches clients if the cluster rejects the current one.
-    async fn cluster_status(&mut self) -> Result<Answer<ClusterStatus>, Error> {
-        match self.current.cluster_status().await {
-            Err(error) if error.code() == Some(ErrorCode::Unauthenticated) => {
-                std::mem::swap(&mut self.current, &mut self.fallback);
-                self.current.cluster_status().await
-            }
-            result => result,
+    fn change(&self) -> MemberChange {
+        match self.way {
+            Way::Add => MemberChange::Add { id: self.id, peer: self.peer.clone(), learner: false },
+            Way::Replace => MemberChange::Replace { id: self.id, peer: Some(self.peer.clone()) },
+            Way::Return => MemberChange::Promote(self.id),
         }
     }
 }
 
 /// Lists the members of the cluster, as soon as one answers.
-async fn members(clients: &mut Clients) -> Result<Vec<MemberStatus>, ServeError> {
+async fn members(contact: &mut Contact) -> Result<Vec<StaticMember>, ServeError> {
     let mut logged = String::new();
     loop {
-        match clients.cluster_status().await {
-            Ok(status) if status.data.cluster_id.is_some() => return Ok(status.data.members),
-            Ok(_) => {}
-            Err(error @ Error::Refused { .. }) if error.code() == Some(ErrorCode::Unauthenticated) => {
-                let reason =
-                    "it does not accept the peer secret of this member; give all members the same one";
-                return Err(ServeError::Join(reason.to_owned()));
+        match contact.describe().await {
+            Ok((_, cluster)) => return Ok(cluster.members),
+            // Only the second time: a cluster that has just been upgraded rejects the token of release 0.3.
+            Err(error @ ContactError::WrongSecret) if logged == error.to_string() => {
+                return Err(ServeError::Join(logged));
             }
             Err(error) => {
                 let error = error.to_string();

@@ -14,7 +14,7 @@ use super::member::Member;
 use super::program::{Loaded, Mistakes, Program, load, settings};
 use super::reader::setting::Setting;
 use super::reader::source::Given;
-use super::reader::{file, names, source};
+use super::reader::{Reader, file, names, non_empty, source};
 use super::run::Run;
 use crate::exit;
 
@@ -57,12 +57,21 @@ impl<P: Program> Arguments<P> {
 
     /// Reads all settings: the file may have changed since the last time.
     pub(crate) fn load(&self) -> Result<Loaded<P::Config>, Mistakes> {
+        load::<P>(self.given()?)
+    }
+
+    /// Reads one setting as text, and checks no other.
+    pub(crate) fn load_one(&self, key: &'static str) -> Result<Option<String>, Mistakes> {
+        Ok(Reader::new(P::PREFIX, self.given()?).setting(key).optional("VALUE", non_empty))
+    }
+
+    fn given(&self) -> Result<Given, Mistakes> {
         let mut environment = source::environment();
         let path = self.file.clone().or_else(|| environment.remove(&file_variable::<P>()));
         let file = path.map_or(Ok(BTreeMap::new()), |path| {
             file::read(parse::trim(&path)).map_err(|error| Mistakes(vec![format!("config: {error}")]))
         })?;
-        load::<P>(Given { flags: self.flags.clone(), environment, file })
+        Ok(Given { flags: self.flags.clone(), environment, file })
     }
 }
 

@@ -1,24 +1,21 @@
 //! Settings of `kenger serve`.
 
 mod address;
+mod secret;
 mod tokens;
 mod webhook;
 
-use std::cmp::Ordering;
-use std::error::Error;
-use std::fs::File;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_api::{ApiConfig, RegistrationLimits};
+use kenger_cluster::MemberConfig;
 use kenger_cluster::backup::Schedule;
 use kenger_cluster::config::{Compaction, Founding, LeaseTimes, StaticMember, StoreKind, Timing};
-use kenger_cluster::{Env, MemberConfig};
 use kenger_sdk::Endpoint;
 use kenger_types::limits::WEIGHT_MAX;
-use kenger_types::parse::{decode, read_bytes};
 use kenger_types::{Host, MemberId, Weight};
 
 use super::program::Program;
@@ -26,17 +23,14 @@ use super::reader::source::Source;
 use super::reader::{Reader, is_off, non_empty, parse};
 use crate::webhook::Webhook;
 use address::MemberTable;
+use secret::Secrets;
 
-/// The secret of members that trust every peer. It is the same in all releases, and not empty, because a member
-/// refuses an empty secret.
-const INSECURE_PEER_SECRET: &[u8] = b"told to trust every peer";
-const PEER_SECRET_BYTES: RangeInclusive<usize> = 16..=4_096;
 /// A follower asks to lead after it missed at least this many heartbeats of the leader.
 const HEARTBEATS_PER_ELECTION_TIMEOUT: u32 = 3;
 /// A leader calls an unreachable member at least this often. Without a leader, each election does.
 const PEER_RETRY_MAX: Duration = Duration::from_secs(1);
 /// Time for the handshake of such a call.
-const PEER_CALL_ALLOWANCE: Duration = Duration::from_millis(500);
+const PEER_CALL_ALLOWANCE: Duration = Duration::from_secs(1);
 const RAFT_TIMES: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(60);
 const NODE_TIMES: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(7 * 86_400);
 const LEASE_TICKS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(7 * 86_400);
@@ -101,7 +95,7 @@ impl Program for Member {
             "HOST:PORT",
             address::listen,
         );
-        let (secret, secret_file) = secrets(r);
+        let secrets = Secrets::read(r);
         let (listen_api, api, is_open) = api(r);
         let (data_dir, store, compaction, feed_ring_revisions) = storage(r);
         let backups = backups(r);
@@ -121,12 +115,13 @@ impl Program for Member {
             r.conflict("listen_peer", "listen_api", &what);
         }
         // Without a configured secret no member can ever have joined, so there is no call to wait for.
-        let founding = if members.len() == 1 && (secret.is_some() || secret_file.is_some()) {
+        let founding = if members.len() == 1 && secrets.is_configured() {
             Founding::After(timing.election_timeout_max.max(PEER_RETRY_MAX) + PEER_CALL_ALLOWANCE)
         } else {
             Founding::Immediately
         };
-        let peer_secret = peer_secret(r, secret, secret_file, members.len() == 1 && join.is_empty(), is_open);
+        let (peer_secret, previous_peer_secret) =
+            secrets.resolve(r, members.len() == 1 && join.is_empty(), is_open);
         let member = MemberConfig {
             id,
             members,
@@ -136,6 +131,7 @@ impl Program for Member {
             data_dir,
             store,
             peer_secret,
+            previous_peer_secret,
             timing,
             compaction,
             lease,
@@ -143,20 +139,6 @@ impl Program for Member {
         };
         ServeConfig { member, listen_peer, listen_api, api, join, backups, webhook }
     }
-}
-
-fn secrets(r: &mut Reader) -> (Option<String>, Option<String>) {
-    let secret = r
-        .setting("peer_secret")
-        .help(
-            "Shared secret that authenticates members to each other, at least 16 bytes. Flags are visible \
-             to other processes: prefer the variable or a file",
-        )
-        .secret()
-        .optional("SECRET", non_empty);
-    let secret_file =
-        r.setting("peer_secret_file").help("File that contains the peer secret").optional("FILE", non_empty);
-    (secret, secret_file)
 }
 
 /// Reads the settings of the API. Also returns its address, and whether it serves clients without a token.
@@ -382,53 +364,4 @@ fn which(r: &mut Reader, id: Option<MemberId>, members: &[StaticMember]) -> Memb
             MemberId(1)
         }
     }
-}
-
-/// Returns the secret from the stronger source. A single member without one gets a random secret, so that no
-/// other process can pass for a peer.
-fn peer_secret(
-    r: &mut Reader,
-    secret: Option<String>,
-    file: Option<String>,
-    is_alone: bool,
-    is_open: bool,
-) -> Vec<u8> {
-    let order = r.source("peer_secret").cmp(&r.source("peer_secret_file"));
-    let (key, secret) = match (secret, file) {
-        (Some(_), Some(_)) if order == Ordering::Equal => {
-            r.wrong("peer_secret_file", "peer_secret is given, too: remove one of both");
-            return Vec::new();
-        }
-        (Some(secret), file) if file.is_none() || order == Ordering::Greater => ("peer_secret", secret),
-        (_, Some(path)) => match read_secret(&path) {
-            Ok(secret) => ("peer_secret_file", secret),
-            Err(error) => {
-                r.wrong("peer_secret_file", &format!("{path}: {error}"));
-                return Vec::new();
-            }
-        },
-        _ if is_alone => {
-            let env = Env::system();
-            return [env.random_u128(), env.random_u128()].iter().flat_map(|n| n.to_be_bytes()).collect();
-        }
-        _ if is_open => return INSECURE_PEER_SECRET.to_vec(),
-        _ => {
-            let what = "several members need one, the same on each; only --insecure-no-auth needs none";
-            r.conflict("peer_secret", "members", what);
-            return Vec::new();
-        }
-    };
-    if !PEER_SECRET_BYTES.contains(&secret.len()) {
-        let (min, max) = (PEER_SECRET_BYTES.start(), PEER_SECRET_BYTES.end());
-        r.wrong(key, &format!("must have {min} to {max} bytes, not {}", secret.len()));
-    }
-    secret.into_bytes()
-}
-
-/// Keeps a UTF-8 byte order mark, which is part of the secret for peers of release 0.3 and earlier. The
-/// handshake ignores it between newer members.
-fn read_secret(path: &str) -> Result<String, Box<dyn Error>> {
-    let bytes = read_bytes(File::open(path)?)?;
-    let text = str::from_utf8(&bytes).map(Into::into).or_else(|_| decode(&bytes))?;
-    Ok(text.trim().to_owned())
 }

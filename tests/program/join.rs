@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::run::Running;
 use crate::support::{Cluster, EXIT_IO, EXIT_UNAVAILABLE, TOKEN, eventually, free_address, kenger, text};
 
-pub(crate) const SECRET: &str = "the secret of all members";
+pub(crate) const SECRET: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
 
 /// The addresses and the data directory of a member.
 pub(crate) struct Place {
@@ -70,7 +70,7 @@ impl Place {
 
 #[tokio::test]
 async fn a_cluster_grows_from_one_member_to_three_and_survives_the_first_one() {
-    let (secret, places) = ("the secret of all members", [Place::new(), Place::new(), Place::new()]);
+    let (secret, places) = (SECRET, [Place::new(), Place::new(), Place::new()]);
     let [first, second, third] = &places;
     let founder = first.start(secret, None);
     eventually("the first member serves", async || first.ctl("ns add before").is_some()).await;
@@ -100,7 +100,7 @@ async fn a_cluster_grows_from_one_member_to_three_and_survives_the_first_one() {
 #[tokio::test]
 async fn a_member_with_another_secret_cannot_join() {
     let (first, second) = (Place::new(), Place::new());
-    let _founder = first.start("the secret of all members", None);
+    let _founder = first.start(SECRET, None);
     eventually("the first member serves", async || first.ctl("ns list").is_some()).await;
     let mut refused = second.start("another secret, as long", Some(&first));
     refused.line("give all members the same one");
@@ -109,8 +109,7 @@ async fn a_member_with_another_secret_cannot_join() {
 
 #[tokio::test]
 async fn a_member_with_a_lost_directory_joins_again_and_one_of_another_cluster_does_not() {
-    let (secret, first, second, other) =
-        ("the secret of all members", Place::new(), Place::new(), Place::new());
+    let (secret, first, second, other) = (SECRET, Place::new(), Place::new(), Place::new());
     let _founder = first.start(secret, None);
     eventually("the first member serves", async || first.ctl("ns add kept").is_some()).await;
     let joined = second.start(secret, Some(&first));

@@ -9,6 +9,7 @@ mod hostile_clients;
 mod join;
 mod kengerctl;
 mod lost_directory;
+mod member_trust;
 mod recovery;
 mod run;
 mod scenarios;

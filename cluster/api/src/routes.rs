@@ -70,6 +70,7 @@ fn table() -> Vec<Endpoint> {
         post(path::EMAIL_SEND, Write, email::send, "Not supported: always responds with 501"),
         get(path::HEALTHZ, Probe, probe::health, "Check liveness"),
         get(path::READYZ, Probe, probe::ready, "Check readiness"),
+        get(path::TLS_JOIN, Probe, probe::join_hint, "Get the peer address for joining"),
         get(path::METRICS, Probe, probe::metrics, "Get Prometheus metrics"),
         get(path::OPENAPI, Read, openapi, "Get this document"),
         undocumented(Method::GET, "/", Access::Open, Probe, page::root),

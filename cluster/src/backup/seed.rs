@@ -13,6 +13,7 @@ use crate::error::StartError;
 use crate::peer;
 use crate::storage::files;
 use crate::storage::{LOCK_FILE, RESERVE_FILE, has_store, lock};
+use crate::trust::GENERATED_SECRET_FILE;
 
 /// The suffix of a file that is still being written.
 const PARTIAL: &str = ".partial";
@@ -126,7 +127,7 @@ impl Seed {
     fn earlier_content(self, disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>> {
         let own = self.new_name();
         let stays = |name: &String| {
-            [LOCK_FILE, RESERVE_FILE, "lost+found", &own].contains(&name.as_str())
+            [LOCK_FILE, RESERVE_FILE, GENERATED_SECRET_FILE, "lost+found", &own].contains(&name.as_str())
                 || name.starts_with(REPLACED_PREFIX)
         };
         Ok(disk.names(directory)?.into_iter().filter(|name| !stays(name)).collect())

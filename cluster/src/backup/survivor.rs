@@ -78,7 +78,7 @@ impl Survivor {
         };
         let others = membership.nodes().filter(|(id, _)| **id != identity.member.0);
         let others: Vec<_> = others.map(|(id, node)| PeerAddress::of(*id, node)).collect();
-        let asked = others.iter().map(|other| peer::probe(&env, &config.peer_secret, identity, other));
+        let asked = others.iter().map(|other| peer::probe(&env, config, identity, other));
         let answers = join_all(asked).await;
         if let Some(by) =
             answers.iter().filter_map(|answer| answer.as_ref().err()).find_map(peer::replaced_by)

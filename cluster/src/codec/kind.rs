@@ -64,4 +64,8 @@ kinds! {
     PeerIntroduction = 38, max 2 << 10;
     /// Sent: whether the start in a [`Kind::PeerIntroduction`] is accepted.
     PeerDecision = 39, max 2 << 10;
+    /// Sent: the request of a process that wants to become a member.
+    JoinRequest = 40, max 2 << 10;
+    /// Sent: the response to a [`Kind::JoinRequest`].
+    JoinResponse = 41, max 64 << 10;
 }

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,6 +83,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
     /// Creates an empty file, or truncates an existing one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
+
+    /// Lets all users read a file. By default, only its owner can.
+    fn make_public(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -187,6 +192,10 @@ impl Disk for NativeDisk {
         let options = options.read(true).write(true).create(true).truncate(true).mode(0o600);
         let file = options.open(path)?;
         Ok(Arc::new(file))
+    }
+
+    fn make_public(&self, path: &Path) -> io::Result<()> {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o644))
     }
 
     fn stat(&self, path: &Path) -> io::Result<Option<FileStat>> {

@@ -42,6 +42,7 @@ pub struct Env {
     wall_clock: Arc<dyn WallClock>,
     entropy: Arc<dyn Entropy>,
     disk_io: DiskIo,
+    uses_tls: bool,
 }
 
 impl Env {
@@ -52,13 +53,24 @@ impl Env {
 
     /// Returns an environment for simulations and tests, with the operating system's disk and threads.
     pub fn new(network: Arc<dyn Network>, wall_clock: Arc<dyn WallClock>, entropy: Arc<dyn Entropy>) -> Self {
-        Self { network, wall_clock, entropy, disk_io: DiskIo::native() }
+        Self { network, wall_clock, entropy, disk_io: DiskIo::native(), uses_tls: true }
     }
 
     /// Replaces the disk, and decides where long work runs.
     #[must_use]
     pub fn with_disk(self, disk: Arc<dyn Disk>, workers: Workers) -> Self {
         Self { disk_io: DiskIo { disk, workers }, ..self }
+    }
+
+    /// Makes members speak plaintext and create no CA. For simulations: keys and TLS handshakes take their random
+    /// numbers from the operating system, which no seed controls.
+    #[must_use]
+    pub fn without_tls(self) -> Self {
+        Self { uses_tls: false, ..self }
+    }
+
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.uses_tls
     }
 
     #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Holds back the first write of a new cluster until its schema is decided.
+//! Holds back the first write of a new cluster until its schema is decided and it has a CA.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::raft::StateHandle;
+use crate::trust::Authorities;
 
 /// The first write, and the first subscribers of the feed, wait at most this long.
 const FIRST_WRITE_WAIT: Duration = Duration::from_secs(2);
@@ -18,12 +19,13 @@ const FIRST_WRITE_WAIT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct FirstWrite {
     state: StateHandle,
+    authorities: Arc<Authorities>,
     is_decided: Arc<watch::Sender<bool>>,
 }
 
 impl FirstWrite {
-    pub(crate) fn new(state: StateHandle) -> Self {
-        Self { state, is_decided: Arc::new(watch::Sender::new(false)) }
+    pub(crate) fn new(state: StateHandle, authorities: Arc<Authorities>) -> Self {
+        Self { state, authorities, is_decided: Arc::new(watch::Sender::new(false)) }
     }
 
     /// Returns the applied state.
@@ -47,6 +49,10 @@ impl FirstWrite {
         if self.is_held() {
             let mut is_decided = self.is_decided.subscribe();
             let _ = timeout(FIRST_WRITE_WAIT, is_decided.wait_for(|is_decided| *is_decided)).await;
+        }
+        // The first tokens need the pin.
+        if self.authorities.is_pending() && self.state().schema() >= Schema::V4 {
+            let _ = timeout(FIRST_WRITE_WAIT, self.authorities.created()).await;
         }
     }
 }

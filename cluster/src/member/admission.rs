@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use kenger_types::{ClusterId, Incarnation, MemberId};
 use openraft::async_runtime::WatchReceiver;
 
 use super::parts::Parts;
 use super::service::PeerSession;
+use crate::config::Founding;
 use crate::membership::Obstacle;
-use crate::peer::{Admission, BoxDecision, Denial, End, Hello, Purpose, Service};
+use crate::peer::{
+    Admission, BoxDecision, ClusterOutline, Denial, End, Hello, JoinRequest, JoinResponse, Purpose, Service,
+};
 
 pub(super) struct PeerAdmission(pub(super) Arc<Parts>);
 
@@ -30,17 +34,34 @@ impl Admission for PeerAdmission {
     }
 
     fn address_of(&self, member: MemberId) -> Option<String> {
-        let metrics = self.0.replica.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let known = metrics.membership_config.membership().get_node(&member.0).map(|node| node.peer.clone());
-        // Before the first start there is no membership, but the static list.
-        known.or_else(|| {
-            self.0.config.members.iter().find(|listed| listed.id == member).map(|listed| listed.peer.clone())
-        })
+        self.0.peer_address(member)
     }
 
     fn cannot_follow(&self, reason: &str) {
         self.0.fatal.report(reason);
+    }
+
+    fn awaits_claim(&self) -> bool {
+        let Parts { config, replica, .. } = &*self.0;
+        !config.joins
+            && config.members.len() == 1
+            && config.founding != Founding::Immediately
+            && replica.local.identity.cluster().is_none()
+    }
+
+    fn join(&self, request: JoinRequest) -> BoxFuture<'_, JoinResponse> {
+        Box::pin(async move {
+            match request {
+                JoinRequest::Describe => {
+                    let status = self.0.reporter.cluster().await;
+                    let plaintext = &self.0.replica.local.transport.plaintext;
+                    JoinResponse::Described(ClusterOutline::new(status, plaintext.expects_old_peers()))
+                }
+                JoinRequest::ChangeMembers(change) => {
+                    JoinResponse::MembersChanged(self.0.change_members_on_leader(change).await)
+                }
+            }
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kenger_types::MemberId;
 use kenger_types::cluster::{MemberProgress, MemberStep};
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -16,11 +17,11 @@ use crate::fatal::FirstFatalError;
 use crate::feed::Hub;
 use crate::gateways::GatewayKeeper;
 use crate::leader::{
-    FirstWrite, LeaderCall, LeaderContact, LeadershipChanges, Proposer, Reader, transfer_leadership,
+    FirstWrite, Leader, LeaderCall, LeaderContact, LeadershipChanges, Proposer, Reader, transfer_leadership,
 };
 use crate::lease::LeaseKeeper;
-use crate::membership::{Membership, Obstacles, StatusReporter};
-use crate::peer::{MemberChange, PeerIdentity};
+use crate::membership::{AuthorityKeeper, Membership, Obstacles, StatusReporter};
+use crate::peer::{MemberChange, PeerIdentity, Purpose, Request, Response};
 
 /// A stopping leader waits this long for writes that are under way, before it transfers leadership. They
 /// continue after that as well.
@@ -28,6 +29,9 @@ const DRAIN_BEFORE_TRANSFER: Duration = Duration::from_millis(500);
 
 /// Raft and the store may take this long to end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The leader may take this long for one step of a change of the membership.
+const MEMBERSHIP_STEP_MAX: Duration = Duration::from_secs(8);
 
 pub(super) struct Parts {
     /// With the static member list sorted by id.
@@ -45,6 +49,7 @@ pub(super) struct Parts {
     pub(super) obstacles: Arc<Obstacles>,
     pub(super) reporter: Arc<StatusReporter>,
     pub(super) membership: Arc<Membership>,
+    pub(super) authority_keeper: Arc<AuthorityKeeper>,
     /// Cancelled when this member may take part in Raft. See
     /// [`PositionReports`](crate::membership::PositionReports).
     pub(super) introduced: CancellationToken,
@@ -82,6 +87,35 @@ impl Parts {
             && known.is_none_or(|known| known.incarnation != peer.incarnation)
             && is_committed
             && observer.lead().is_some_and(|term| observer.quorum_is_fresh(term))
+    }
+
+    /// Returns the address where the other members reach a member.
+    pub(super) fn peer_address(&self, member: MemberId) -> Option<String> {
+        let metrics = self.replica.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let known = metrics.membership_config.membership().get_node(&member.0).map(|node| node.peer.clone());
+        // Before the first start there is no membership, but the static list.
+        known.or_else(|| {
+            self.config.members.iter().find(|listed| listed.id == member).map(|listed| listed.peer.clone())
+        })
+    }
+
+    /// Has the leader take the next step of a change of the membership.
+    pub(super) async fn change_members_on_leader(
+        self: &Arc<Self>,
+        change: MemberChange,
+    ) -> Result<MemberProgress, MembershipError> {
+        let leader = &self.leader;
+        let address = match leader.leader()? {
+            Leader::This => return self.change_members(change).await,
+            Leader::Other(address) => address,
+        };
+        let answer = |response| match response {
+            Response::MembersChanged(progress) => Ok(progress),
+            other => Err(other),
+        };
+        let request = Request::ChangeMembers(change);
+        leader.ask(&address, Purpose::Client, &request, MEMBERSHIP_STEP_MAX, answer).await
     }
 
     /// Takes the next step of a change of the membership, as the leader.

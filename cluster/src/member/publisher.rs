@@ -1,4 +1,4 @@
-//! Passes applied commands on: first to the leases, then to the feed.
+//! Passes applied commands on: first to TLS, then to the leases, then to the feed.
 
 use std::sync::Arc;
 
@@ -8,22 +8,35 @@ use tokio::sync::mpsc;
 use crate::feed::Hub;
 use crate::lease::LeaseSessions;
 use crate::membership::Checkpoint;
+use crate::peer::Transport;
 use crate::raft::ApplySink;
+use crate::trust::Authorities;
 
 pub(super) struct Publisher {
+    pub(super) transport: Arc<Transport>,
+    pub(super) authorities: Arc<Authorities>,
     pub(super) sessions: Arc<LeaseSessions>,
     pub(super) hub: Arc<Hub>,
     /// For the digests of the state.
     pub(super) checkpoints: mpsc::Sender<Checkpoint>,
 }
 
+impl Publisher {
+    fn update_tls(&self, state: &State) {
+        self.transport.plaintext.observe(state.schema());
+        self.authorities.observe(state);
+    }
+}
+
 impl ApplySink for Publisher {
     fn applied(&self, state: &Arc<State>, applied: Applied) {
+        self.update_tls(state);
         self.sessions.observe(state, &applied.leases);
         self.hub.publish(state, applied);
     }
 
     fn replaced(&self, state: &Arc<State>) {
+        self.update_tls(state);
         self.sessions.replaced(state);
         self.hub.replace(state);
     }

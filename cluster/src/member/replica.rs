@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kenger_state::Schema;
 use kenger_types::ClusterId;
 use openraft::async_runtime::WatchReceiver;
 use tokio_util::sync::CancellationToken;
@@ -13,15 +14,17 @@ use crate::env::Env;
 use crate::error::StartError;
 use crate::fatal::FirstFatalError;
 use crate::membership::FoundingGuard;
-use crate::peer::{IDENTITY_FILE, LocalIdentity, LocalMember, Peers, STARTS_FILE, Starts};
+use crate::peer::{IDENTITY_FILE, LocalIdentity, LocalMember, Peers, STARTS_FILE, Starts, Transport};
 use crate::raft::{
     self, ElectionGate, HeartbeatResponder, Machine, MachineStats, PeerNetwork, Raft, StateHandle,
 };
 use crate::storage::{self, Opened};
+use crate::trust::Authorities;
 
 /// This member's copy of the replicated state, with everything that keeps it up to date.
 pub(super) struct Replica {
     pub(super) local: Arc<LocalMember>,
+    pub(super) authorities: Arc<Authorities>,
     /// The state with which this member founds a cluster, if there is one.
     pub(super) seed: Option<Seed>,
     pub(super) founding: Arc<FoundingGuard>,
@@ -42,7 +45,7 @@ impl Replica {
     pub(super) async fn start(
         config: &MemberConfig,
         env: &Env,
-        publisher: Publisher,
+        publisher: impl FnOnce(Arc<Transport>, Arc<Authorities>) -> Publisher + Send + 'static,
         fatal: &Arc<FirstFatalError>,
         stop: &CancellationToken,
     ) -> Result<Self, StartError> {
@@ -60,20 +63,39 @@ impl Replica {
                 for name in [IDENTITY_FILE, STARTS_FILE] {
                     store.required.add(config.data_dir.join(name));
                 }
+
+                let transport = Arc::new(Transport::new(&env, &config)?);
+                // A restored cluster begins with the newest schema.
+                transport.plaintext.observe(if seed.is_some() { Schema::NEWEST } else { store.schema });
+                if identity.cluster().is_some() {
+                    transport.plaintext.expect_old_peers();
+                }
+                let authorities = Arc::new(Authorities::open(&env, &config)?);
+
+                let publisher = publisher(Arc::clone(&transport), Arc::clone(&authorities));
                 let machine =
                     Machine::new(store.snapshots.clone(), Arc::clone(&store.stats), Arc::new(publisher))?;
-                Ok((seed, founding, identity, starts, store, machine))
+                Ok::<_, StartError>((
+                    seed,
+                    founding,
+                    identity,
+                    starts,
+                    store,
+                    transport,
+                    authorities,
+                    machine,
+                ))
             }
         };
         let read = env.workers().run(read).await;
-        let (seed, founding, identity, starts, store, machine) =
+        let (seed, founding, identity, starts, store, transport, authorities, machine) =
             read.map_err(|error| StartError::Store(error.to_string()))??;
         if seed.is_some() && identity.cluster().is_none() {
             // Before other members can ask, because this member must not join their cluster.
             identity.adopt(ClusterId(env.random_u128())).await?;
         }
         let (state, machine_stats) = (machine.state(), machine.stats());
-        let local = LocalMember::new(env.clone(), &config.peer_secret, identity, starts, stop.clone());
+        let local = LocalMember { env: env.clone(), transport, identity, starts, stop: stop.clone() };
         let local = Arc::new(local);
         let peers = Peers::new(Arc::clone(&local), config.members.clone());
         let elections =
@@ -83,7 +105,19 @@ impl Replica {
         let raft = raft::start(env, me, raft_config, network, store.log_store.clone(), machine).await?;
         compare_incarnation(&raft, &local.identity);
         let heartbeats = Arc::new(HeartbeatResponder::new(env.clone(), raft.clone()));
-        Ok(Self { local, seed, founding, store, peers, raft, elections, heartbeats, state, machine_stats })
+        Ok(Self {
+            local,
+            authorities,
+            seed,
+            founding,
+            store,
+            peers,
+            raft,
+            elections,
+            heartbeats,
+            state,
+            machine_stats,
+        })
     }
 }
 

@@ -24,12 +24,13 @@ use crate::gateways::GatewayKeeper;
 use crate::leader::{FirstWrite, LeaderCall, LeaderContact, LeadershipChanges, Observer, Proposer, Reader};
 use crate::lease::{LeaseKeeper, LeaseSessions, RaftCluster};
 use crate::membership::{
-    Bootstrap, ConsistencyChecks, Membership, Obstacles, OwnDigest, PositionReports, Readmission,
-    StatusReporter, Upgrade,
+    AuthorityKeeper, Bootstrap, ConsistencyChecks, Membership, Obstacles, OwnDigest, PositionReports,
+    Readmission, StatusReporter, Upgrade,
 };
 use crate::peer::{LocalMember, RunningRaft, Server};
 use crate::raft;
 use crate::rollout::RolloutDriver;
+use crate::trust::PUBLIC_SECRET;
 
 /// A cluster starts with one member, to try it out, or with enough members to lose one or two.
 const CLUSTER_SIZES: [usize; 3] = [1, 3, 5];
@@ -49,7 +50,11 @@ pub(super) async fn start(
     let (checkpoints, taken) = mpsc::channel(1);
     let digest = Arc::new(OwnDigest::default());
     tokio::spawn(Arc::clone(&digest).follow(taken, env.workers()));
-    let publisher = Publisher { sessions: Arc::clone(&sessions), hub: Arc::clone(&hub), checkpoints };
+    let publisher = {
+        let sessions = Arc::clone(&sessions);
+        let hub = Arc::clone(&hub);
+        move |transport, authorities| Publisher { transport, authorities, sessions, hub, checkpoints }
+    };
     let (fatal, stop) = (Arc::new(FirstFatalError::default()), CancellationToken::new());
     let replica = Replica::start(&config, &env, publisher, &fatal, &stop).await?;
     let (raft, identity) = (&replica.raft, &replica.local.identity);
@@ -64,7 +69,7 @@ pub(super) async fn start(
         changes: changes.subscribe(),
         stopping: stop.child_token(),
     };
-    let first_write = FirstWrite::new(replica.state.clone());
+    let first_write = FirstWrite::new(replica.state.clone(), Arc::clone(&replica.authorities));
     let proposer = Arc::new(Proposer::new(raft.clone(), leader.clone(), first_write.clone()));
     let cluster = RaftCluster {
         leader: leader.clone(),
@@ -72,7 +77,7 @@ pub(super) async fn start(
         proposer: Arc::clone(&proposer),
     };
     let obstacles = Arc::new(Obstacles::new(env.clone(), Arc::clone(identity)));
-    let reporter = StatusReporter {
+    let reporter = Arc::new(StatusReporter {
         leader: leader.clone(),
         identity: Arc::clone(identity),
         state: replica.state.clone(),
@@ -81,8 +86,11 @@ pub(super) async fn start(
         joins: config.joins,
         obstacles: Arc::clone(&obstacles),
         digest,
+        authorities: Arc::clone(&replica.authorities),
         disk: ArcSwapOption::default(),
-    };
+    });
+    let authority_keeper =
+        AuthorityKeeper::new(first_write.clone(), Arc::clone(&reporter), Arc::clone(&proposer));
     let parts = Arc::new(Parts {
         reader: Reader::start(raft.clone(), leader.clone()),
         keeper: LeaseKeeper::start(sessions, Arc::new(cluster)),
@@ -101,7 +109,8 @@ pub(super) async fn start(
         proposer,
         hub,
         obstacles,
-        reporter: Arc::new(reporter),
+        reporter,
+        authority_keeper: Arc::new(authority_keeper),
         introduced: CancellationToken::new(),
         port_closed: CancellationToken::new(),
         fatal,
@@ -195,12 +204,16 @@ fn spawn_membership_tasks(parts: &Arc<Parts>) {
         guard: Arc::clone(&replica.founding),
         seed: replica.seed,
         snapshots: replica.store.snapshots.clone(),
+        authorities: Arc::clone(&replica.authorities),
         raft: replica.raft.clone(),
         peers: replica.peers.clone(),
         obstacles: Arc::clone(&parts.obstacles),
         stop: stop.clone(),
     };
     tokio::spawn(bootstrap.report_to(Arc::clone(&parts.fatal)));
+    if env.uses_tls() {
+        tokio::spawn(Arc::clone(&parts.authority_keeper).run());
+    }
     tokio::spawn(follow_moves(Arc::clone(parts)));
     let readmission =
         Readmission { observer: leader.observer.clone(), membership: Arc::clone(&parts.membership) };
@@ -218,10 +231,14 @@ async fn follow_moves(parts: Arc<Parts>) {
 
 /// Checks the secret and the static member list.
 fn check(config: &MemberConfig) -> Result<(), StartError> {
-    if config.peer_secret.is_empty() {
+    if config.peer_secrets().any(|secret| secret.verbatim().is_empty()) {
         let reason = "the peer secret is empty; give all members the same random one";
         return Err(StartError::Identity(reason.to_owned()));
     }
+    if config.has_public_secret() {
+        tracing::warn!("{PUBLIC_SECRET}");
+    }
+
     let refuse = |reason: String| Err(StartError::Identity(format!("the member list: {reason}")));
     let members = &config.members;
     let ids: BTreeSet<_> = members.iter().map(|member| member.id).collect();

@@ -34,6 +34,7 @@ use crate::peer::{LocalIdentity, PeerAddress, Peers, ProbeAnswer, Purpose};
 use crate::raft::{self, Raft};
 use crate::raft_types::{MemberNode, TypeConfig};
 use crate::storage::Snapshots;
+use crate::trust::Authorities;
 
 /// Pause between two rounds of probes.
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
@@ -61,6 +62,7 @@ pub(crate) struct Bootstrap {
     pub(crate) peers: Peers,
     pub(crate) seed: Option<Seed>,
     pub(crate) snapshots: Snapshots,
+    pub(crate) authorities: Arc<Authorities>,
     pub(crate) obstacles: Arc<Obstacles>,
     pub(crate) stop: CancellationToken,
 }
@@ -285,6 +287,7 @@ impl Bootstrap {
         let replaced = backup.cluster();
         let mut state = backup.into_state();
         state.begin_cluster(replaced, self.env.unix_ms());
+        self.authorities.drop_if_locked(&mut state, self.env.unix_ms());
         tracing::info!(%replaced, revision = %state.revision(), "the new cluster replaces another one");
         raft::begin_with(&self.raft, &self.snapshots, state.into(), nodes).await
     }

@@ -1,8 +1,9 @@
 //! Manages the members of the cluster: the first start, adding and replacing members, their status, the comparison of
-//! their states, and upgrades.
+//! their states, upgrades, and the CA.
 //!
 //! Imported by `member`.
 
+mod authority;
 mod bootstrap;
 mod changes;
 mod consistency;
@@ -15,6 +16,7 @@ mod readmission;
 mod status;
 mod upgrade;
 
+pub(crate) use authority::AuthorityKeeper;
 pub(crate) use bootstrap::Bootstrap;
 pub(crate) use changes::Membership;
 pub(crate) use consistency::ConsistencyChecks;

@@ -23,6 +23,7 @@ use crate::peer::{LocalIdentity, MemberReport, PeerAddress, Purpose, Request, Re
 use crate::raft::StateHandle;
 use crate::raft_types::{MemberNode, Metrics};
 use crate::storage::RESERVE_FILE;
+use crate::trust::{Authorities, TrustReport};
 
 /// Another member may take this long to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -39,6 +40,7 @@ pub(crate) struct StatusReporter {
     pub(crate) joins: bool,
     pub(crate) obstacles: Arc<Obstacles>,
     pub(crate) digest: Arc<OwnDigest>,
+    pub(crate) authorities: Arc<Authorities>,
     /// The last measurement.
     pub(crate) disk: ArcSwapOption<DiskStatus>,
 }
@@ -69,7 +71,14 @@ impl StatusReporter {
             digest: self.digest.last(),
             // A member of release 0.1 would close the connection.
             disk: self.disk.load().as_deref().copied().filter(|_| self.state.load().schema() >= Schema::V2),
+            trust: self.authorities.report(),
         }
+    }
+
+    /// Returns what each member reports about its secrets, this one included.
+    pub(crate) async fn trust(&self) -> BTreeMap<MemberId, Option<TrustReport>> {
+        let others = self.others().await.into_iter().map(|(id, report)| (id, report.and_then(|it| it.trust)));
+        others.chain([(self.identity.member(), self.authorities.report())]).collect()
     }
 
     /// Returns the index of the last log entry that this member has applied.
@@ -117,12 +126,13 @@ impl StatusReporter {
                     && report.as_ref().is_ok_and(|report| report.role == MemberRole::Leader)
             })
             .find_map(|(_, report)| report.as_ref().ok().map(|report| report.applied_index));
+        let trust: Vec<_> = reports.iter().map(|report| report.as_ref().ok()?.trust).collect();
         let mut members: Vec<_> = listed
             .into_iter()
             .zip(reports)
             .map(|((id, listed), report)| member_status(id, listed, report, leader_applied))
             .collect();
-        self.add_warnings(&mut members);
+        self.add_warnings(&mut members, &trust);
         if let Some(own) = members.iter_mut().find(|member| member.id == self.identity.member()) {
             own.problem = self.obstacles.instructions();
         }
@@ -137,10 +147,11 @@ impl StatusReporter {
         }
     }
 
-    fn add_warnings(&self, members: &mut [MemberStatus]) {
+    fn add_warnings(&self, members: &mut [MemberStatus], trust: &[Option<TrustReport>]) {
         let (me, digest) = (self.identity.member(), self.digest.last());
-        for member in members {
-            member.warning = member.disk.and_then(|disk| disk.warning());
+        for (member, report) in members.iter_mut().zip(trust) {
+            let about_secrets = report.and_then(|report| report.warning(trust)).map(str::to_owned);
+            member.warning = member.disk.and_then(|disk| disk.warning()).or(about_secrets);
             if let (Some(own), Some(other)) = (digest, member.digest)
                 && (own.index, own.format) == (other.index, other.format)
                 && own.checksum != other.checksum

@@ -16,7 +16,7 @@ use openraft::raft::{
 use super::message::{
     MemberChange, MemberReport, ProbeAnswer, Request, Response, SnapshotChunk, SnapshotHead, StateDifference,
 };
-use super::{handshake, introduction, starts};
+use super::{handshake, introduction, join, starts};
 use crate::codec::Kind;
 use crate::codec::golden::{
     Sample, address, assert_complete, commands, entry, log_id, snapshot_meta, vote, write_resources,
@@ -25,6 +25,7 @@ use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
 use crate::outcome::{Committed, HeartbeatOutcome};
 use crate::raft_types::TypeConfig;
+use crate::trust::{SealState, TrustReport};
 
 pub(crate) fn samples() -> Vec<Sample> {
     let (requests, responses) = (requests(), responses());
@@ -36,7 +37,7 @@ pub(crate) fn samples() -> Vec<Sample> {
     let responses = responses.into_iter().map(|it| (format!("response {}", it.name()), it));
     let responses =
         responses.chain(outcomes()).map(|(name, it)| Sample::new(&name, Kind::PeerResponse, &(300_u64, it)));
-    let connecting = handshake::samples().into_iter().chain(introduction::samples());
+    let connecting = handshake::samples().into_iter().chain(introduction::samples()).chain(join::samples());
     starts::samples().into_iter().chain(connecting).chain(requests).chain(responses).collect()
 }
 
@@ -85,6 +86,7 @@ fn report() -> MemberReport {
         version: "0.1.0".to_owned(),
         digest: None,
         disk: None,
+        trust: None,
     }
 }
 
@@ -196,8 +198,11 @@ fn outcomes() -> Vec<(String, Response)> {
     let digest = StateDigest { index: 1_000, revision: Revision(300), format: 2, checksum: 7 << 20 };
     let disk = DiskStatus { free_bytes: 1 << 30, total_bytes: 1 << 40, sync_micros: Some(900) };
     let with_digest = MemberReport { digest: Some(digest), disk: Some(disk), ..report() };
+    let secret = kenger_tls::SecretKeys::derive(super::tests::SECRET).id();
+    let trust = Some(TrustReport { secret, has_previous_secret: true, seal: SealState::Locked });
     [
         named("status with digest", vec![Response::Status(Box::new(with_digest))]),
+        named("status with trust", vec![Response::Status(Box::new(MemberReport { trust, ..report() }))]),
         named("output", outputs.map(Response::Proposed).collect()),
         named("rejection", rejections.map(Response::Proposed).collect()),
         named("propose error", errors.into_iter().map(|it| Response::Proposed(Err(it))).collect()),

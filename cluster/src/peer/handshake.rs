@@ -1,15 +1,16 @@
-//! Proves to both sides of a new connection that the other one knows the peer secret.
+//! Exchanges and authenticates the identities of both sides of a new connection.
 //!
 //! The caller sends a [`Hello`]. The other side answers with a [`Challenge`] and its proof. The caller sends
-//! its proof, and gets a verdict. A proof is HMAC-SHA256 with the peer secret over the hello, the challenge
+//! its proof, and gets a verdict. A proof is HMAC-SHA256 with the [`HandshakeKey`] over the hello, the challenge
 //! and the role of its sender. Hello and challenge contain both nonces and both identities, so a proof is
 //! valid only for this connection and this direction. Both sides ignore the content of the frames until they
-//! have checked the proof. The frames are not encrypted.
+//! have checked the proof.
 
 use std::io;
 
 use hmac::{Hmac, Mac};
 use kenger_state::since;
+use kenger_tls::peer::ChannelBinding;
 use kenger_types::{ClusterId, Incarnation, MemberId};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
@@ -18,9 +19,9 @@ use thiserror::Error;
 
 use super::frame::{self, FrameReader, FrameWriter};
 use super::identity::{PeerAddress, PeerIdentity};
-use super::secret::Secret;
 use crate::codec::Kind;
 use crate::env::Env;
+use crate::secret::PeerSecret;
 
 /// The purpose of a connection. Each purpose has its own connection, so that no request waits for large
 /// frames of another.
@@ -44,9 +45,47 @@ pub(crate) enum Purpose {
 /// does not introduce itself, and its nonces are random throughout.
 const INTRODUCES: [u8; 8] = *b"kenger 2";
 
-/// Follows [`INTRODUCES`] in the nonce of a member that normalizes the [`Secret`]. The other 20 bytes are random.
+/// Follows [`INTRODUCES`] in the nonce of a member that normalizes the [`PeerSecret`].
 /// If the nonce of an older release matches by chance, at worst that one connection attempt fails.
 const NORMALIZES_SECRET: [u8; 4] = *b"norm";
+
+/// The nonce of a member that has fallen back from TLS begins with both marks above and a third one. The other 16
+/// bytes are random. Proofs cover the nonces, so nobody on the path can remove the mark.
+const KNOWS_TLS: [u8; 16] = *b"kenger 2normtls1";
+
+/// What both sides prove in the handshake.
+pub(super) enum HandshakeKey {
+    /// Of a TLS connection. Both of its ends know this value, whoever they are: only the gate may create it.
+    Channel(ChannelBinding),
+    /// In plaintext, with a peer of release 0.3 or earlier.
+    Fallback(PeerSecret),
+    /// In a simulation. Also the behaviour of releases without TLS.
+    WithoutTls(PeerSecret),
+}
+
+impl HandshakeKey {
+    pub(super) fn is_fallback(&self) -> bool {
+        matches!(self, Self::Fallback(_))
+    }
+
+    /// Returns the normalized and the verbatim form.
+    fn forms(&self) -> [Key<'_>; 2] {
+        match self {
+            Self::Channel(binding) => [Key(binding), Key(binding)],
+            Self::Fallback(secret) | Self::WithoutTls(secret) => {
+                [Key(secret.normalized()), Key(secret.verbatim())]
+            }
+        }
+    }
+
+    /// Rejects plaintext between two members that know TLS. Otherwise blocking TLS would expose their connection.
+    fn check_downgrade(&self, their_nonce: &[u8; 32]) -> io::Result<()> {
+        if self.is_fallback() && their_nonce.starts_with(&KNOWS_TLS) {
+            return Err(denied("both sides know TLS, but its handshake has failed".to_owned()));
+        }
+        Ok(())
+    }
+}
 
 /// The first frame of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +169,7 @@ enum Role {
 
 type Proof = [u8; 32];
 
-/// One form of the [`Secret`].
+/// One form of the [`HandshakeKey`].
 struct Key<'a>(&'a [u8]);
 
 impl Key<'_> {
@@ -164,21 +203,23 @@ pub(super) struct Remote {
 /// Makes the handshake as the caller.
 pub(super) async fn ask(
     env: &Env,
-    secret: &Secret,
+    secret: &HandshakeKey,
     from: PeerIdentity,
     to: &PeerAddress,
     purpose: Purpose,
     (reader, writer): (&mut FrameReader, &mut FrameWriter),
 ) -> io::Result<Remote> {
     let (to_member, to_incarnation) = (to.member, to.incarnation);
-    let hello = Hello { nonce: nonce(env), purpose, from, to_member, to_incarnation };
+    let hello = Hello { nonce: nonce(env, secret), purpose, from, to_member, to_incarnation };
     let hello = frame::seal(Kind::PeerHello, &hello)?;
     frame::send(writer, hello.clone()).await?;
 
     let challenge_frame = frame::receive(reader).await?;
     let challenge: Challenge = frame::unseal(Kind::PeerChallenge, &challenge_frame)?;
+    secret.check_downgrade(&challenge.nonce)?;
     let proof: Proof = frame::unseal(Kind::PeerProof, &frame::receive(reader).await?)?;
-    let key = [Key(&secret.normalized), Key(&secret.verbatim)]
+    let key = secret
+        .forms()
         .into_iter()
         .find(|key| key.check(&proof, Role::Answering, &hello, &challenge_frame))
         .ok_or_else(|| denied("the other side does not know the peer secret".to_owned()))?;
@@ -214,14 +255,16 @@ fn expect_identity(to: &PeerAddress, found: &PeerIdentity) -> io::Result<()> {
 /// [`Answering::refuse`].
 pub(super) async fn answer<'a>(
     env: &Env,
-    secret: &Secret,
+    secret: &HandshakeKey,
     identity: PeerIdentity,
     (reader, writer): (&'a mut FrameReader, &'a mut FrameWriter),
 ) -> io::Result<Answering<'a>> {
     let hello_frame = frame::receive(reader).await?;
     let hello: Hello = frame::unseal(Kind::PeerHello, &hello_frame)?;
-    let key = Key(if hello.normalizes_secret() { &secret.normalized } else { &secret.verbatim });
-    let challenge = Challenge { nonce: nonce(env), identity };
+    secret.check_downgrade(&hello.nonce)?;
+    let [normalized, verbatim] = secret.forms();
+    let key = if hello.normalizes_secret() { normalized } else { verbatim };
+    let challenge = Challenge { nonce: nonce(env, secret), identity };
     let challenge = frame::seal(Kind::PeerChallenge, &challenge)?;
     frame::send(writer, challenge.clone()).await?;
     let proof = key.prove(Role::Answering, &hello_frame, &challenge);
@@ -256,7 +299,7 @@ impl Answering<'_> {
     }
 }
 
-fn nonce(env: &Env) -> [u8; 32] {
+fn nonce(env: &Env, secret: &HandshakeKey) -> [u8; 32] {
     let mut nonce = [0; 32];
     let (mark, random) = nonce.split_at_mut(INTRODUCES.len());
     mark.copy_from_slice(&INTRODUCES);
@@ -264,6 +307,9 @@ fn nonce(env: &Env) -> [u8; 32] {
         part.copy_from_slice(&env.random_u64().to_be_bytes());
     }
     random[..NORMALIZES_SECRET.len()].copy_from_slice(&NORMALIZES_SECRET);
+    if secret.is_fallback() {
+        nonce[..KNOWS_TLS.len()].copy_from_slice(&KNOWS_TLS);
+    }
     nonce
 }
 
@@ -316,8 +362,16 @@ mod tests {
     const IDENTITY: PeerIdentity =
         PeerIdentity { cluster: None, member: MemberId(1), incarnation: Incarnation(1) };
 
+    fn fallback(secret: &[u8]) -> HandshakeKey {
+        HandshakeKey::Fallback(PeerSecret::new(secret))
+    }
+
+    fn without_tls(secret: &[u8]) -> HandshakeKey {
+        HandshakeKey::WithoutTls(PeerSecret::new(secret))
+    }
+
     /// Returns the caller's end of a connection to a member with this secret.
-    fn connect(secret: Secret) -> (FrameReader, FrameWriter) {
+    fn connect(secret: HandshakeKey) -> (FrameReader, FrameWriter) {
         let (near, far) = tokio::io::duplex(frame::HANDSHAKE_FRAME_MAX_BYTES);
         tokio::spawn(async move {
             let (mut reader, mut writer) = frame::split(Box::new(far));
@@ -326,27 +380,27 @@ mod tests {
         frame::split(Box::new(near))
     }
 
-    async fn call(caller: &[u8], callee: Secret) -> io::Result<Remote> {
+    async fn call(caller: &[u8], callee: HandshakeKey) -> io::Result<Remote> {
         let (mut reader, mut writer) = connect(callee);
         let to = PeerAddress { member: IDENTITY.member, address: String::new(), incarnation: None };
         let halves = (&mut reader, &mut writer);
-        ask(&Env::system(), &Secret::new(caller), IDENTITY, &to, Purpose::Probe, halves).await
+        ask(&Env::system(), &fallback(caller), IDENTITY, &to, Purpose::Probe, halves).await
     }
 
     #[tokio::test]
     async fn byte_order_marks_and_line_endings_do_not_change_the_secret() {
         for caller in FORMS.map(str::as_bytes) {
             for callee in FORMS.map(str::as_bytes) {
-                call(caller, Secret::new(callee)).await.unwrap();
+                call(caller, without_tls(callee)).await.unwrap();
             }
-            assert!(call(caller, Secret::new(b"two lines")).await.is_err());
+            assert!(call(caller, without_tls(b"two lines")).await.is_err());
         }
     }
 
     #[tokio::test]
     async fn a_member_of_release_0_3_is_called_with_the_verbatim_secret() {
         for form in FORMS.map(str::as_bytes) {
-            call(form, Secret { normalized: form.into(), verbatim: form.into() }).await.unwrap();
+            call(form, HandshakeKey::WithoutTls(PeerSecret::of_release_0_3(form))).await.unwrap();
         }
     }
 
@@ -362,7 +416,7 @@ mod tests {
         let hello = frame::seal(Kind::PeerHello, &hello)?;
 
         for form in FORMS.map(str::as_bytes) {
-            let (mut reader, mut writer) = connect(Secret::new(form));
+            let (mut reader, mut writer) = connect(fallback(form));
             frame::send(&mut writer, hello.clone()).await?;
             let challenge = frame::receive(&mut reader).await?;
             let proof = frame::unseal(Kind::PeerProof, &frame::receive(&mut reader).await?)?;
@@ -372,6 +426,57 @@ mod tests {
             frame::send(&mut writer, frame::seal(Kind::PeerProof, &proof)?).await?;
             let verdict: Verdict = frame::unseal(Kind::PeerVerdict, &frame::receive(&mut reader).await?)?;
             assert_eq!(verdict, Verdict::Accepted);
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn members_that_know_tls_give_each_other_no_proof_in_plaintext() -> io::Result<()> {
+        for strips_mark in [false, true] {
+            let (near, far) = tokio::io::duplex(frame::HANDSHAKE_FRAME_MAX_BYTES);
+            let caller = tokio::spawn(async move {
+                let (mut reader, mut writer) = frame::split(Box::new(near));
+                let to = PeerAddress { member: IDENTITY.member, address: String::new(), incarnation: None };
+                let halves = (&mut reader, &mut writer);
+                ask(&Env::system(), &fallback(b"secret"), IDENTITY, &to, Purpose::Probe, halves).await
+            });
+            let (mut from_caller, mut to_caller) = frame::split(Box::new(far));
+            let (mut from_callee, mut to_callee) = connect(fallback(b"secret"));
+
+            let mut hello: Hello = frame::unseal(Kind::PeerHello, &frame::receive(&mut from_caller).await?)?;
+            hello.nonce[KNOWS_TLS.len() - 1] ^= u8::from(strips_mark);
+            frame::send(&mut to_callee, frame::seal(Kind::PeerHello, &hello)?).await?;
+            let challenge = frame::receive(&mut from_callee).await;
+            assert_eq!(challenge.is_ok(), strips_mark);
+
+            if let Ok(challenge) = challenge {
+                frame::send(&mut to_caller, challenge.freeze()).await?;
+                assert!(caller.await?.unwrap_err().to_string().contains("both sides know TLS"));
+                assert!(frame::receive(&mut from_caller).await.is_err(), "the caller has sent a proof");
+            }
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn no_field_of_a_hello_is_optional() -> io::Result<()> {
+        let nonce = [7_u8; 32];
+        let purpose = Purpose::Control;
+        let member = IDENTITY.member;
+        let directory = Some(IDENTITY.incarnation);
+        let hellos = [
+            (true, frame::seal(Kind::PeerHello, &(nonce, purpose, IDENTITY, member, directory))?),
+            (false, frame::seal(Kind::PeerHello, &(purpose, IDENTITY, member, directory))?),
+            (false, frame::seal(Kind::PeerHello, &(nonce, IDENTITY, member, directory))?),
+            (false, frame::seal(Kind::PeerHello, &(nonce, purpose, member, directory))?),
+            (false, frame::seal(Kind::PeerHello, &(nonce, purpose, IDENTITY, directory))?),
+            (false, frame::seal(Kind::PeerHello, &(nonce, purpose, IDENTITY, member))?),
+        ];
+
+        for (index, (is_complete, hello)) in hellos.into_iter().enumerate() {
+            let (mut reader, mut writer) = connect(HandshakeKey::Channel([1; 32]));
+            frame::send(&mut writer, hello).await?;
+            assert_eq!(frame::receive(&mut reader).await.is_ok(), is_complete, "hello {index}");
         }
         Ok(())
     }

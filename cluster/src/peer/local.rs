@@ -4,28 +4,27 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_tls::peer::Protocol;
 use kenger_types::{ClusterId, MemberId};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{self, FrameReader, FrameWriter};
+use super::frame::{FrameReader, FrameWriter};
 use super::handshake::{self, Denial, End, Purpose, Remote};
 use super::identity::{LocalIdentity, PeerAddress, PeerIdentity};
 use super::introduction;
-use super::secret::Secret;
 use super::starts::{Refusal, StartId, Starts};
+use super::transport::{Channel, Transport};
+use crate::config::MemberConfig;
 use crate::env::Env;
 
-/// A process that does not introduce itself within this time counts as not running. That takes three round trips.
-const START_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Timeout of name resolution and the TCP handshake. Short, so that a new attempt follows soon after a partition.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A process that does not introduce itself within this time counts as not running. That takes five round trips.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects this member to others, and accepts their connections.
 pub(crate) struct LocalMember {
     pub(crate) env: Env,
-    pub(super) secret: Secret,
+    pub(crate) transport: Arc<Transport>,
     pub(crate) identity: Arc<LocalIdentity>,
     pub(crate) starts: Arc<Starts>,
     /// Closes all connections.
@@ -38,14 +37,15 @@ pub(crate) struct LocalMember {
 /// It does not answer, or has another secret, id or data directory than expected.
 pub(crate) async fn probe(
     env: &Env,
-    secret: &[u8],
+    config: &MemberConfig,
     from: PeerIdentity,
     to: &PeerAddress,
 ) -> io::Result<PeerIdentity> {
+    let transport = Transport::new(env, config).map_err(io::Error::other)?;
     let ask = async {
-        let (mut reader, mut writer) = frame::split(env.connect(&to.address).await?);
-        let halves = (&mut reader, &mut writer);
-        handshake::ask(env, &Secret::new(secret), from, to, Purpose::Probe, halves).await
+        let Channel { mut reader, mut writer, key, .. } =
+            transport.connect(&to.address, Protocol::Peer).await?;
+        handshake::ask(env, &key, from, to, Purpose::Probe, (&mut reader, &mut writer)).await
     };
     let remote = timeout(START_TIMEOUT, ask).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
     remote.map(|remote| remote.identity)
@@ -65,27 +65,20 @@ pub(crate) fn replaced_by(error: &io::Error) -> Option<ClusterId> {
 }
 
 impl LocalMember {
-    pub(crate) fn new(
-        env: Env,
-        secret: &[u8],
-        identity: Arc<LocalIdentity>,
-        starts: Arc<Starts>,
-        stop: CancellationToken,
-    ) -> Self {
-        Self { env, secret: Secret::new(secret), identity, starts, stop }
-    }
-
     /// Connects to another member, and makes the handshake.
     pub(super) async fn connect(
         &self,
         to: &PeerAddress,
         purpose: Purpose,
     ) -> io::Result<(FrameReader, FrameWriter, Remote)> {
-        let stream = timeout(DIAL_TIMEOUT, self.env.connect(&to.address)).await??;
-        let (mut reader, mut writer) = frame::split(stream);
-        let (from, halves) = (self.identity.peer_identity(), (&mut reader, &mut writer));
-        let remote = handshake::ask(&self.env, &self.secret, from, to, purpose, halves).await;
-        Ok((reader, writer, remote.inspect_err(|error| self.end_if_denied_for_ever(error))?))
+        let Channel { mut reader, mut writer, key, .. } =
+            Box::pin(self.transport.connect(&to.address, Protocol::Peer)).await?;
+
+        let from = self.identity.peer_identity();
+        let remote = handshake::ask(&self.env, &key, from, to, purpose, (&mut reader, &mut writer)).await;
+        let remote = remote.inspect_err(|error| self.end_if_denied_for_ever(error))?;
+        self.transport.authenticated(&key);
+        Ok((reader, writer, remote))
     }
 
     /// Ends this member if its data directory can never be used again.

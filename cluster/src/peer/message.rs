@@ -18,6 +18,7 @@ use crate::error::{MembershipError, ProposeError, ReadError};
 use crate::outcome::{Committed, HeartbeatOutcome};
 use crate::raft_types::TypeConfig;
 use crate::storage::Position;
+use crate::trust::TrustReport;
 
 /// A request to another member.
 #[derive(Debug, Serialize, Deserialize)]
@@ -217,6 +218,8 @@ macro_rules! versioned {
     };
 }
 
+pub(super) use versioned;
+
 versioned!(Request Response);
 
 /// A change of the membership.
@@ -280,4 +283,6 @@ pub(crate) struct MemberReport {
     pub(crate) digest: Option<StateDigest>,
     #[serde(with = "since::v2")]
     pub(crate) disk: Option<DiskStatus>,
+    #[serde(with = "since::v4")]
+    pub(crate) trust: Option<TrustReport>,
 }

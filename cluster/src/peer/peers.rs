@@ -19,7 +19,7 @@ use super::local::LocalMember;
 use super::message::{Request, Response};
 use crate::config::StaticMember;
 
-/// Timeout of a whole connection attempt. The first one after a start takes up to seven round trips and four fsyncs.
+/// Timeout of a whole connection attempt. The first one after a start takes up to eleven round trips and four fsyncs.
 /// Both members finish their fsyncs even if it times out, so the next attempt gets further.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -9,25 +9,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use kenger_tls::peer::Protocol;
 use kenger_types::MemberId;
 use kenger_types::log::THROTTLED;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{self, FrameReader, FrameWriter};
 use super::handshake::{self, Denial, Hello};
 use super::identity::PeerAddress;
 use super::introduction;
+use super::join::{self, JoinRequest, JoinResponse};
 use super::local::LocalMember;
 use super::message::{Request, Response};
 use super::starts::StartId;
+use super::transport::Channel;
 use crate::codec::Kind;
 use crate::connections::{Activity, ConnectionLimit, Place};
 use crate::env::{BoxStream, Listener};
+use crate::error::MembershipError;
 
-/// A peer must prove the secret within this time.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A peer must prove the secret within this time. That takes three round trips.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Timeout of the whole admission. After the proof, this member may probe the peer's address and wait for its disk.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,6 +69,16 @@ pub(crate) trait Admission: Send + Sync + 'static {
 
     /// Called if a leader has sent entries that only newer releases can read, so that this member cannot follow it.
     fn cannot_follow(&self, _reason: &str) {}
+
+    /// Returns true if this member has no cluster and no member to ask, but one may call and claim it.
+    fn awaits_claim(&self) -> bool {
+        false
+    }
+
+    /// Responds to a process that has proved the secret and wants to become a member.
+    fn join(&self, _request: JoinRequest) -> BoxFuture<'_, JoinResponse> {
+        Box::pin(async { JoinResponse::MembersChanged(Err(MembershipError::NotLeader(None))) })
+    }
 }
 
 /// Serves one connection, and is dropped with it.
@@ -74,8 +88,15 @@ pub(crate) trait Service: Send {
     fn call(&mut self, request: Request) -> BoxAnswer;
 }
 
-/// An accepted member, its service, and a token that is cancelled when the connection is no longer valid.
-type Admitted = (Hello, Box<dyn Service>, CancellationToken);
+enum Admitted {
+    /// `valid` is cancelled when the connection is no longer valid.
+    Member {
+        hello: Hello,
+        service: Box<dyn Service>,
+        valid: CancellationToken,
+    },
+    Joiner,
+}
 
 /// Accepts connections of other members.
 pub(crate) struct Server {
@@ -124,9 +145,7 @@ impl Server {
     }
 
     async fn serve(self: Arc<Self>, stream: BoxStream, address: SocketAddr, place: Place) {
-        let (mut reader, mut writer) = frame::split(stream);
-        let Some((hello, service, valid)) = self.handshake(&mut reader, &mut writer, address, place).await
-        else {
+        let Some((channel, admitted)) = Box::pin(self.handshake(stream, address, place)).await else {
             return;
         };
         let Ok(_place) = Arc::clone(&self.connections).try_acquire_owned() else {
@@ -135,10 +154,19 @@ impl Server {
                 "{address} is refused: members have {CONNECTIONS_MAX} connections already"
             );
         };
+
+        let Admitted::Member { hello, service, valid } = admitted else {
+            let serving = join::serve(channel, |request| self.admission.join(request));
+            if let Some(Err(error)) = self.local.stop.run_until_cancelled(serving).await {
+                tracing::debug!("the request of {address} to join has failed: {error}");
+            }
+            return;
+        };
+
         let ended = tokio::select! {
             () = self.local.stop.cancelled() => Ok(()),
             () = valid.cancelled() => Ok(()),
-            ended = serve_requests(&hello, service, reader, writer) => ended,
+            ended = serve_requests(&hello, service, channel.reader, channel.writer) => ended,
         };
         if let Err(error) = ended {
             let (member, purpose) = (hello.from.member, hello.purpose);
@@ -149,25 +177,24 @@ impl Server {
         }
     }
 
-    /// Returns the service if the member is accepted. Logs why a peer is refused.
+    /// Returns the connection if the peer is accepted. Logs why a peer is refused.
     async fn handshake(
         &self,
-        reader: &mut FrameReader,
-        writer: &mut FrameWriter,
+        stream: BoxStream,
         address: SocketAddr,
         place: Place,
-    ) -> Option<Admitted> {
+    ) -> Option<(Channel, Admitted)> {
         let newcomer = place.open();
         if self.known_addresses().contains(&address.ip()) {
             newcomer.activity.recognize();
         }
         let admitted = tokio::select! {
-            admitted = timeout(ADMISSION_TIMEOUT, self.admit(reader, writer, address, &newcomer.activity)) => admitted,
+            admitted = timeout(ADMISSION_TIMEOUT, self.admit(stream, address, &newcomer.activity)) => admitted,
             () = newcomer.activity.closing() => return None,
         };
         match admitted.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(admitted) => return Some(admitted),
-            // The peer has proved the secret. The cause is probably a wrong configuration.
+            // The cause is probably a wrong configuration.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 tracing::warn!(target: THROTTLED, "{address} was refused: {error}");
             }
@@ -185,15 +212,32 @@ impl Server {
 
     async fn admit(
         &self,
-        reader: &mut FrameReader,
-        writer: &mut FrameWriter,
+        stream: BoxStream,
+        address: SocketAddr,
+        activity: &Arc<Activity>,
+    ) -> io::Result<(Channel, Admitted)> {
+        let deadline = self.local.env.now() + HANDSHAKE_TIMEOUT;
+        let accepting = self.local.transport.accept(stream, self.admission.awaits_claim());
+        let mut channel = timeout_at(deadline, accepting).await??;
+
+        let admitted = match channel.protocol {
+            Protocol::Peer => self.admit_member(&mut channel, deadline, address, activity).await?,
+            Protocol::Join => Admitted::Joiner,
+        };
+        Ok((channel, admitted))
+    }
+
+    async fn admit_member(
+        &self,
+        Channel { reader, writer, key, .. }: &mut Channel,
+        deadline: Instant,
         address: SocketAddr,
         activity: &Arc<Activity>,
     ) -> io::Result<Admitted> {
-        let LocalMember { env, secret, identity, starts, .. } = &*self.local;
-        let halves = (&mut *reader, &mut *writer);
-        let answering = handshake::answer(env, secret, identity.peer_identity(), halves);
-        let answering = timeout(HANDSHAKE_TIMEOUT, answering).await??;
+        let LocalMember { env, transport, identity, starts, .. } = &*self.local;
+        let answering = handshake::answer(env, key, identity.peer_identity(), (&mut *reader, &mut *writer));
+        let answering = timeout_at(deadline, answering).await??;
+        transport.authenticated(key);
         let _proved = activity.in_use();
         self.remember(address.ip());
         let mut admitted = self.admission.admit(&answering.hello).await;
@@ -214,7 +258,7 @@ impl Server {
         } else {
             None
         };
-        Ok((hello, service, valid.unwrap_or_else(|| self.local.stop.child_token())))
+        Ok(Admitted::Member { hello, service, valid: valid.unwrap_or_else(|| self.local.stop.child_token()) })
     }
 
     async fn start_at_address(&self, member: MemberId) -> Option<StartId> {

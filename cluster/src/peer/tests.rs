@@ -20,7 +20,7 @@ use super::{
 use crate::error::ReadError;
 use crate::storage::LogStore;
 
-pub(crate) const SECRET: &[u8] = b"secret";
+pub(crate) const SECRET: &[u8] = &[b'5'; 64];
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// Answers each request with the number of earlier ones. The test can delay answers.
@@ -183,7 +183,7 @@ async fn errors_distinguish_unsent_requests_from_unanswered_ones() {
 #[tokio::test]
 async fn a_peer_without_the_secret_is_refused() {
     let (to, counting, _stop) = serving().await;
-    let error = index(&caller(1, b"a guess"), &to, LIMIT).await.unwrap_err().to_string();
+    let error = index(&caller(1, &[b'6'; 64]), &to, LIMIT).await.unwrap_err().to_string();
     assert!(error.contains("does not know the peer secret"), "{error}");
     assert_eq!(counting.calls.load(Ordering::SeqCst), 0);
 }
@@ -218,6 +218,28 @@ async fn a_peer_without_a_proof_cannot_send_large_frames() {
     let mut rest = Vec::new();
     let closed = tokio::time::timeout(Duration::from_secs(1), large.read_to_end(&mut rest)).await;
     assert!(matches!(closed, Ok(Ok(0) | Err(_))), "{closed:?}");
+}
+
+#[tokio::test]
+async fn random_frames_reach_no_service_and_keep_no_member_out() {
+    let (to, counting, _stop) = serving().await;
+    let mut random = fastrand::Rng::with_seed(5);
+    // The heads of a plaintext frame and of a TLS record. The first bad frame ends a connection.
+    let heads: [&[u8]; 2] = [&[0, 0, 0, 64], &[0x16, 3, 1, 0, 64]];
+    for head in heads.iter().cycle().take(1_000) {
+        let mut body = [0; 64];
+        random.fill(&mut body);
+        let mut stream = TcpStream::connect(&to.address).await.unwrap();
+        let _ = stream.write_all(&[*head, &body].concat().repeat(1_000)).await;
+        let _ = stream.shutdown().await;
+
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response).await;
+        assert!(response.len() <= 7, "more than a TLS alert: {response:?}");
+    }
+
+    assert_eq!(counting.calls.load(Ordering::SeqCst), 0);
+    assert_eq!(index(&caller(1, SECRET), &to, LIMIT).await, Ok(0));
 }
 
 #[tokio::test]

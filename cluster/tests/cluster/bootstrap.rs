@@ -64,7 +64,7 @@ async fn members_with_different_lists_report_them_and_start_no_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_another_secret_cannot_join() {
     let mut cluster = Cluster::configured(3, StoreKind::Redb);
-    cluster.config(3).peer_secret = b"another one".to_vec();
+    cluster.config(3).peer_secret = crate::harness::secret(2);
     cluster.start_all().await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(cluster.members().all(|member| member.cluster_id().is_none()));

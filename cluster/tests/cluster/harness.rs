@@ -12,7 +12,8 @@ use kenger_cluster::config::{Compaction, Founding, LeaseTimes, StaticMember, Tim
 use kenger_cluster::env::{BoxStream, Entropy, Network, WallClock};
 use kenger_cluster::state::{Actor, Command, NodeSpec};
 use kenger_cluster::{
-    Committed, Env, Member, MemberChange, MemberConfig, MembershipError, ProposeError, StartError, StoreKind,
+    Committed, Env, Member, MemberChange, MemberConfig, MembershipError, PeerSecret, ProposeError,
+    StartError, StoreKind,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::cluster::MemberStep;
@@ -25,7 +26,10 @@ use tokio::time::{Instant, sleep, timeout};
 /// Limit for all waits. Much longer than anything takes, because the machine may be busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
 
-const SECRET: &[u8] = b"the secret of all members";
+/// Returns one of several secrets. It is a raw key, which takes no time to derive.
+pub(crate) fn secret(number: u8) -> PeerSecret {
+    PeerSecret::new(format!("{number:064}").as_bytes())
+}
 
 /// The network between the members.
 #[derive(Default)]
@@ -125,7 +129,8 @@ impl Cluster {
             bound_api: None,
             data_dir: directory.path().join(id.to_string()),
             store,
-            peer_secret: SECRET.to_vec(),
+            peer_secret: secret(1),
+            previous_peer_secret: None,
             timing: Timing::default(),
             compaction: Compaction::default(),
             lease: LeaseTimes::default(),

@@ -12,4 +12,5 @@ mod old_copies;
 mod replace;
 mod restart;
 mod traffic;
+mod trust;
 mod upgrade;

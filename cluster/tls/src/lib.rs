@@ -1,1 +1,36 @@
-//! TLS configurations, certificates and sealed keys. All cryptography is that of rustls and aws-lc-rs.
+//! Certificates, keys and TLS configurations of members. There is no I/O here, and all cryptography is that of
+//! aws-lc-rs and rustls, with the operating system's random numbers.
+//!
+//! - [`SecretKeys`]: the keys that are derived from a peer secret.
+//! - [`Authority`]: the CA that clients pin. It is replicated as a [`SealedAuthority`].
+//! - [`peer`]: TLS between members, which needs no CA.
+
+mod authority;
+mod keys;
+pub mod peer;
+
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+
+pub use authority::{Authority, SealedAuthority};
+pub use keys::{Proof, SecretId, SecretKeys, Side};
+
+/// The first byte of every TLS connection (RFC 8446, section 5.1). No plaintext protocol of Kenger begins with it.
+pub const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// A key, certificate or configuration could not be created.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot create a certificate: {0}")]
+    Certificate(#[from] rcgen::Error),
+    #[error("cannot configure TLS: {0}")]
+    Config(#[from] rustls::Error),
+    #[error("cannot seal a private key")]
+    Seal,
+}
+
+/// Returns the cipher suites and key exchanges of all listeners and connections.
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+}

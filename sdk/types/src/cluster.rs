@@ -167,6 +167,13 @@ pub struct MemberSelect {
     pub id: MemberId,
 }
 
+/// Response of `tls/join`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JoinHint {
+    /// `HOST:PORT` at which a new member can prove the peer secret and ask to join.
+    pub peer: String,
+}
+
 /// Body of `transfer-leader`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
-use kenger_types::cluster::Health;
+use kenger_types::cluster::{Health, JoinHint};
 use kenger_types::{ErrorCode, exposition};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -27,6 +27,11 @@ pub(crate) struct Readiness {
 /// Reports that the process runs, and what time it has.
 pub(crate) async fn health(api: &Api, _: &Authorized<role::Anyone>, _: Ignored) -> Result<Health> {
     Ok(Health { status: "up".to_owned(), time: Some(api.member().wall_clock()) })
+}
+
+/// Names the peer port, where a new member authenticates. It has no token or pin to do so here.
+pub(crate) async fn join_hint(api: &Api, _: &Authorized<role::Anyone>, _: Ignored) -> Result<JoinHint> {
+    Ok(JoinHint { peer: api.member().advertised_peer() })
 }
 
 /// Reports whether the member has caught up with a leader.

@@ -106,7 +106,8 @@ async fn launch(members: usize, started: usize, options: Options) -> Vec<Server>
             bound_api: None,
             data_dir: data_dir.path().to_owned(),
             store: StoreKind::Sled,
-            peer_secret: b"a secret of the test's".to_vec(),
+            peer_secret: kenger_cluster::PeerSecret::new(&[b'5'; 64]),
+            previous_peer_secret: None,
             // Requests without a leader fail soon.
             timing: Timing { leader_wait: Duration::from_millis(500), ..Timing::default() },
             compaction: Compaction::default(),

@@ -9,19 +9,37 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::config::{Compaction, Founding, LeaseTimes, MemberConfig, StaticMember, StoreKind, Timing};
+use crate::peer::tests::SECRET;
 use crate::peer::{
     Admission, BoxAnswer, BoxDecision, Hello, LocalMember, PeerAddress, Peers, Purpose, Request, Response,
-    Server, Service,
+    Server, Service, Transport,
 };
 use crate::storage::{Opened, open};
-
-const SECRET: &[u8] = b"secret";
 
 /// Returns the memory of a member, for the golden bytes.
 pub(crate) fn sample() -> Remembered {
     use crate::codec::golden::{log_id, vote};
     let position = Position { vote: Some(vote(9, 3)), committed: Some(log_id(9, 3, 1_000)) };
     Remembered { start: StartId(7 << 90), position }
+}
+
+pub(crate) fn config(member: u64, secret: &[u8], directory: &Path) -> MemberConfig {
+    let id = MemberId(member);
+    MemberConfig {
+        id,
+        members: vec![StaticMember { id, peer: "192.0.2.1:5001".into(), api: "192.0.2.1:5000".into() }],
+        joins: false,
+        founding: Founding::Immediately,
+        bound_api: None,
+        data_dir: directory.to_owned(),
+        store: StoreKind::Redb,
+        peer_secret: crate::PeerSecret::new(secret),
+        previous_peer_secret: None,
+        timing: Timing::default(),
+        compaction: Compaction::default(),
+        lease: LeaseTimes::default(),
+        feed_ring_revisions: 1,
+    }
 }
 
 /// One process of a member, without Raft.
@@ -33,28 +51,15 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn start(member: u64, secret: &[u8], directory: &Path) -> Self {
-        let id = MemberId(member);
-        let config = MemberConfig {
-            id,
-            members: vec![StaticMember { id, peer: "192.0.2.1:5001".into(), api: "192.0.2.1:5000".into() }],
-            joins: false,
-            founding: Founding::Immediately,
-            bound_api: None,
-            data_dir: directory.to_owned(),
-            store: StoreKind::Redb,
-            peer_secret: secret.to_vec(),
-            timing: Timing::default(),
-            compaction: Compaction::default(),
-            lease: LeaseTimes::default(),
-            feed_ring_revisions: 1,
-        };
+        let config = config(member, secret, directory);
         let env = Env::system();
         let identity = Arc::new(LocalIdentity::open(&config, &env).unwrap());
         let store = open(directory, StoreKind::Redb, env.disk_io()).unwrap();
         let (fatal, stop) = (Arc::new(FirstFatalError::default()), CancellationToken::new());
         let (log, peers) = (store.log_store.clone(), store.peers.as_deref());
         let starts = Starts::begin(&identity, &env, log, peers, Arc::clone(&fatal), stop.clone()).unwrap();
-        let local = LocalMember::new(env, secret, identity, Arc::new(starts), stop);
+        let transport = Arc::new(Transport::new(&env, &config).unwrap());
+        let local = LocalMember { env, transport, identity, starts: Arc::new(starts), stop };
         Self { local: Arc::new(local), fatal, store }
     }
 

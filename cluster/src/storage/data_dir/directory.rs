@@ -124,6 +124,10 @@ impl DataDir {
         self.opens
     }
 
+    pub(crate) fn schema(&self) -> Schema {
+        self.schema
+    }
+
     /// Records a successful open. `opens` is the engine's own count.
     pub(crate) fn record_open(&mut self, opens: u64) -> Result<(), StartError> {
         self.opens = opens;

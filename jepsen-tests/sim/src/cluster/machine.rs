@@ -144,6 +144,7 @@ impl Machine {
             SeededEntropy(Mutex::new(fastrand::Rng::with_seed(self.0.seed ^ start.rotate_left(40))));
         Env::new(Arc::new(Connector), Arc::new(SimWallClock(self.clone())), Arc::new(entropy))
             .with_disk(self.0.disk.session(), Workers::Inline)
+            .without_tls()
     }
 
     async fn serve(&self) -> Result<(), String> {
@@ -189,7 +190,8 @@ impl Machine {
             bound_api: None,
             data_dir: PathBuf::from(DATA_DIR),
             store: StoreKind::Redb,
-            peer_secret: SECRET.to_vec(),
+            peer_secret: kenger_cluster::PeerSecret::new(SECRET),
+            previous_peer_secret: None,
             timing: Timing::default(),
             compaction: settings.compaction,
             lease: settings.lease,

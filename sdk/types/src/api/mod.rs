@@ -123,6 +123,8 @@ pub mod path {
     pub const HEALTHZ: &str = "/healthz";
     /// `GET`: succeeds while the member has a leader and has caught up with it.
     pub const READYZ: &str = "/readyz";
+    /// `GET`, without a token: the member's peer address, for members that join.
+    pub const TLS_JOIN: &str = "/api/tls/join";
     /// `GET`: metrics for Prometheus.
     pub const METRICS: &str = "/metrics";
     /// `GET`: the OpenAPI 3.1 description of these endpoints.

@@ -1,0 +1,79 @@
+//! The part of a [`Member`]'s interface that concerns TLS and the peer secret.
+
+use std::sync::Arc;
+
+use kenger_state::Actor;
+use kenger_tls::Authority;
+use kenger_types::trust::Pin;
+use tokio::sync::watch;
+
+use super::Member;
+use crate::error::TrustError;
+use crate::trust::PUBLIC_SECRET;
+
+impl Member {
+    /// Follows the CAs of the API: one, or two during a rotation with the older one first. There is none before
+    /// schema V4, in a simulation, and while this member cannot unseal them.
+    pub fn api_authorities(&self) -> watch::Receiver<Vec<Arc<Authority>>> {
+        self.parts().replica.authorities.subscribe()
+    }
+
+    /// Returns the pin of the newest CA.
+    pub fn pin(&self) -> Option<Pin> {
+        self.api_authorities().borrow().last().map(|authority| authority.pin())
+    }
+
+    /// Adds a second CA, or replaces those that cannot be unsealed. Returns the new pin.
+    ///
+    /// # Errors
+    /// There are two CAs already, the peer secret is being rotated, or the write has failed.
+    pub async fn rotate_api_authority(&self, actor: Actor) -> Result<Pin, TrustError> {
+        self.read_barrier().await?;
+        self.parts().authority_keeper.rotate(actor).await
+    }
+
+    /// Removes the older of two CAs, and returns its pin.
+    ///
+    /// # Errors
+    /// There is only one CA, the peer secret is being rotated, or the write has failed.
+    pub async fn retire_api_authority(&self, actor: Actor) -> Result<Pin, TrustError> {
+        self.read_barrier().await?;
+        self.parts().authority_keeper.retire(actor).await
+    }
+
+    /// Returns what the operator has to do about the secrets of all members. Asks the other members.
+    pub async fn trust_warnings(&self) -> Vec<String> {
+        let reports = self.parts().reporter.trust().await;
+        let all: Vec<_> = reports.values().copied().collect();
+        let of_members = (reports.into_iter())
+            .filter_map(|(id, report)| Some(format!("member {id}: {}", report?.warning(&all)?)));
+
+        let is_public = self.parts().config.has_public_secret();
+        of_members.chain(is_public.then(|| PUBLIC_SECRET.to_owned())).collect()
+    }
+
+    /// Returns the configured `host:port` of this member's API.
+    pub fn advertised_api(&self) -> String {
+        self.parts().config.own().api
+    }
+
+    /// Returns the `host:port` at which the other members reach this one.
+    pub fn advertised_peer(&self) -> String {
+        self.parts().peer_address(self.id()).unwrap_or_default()
+    }
+
+    /// Returns true if this member's cluster can have no member of release 0.3 any more.
+    pub fn requires_tls_of_peers(&self) -> bool {
+        self.parts().replica.local.transport.plaintext.is_forbidden()
+    }
+
+    /// Accepts plaintext from members of release 0.3 until the schema is V4. For a member that joins their cluster.
+    pub fn expect_old_peers(&self) {
+        self.parts().replica.local.transport.plaintext.expect_old_peers();
+    }
+
+    /// Follows whether the cluster may have members of release 0.3.
+    pub fn old_peers_expected(&self) -> watch::Receiver<bool> {
+        self.parts().replica.local.transport.plaintext.subscribe()
+    }
+}

@@ -1,0 +1,205 @@
+//! Creates, reseals and rotates the CAs of the API, and keeps their public files up to date.
+//!
+//! Every write is a compare-and-set, and only an operator ever replaces a CA: clients have pinned it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use kenger_state::{Actor, Command, Schema, State};
+use kenger_tls::Authority;
+use kenger_types::log::THROTTLED;
+use kenger_types::trust::Pin;
+use tokio::time::{sleep, timeout};
+
+use super::status::StatusReporter;
+use crate::error::TrustError;
+use crate::leader::{FirstWrite, Proposer};
+use crate::trust::{self, Authorities, SealState};
+
+/// Interval between checks for work.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while readiness and the first write wait for the CA.
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// A member with a leader becomes ready after this time even without a CA. A cluster gets none while a member that
+/// may run an older release is down.
+const READINESS_WAIT_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) struct AuthorityKeeper {
+    authorities: Arc<Authorities>,
+    first_write: FirstWrite,
+    reporter: Arc<StatusReporter>,
+    proposer: Arc<Proposer>,
+    is_ready: AtomicBool,
+}
+
+impl AuthorityKeeper {
+    pub(crate) fn new(
+        first_write: FirstWrite,
+        reporter: Arc<StatusReporter>,
+        proposer: Arc<Proposer>,
+    ) -> Self {
+        let authorities = Arc::clone(&reporter.authorities);
+        let is_ready = AtomicBool::new(!reporter.leader.env.uses_tls());
+        Self { authorities, first_write, reporter, proposer, is_ready }
+    }
+
+    /// Returns true once the public files are written, or no CA is to be expected soon.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_ready.load(Ordering::Acquire)
+    }
+
+    /// Runs until the member stops.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let leader = &self.reporter.leader;
+        let work = async {
+            // Until then, the member may still replay records that are long replaced.
+            while leader.observer.leadership().leader.is_none() || !leader.observer.is_caught_up() {
+                sleep(FIRST_CHECK_INTERVAL).await;
+            }
+            tokio::join!(self.maintain(), self.publish());
+        };
+        leader.stopping.run_until_cancelled(Box::pin(work)).await;
+    }
+
+    /// Adds a CA, which replaces any that cannot be unsealed. The applied state must be up to date.
+    pub(crate) async fn rotate(&self, actor: Actor) -> Result<Pin, TrustError> {
+        let state = self.first_write.state();
+        let (mut all, seal) = self.authorities.unseal(&state);
+        if seal == SealState::Missing {
+            return Err(rejected(
+                "the cluster has no CA yet; it creates one when all members run release 0.4",
+            ));
+        }
+        if all.len() > 1 {
+            return Err(rejected("there are two CAs already; run `kengerctl tls retire` first"));
+        }
+        self.check_no_secret_rotation(seal).await?;
+
+        let authority = Arc::new(Authority::generate().map_err(rejected)?);
+        all.push(Arc::clone(&authority));
+        self.proposer.propose(self.put(&all, &state)?, actor).await?;
+        Ok(authority.pin())
+    }
+
+    /// Removes the older of two CAs. The applied state must be up to date.
+    pub(crate) async fn retire(&self, actor: Actor) -> Result<Pin, TrustError> {
+        let state = self.first_write.state();
+        let (all, seal) = self.authorities.unseal(&state);
+        if seal == SealState::Locked {
+            return Err(rejected(trust::LOCKED));
+        }
+        let [older, _] = all.as_slice() else {
+            return Err(rejected("the last CA cannot be retired; run `kengerctl tls rotate` first"));
+        };
+        self.check_no_secret_rotation(seal).await?;
+
+        self.proposer.propose(self.put(&all[1..], &state)?, actor).await?;
+        Ok(older.pin())
+    }
+
+    /// A write would seal with a secret that some member lacks, or that is being replaced for a reason.
+    async fn check_no_secret_rotation(&self, seal: SealState) -> Result<(), TrustError> {
+        let own = self.authorities.secret_id();
+        let reports = self.reporter.trust().await;
+        let mut reports = reports.values().flatten();
+        if seal == SealState::Earlier || reports.any(|it| it.secret != own || it.seal == SealState::Earlier) {
+            return Err(rejected(
+                "the peer secret is being rotated; finish that first, see `kengerctl tls status`",
+            ));
+        }
+        Ok(())
+    }
+
+    fn put(&self, all: &[Arc<Authority>], seen: &State) -> Result<Command, TrustError> {
+        self.authorities.seal(all).map_err(rejected)?.put(seen).map_err(rejected)
+    }
+
+    /// Returns true if the cluster is about to get its first CA.
+    fn is_imminent(&self) -> bool {
+        self.authorities.is_pending()
+            && (self.first_write.is_held() || self.first_write.state().schema() >= Schema::V4)
+    }
+
+    async fn maintain(&self) {
+        loop {
+            let outcome = match self.authorities.seal_state() {
+                SealState::Missing => self.create().await,
+                SealState::Earlier => self.reseal().await,
+                SealState::Current => Ok(()),
+                SealState::Locked => {
+                    tracing::error!(target: THROTTLED, "{}", trust::LOCKED);
+                    Ok(())
+                }
+            };
+            if let Err(error) = outcome {
+                tracing::info!(target: THROTTLED, "the CA was not written; checking again: {error}");
+            }
+
+            // Writes wait for the CA from the moment at which the schema is raised.
+            sleep(if self.authorities.is_pending() { FIRST_CHECK_INTERVAL } else { CHECK_INTERVAL }).await;
+        }
+    }
+
+    async fn create(&self) -> Result<(), TrustError> {
+        let state = self.first_write.state();
+        if state.schema() >= Schema::V4
+            && let Some(term) = self.reporter.leader.observer.lead()
+            && trust::AuthorityRecord::read(&state).is_none()
+        {
+            let authority = Arc::new(Authority::generate().map_err(rejected)?);
+            let pin = authority.pin();
+            self.proposer.propose_here(self.put(&[authority], &state)?, Some(term)).await?;
+            tracing::info!(%pin, "created the CA of the API");
+        }
+        Ok(())
+    }
+
+    /// Seals the CAs with the current secret once every member has it. Any member does this, because the leader
+    /// may lack the previous secret.
+    async fn reseal(&self) -> Result<(), TrustError> {
+        let own = self.authorities.secret_id();
+        if !self.reporter.trust().await.values().all(|report| report.is_some_and(|it| it.secret == own)) {
+            return Ok(());
+        }
+
+        let state = self.first_write.state();
+        if let (all, SealState::Earlier) = self.authorities.unseal(&state) {
+            self.proposer.propose(self.put(&all, &state)?, Actor::Leader).await?;
+            tracing::info!("all members have the new peer secret; resealed the CA with it");
+        }
+        Ok(())
+    }
+
+    async fn publish(&self) {
+        let first = async {
+            while self.is_imminent() {
+                sleep(FIRST_CHECK_INTERVAL).await;
+            }
+        };
+        let _ = timeout(READINESS_WAIT_MAX, first).await;
+
+        let mut changes = self.authorities.subscribe();
+        loop {
+            let all = changes.borrow_and_update().clone();
+            let directory = self.reporter.identity.directory().to_owned();
+            let disk_io = self.reporter.leader.env.disk_io();
+            let written = match all.is_empty() {
+                true => Ok(()),
+                false => disk_io.run(move |disk| trust::publish(disk, &directory, &all)).await,
+            };
+            self.is_ready.store(true, Ordering::Release);
+
+            if let Err(error) = written {
+                tracing::warn!(target: THROTTLED, "cannot write ca.pem and pin to the data directory: {error}");
+                sleep(CHECK_INTERVAL).await;
+            } else if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn rejected(reason: impl std::fmt::Display) -> TrustError {
+    TrustError::Rejected(reason.to_string())
+}

@@ -1,0 +1,18 @@
+//! The CAs of the API as one member sees them: replicated with sealed keys, and unsealed with the peer secret.
+//! `membership/authority.rs` creates, reseals and rotates them.
+//!
+//! Modules import each other in one direction: `files`, `record`, `report` ← `keyring` ← `authorities`.
+
+mod authorities;
+mod files;
+mod keyring;
+mod record;
+mod report;
+
+pub(crate) use authorities::Authorities;
+pub use files::PIN_FILE;
+pub(crate) use files::publish;
+pub(crate) use keyring::GENERATED_SECRET_FILE;
+pub use keyring::{Inheritance, inheritance};
+pub(crate) use record::AuthorityRecord;
+pub(crate) use report::{LOCKED, PUBLIC_SECRET, SealState, TrustReport};

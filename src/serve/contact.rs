@@ -1,0 +1,199 @@
+//! Reaches the cluster that a member joins.
+//!
+//! The setting `join` names API addresses. They are only asked for a peer address, without credentials, and their
+//! response is not trusted: all requests go to the peer port, where both sides prove the peer secret.
+//!
+//! Release 0.3 can only be asked through its API, with a token in clear text. `https://` rules that out.
+
+use std::collections::VecDeque;
+use std::error::Error;
+use std::io;
+use std::time::Duration;
+
+use kenger_api::token;
+use kenger_cluster::{ClusterOutline, Env, JoinClient, MemberChange, MemberConfig, PeerSecret};
+use kenger_sdk::{Client, Endpoint};
+use kenger_types::api::path;
+use kenger_types::cluster::{JoinHint, MemberAdd, MemberProgress, MemberReplace};
+use kenger_types::log::THROTTLED;
+use kenger_types::{ErrorCode, parse};
+use reqwest::redirect::Policy;
+use reqwest::{Response, StatusCode};
+use serde::Deserialize;
+
+/// Shared among the addresses of a host.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const HINT_TIMEOUT: Duration = Duration::from_secs(4);
+const HINT_MAX_BYTES: usize = 4 << 10;
+
+pub(super) struct Contact {
+    /// The first one is asked first. One that fails moves to the end.
+    endpoints: VecDeque<Endpoint>,
+    http: reqwest::Client,
+    peers: JoinClient,
+    /// The secret from which the token for release 0.3 is derived, while the cluster may run that release.
+    legacy_secret: Option<PeerSecret>,
+}
+
+/// The way to one member of the cluster.
+pub(super) enum Route {
+    PeerPort(String),
+    LegacyApi(Client),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ContactError {
+    #[error("it does not accept the peer secret of this member; give all members the same one")]
+    WrongSecret,
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Contact {
+    pub(super) fn new(endpoints: &[Endpoint], member: &MemberConfig) -> Result<Self, String> {
+        let http = reqwest::Client::builder()
+            .no_proxy()
+            .redirect(Policy::none())
+            .tls_danger_accept_invalid_certs(true)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(HINT_TIMEOUT);
+        Ok(Self {
+            endpoints: endpoints.iter().cloned().collect(),
+            http: http.build().map_err(|error| error.to_string())?,
+            peers: JoinClient::new(&Env::system(), member).map_err(|error| error.to_string())?,
+            legacy_secret: Some(member.peer_secret.clone()),
+        })
+    }
+
+    /// Never sends the token for release 0.3 from now on.
+    pub(super) fn require_tls(&mut self) {
+        self.legacy_secret = None;
+    }
+
+    /// Finds a member that belongs to a cluster.
+    pub(super) async fn describe(&mut self) -> Result<(Route, ClusterOutline), ContactError> {
+        let mut failures = Vec::new();
+        let mut is_rejected_by_all = true;
+        for endpoint in self.endpoints.clone() {
+            let error = match self.describe_at(&endpoint).await {
+                Ok((route, cluster)) if cluster.id.is_some() => {
+                    if !cluster.may_have_old_members {
+                        self.require_tls();
+                    }
+                    return Ok((route, cluster));
+                }
+                Ok(_) => failed("it belongs to no cluster yet"),
+                Err(error) => error,
+            };
+
+            is_rejected_by_all &= matches!(error, ContactError::WrongSecret);
+            failures.push(format!("{endpoint}: {error}"));
+            self.endpoints.rotate_left(1);
+        }
+        Err(if is_rejected_by_all { ContactError::WrongSecret } else { failed(failures.join("; ")) })
+    }
+
+    pub(super) async fn change_members(
+        &mut self,
+        route: &Route,
+        change: MemberChange,
+    ) -> Result<MemberProgress, ContactError> {
+        let progress = match route {
+            Route::PeerPort(address) => self.peers.change_members(address, change).await.map_err(failed),
+            Route::LegacyApi(client) => change_legacy(client, change).await,
+        };
+        progress.inspect_err(|_| self.endpoints.rotate_left(1))
+    }
+
+    async fn describe_at(&self, endpoint: &Endpoint) -> Result<(Route, ClusterOutline), ContactError> {
+        let response = self.ask_for_hint(endpoint).await.map_err(|error| failed(root_cause(&error)))?;
+
+        // Release 0.3 responds like this to an unknown path, with and without authentication.
+        if matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::NOT_FOUND) {
+            return match self.legacy_secret.as_ref().filter(|_| response.url().scheme() == "http") {
+                Some(secret) => describe_legacy(endpoint, secret).await,
+                None => Err(failed("it is not a member of release 0.4 or later")),
+            };
+        }
+
+        let address = read_hint(response).await?;
+        match self.peers.describe(&address).await {
+            Ok(cluster) => Ok((Route::PeerPort(address), cluster)),
+            Err(error)
+                if error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none() =>
+            {
+                Err(ContactError::WrongSecret)
+            }
+            Err(error) => Err(failed(format!("its peer address {address}: {error}"))),
+        }
+    }
+
+    /// Tries TLS, then the scheme of the endpoint: an API has no certificate before the cluster has a CA.
+    async fn ask_for_hint(&self, endpoint: &Endpoint) -> reqwest::Result<Response> {
+        let ask = |base: String| self.http.get(base + path::TLS_JOIN).send();
+        match ask(format!("https://{}", endpoint.authority())).await {
+            Err(_) => ask(endpoint.to_string()).await,
+            response => response,
+        }
+    }
+}
+
+async fn read_hint(response: Response) -> Result<String, ContactError> {
+    #[derive(Deserialize)]
+    struct Body {
+        data: JoinHint,
+    }
+
+    let mut response = response.error_for_status().map_err(failed)?;
+    let mut body = Vec::new();
+    while body.len() < HINT_MAX_BYTES
+        && let Some(chunk) = response.chunk().await.map_err(failed)?
+    {
+        body.extend_from_slice(&chunk);
+    }
+
+    let address =
+        serde_json::from_slice(&body).ok().and_then(|body: Body| parse::host_port(&body.data.peer).ok());
+    let (host, port) = address.ok_or_else(|| failed("its response names no peer address"))?;
+    Ok(host.authority(port))
+}
+
+async fn describe_legacy(
+    endpoint: &Endpoint,
+    secret: &PeerSecret,
+) -> Result<(Route, ClusterOutline), ContactError> {
+    tracing::warn!(
+        target: THROTTLED,
+        "{endpoint} responds like release 0.3, so joining sends a token in clear text; rotate the peer secret after the upgrade"
+    );
+
+    // Release 0.3 accepts only the verbatim form of its own secret.
+    for form in [secret.normalized(), secret.verbatim()] {
+        let client = Client::builder().endpoints([endpoint.to_string()]).token(token::of_members(form));
+        let client = client.build().map_err(failed)?;
+        match client.cluster_status().await {
+            Ok(status) => return Ok((Route::LegacyApi(client), ClusterOutline::new(status.data, true))),
+            Err(error) if error.code() == Some(ErrorCode::Unauthenticated) => {}
+            Err(error) => return Err(failed(error)),
+        }
+    }
+    Err(ContactError::WrongSecret)
+}
+
+async fn change_legacy(client: &Client, change: MemberChange) -> Result<MemberProgress, ContactError> {
+    let response = match change {
+        MemberChange::Add { id, peer, learner } => client.member_add(&MemberAdd { id, peer, learner }).await,
+        MemberChange::Replace { id, peer } => client.member_replace(&MemberReplace { id, peer }).await,
+        MemberChange::Promote(id) => client.member_promote(id).await,
+        other => return Err(failed(format!("{other:?} is not a step of joining"))),
+    };
+    response.map(|response| response.data).map_err(failed)
+}
+
+fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a dyn Error {
+    error.source().map_or(error, root_cause)
+}
+
+fn failed(reason: impl std::fmt::Display) -> ContactError {
+    ContactError::Failed(reason.to_string())
+}

@@ -1,0 +1,61 @@
+//! `kenger pin`, and the token with which members of release 0.3 join.
+
+use std::sync::{Arc, Mutex};
+
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode};
+use kenger_api::token;
+use tokio::net::TcpListener;
+
+use crate::join::{Place, SECRET};
+use crate::run::Running;
+use crate::support::{EXIT_IO, EXIT_USAGE, eventually, kenger, text};
+
+#[tokio::test]
+async fn the_pin_needs_only_the_data_directory_and_survives_a_restart() {
+    let place = Place::new();
+    let pin = || kenger().args(["pin", "--data-dir"]).arg(place.data_dir()).output().unwrap();
+    assert_eq!(kenger().arg("pin").output().unwrap().status.code(), Some(EXIT_USAGE));
+    assert_eq!(pin().status.code(), Some(EXIT_IO));
+
+    let member = Running::start(place.command("serve"));
+    let created = member.line("created the CA");
+    eventually("the pin is written", async || pin().status.success()).await;
+    let first = text(&pin().stdout);
+    assert!(first.len() == 65 && created.contains(first.trim()), "{first:?}");
+
+    drop(member);
+    std::fs::remove_file(place.data_dir().join("pin")).unwrap();
+    let _restarted = Running::start(place.command("serve"));
+    eventually("the pin is written again", async || text(&pin().stdout) == first).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_join_token_of_release_0_3_is_neither_accepted_nor_sent_without_need() {
+    let [first, second, newcomer, old] = [(); 4].map(|()| Place::new());
+    let _founder = first.start(SECRET, None);
+    second.start(SECRET, Some(&first)).line("this member votes");
+
+    let legacy_token = token::of_members(SECRET.as_bytes());
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let status = http.get(format!("http://{}/api/cluster/status", first.api)).bearer_auth(&legacy_token);
+    assert_eq!(status.send().await.unwrap().status(), StatusCode::UNAUTHORIZED);
+
+    // Responds to the request for a peer address as release 0.3 does.
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let tokens = Arc::clone(&received);
+    let mock = Router::new().fallback(async move |headers: HeaderMap| {
+        tokens.lock().unwrap().extend(headers.get("authorization").cloned());
+        StatusCode::UNAUTHORIZED
+    });
+    tokio::spawn(axum::serve(TcpListener::bind(old.api).await.unwrap(), mock).into_future());
+
+    second.start(SECRET, Some(&old)).line("not a member of release 0.4");
+    let mut over_https = newcomer.command("serve");
+    over_https.args(["--join", &format!("https://{}", old.api)]).env("KENGER_PEER_SECRET", SECRET);
+    Running::start(over_https).line("waiting for the cluster");
+    assert!(received.lock().unwrap().is_empty());
+
+    newcomer.start(SECRET, Some(&old)).line("waiting for the cluster");
+    assert_eq!(received.lock().unwrap()[0], format!("Bearer {legacy_token}"));
+}
