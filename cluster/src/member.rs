@@ -3,7 +3,7 @@
 //! The folder `member/` puts the parts of the other modules together: [`start`] builds them, [`admission`]
 //! and [`service`] answer the other members.
 //!
-//! Modules import each other in one direction: `publisher` ← `replica` ← `parts` ← `disk_watch`, `incoming_snapshot`,
+//! Modules import each other in one direction: `publisher` ← `replica` ← `parts`, `audit` ← `disk_watch`, `incoming_snapshot`,
 //! `schema_gate` ← `service` ← `admission` ← `start`.
 
 use std::collections::{BTreeMap, HashMap};
@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use kenger_state::audit::{AuditEvent, Retention};
 use kenger_state::{Actor, Command, NodeRecord, Schema, State};
 use kenger_types::api::{NodeAddress, RolloutDetails, RolloutNow};
 use kenger_types::cluster::{ClusterStatus, MemberProgress, MemberStep};
@@ -32,6 +33,7 @@ use crate::peer::{self, MemberChange, Purpose, Request, Response};
 use parts::Parts;
 
 mod admission;
+mod audit;
 mod disk_watch;
 mod incoming_snapshot;
 mod parts;
@@ -194,6 +196,12 @@ impl Member {
         Ok(committed)
     }
 
+    /// Adds something that has already happened outside of the replicated state to the audit log. It never fails and
+    /// waits at most a second, so the operation needs no quorum: without one, the event goes to this member's log.
+    pub async fn record_event(&self, event: AuditEvent, retention: Retention, actor: Actor) {
+        self.parts().record_event(event, retention, actor).await;
+    }
+
     /// Records heartbeats of nodes. Answers in the order of `nodes`, after the leader has recorded them.
     ///
     /// # Errors
@@ -333,7 +341,19 @@ impl Member {
     /// # Errors
     /// See [`MembershipError`].
     pub async fn change_members(&self, change: MemberChange) -> Result<MemberProgress, MembershipError> {
-        self.0.parts.change_members_on_leader(change).await
+        self.change_members_as(Actor::Leader, change).await
+    }
+
+    /// As [`Member::change_members`], with the actor that the audit log names instead of the cluster itself.
+    ///
+    /// # Errors
+    /// See [`MembershipError`].
+    pub async fn change_members_as(
+        &self,
+        actor: Actor,
+        change: MemberChange,
+    ) -> Result<MemberProgress, MembershipError> {
+        self.0.parts.change_members_on_leader(change, actor).await
     }
 
     /// Asks for this member's promotion if it is being readmitted after the loss of its data directory. The leader

@@ -126,9 +126,10 @@ impl From<Rejection> for HttpError {
             }
             Rejection::ConfigNotFound(_) => (ErrorCode::ConfigNotFound, ""),
             Rejection::ConfigExists(_) => (ErrorCode::ConfigExists, ""),
-            Rejection::ConfigFull(_) | Rejection::Rollout(_) | Rejection::Resource(_) => {
-                (ErrorCode::Conflict, "")
-            }
+            Rejection::Undo { .. }
+            | Rejection::ConfigFull(_)
+            | Rejection::Rollout(_)
+            | Rejection::Resource(_) => (ErrorCode::Conflict, ""),
             Rejection::NamespaceExists(_) => (ErrorCode::NamespaceExists, ""),
             Rejection::RevisionMismatch { .. } | Rejection::ResourceChanged { .. } => {
                 (ErrorCode::RevisionMismatch, "")

@@ -124,7 +124,8 @@ async function confirmSoon(form) {
 async function send(form) {
   const button = form.querySelector('[type=submit]');
   const output = form.querySelector('output');
-  const headers = { 'content-type': 'application/json', 'x-kenger-page': '1' };
+  // The empty reason tells the audit log that an operator acts, not a service.
+  const headers = { 'content-type': 'application/json', 'x-kenger-page': '1', 'x-kenger-reason': '' };
   if (form.elements.token) headers['x-api-token'] = form.elements.token.value.trim();
   button.disabled = isSending = true;
   newest++;

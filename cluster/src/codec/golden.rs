@@ -9,10 +9,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use bincode::Options;
+use kenger_state::audit::{AuditEvent, Retention};
 use kenger_state::outbox::EventId;
 use kenger_state::{
-    Command, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, ResourceWrite, RolloutAction, Schema,
-    SeenRollout, State,
+    Actor, ClientActor, Command, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, ResourceWrite,
+    RolloutAction, Schema, SeenRollout, State,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
@@ -163,6 +164,16 @@ fn release_commands() -> Vec<Command> {
         Command::SubscribeEvents { since: Timestamp::from_unix_ms(1_700_000_000_000) },
         Command::RemoveEvent { id: EventId { revision: Revision(301), rollout: Revision(300) } },
         write_resources(),
+        Command::Undo { revision: Revision(300) },
+        Command::RecordEvent {
+            event: AuditEvent {
+                kind: "member".to_owned(),
+                name: "3".to_owned(),
+                before: None,
+                after: Some("voter".to_owned()),
+            },
+            retention: Retention::Routine,
+        },
     ]
 }
 
@@ -315,6 +326,21 @@ pub(crate) fn entry(command: Command) -> EntryOf<TypeConfig> {
     EntryOf::<TypeConfig> { log_id: log_id(7, 2, 1_000), payload: EntryPayload::Normal(proposal) }
 }
 
+fn operator() -> Actor {
+    Actor::from(ClientActor {
+        token: Some("ops".to_owned()),
+        address: Some("192.0.2.9:50000".parse().unwrap()),
+        operation: Some("a/b".to_owned()),
+        is_admin: true,
+        reason: Some("灰度".to_owned()),
+    })
+}
+
+fn entry_with_actor(actor: Actor) -> EntryOf<TypeConfig> {
+    let proposal = Proposal::new(1_700_000_000_123, Command::Checkpoint).by(actor);
+    EntryOf::<TypeConfig> { log_id: log_id(7, 2, 1_000), payload: EntryPayload::Normal(proposal) }
+}
+
 fn stored() -> Vec<Sample> {
     let commands = commands();
     assert_complete::<Command>(commands.len());
@@ -327,6 +353,8 @@ fn stored() -> Vec<Sample> {
         EntryOf::<TypeConfig> { log_id: log_id(3, 1, 1), payload: EntryPayload::Membership(members()) };
     samples.extend([
         Sample::new("entry_register_with_new_fields", Kind::LogEntry, &entry(register_with_new_fields())),
+        Sample::new("entry_by_client", Kind::LogEntry, &entry_with_actor(operator())),
+        Sample::new("entry_by_leader", Kind::LogEntry, &entry_with_actor(Actor::Leader)),
         Sample::new("entry_blank", Kind::LogEntry, &blank),
         Sample::new("entry_membership", Kind::LogEntry, &membership),
         Sample::new("vote", Kind::Vote, &vote(9, 3)),
@@ -352,7 +380,7 @@ fn snapshot_body(schema: Schema) -> Sample {
     let upgrade = (schema > Schema::V1).then_some(Command::Upgrade { schema });
     let commands = commands().into_iter().filter(|command| command.since() <= schema);
     let apply = |state: &mut State, command| {
-        state.apply(&Proposal::new(1_700_000_000_123, command));
+        state.apply(&Proposal::new(1_700_000_000_123, command).by(operator()));
     };
     for command in upgrade.into_iter().chain(commands) {
         apply(&mut state, command);

@@ -106,7 +106,7 @@ impl Proposer {
     }
 
     /// Drops the actor while a member may run a release that cannot read it.
-    fn representable(&self, actor: Actor) -> Actor {
+    pub(crate) fn representable(&self, actor: Actor) -> Actor {
         if self.first_write.state().schema() >= Schema::V4 { actor } else { Actor::Unknown }
     }
 

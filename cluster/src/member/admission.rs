@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use kenger_state::Actor;
 use kenger_types::{ClusterId, Incarnation, MemberId};
 use openraft::async_runtime::WatchReceiver;
 
@@ -58,7 +59,7 @@ impl Admission for PeerAdmission {
                     JoinResponse::Described(ClusterOutline::new(status, plaintext.expects_old_peers()))
                 }
                 JoinRequest::ChangeMembers(change) => {
-                    JoinResponse::MembersChanged(self.0.change_members_on_leader(change).await)
+                    JoinResponse::MembersChanged(self.0.change_members_on_leader(change, Actor::Leader).await)
                 }
             }
         })

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_state::Actor;
 use kenger_types::MemberId;
 use kenger_types::cluster::DiskStatus;
 use tokio::time::Instant;
@@ -80,7 +81,9 @@ async fn hand_over(parts: &Arc<Parts>, own: &DiskStatus) {
     let reports = parts.reporter.others().await.into_iter().filter(|(id, _)| voters.contains(id));
     let Some(next) = much_faster(own, reports) else { return };
     tracing::warn!("member {next} has a much faster disk: transferring leadership to it");
-    if let Err(error) = parts.change_members(MemberChange::TransferLeadership(Some(next))).await {
+    if let Err(error) =
+        parts.change_members(MemberChange::TransferLeadership(Some(next)), Actor::Leader).await
+    {
         tracing::warn!("leadership was not transferred: {error}");
     }
 }

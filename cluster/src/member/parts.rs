@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_state::Actor;
 use kenger_types::MemberId;
 use kenger_types::cluster::{MemberProgress, MemberStep};
 use openraft::async_runtime::WatchReceiver;
@@ -104,17 +105,18 @@ impl Parts {
     pub(super) async fn change_members_on_leader(
         self: &Arc<Self>,
         change: MemberChange,
+        actor: Actor,
     ) -> Result<MemberProgress, MembershipError> {
         let leader = &self.leader;
         let address = match leader.leader()? {
-            Leader::This => return self.change_members(change).await,
+            Leader::This => return self.change_members(change, actor).await,
             Leader::Other(address) => address,
         };
         let answer = |response| match response {
             Response::MembersChanged(progress) => Ok(progress),
             other => Err(other),
         };
-        let request = Request::ChangeMembers(change);
+        let request = Request::ChangeMembers(change, self.proposer.representable(actor));
         leader.ask(&address, Purpose::Client, &request, MEMBERSHIP_STEP_MAX, answer).await
     }
 
@@ -122,11 +124,13 @@ impl Parts {
     pub(super) async fn change_members(
         self: &Arc<Self>,
         change: MemberChange,
+        actor: Actor,
     ) -> Result<MemberProgress, MembershipError> {
         let parts = Arc::clone(self);
         // In a task of its own, because the caller may give up. A transfer that ends half-way would keep this member from
         // leading ever again.
-        let step = tokio::spawn(async move { parts.take_step(&change).await });
+        let step =
+            tokio::spawn(async move { parts.audit_step(&change, actor, parts.take_step(&change)).await });
         step.await.unwrap_or_else(|error| Err(MembershipError::Unknown(error.to_string())))
     }
 

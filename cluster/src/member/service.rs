@@ -83,8 +83,8 @@ impl Service for PeerSession {
             Request::Gateways(question) => {
                 answer(async move { Response::Gateways(parts.gateways.answer(&question).await) })
             }
-            Request::ChangeMembers(change) => {
-                answer(async move { Response::MembersChanged(parts.change_members(change).await) })
+            Request::ChangeMembers(change, actor) => {
+                answer(async move { Response::MembersChanged(parts.change_members(change, actor).await) })
             }
         }
     }

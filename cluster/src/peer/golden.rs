@@ -68,7 +68,7 @@ fn requests() -> Vec<Request> {
         Request::LastHeard(vec!["shop.prod".parse().unwrap()]),
         Request::Status,
         Request::Position(super::starts::tests::sample().position, member),
-        Request::ChangeMembers(MemberChange::Promote(MemberId(3))),
+        Request::ChangeMembers(MemberChange::Promote(MemberId(3)), Actor::Unknown),
         Request::Gateways(Bytes::from_static(b"\"list\"")),
         Request::StateDiffers(StateDifference { index: 1_000, majority: Some(7 << 20) }),
     ]
@@ -169,6 +169,7 @@ fn outcomes() -> Vec<(String, Response)> {
             expected: Revision(300),
         },
         Rejection::Resource("why".to_owned()),
+        Rejection::Undo { revision: Revision(300), reason: "why".to_owned() },
     ];
     assert_complete::<Rejection>(rejections.len());
     let errors = vec![
@@ -178,7 +179,8 @@ fn outcomes() -> Vec<(String, Response)> {
         ProposeError::Unknown("why".to_owned()),
         ProposeError::Stopping,
     ];
-    assert_complete::<ProposeError>(errors.len());
+    // `Unsupported` is never sent.
+    assert_complete::<ProposeError>(errors.len() + 1);
     let reads = vec![
         ReadError::NoLeader("why".to_owned()),
         ReadError::Behind(5_000),

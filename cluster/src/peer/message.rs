@@ -53,7 +53,7 @@ pub(crate) enum Request {
     /// Reports how far the sender's data directory is, and the addresses where it is reached.
     Position(Position, StaticMember),
     /// Asks the leader for the next step of a change of the membership.
-    ChangeMembers(MemberChange),
+    ChangeMembers(MemberChange, #[serde(with = "since::v4")] Actor),
     /// A question about gateways, see [`crate::gateways`].
     Gateways(Bytes),
     /// Informs a member that its state differs from that of others.
@@ -85,7 +85,7 @@ impl Request {
             Request::LastHeard(_) => "last heard",
             Request::Status => "status",
             Request::Position(..) => "position",
-            Request::ChangeMembers(_) => "change members",
+            Request::ChangeMembers(..) => "change members",
             Request::Gateways(_) => "gateways",
             Request::StateDiffers(_) => "state differs",
         }
@@ -96,7 +96,7 @@ impl Request {
     pub(crate) const fn since(&self) -> Schema {
         match self {
             Request::Position(..)
-            | Request::ChangeMembers(_)
+            | Request::ChangeMembers(..)
             | Request::Gateways(_)
             | Request::StateDiffers(_) => Schema::V2,
             _ => Schema::V1,
@@ -119,7 +119,7 @@ impl Request {
             | Request::ReadIndex
             | Request::Status
             | Request::Position(..)
-            | Request::ChangeMembers(_)
+            | Request::ChangeMembers(..)
             | Request::Gateways(_)
             | Request::StateDiffers(_) => matches!(purpose, Purpose::Client),
             Request::Heartbeats(_) | Request::LastHeard(_) => matches!(purpose, Purpose::Lease),

@@ -24,6 +24,8 @@ pub struct ClientActor {
     pub token: Option<String>,
     /// The remote address of the connection. Never taken from a header, which the client controls.
     pub address: Option<SocketAddr>,
+    /// What the client has requested, such as `token/revoke`. Many operations propose the same command.
+    pub operation: Option<String>,
     pub is_admin: bool,
     /// Tools for operators always send a reason, which may be empty. Services send none.
     pub reason: Option<String>,

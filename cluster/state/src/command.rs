@@ -17,9 +17,10 @@ use kenger_types::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::actor::Actor;
+use crate::audit::{AuditEvent, Retention};
 use crate::outbox::EventId;
 use crate::record::NodeRecord;
-use crate::resource::ResourceWrite;
+use crate::resource::{self, ResourceWrite};
 use crate::schema::Schema;
 use crate::since;
 
@@ -163,6 +164,10 @@ pub enum Command {
         /// Create the namespaces that the resources belong to if they do not exist.
         create_namespaces: bool,
     },
+    /// Restores the values from before a revision in the audit log, unless that would overwrite a later change.
+    Undo { revision: Revision },
+    /// Only adds an audit record.
+    RecordEvent { event: AuditEvent, retention: Retention },
 }
 
 /// A rollout in a certain step and state.
@@ -282,7 +287,9 @@ impl Command {
             | Command::SteerRollout { .. } => Schema::V3,
             Command::SubscribeEvents { .. }
             | Command::RemoveEvent { .. }
-            | Command::WriteResources { .. } => Schema::V4,
+            | Command::WriteResources { .. }
+            | Command::Undo { .. }
+            | Command::RecordEvent { .. } => Schema::V4,
         }
     }
 
@@ -298,6 +305,9 @@ impl Command {
             | Command::RemoveEvent { .. } => false,
             Command::Register { .. } | Command::Deregister { .. } => has_reason,
             Command::Drain { .. } => has_reason || actor.client().is_some_and(|client| client.is_admin),
+            Command::WriteResources { writes, .. } => {
+                writes.iter().any(|write| resource::is_audited(&write.key, write.descriptor, actor))
+            }
             _ => true,
         }
     }
@@ -329,6 +339,8 @@ impl Command {
             Command::SubscribeEvents { .. } => "subscribe_events",
             Command::RemoveEvent { .. } => "remove_event",
             Command::WriteResources { .. } => "write_resources",
+            Command::Undo { .. } => "undo",
+            Command::RecordEvent { .. } => "record_event",
         }
     }
 }

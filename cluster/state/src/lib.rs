@@ -4,11 +4,12 @@
 //! [`Proposal`] alone: no clock, no randomness, no IO. So members that have applied the same commands have
 //! equal states. A state is copied in O(1) (persistent maps), so readers and snapshots never block `apply`.
 //!
-//! Modules import each other in one direction: `schema` ← `since` ← `actor`, `record`, `resource`, `outbox` ← `command` ← `outcome` ← `state`
+//! Modules import each other in one direction: `schema` ← `since` ← `actor`, `record`, `resource`, `outbox` ← `audit` ← `command` ← `outcome` ← `state`
 //! ← `stored` (how a state is serialized) and `apply` (what each command does).
 
 mod actor;
 mod apply;
+pub mod audit;
 pub mod command;
 pub mod outbox;
 pub mod outcome;

@@ -145,6 +145,12 @@ pub enum Rejection {
     /// A batch of resources exceeds a quota or is inconsistent.
     #[error("{0}")]
     Resource(#[serde(with = "crate::since::v4")] String),
+    #[error("cannot undo revision {revision}: {reason}")]
+    Undo {
+        revision: Revision,
+        #[serde(with = "crate::since::v4")]
+        reason: String,
+    },
 }
 
 fn namespace(key: &NamespaceKey) -> String {

@@ -6,6 +6,16 @@ use kenger_types::resource::{Descriptor, Kind, Resource, ResourceKey, Scope, Spe
 use kenger_types::{Invalid, NamespaceName, Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::actor::Actor;
+
+/// The kind of dashboard sessions. Every reader can create them, and must not be able to flush the audit log.
+const SESSION_KIND: &str = "session";
+
+/// Returns whether the audit log records a write. The members' bookkeeping counts only if a client has requested it.
+pub(crate) fn is_audited(key: &ResourceKey, descriptor: Descriptor, actor: &Actor) -> bool {
+    descriptor.visibility.has_revision() || (actor.client().is_some() && key.kind.as_str() != SESSION_KIND)
+}
+
 /// One put or delete of [`Command::WriteResources`](crate::Command::WriteResources).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceWrite {

@@ -2,7 +2,7 @@
 //!
 //! A state is written in the format of its own schema. The format of [`Schema::V1`] has the namespaces with their
 //! nodes. The format of [`Schema::V2`] is the same, followed by the temporary records and the configuration. Later schemas add
-//! fields to records, and [`Schema::V4`] appends the outbox and the resources.
+//! fields to records, and [`Schema::V4`] appends the outbox, the resources and the audit log.
 //! Everything is ordered by its keys, so equal states give equal bytes. Indexes and counts are not stored.
 //!
 //! Reading refuses inconsistent data, because a snapshot comes from a disk or from another member.
@@ -19,6 +19,7 @@ use serde::de::Error as _;
 use serde::ser::{SerializeSeq, SerializeStruct};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::audit::AuditLog;
 use crate::outbox::Outbox;
 use crate::record::{ConfigRecord, NamespaceRecord, NodeRecord};
 use crate::schema::Schema;
@@ -31,7 +32,7 @@ impl Serialize for State {
         match self.schema {
             Schema::V1 => Registered(self).serialize(serializer),
             Schema::V2 | Schema::V3 | Schema::V4 => {
-                let mut fields = serializer.serialize_struct("StoredStateV2", 10)?;
+                let mut fields = serializer.serialize_struct("StoredStateV2", 11)?;
                 fields.serialize_field("registered", &Registered(self))?;
                 fields.serialize_field("age_ms", &self.age.ms)?;
                 fields.serialize_field("age_moved_at_ms", &self.age.moved_at_ms)?;
@@ -43,6 +44,7 @@ impl Serialize for State {
                 if self.schema >= Schema::V4 {
                     fields.serialize_field("outbox", &self.outbox)?;
                     fields.serialize_field("resources", &self.resources)?;
+                    fields.serialize_field("audit", &self.audit)?;
                 }
                 fields.end()
             }
@@ -169,6 +171,8 @@ struct StoredStateV2 {
     outbox: Arc<Outbox>,
     #[serde(default, with = "since::v4")]
     resources: Resources,
+    #[serde(default, with = "since::v4")]
+    audit: AuditLog,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -277,6 +281,7 @@ impl Reader {
         self.state.age = StateAge { ms: stored.age_ms, moved_at_ms: stored.age_moved_at_ms };
         self.state.replaces = stored.replaces;
         self.state.outbox = stored.outbox;
+        self.state.audit = stored.audit;
         for departed in stored.departed {
             self.add_departed(departed)?;
         }

@@ -12,23 +12,30 @@ use crate::error::HttpError;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Origin {
     address: Option<SocketAddr>,
+    operation: Option<&'static str>,
     reason: Option<Reason>,
 }
 
 impl Origin {
     /// `address` is the remote address of the connection. Fails if the request has an invalid reason.
-    pub(crate) fn new(address: SocketAddr, headers: &HeaderMap) -> Result<Self, HttpError> {
+    pub(crate) fn new(
+        address: SocketAddr,
+        path: &'static str,
+        headers: &HeaderMap,
+    ) -> Result<Self, HttpError> {
         let reason = headers.get(REASON_HEADER).map(decode_reason).transpose()?;
 
         // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-        Ok(Self { address: Some(address), reason })
+        let operation = path.trim_start_matches("/api/").trim_start_matches("upstream/");
+        Ok(Self { address: Some(address), operation: Some(operation), reason })
     }
 
     pub(super) fn actor(&self, token_name: Option<&str>, is_admin: bool) -> Actor {
         Actor::from(ClientActor {
             token: token_name.map(str::to_owned),
             address: self.address,
+            operation: self.operation.map(str::to_owned),
             is_admin,
             reason: self.reason.as_ref().map(|reason| reason.as_str().to_owned()),
         })

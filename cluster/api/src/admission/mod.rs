@@ -93,7 +93,7 @@ async fn handle(
         Some(role) => authenticate(admission, &tokens, client, request.headers(), role)?,
         None => Caller::default(),
     };
-    let caller = caller.with_origin(Origin::new(client.address, request.headers())?);
+    let caller = caller.with_origin(Origin::new(client.address, path, request.headers())?);
     if *access == Access::Config {
         caller.check_config()?;
     }

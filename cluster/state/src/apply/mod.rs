@@ -1,6 +1,7 @@
 //! Applies commands to a state. A command is either rejected and changes nothing, or it is carried out whole, at
 //! one revision.
 
+mod audit;
 mod cluster;
 mod config;
 mod departed;
@@ -12,17 +13,22 @@ mod resource;
 mod rollout;
 mod split;
 mod transition;
+mod undo;
 
 use rollout::Plan;
 use transition::Transition;
 
 use crate::command::{Command, Proposal};
 use crate::outcome::{Applied, Output, Rejection};
+use crate::schema::Schema;
 use crate::state::State;
 
 impl State {
     /// Applies one command. The result depends on `self` and `proposal` alone.
     pub fn apply(&mut self, proposal: &Proposal) -> Applied {
+        let is_audited = self.schema >= Schema::V4 && proposal.command.is_audited(&proposal.actor);
+        let before = is_audited.then(|| self.clone());
+
         let mut transition = Transition::new(self, proposal.proposed_at_ms);
         let result = transition.run(&proposal.command);
         let Transition { revision, changes, config, resources, leases, .. } = transition;
@@ -36,6 +42,9 @@ impl State {
         if applied.has_changes() {
             self.revision = revision;
             applied.revision = revision;
+        }
+        if let Some(before) = before {
+            self.record_audit(&before, proposal, &applied);
         }
         applied
     }
@@ -89,7 +98,8 @@ impl Transition<'_> {
             Command::WriteResources { writes, create_namespaces } => {
                 self.write_resources(writes, *create_namespaces)
             }
-            Command::Checkpoint => Ok(Output::Upgraded(self.state.schema)),
+            Command::Undo { revision } => self.undo(*revision),
+            Command::Checkpoint | Command::RecordEvent { .. } => Ok(Output::Upgraded(self.state.schema)),
         }
     }
 }

@@ -44,7 +44,7 @@ impl Transition<'_> {
     }
 
     /// Replaces the split by the result of `change`, which gets the present split and the revision after the command.
-    fn change_split(
+    pub(super) fn change_split(
         &mut self,
         key: &NamespaceKey,
         if_revision: Option<Revision>,

@@ -1,6 +1,7 @@
 //! The replicated tables. Namespaces and nodes are written only by the few functions at the end, which keep
 //! indexes and counts consistent.
 
+mod audited;
 mod config;
 mod deleted_namespaces;
 mod departed;
@@ -27,6 +28,7 @@ use self::config::ConfigStore;
 use self::deleted_namespaces::DeletedNamespaces;
 use self::departed::DepartedNodes;
 use self::keys::{AddressKey, NamespaceEdge};
+use crate::audit::AuditLog;
 use crate::outbox::Outbox;
 use crate::record::{ConfigRecord, NamespaceRecord, NodeRecord};
 use crate::resource::{ResourceRecord, Typed};
@@ -52,6 +54,7 @@ pub struct State {
     pub(crate) config: ConfigStore,
     pub(crate) resources: Resources,
     pub(crate) outbox: Arc<Outbox>,
+    pub(crate) audit: AuditLog,
     total: Counts,
     namespaces: OrdMap<NamespaceId, NamespaceEntry>,
     namespace_ids: OrdMap<NamespaceName, NamespaceId>,
@@ -107,6 +110,7 @@ impl Default for State {
             config: ConfigStore::default(),
             resources: Resources::default(),
             outbox: Arc::default(),
+            audit: AuditLog::default(),
             total: Counts::default(),
             namespaces: OrdMap::new(),
             namespace_ids: OrdMap::new(),

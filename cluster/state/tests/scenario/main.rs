@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a step that fails is a test that fails")]
 
+mod audit;
 mod outbox;
 mod parse;
 mod render;

@@ -117,6 +117,10 @@ pub mod path {
     pub const CONFIG_DELETE: &str = "/api/config/delete";
     /// `GET`: the [change feed](crate::feed) of the configuration.
     pub const CONFIG_WATCH: &str = "/api/config/watch";
+    /// `GET`: lists entries of the audit log, newest first.
+    pub const AUDIT_LIST: &str = "/api/audit/list";
+    /// `POST`: restores the values from before a revision.
+    pub const AUDIT_UNDO: &str = "/api/audit/undo";
     /// `POST`: sends an email in the original system. Answered with an error.
     pub const EMAIL_SEND: &str = "/api/tools/email/_send";
     /// `GET`: succeeds while the member's process is up.

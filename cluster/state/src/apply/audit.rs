@@ -1,0 +1,140 @@
+//! Writes the audit record of a command by comparing the states before and after it, so no command has audit code.
+
+use std::collections::BTreeSet;
+
+use kenger_types::config::API_TOKENS;
+use kenger_types::feed::{Change, NodeCause};
+use kenger_types::{Namespace, NamespaceName, Node};
+
+use crate::actor::Actor;
+use crate::audit::{AuditEvent, AuditRecord, Delta, Retention, Subject, Target};
+use crate::command::{Command, Proposal, RolloutAction};
+use crate::outcome::Applied;
+use crate::resource::is_audited;
+use crate::state::State;
+
+impl State {
+    /// Records how `proposal` has turned `before` into this state, unless it has changed nothing.
+    pub(super) fn record_audit(&mut self, before: &State, proposal: &Proposal, applied: &Applied) {
+        let Proposal { proposed_at_ms, command, actor } = proposal;
+        let targets = self.targets(before, actor, applied);
+        let mut deltas: Vec<_> =
+            targets.into_iter().filter_map(|target| self.delta(before, target)).collect();
+        deltas.extend(self.event(before, command).map(Delta::from));
+        if deltas.is_empty() {
+            return;
+        }
+
+        let operation = actor.client().and_then(|client| client.operation.as_deref());
+        self.audit.push(AuditRecord {
+            id: self.audit.next_id(),
+            revision: applied.has_changes().then_some(applied.revision),
+            at_ms: *proposed_at_ms,
+            actor: actor.clone(),
+            action: operation.unwrap_or_else(|| action(command)).to_owned(),
+            undoes: if let Command::Undo { revision } = command { Some(*revision) } else { None },
+            retention: retention(command, applied),
+            deltas,
+        });
+    }
+
+    /// Returns the objects that may have changed.
+    fn targets(&self, before: &State, actor: &Actor, applied: &Applied) -> BTreeSet<Target> {
+        let mut targets = BTreeSet::new();
+        let mut add = |ns: Option<&NamespaceName>, subjects: &[Subject]| {
+            let namespace = ns.and_then(|ns| self.namespace(ns).or_else(|| before.namespace(ns)));
+            let ns_id = namespace.map(|namespace| namespace.id);
+            targets.extend(subjects.iter().map(|subject| Target { ns_id, subject: subject.clone() }));
+        };
+
+        for change in &applied.changes {
+            match change {
+                Change::NamespacePut { namespace: Namespace { name, .. } }
+                | Change::NamespaceDeleted { name, .. } => {
+                    add(Some(name), &[Subject::Namespace, Subject::Rollout, Subject::Split]);
+                }
+                // Side effects on other nodes than the one that the command names.
+                Change::NodePut { cause: NodeCause::NamespaceRenamed, .. }
+                | Change::NodeDeleted { cause: NodeCause::Expired | NodeCause::Registered, .. } => {}
+                Change::NodePut { node: Node { ns, host, port, .. }, .. }
+                | Change::NodeDeleted { ns, host, port, .. } => {
+                    add(
+                        Some(ns),
+                        &[Subject::Node(host.clone(), *port), Subject::Weight(host.clone(), *port)],
+                    );
+                }
+            }
+        }
+
+        if let Some(effect) = &applied.config {
+            add(None, &[Subject::Config(effect.record().key.clone())]);
+        }
+
+        for effect in &applied.resources {
+            let record = effect.record();
+            if is_audited(&record.key, record.descriptor, actor) {
+                let name = record.ns.is_none().then(|| record.key.name.clone());
+                add(record.ns.as_ref(), &[Subject::Resource(record.key.kind.clone(), name)]);
+            }
+        }
+        targets
+    }
+
+    fn delta(&self, earlier: &State, target: Target) -> Option<Delta> {
+        let before = earlier.value_of(&target);
+        let after = self.value_of(&target);
+        if target.subject.is_same(before.as_ref(), after.as_ref()) {
+            return None;
+        }
+
+        let namespace = self.namespace_of(&target).or_else(|| earlier.namespace_of(&target));
+        Some(Delta { ns: namespace.map(|namespace| namespace.name.clone()), target, before, after })
+    }
+
+    /// Returns the change of a command that has no effects for subscribers.
+    fn event(&self, before: &State, command: &Command) -> Option<AuditEvent> {
+        match command {
+            Command::RecordEvent { event, .. } => Some(event.clone()),
+            Command::ReplaceCluster { cluster_id } if self.replaces != before.replaces => Some(AuditEvent {
+                kind: "cluster".to_owned(),
+                name: cluster_id.to_string(),
+                before: None,
+                after: Some("replaced".to_owned()),
+            }),
+            _ => None,
+        }
+    }
+}
+
+/// Names a command that no client has requested.
+fn action(command: &Command) -> &'static str {
+    match command {
+        Command::SteerRollout { action, .. } => match action {
+            RolloutAction::Run => "rollout/resume",
+            RolloutAction::Advance { .. } | RolloutAction::AdvanceToLast { .. } => "rollout/promote",
+            RolloutAction::Block => "rollout/block",
+            RolloutAction::Pause => "rollout/pause",
+            RolloutAction::RollBack => "rollout/rollback",
+            RolloutAction::Abort => "rollout/abort",
+        },
+        Command::RecordEvent { .. } => "cluster/change",
+        other => other.name(),
+    }
+}
+
+fn retention(command: &Command, applied: &Applied) -> Retention {
+    match command {
+        Command::RecordEvent { retention, .. } => *retention,
+        Command::Register { .. }
+        | Command::Deregister { .. }
+        | Command::Drain { .. }
+        | Command::SteerRollout {
+            seen: Some(_), action: RolloutAction::Block | RolloutAction::Run, ..
+        } => Retention::Routine,
+        // An application must not be able to displace the changes of tokens.
+        _ if applied.config.as_ref().is_some_and(|effect| effect.record().key.as_str() != API_TOKENS) => {
+            Retention::Config
+        }
+        _ => Retention::General,
+    }
+}

@@ -1,0 +1,100 @@
+//! One command in the audit log.
+
+use kenger_types::Revision;
+use serde::{Deserialize, Serialize};
+
+use super::delta::{Delta, OVERHEAD_BYTES, Subject, Value, length};
+use crate::actor::Actor;
+
+/// A larger record loses its values, so that one batch of resources cannot displace the whole log.
+pub const RECORD_MAX_BYTES: usize = 4 << 20;
+
+/// Records only displace older records of their own class, so frequent changes do not displace rare ones.
+///
+/// An undo must find every later change of its targets. So all undoable changes of one target have the same class.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Retention {
+    General,
+    /// Applications write the configuration, too.
+    Config,
+    /// What deployments, scheduled jobs and a flapping rollout repeat.
+    Routine,
+}
+
+impl Retention {
+    /// Maximum number of records. Like every rule of `apply`, it is fixed for a released schema.
+    pub const fn max_records(self) -> usize {
+        match self {
+            Retention::General => 10_000,
+            Retention::Config | Retention::Routine => 2_000,
+        }
+    }
+
+    /// Maximum sum of [`AuditRecord::bytes`].
+    pub const fn max_bytes(self) -> usize {
+        match self {
+            Retention::General | Retention::Config => 8 << 20,
+            Retention::Routine => 1 << 20,
+        }
+    }
+}
+
+/// Who changed what with one command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditRecord {
+    /// Counts records, from 1.
+    pub id: u64,
+    /// `None` if the command made no revision.
+    pub revision: Option<Revision>,
+    /// The leader's wall clock in milliseconds since 1970.
+    pub at_ms: u64,
+    pub actor: Actor,
+    pub action: String,
+    pub undoes: Option<Revision>,
+    pub retention: Retention,
+    pub deltas: Vec<Delta>,
+}
+
+impl AuditRecord {
+    /// Returns the length of all texts, plus a fixed amount for each part.
+    pub fn bytes(&self) -> usize {
+        let client = self.actor.client().map_or(0, |client| {
+            length(client.token.as_ref()) + length(client.operation.as_ref()) + length(client.reason.as_ref())
+        });
+        OVERHEAD_BYTES + client + self.action.len() + self.deltas.iter().map(Delta::bytes).sum::<usize>()
+    }
+
+    /// Returns the changes that an undo reverts: one weight, split or configuration entry, or a batch of resources.
+    ///
+    /// # Errors
+    /// The reason why the record cannot be undone, whatever has happened since.
+    pub fn undoable_deltas(&self) -> Result<Vec<&Delta>, &'static str> {
+        // Namespaces that a batch has created stay, because nodes may have registered in them.
+        let is_reverted =
+            |delta: &&Delta| delta.target.subject != Subject::Namespace || delta.before.is_some();
+        let deltas: Vec<_> = self.deltas.iter().filter(is_reverted).collect();
+
+        match deltas.iter().find(|delta| !delta.is_undoable()).and_then(|delta| delta.any_value()) {
+            None if !deltas.is_empty() => Ok(deltas),
+            Some(Value::Redacted) => Err("the audit log does not store tokens and keys"),
+            Some(Value::Omitted) => Err("its values were too large for the audit log"),
+            Some(Value::Rollout { .. }) => {
+                Err("it belongs to a rollout; use `kengerctl rollout abort` or `kengerctl split set`")
+            }
+            _ => Err("it changed something other than a weight, a split, policies or the configuration"),
+        }
+    }
+
+    /// Removes the values that the log must not store.
+    pub(super) fn strip(&mut self) {
+        for delta in self.deltas.iter_mut().filter(|delta| delta.is_secret()) {
+            delta.replace_values(&Value::Redacted);
+        }
+
+        if self.bytes() > RECORD_MAX_BYTES {
+            for delta in self.deltas.iter_mut().filter(|delta| !delta.is_secret()) {
+                delta.replace_values(&Value::Omitted);
+            }
+        }
+    }
+}
