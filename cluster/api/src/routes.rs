@@ -17,7 +17,9 @@ use crate::endpoint::openapi::Document;
 use crate::endpoint::{Endpoint, Ignored, get, post, undocumented};
 use crate::error::HttpError;
 use crate::handlers::{backup, email, heartbeat, probe, sync, watch};
-use crate::operations::{self, Authorized, cluster, config, gateway, namespace, node, role, rollout, split};
+use crate::operations::{
+    self, Authorized, audit, cluster, config, gateway, namespace, node, role, rollout, split,
+};
 use crate::page;
 use crate::token::Role;
 
@@ -67,6 +69,8 @@ fn table() -> Vec<Endpoint> {
         post(path::CONFIG_UPDATE, Write, config::update, "Change a configuration entry"),
         post(path::CONFIG_DELETE, Write, config::delete, "Delete a configuration entry"),
         get(path::CONFIG_WATCH, Read, watch::watch_config, "Follow configuration changes"),
+        get(path::AUDIT_LIST, Read, audit::list, "List the audit log"),
+        post(path::AUDIT_UNDO, Write, audit::undo, "Undo a change"),
         post(path::EMAIL_SEND, Write, email::send, "Not supported: always responds with 501"),
         get(path::HEALTHZ, Probe, probe::health, "Check liveness"),
         get(path::READYZ, Probe, probe::ready, "Check readiness"),

@@ -129,8 +129,9 @@ impl Parts {
         let parts = Arc::clone(self);
         // In a task of its own, because the caller may give up. A transfer that ends half-way would keep this member from
         // leading ever again.
-        let step =
-            tokio::spawn(async move { parts.audit_step(&change, actor, parts.take_step(&change)).await });
+        let step = tokio::spawn(async move {
+            parts.audit_step(&change, actor, Box::pin(parts.take_step(&change))).await
+        });
         step.await.unwrap_or_else(|error| Err(MembershipError::Unknown(error.to_string())))
     }
 

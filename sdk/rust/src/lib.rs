@@ -50,8 +50,8 @@ mod watch;
 
 pub use client::{
     ATTEMPT_TIMEOUT_DEFAULT, Answer, BackupDownload, CONNECT_TIMEOUT_DEFAULT, Client, ClientBuilder,
-    ConfigQuery, Consistency, GatewayFeed, GatewayNode, NodeQuery, RESPONSE_MAX_BYTES, ResourceQuery,
-    SyncAnswer, SyncQuery, TIMEOUT_DEFAULT,
+    ConfigQuery, Consistency, GatewayFeed, GatewayNode, HistoryQuery, NodeQuery, RESPONSE_MAX_BYTES,
+    ResourceQuery, SyncAnswer, SyncQuery, TIMEOUT_DEFAULT,
 };
 pub use credentials::Credentials;
 pub use endpoint::Endpoint;

@@ -4,6 +4,7 @@
 // The fake members of the SDK's tests.
 #[path = "../../../sdk/rust/tests/common/mod.rs"]
 mod fake;
+mod history;
 mod members;
 mod promote;
 mod registry;

@@ -2,6 +2,7 @@
 
 use kenger_cluster::MemberChange;
 use kenger_cluster::backup::Backup;
+use kenger_cluster::state::audit::{AuditEvent, Retention};
 use kenger_cluster::state::{Command, Output};
 use kenger_types::cluster::{
     ClusterReplaces, ClusterStatus, MemberAdd, MemberProgress, MemberReplace, MemberSelect, TransferLeader,
@@ -87,8 +88,8 @@ pub(crate) async fn transfer_leader(
 }
 
 /// Takes the next step of a change. Clients repeat the request until it is done.
-async fn change_members(api: &Api, _caller: &Caller, change: MemberChange) -> Result<MemberProgress> {
-    Ok(api.member().change_members(change).await?)
+async fn change_members(api: &Api, caller: &Caller, change: MemberChange) -> Result<MemberProgress> {
+    Ok(api.member().change_members_as(caller.actor(), change).await?)
 }
 
 /// Returns the whole state, which includes the hashes of all tokens.
@@ -104,5 +105,9 @@ pub(crate) async fn backup(
 
     let revision = backup.revision();
     tracing::info!(token = caller.name(), %revision, "sending a backup");
+
+    let after = Some(format!("download of revision {revision}"));
+    let event = AuditEvent { kind: "backup".to_owned(), name: String::new(), before: None, after };
+    api.member().record_event(event, Retention::Routine, caller.actor()).await;
     Ok(At { revision, leader_lag, value: backup })
 }

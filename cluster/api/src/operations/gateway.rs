@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kenger_cluster::state::State as Registry;
+use kenger_cluster::state::audit::{AuditEvent, Retention};
 use kenger_cluster::{Condition, Reader};
 use kenger_types::gateway::{
     Delay, Diagnostics, ForgetOutcome, Gateway, GatewayForget, GatewayReport, NamespaceTraffic, Propagation,
@@ -93,7 +94,7 @@ async fn note_other_cluster(api: &Api, report: GatewayReport) -> Result<()> {
 /// Removes a dead gateway.
 pub(crate) async fn forget(
     api: &Api,
-    _: &Authorized<role::ClusterAdmin>,
+    caller: &Authorized<role::ClusterAdmin>,
     GatewayForget { gateway, .. }: GatewayForget,
 ) -> Result<ForgetOutcome> {
     let Some(outcome) = api.member().forget_gateway(&gateway).await? else {
@@ -105,6 +106,12 @@ pub(crate) async fn forget(
     if outcome.forgotten == 0 && outcome.running > 0 {
         let message = format!("gateway {gateway:?} is still running and may forward requests; stop it first");
         return Err(HttpError::new(ErrorCode::Conflict, message));
+    }
+
+    if outcome.forgotten > 0 {
+        let before = Some(format!("dead processes: {}", outcome.forgotten));
+        let event = AuditEvent { kind: "gateway".to_owned(), name: gateway.into(), before, after: None };
+        api.member().record_event(event, Retention::General, caller.actor()).await;
     }
     Ok(outcome)
 }

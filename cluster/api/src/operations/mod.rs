@@ -4,6 +4,7 @@
 //! role. The operation checks the caller's namespaces, validates the request, and then calls [`read`] or [`propose`].
 //! One line in `routes` makes it an HTTP endpoint.
 
+pub(crate) mod audit;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod gateway;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a step that fails is a test that fails")]
 
 mod access;
+mod audit;
 mod auth;
 mod bad_input;
 mod config;

@@ -1,5 +1,6 @@
 //! The definition of the command line.
 
+mod audit;
 mod bench;
 mod cluster;
 mod config;
@@ -16,11 +17,13 @@ use std::time::Duration;
 use clap::{ArgAction, Args, Parser, Subcommand};
 use clap_complete::Shell;
 use kenger_sdk::Client;
+use kenger_types::audit::Reason;
 use kenger_types::{NamespaceName, Revision, parse};
 
 use crate::error::{CommandError, EXIT_CODES};
 use crate::output::{Format, Output};
 
+pub(crate) use audit::{HistoryArgs, UndoArgs};
 pub(crate) use bench::{BenchArgs, BenchCommand, BenchOptions, CONNECTIONS_MAX, ClusterBench, HttpArgs};
 pub(crate) use cluster::{BackupArgs, ClusterCommand, MemberCommand};
 pub(crate) use config::{ConfigCommand, ConfigSetArgs};
@@ -88,6 +91,9 @@ pub(crate) struct Global {
     /// Time limit for a request, including attempts at other members; does not end `watch`
     #[arg(long, global = true, default_value = "10s", value_name = "TIME", value_parser = parse::duration)]
     timeout: Duration,
+    /// Reason for a change, which `kengerctl history` shows
+    #[arg(long, global = true, value_name = "TEXT")]
+    pub(crate) reason: Option<Reason>,
     /// Print only the answer, and no remarks
     #[arg(short, long, global = true, action = ArgAction::SetTrue)]
     quiet: bool,
@@ -173,6 +179,12 @@ pub(crate) enum Command {
     /// Show changes of nodes and namespaces as they happen
     #[command(after_help = "Example: kengerctl watch --ns web,shop")]
     Watch(WatchArgs),
+    /// Show who changed what, when and why
+    #[command(after_help = "Example: kengerctl history web --since 1h")]
+    History(HistoryArgs),
+    /// Undo a change of a weight, a split, policies or the configuration
+    #[command(after_help = "Example: kengerctl undo 1767323045678")]
+    Undo(UndoArgs),
     /// Write the whole state of the registry to a file, from which `kenger restore` makes a new cluster
     #[command(after_help = "Example: kengerctl backup kenger.backup")]
     Backup(BackupArgs),

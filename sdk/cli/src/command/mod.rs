@@ -1,5 +1,6 @@
 //! Runs the commands.
 
+mod audit;
 mod backup;
 mod cluster;
 mod config;
@@ -24,7 +25,12 @@ use crate::output::Output;
 /// Runs one command.
 pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), CommandError> {
     let output = cli.global.output();
-    let client = cli.global.client();
+    let client = cli.global.client().map(|client| match cli.command {
+        // A benchmark acts as services do, and must not fill the audit log.
+        Command::Bench(_) => client,
+        _ => client.with_reason(&cli.global.reason.clone().unwrap_or_default()),
+    });
+
     match cli.command {
         Command::Completions { shell } => {
             let mut script = Vec::new();
@@ -41,6 +47,8 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         Command::Gateway(command) => gateway::run(&client?, command, output).await,
         Command::Config(command) => config::run(&client?, command, output).await,
         Command::Backup(args) => backup::run(&client?, args, output).await,
+        Command::History(args) => audit::history(&client?, args, output).await,
+        Command::Undo(args) => audit::undo(&client?, args, output).await,
         Command::Top(args) => top::run(&client?, args, output).await,
         Command::Watch(args) => watch::run(&client?, args, output).await,
         Command::Bench(args) => {

@@ -1,6 +1,7 @@
 //! Formats answers. Standard output contains only the answer; remarks and errors go to standard error.
 //! `plain` escapes control characters in all text except JSON.
 
+pub(crate) mod audit;
 pub(crate) mod config_value;
 mod plain;
 mod table;

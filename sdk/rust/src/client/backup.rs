@@ -57,7 +57,7 @@ impl Client {
         if consistency == Consistency::Stale {
             request = request.query(&[("consistency", "stale")]);
         }
-        let sent = timeout(SILENCE_MAX, self.transport().send(request)).await;
+        let sent = timeout(SILENCE_MAX, self.transport().send(self.add_reason(request))).await;
         let TransportResponse { status, headers, mut body } =
             sent.unwrap_or_else(|_| Err(silent().into()))?;
         if !status.is_success() {

@@ -152,7 +152,12 @@ impl ClientBuilder {
         let endpoints = endpoints.into_iter().map(|endpoint| endpoint.with_https(transport.uses_tls()));
         let endpoints = endpoints.filter(|endpoint| seen.insert(endpoint.clone())).collect();
         let inner = Inner { transport, endpoints, preferred: AtomicUsize::new(0), timeout: self.timeout };
-        Ok(Client { inner: Arc::new(inner), attempt_timeout: self.attempt_timeout, retries_soon: false })
+        Ok(Client {
+            inner: Arc::new(inner),
+            attempt_timeout: self.attempt_timeout,
+            retries_soon: false,
+            reason: None,
+        })
     }
 }
 

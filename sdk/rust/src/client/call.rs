@@ -236,7 +236,7 @@ impl Client {
         if let Some(body) = &call.body {
             request = request.header(CONTENT_TYPE, "application/json").body(body.clone());
         }
-        match tokio::time::timeout(timeout, exchange(self.transport(), request)).await {
+        match tokio::time::timeout(timeout, exchange(self.transport(), self.add_reason(request))).await {
             Ok(Ok(raw)) => check_response(raw.status, &raw.body).map(|()| raw),
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(AttemptError::Unknown(None, format!("no answer within {timeout:.0?}"))),

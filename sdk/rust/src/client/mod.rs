@@ -1,6 +1,7 @@
 //! The client and its calls, grouped by subject.
 
 mod answer;
+mod audit;
 mod backup;
 mod builder;
 mod call;
@@ -23,6 +24,7 @@ use std::{fmt, io};
 use http::header::HeaderValue;
 
 pub(crate) use answer::{AttemptError, check_response};
+pub use audit::HistoryQuery;
 pub use backup::BackupDownload;
 pub use builder::{ATTEMPT_TIMEOUT_DEFAULT, CONNECT_TIMEOUT_DEFAULT, ClientBuilder, TIMEOUT_DEFAULT};
 pub use call::RESPONSE_MAX_BYTES;
@@ -46,6 +48,8 @@ pub struct Client {
     /// The caller retries soon after an error. If false, the last endpoint of a call gets all the time that is
     /// left, because there is no other endpoint to try.
     retries_soon: bool,
+    /// See [`Client::with_reason`].
+    reason: Option<HeaderValue>,
 }
 
 struct Inner {
@@ -99,7 +103,7 @@ impl Client {
     /// must not be sent twice still wait for their answer.
     pub(crate) fn with_attempt_timeout(&self, timeout: Duration) -> Self {
         let attempt_timeout = self.attempt_timeout.min(timeout);
-        Self { inner: Arc::clone(&self.inner), attempt_timeout, retries_soon: true }
+        Self { attempt_timeout, retries_soon: true, ..self.clone() }
     }
 
     pub(crate) fn transport(&self) -> &AnyTransport {

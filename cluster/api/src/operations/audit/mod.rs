@@ -1,0 +1,118 @@
+//! Lists the audit log, and undoes changes.
+
+mod rights;
+mod view;
+
+use kenger_cluster::state::audit::{AuditRecord, Delta};
+use kenger_cluster::state::{Command, Rejection, State};
+use kenger_types::audit::{AuditPage, PAGE_DEFAULT_ENTRIES, PAGE_MAX_ENTRIES, Since, Undo, Undone};
+use kenger_types::{NamespaceName, Revision};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{At, Authorized, Consistency, Result, propose, read, role};
+use crate::access::Caller;
+use crate::api::Api;
+use crate::error::HttpError;
+
+/// A page ends with the entry that reaches this size.
+const PAGE_MAX_BYTES: usize = 1 << 20;
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct AuditQuery {
+    /// Only changes in the namespace that has this name now, or had it at the time.
+    ns: Option<NamespaceName>,
+    since: Option<Since>,
+    /// Only the entry of this revision.
+    revision: Option<Revision>,
+    /// Only entries with a smaller id: `next` of the previous page.
+    before: Option<u64>,
+    /// Maximum number of entries. Default: 100.
+    #[schemars(range(min = 1, max = PAGE_MAX_ENTRIES))]
+    limit: Option<usize>,
+    #[serde(default)]
+    consistency: Consistency,
+}
+
+/// Lists the changes that the caller may see, newest first.
+pub(crate) async fn list(
+    api: &Api,
+    caller: &Authorized<role::Read>,
+    query: AuditQuery,
+) -> Result<At<AuditPage>> {
+    if let Some(ns) = &query.ns {
+        caller.check_read(ns)?;
+    }
+    if let Some(limit) = query.limit.filter(|limit| !(1..=PAGE_MAX_ENTRIES).contains(limit)) {
+        return Err(HttpError::invalid(
+            "limit",
+            format!("must be from 1 to {PAGE_MAX_ENTRIES}, not {limit}"),
+        ));
+    }
+
+    let since_ms = query.since.map_or(0, |since| since.start(api.member().wall_clock()).unix_ms());
+    Ok(read(api, query.consistency).await?.map(|state| page(&state, caller, &query, since_ms)))
+}
+
+fn page(state: &State, caller: &Caller, query: &AuditQuery, since_ms: u64) -> AuditPage {
+    // The times are not sorted, because a leader's clock may jump.
+    let is_selected = |record: &AuditRecord| {
+        record.at_ms >= since_ms
+            && query.before.is_none_or(|before| record.id < before)
+            && query.revision.is_none_or(|revision| record.revision == Some(revision))
+    };
+    let is_shown = |delta: &&Delta| {
+        let is_in = |ns| delta.ns.as_ref() == Some(ns) || rights::namespace(state, delta) == Some(ns);
+        query.ns.as_ref().is_none_or(is_in) && rights::may_read(caller, state, delta)
+    };
+
+    let mut page = AuditPage::default();
+    let mut bytes = 0;
+    for record in state.audit().records().filter(|record| is_selected(record)) {
+        let deltas: Vec<_> = record.deltas.iter().filter(is_shown).collect();
+        if deltas.is_empty() {
+            continue;
+        }
+        if page.entries.len() == query.limit.unwrap_or(PAGE_DEFAULT_ENTRIES) || bytes >= PAGE_MAX_BYTES {
+            page.next = page.entries.last().map(|entry| entry.id);
+            break;
+        }
+
+        bytes += record.bytes();
+        page.entries.push(view::entry(record, &deltas));
+    }
+    page
+}
+
+/// Undoes a revision. The caller needs the rights of the original change, which for the configuration are a grant rather
+/// than a role. `apply` decides about conflicts.
+pub(crate) async fn undo(
+    api: &Api,
+    caller: &Authorized<role::Read>,
+    Undo { revision, .. }: Undo,
+) -> Result<At<Undone>> {
+    let reject = |reason: &str| Rejection::Undo { revision, reason: reason.to_owned() };
+    let state = read(api, Consistency::Linearizable).await?.value;
+
+    let record = state
+        .audit()
+        .at_revision(revision)
+        .filter(|record| record.deltas.iter().any(|delta| rights::may_read(caller, &state, delta)))
+        .ok_or_else(|| {
+            reject("it is not in the audit log, or not visible to this token; see `kengerctl history`")
+        })?;
+    let deltas = record.undoable_deltas().map_err(reject)?;
+    for delta in &deltas {
+        rights::check_write(caller, &state, delta)?;
+    }
+
+    let mut undone = Undone::default();
+    undone.revision = propose(api, caller, Command::Undo { revision }).await?.revision;
+    for delta in deltas {
+        let mut change = view::change(delta);
+        std::mem::swap(&mut change.before, &mut change.after);
+        change.ns = rights::namespace(&state, delta).cloned();
+        undone.changes.push(change);
+    }
+    Ok(At::new(undone.revision, undone))
+}
