@@ -1,4 +1,4 @@
-//! `/healthz`, `/readyz` and `/metrics`
+//! `/healthz`, `/readyz`, `/metrics` and `/api/tls/join`
 
 use std::time::Duration;
 
