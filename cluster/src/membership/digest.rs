@@ -68,3 +68,27 @@ fn digest(index: u64, state: &State) -> std::io::Result<StateDigest> {
     let checksum = codec::write_stream(Kind::SnapshotBody, state, std::io::sink())?;
     Ok(StateDigest { index, revision: state.revision(), format: state.schema().number(), checksum })
 }
+
+#[cfg(test)]
+mod tests {
+    use kenger_state::{Command, Proposal, ResourceWrite, Schema};
+    use kenger_types::policy::Policy;
+
+    use super::*;
+
+    #[test]
+    fn the_checksum_covers_the_specs_of_resources() {
+        let checksum = |rise| {
+            let mut policy = Policy::default();
+            policy.health.rise = Some(rise);
+            let writes = vec![ResourceWrite::put("web", &policy).unwrap()];
+
+            let mut state = State::default();
+            state.apply(&Proposal::new(1, Command::Upgrade { schema: Schema::V4 }));
+            state.apply(&Proposal::new(2, Command::WriteResources { writes, create_namespaces: true }));
+            digest(2, &state).unwrap().checksum
+        };
+        assert_eq!(checksum(1), checksum(1));
+        assert_ne!(checksum(1), checksum(2));
+    }
+}

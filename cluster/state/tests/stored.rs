@@ -2,9 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a step that fails is a test that fails")]
 
-use kenger_state::{Command, NodeEpoch, NodeSpec, Proposal, Schema, State, since};
+use kenger_state::{Command, NodeEpoch, NodeSpec, Proposal, ResourceWrite, Schema, State, since};
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
+use kenger_types::policy::Policy;
 use kenger_types::{Description, NodeId};
 use serde_json::{Value, json};
 
@@ -90,6 +91,11 @@ fn inconsistent_records_of_later_schemas_are_refused() {
             Command::AddConfig { key: key.parse().unwrap(), value, description: Description::default() };
         state.apply(&Proposal::new(3, command)).result.unwrap();
     }
+    let writes = ["a", "b"].map(|name| ResourceWrite::put(name, &Policy::default()).unwrap()).into();
+    state
+        .apply(&Proposal::new(4, Command::WriteResources { writes, create_namespaces: true }))
+        .result
+        .unwrap();
     let stored = serde_json::to_value(&state).unwrap();
     assert_eq!(serde_json::from_value::<State>(stored.clone()).unwrap(), state);
 
@@ -104,6 +110,9 @@ fn inconsistent_records_of_later_schemas_are_refused() {
         ("/next_config_id", json!(2), "newer than the state"),
         ("/config/0/mod_revision", json!(99), "newer than the state"),
         ("/config/0/value/1", json!("{"), "EOF"),
+        ("/resources/records/1/key/name", json!("a"), "occurs twice"),
+        ("/resources/records/0/ns", json!("c"), "unknown namespace"),
+        ("/resources/records/0/mod_revision", json!(99), "newer than the state"),
     ] {
         let mut damaged = stored.clone();
         *damaged.pointer_mut(pointer).expect("the value exists") = value;

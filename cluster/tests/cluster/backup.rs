@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 
 use kenger_cluster::backup::{BackupFile, Survivor, restore};
 use kenger_cluster::{Env, FatalError, Member, MemberChange, StoreKind};
+use kenger_state::{Command, ResourceWrite};
+use kenger_types::policy::Policy;
 use kenger_types::{ClusterId, MemberId, Revision};
 use tokio::time::timeout;
 
 use crate::harness::{
-    Cluster, PATIENCE, barrier, change_members, eventually, name, ports, register_until_committed,
+    Cluster, PATIENCE, barrier, change_members, eventually, name, ports, propose_until_committed,
+    register_until_committed,
 };
 
 /// Returns the cluster and the revision of a member.
@@ -36,8 +39,12 @@ async fn refused(member: &Member) -> String {
 async fn a_backup_becomes_the_first_state_of_a_new_cluster() {
     let mut cluster = Cluster::started(3, StoreKind::Redb).await;
     register_until_committed(cluster.member(3), 8_001).await;
+    let writes = vec![ResourceWrite::put("shop", &Policy::default()).unwrap()];
+    propose_until_committed(cluster.member(3), Command::WriteResources { writes, create_namespaces: true })
+        .await;
     barrier(cluster.member(2)).await;
     let backup = cluster.member(2).backup().unwrap();
+    let policy = cluster.member(2).state().resource::<Policy>("shop").unwrap();
     // Written after the backup.
     register_until_committed(cluster.member(3), 8_002).await;
     barrier(cluster.member(2)).await;
@@ -69,6 +76,7 @@ async fn a_backup_becomes_the_first_state_of_a_new_cluster() {
         barrier(member).await;
         assert_replaces(member, earlier);
         assert_eq!(ports(member), BTreeSet::from([8_001]));
+        assert_eq!(member.state().resource("shop").as_ref(), Some(&policy));
     }
     register_until_committed(cluster.member(2), 8_003).await;
     // The backup is not used a second time.

@@ -12,7 +12,9 @@ use common::feed::{
 };
 use common::{Member, Reply, Request, client, error, nobody, raw_reply};
 use kenger_sdk::{DisconnectReason, Watch, WatchEvent, WatchOptions};
-use kenger_types::{ClusterId, ErrorCode, Revision};
+use kenger_types::policy::Policy;
+use kenger_types::resource::{Resource, ResourceKey, Spec};
+use kenger_types::{ClusterId, ErrorCode, FeedDigest, Revision, Timestamp};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -443,4 +445,57 @@ async fn an_older_snapshot_of_an_up_to_date_member_is_accepted() {
     let options = WatchOptions { last_revision: Some(Revision(99)), ..WatchOptions::default() };
     let mut watch = watch(&[&member], options);
     assert_eq!(events(&mut watch, 3).await, ["connected", "snapshot 5", "change 6"]);
+}
+
+fn policy(name: &str, revision: u64) -> Resource {
+    let key = ResourceKey::of::<Policy>(name).unwrap();
+    let spec = Spec::encode(&Policy::default()).unwrap();
+    Resource::new(key, name.parse().ok(), spec, Timestamp::from_unix_ms(0), Revision(revision))
+}
+
+fn bookmark_with(revision: u64, resource: &Resource) -> String {
+    let digest = FeedDigest::of_resource(&resource.key(), resource.mod_revision);
+    event(
+        "bookmark",
+        &json!({"cluster_id": OURS, "revision": revision, "member_id": 1, "resource_digest": digest}),
+    )
+}
+
+#[tokio::test]
+async fn resources_arrive_once_a_member_of_release_0_3_is_upgraded() {
+    let web = policy("web", 6);
+    let put = event("change", &json!({"revision": 6, "changes": [], "resources": [web]}));
+    let streams = vec![cut(&[snapshot(5), bookmark(5)]), open(&[bookmark(5), put, bookmark_with(6, &web)])];
+    let member = Member::answering_in_turn(streams).await;
+
+    let mut watch = watch(&[&member], WatchOptions::default()).with_resources::<Policy>([]);
+    assert_eq!(events(&mut watch, 5).await[2..], ["bookmark 5", "disconnected Ended", "connected"]);
+    assert_eq!(watch.next_extended().await.extension.resources, [web]);
+    assert_eq!(events(&mut watch, 1).await, ["bookmark 6"]);
+    for request in member.seen() {
+        assert_eq!(request.target, "/api/upstream/watch");
+        assert_eq!(request.header("x-kenger-resources"), Some("policy"));
+    }
+}
+
+#[tokio::test]
+async fn resources_that_differ_from_the_digest_are_replaced_by_a_snapshot() {
+    let [old, web, missed] = [policy("old", 3), policy("web", 4), policy("shop", 6)];
+    let delete = event("change", &json!({"revision": 6, "changes": [], "deleted_resources": [old.key()]}));
+    let whole =
+        json!({"cluster_id": OURS, "revision": 6, "namespaces": [], "nodes": [], "resources": [missed]});
+    let member = Member::answering_in_turn(vec![
+        open(&[bookmark_with(6, &web), delete, bookmark_with(6, &web), bookmark_with(6, &missed)]),
+        open(&[event("snapshot", &whole), bookmark_with(6, &missed)]),
+    ])
+    .await;
+
+    let options = WatchOptions { last_revision: Some(Revision(5)), ..WatchOptions::default() };
+    let mut watch = watch(&[&member], options).with_resources::<Policy>([&old, &web]);
+    assert_eq!(
+        events(&mut watch, 4).await,
+        ["connected", "change 6", "bookmark 6", "disconnected ResourcesDiffer"]
+    );
+    assert_eq!(events(&mut watch, 3).await, ["connected", "snapshot 6", "bookmark 6"]);
+    assert_eq!(cursors(&member), [Some("5".to_owned()), None]);
 }

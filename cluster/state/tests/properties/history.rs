@@ -4,15 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kenger_state::{
-    Command, ConfigRecord, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, Schema, State,
+    Command, ConfigRecord, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, ResourceWrite, Schema,
+    State,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
+use kenger_types::resource::{Descriptor, Quota, ResourceKey, Scope, Visibility};
 use kenger_types::split::RequestKey;
 use kenger_types::{ConfigId, HealthPath, NamespaceId, NodeId, Revision, Shares, TtlSeconds, Weight};
 use proptest::prelude::*;
 
 const NAMES: [&str; 4] = ["a", "b", "b.c", "z"];
+pub(crate) const RESOURCE_KINDS: [(&str, Scope, Visibility); 3] = [
+    ("policy", Scope::Namespace, Visibility::Public),
+    ("route", Scope::Cluster, Visibility::Public),
+    ("session", Scope::Cluster, Visibility::Internal),
+];
+pub(crate) const QUOTA: Quota = Quota { count: 3, bytes: 27 };
 const HOSTS: [&str; 4] = ["10.0.0.1", "10.0.0.2", "::1", "node-1"];
 const HEALTH_PATHS: [&str; 3] = ["/api/status", "/", "/ready"];
 
@@ -55,6 +63,7 @@ enum Kind {
     DeleteConfig,
     SetSplit,
     ClearSplit,
+    WriteResources,
 }
 
 /// The command's `if_revision` compared with the object's `mod_revision`.
@@ -105,6 +114,7 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
         1 => Just(Kind::DeleteConfig),
         3 => Just(Kind::SetSplit),
         1 => Just(Kind::ClearSplit),
+        8 => Just(Kind::WriteResources),
     ];
     let condition = prop_oneof![
         6 => Just(RevisionCondition::None),
@@ -167,6 +177,7 @@ impl Resolver<'_> {
             | Kind::SetSplit
             | Kind::ClearSplit => self.namespace_command(),
             Kind::AddConfig | Kind::UpdateConfig | Kind::DeleteConfig => self.config_command(),
+            Kind::WriteResources => self.resource_command(),
             _ => self.node_command(),
         }
     }
@@ -220,6 +231,25 @@ impl Resolver<'_> {
                 if_revision,
             },
         }
+    }
+
+    /// Each pick chooses a kind and a name, and whether to put or delete.
+    fn resource_command(&self) -> Command {
+        let writes = self.step.picks.iter().map(|&(index, is_put)| {
+            let (kind, scope, visibility) = RESOURCE_KINDS[index / NAMES.len()];
+            let key = ResourceKey {
+                kind: kind.parse().unwrap(),
+                name: NAMES[index % NAMES.len()].parse().unwrap(),
+            };
+            ResourceWrite {
+                descriptor: Descriptor::new(scope, visibility, QUOTA),
+                spec: is_put.then(|| serde_json::json!({"v": self.step.version}).try_into().unwrap()),
+                if_revision: self
+                    .revision(self.state.resource_record(&key).map(|record| record.mod_revision)),
+                key,
+            }
+        });
+        Command::WriteResources { writes: writes.collect(), create_namespaces: self.step.flag }
     }
 
     fn node_command(&self) -> Command {

@@ -7,7 +7,7 @@ mod replica;
 
 use std::collections::BTreeSet;
 
-use history::{Step, proposal};
+use history::{QUOTA, RESOURCE_KINDS, Step, proposal};
 use kenger_state::{Command, LeaseEffect, Proposal, Schema, State, since};
 use kenger_types::{NodeStatus, Revision};
 use proptest::prelude::*;
@@ -82,7 +82,7 @@ proptest! {
         for (at_ms, step) in &steps {
             let before = state.clone();
             let applied = state.apply(&proposal(&before, step, *at_ms));
-            let has_changes = !applied.changes.is_empty() || applied.config.is_some();
+            let has_changes = applied.has_changes();
             let moved_by = u64::from(has_changes);
             prop_assert_eq!(applied.revision, Revision(before.revision().0 + moved_by));
             prop_assert_eq!(applied.revision, state.revision());
@@ -117,7 +117,7 @@ proptest! {
     }
 
     #[test]
-    fn counts_and_indexes_are_consistent_with_the_nodes((state, steps) in histories()) {
+    fn counts_indexes_and_quotas_are_consistent_with_the_records((state, steps) in histories()) {
         let mut state = state;
         for (at_ms, step) in &steps {
             state.apply(&proposal(&state, step, *at_ms));
@@ -143,6 +143,10 @@ proptest! {
             }
         }
         prop_assert_eq!(of_namespaces, state.total_counts().0);
+        for (kind, ..) in RESOURCE_KINDS {
+            let sizes: Vec<_> = state.resource_records(kind).map(|record| record.spec.json().len() as u64).collect();
+            prop_assert!(sizes.len() as u64 <= QUOTA.count && sizes.iter().sum::<u64>() <= QUOTA.bytes);
+        }
     }
 
     #[test]

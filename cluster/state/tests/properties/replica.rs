@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use kenger_state::{Applied, ConfigEffect, Schema, State};
 use kenger_types::config::{ConfigChange, ConfigEntry};
 use kenger_types::feed::{Change, NodeCause};
+use kenger_types::resource::{Resource, ResourceKey};
 use kenger_types::{ConfigId, FeedDigest, Namespace, NamespaceId, Node, NodeId};
+
+use crate::history::RESOURCE_KINDS;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Replica {
@@ -14,17 +17,21 @@ pub(crate) struct Replica {
     nodes: BTreeMap<NodeId, Node>,
     silent: BTreeMap<NodeId, Node>,
     config: BTreeMap<ConfigId, ConfigEntry>,
+    resources: BTreeMap<ResourceKey, Resource>,
 }
 
 impl Replica {
     pub(crate) fn of(state: &State) -> Self {
         let silent = state.namespaces().flat_map(|namespace| state.expired_nodes_of(namespace.id));
+        let public = RESOURCE_KINDS.iter().filter(|(_, _, visibility)| visibility.is_public());
+        let resources = public.flat_map(|(kind, ..)| state.resource_records(kind));
         Self {
             schema: state.schema(),
             namespaces: state.namespaces().map(|namespace| (namespace.id, namespace.view())).collect(),
             nodes: state.nodes().map(|node| (node.id, node.view())).collect(),
             silent: silent.map(|node| (node.id, node.view())).collect(),
             config: state.config().map(|record| (record.id, record.view())).collect(),
+            resources: resources.map(|record| (record.key.clone(), record.view())).collect(),
         }
     }
 
@@ -37,6 +44,13 @@ impl Replica {
 
     pub(crate) fn apply_all(&mut self, applied: &Applied) {
         applied.changes.iter().for_each(|change| self.apply(change));
+        for effect in applied.resources.iter().filter(|effect| effect.has_revision()) {
+            let before = match effect.after() {
+                Some(after) => self.resources.insert(after.key.clone(), after.view()),
+                None => self.resources.remove(&effect.record().key),
+            };
+            assert_eq!(before, effect.before().map(|before| before.view()));
+        }
         match applied.config.as_ref().map(ConfigEffect::view) {
             None => {}
             Some(ConfigChange::ConfigPut { entry }) => {

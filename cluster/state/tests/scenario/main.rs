@@ -7,6 +7,7 @@ mod audit;
 mod outbox;
 mod parse;
 mod render;
+mod resource;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

@@ -10,6 +10,7 @@ use kenger_state::{
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
+use kenger_types::resource::Quota;
 use kenger_types::rollout::{Replacement, RolloutSettings, RolloutState};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::{ConfigId, Metadata, NamespaceId, NodeId, Revision, Share, Shares};
@@ -191,10 +192,20 @@ fn command(name: &str, from: &mut Arguments<'_>) -> Command {
             if_revision,
         },
         "delete-config" => Command::DeleteConfig { id: config_id(from.position(0)), if_revision },
+        "write-resources" => write_resources(from),
         "checkpoint" => Command::Checkpoint,
         "replace-cluster" => Command::ReplaceCluster { cluster_id: parsed(from.position(0)) },
         "return" => Command::Return { nodes: from.positional.iter().map(|id| node_id(id)).collect() },
         _ => release_command(name, from, if_revision),
+    }
+}
+
+fn write_resources(from: &mut Arguments<'_>) -> Command {
+    let quota =
+        Quota { count: from.named("count").unwrap_or(10), bytes: from.named("bytes").unwrap_or(1_000) };
+    Command::WriteResources {
+        writes: from.positional.iter().map(|text| crate::resource::write(text, quota)).collect(),
+        create_namespaces: from.named("create").unwrap_or(false),
     }
 }
 
