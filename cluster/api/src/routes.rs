@@ -18,7 +18,7 @@ use crate::endpoint::{Endpoint, Ignored, get, post, undocumented};
 use crate::error::HttpError;
 use crate::handlers::{backup, email, heartbeat, probe, sync, watch};
 use crate::operations::{
-    self, Authorized, audit, cluster, config, gateway, namespace, node, role, rollout, split,
+    self, Authorized, audit, cluster, config, gateway, namespace, node, resource, role, rollout, split,
 };
 use crate::page;
 use crate::token::Role;
@@ -63,6 +63,8 @@ fn table() -> Vec<Endpoint> {
         post(path::MEMBER_PROMOTE, Write, cluster::promote_member, "Make a learner a voter"),
         post(path::MEMBER_REMOVE, Write, cluster::remove_member, "Remove a member"),
         post(path::MEMBER_REPLACE, Write, cluster::replace_member, "Replace a member that lost its data"),
+        get(path::RESOURCE_LIST, Read, resource::list, "List resources"),
+        post(path::RESOURCE_BATCH, Write, resource::batch, "Put and delete resources atomically"),
         get(path::CONFIG_LIST, Read, config::list, "List configuration entries"),
         get(path::CONFIG_SEARCH, Read, config::list, "Search configuration entries by key"),
         post(path::CONFIG_ADD, Write, config::add, "Add a configuration entry"),

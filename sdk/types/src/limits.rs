@@ -67,6 +67,8 @@ pub const RESOURCE_NAME_MAX_BYTES: usize = 512;
 pub const RESOURCE_SPEC_MAX_BYTES: usize = 64 << 10;
 /// Number of writes in one batch of resources.
 pub const RESOURCE_BATCH_MAX_WRITES: usize = 10_000;
+/// Size of the normalized specs of one batch in bytes. A batch must fit into one entry of the Raft log.
+pub const RESOURCE_BATCH_MAX_BYTES: usize = 2 << 20;
 /// Number of resource kinds that one watch follows.
 pub const FILTER_MAX_KINDS: usize = 32;
 /// Health path of a namespace that is created without one, as in the first Kenger, which was written in Python.

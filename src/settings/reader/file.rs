@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kenger_types::parse::read_text;
+use kenger_types::parse::{line_at, read_text, syntax_error};
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
@@ -17,30 +17,9 @@ pub(crate) fn read(path: &str) -> Result<BTreeMap<String, Vec<Value>>, String> {
     let text = read_text(path)?;
     parse(path, &text).map_err(|error| {
         // The full message of the parser shows the line, which may have a secret.
-        let span = error.span().unwrap_or_default();
-        let line = line_at(&text, span.start);
-        let hint = text.lines().nth(line - 1).and_then(look_alike_hint).unwrap_or_default();
-        format!("{path}: line {line}: {}{hint}", error.message().replace('\n', "; "))
+        let offset = error.span().unwrap_or_default().start;
+        format!("{path}: {}", syntax_error(&text, offset, error.message()))
     })
-}
-
-/// Names a character that looks like TOML syntax but is not. Web pages and input methods produce them.
-fn look_alike_hint(line: &str) -> Option<String> {
-    let code = line.split('#').next()?;
-    code.chars().find_map(|c| {
-        let name = match c {
-            '\u{a0}' | '\u{3000}' => "a non-ASCII space",
-            '\u{200b}' | '\u{feff}' => "an invisible character",
-            '“' | '”' | '‘' | '’' => "a typographic quote",
-            '！'..='～' => "a full-width character",
-            _ => return None,
-        };
-        Some(format!("; the line contains {name} (U+{:04X}), retype it in ASCII", u32::from(c)))
-    })
-}
-
-fn line_at(text: &str, offset: usize) -> usize {
-    text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1
 }
 
 fn parse(path: &str, text: &str) -> Result<BTreeMap<String, Vec<Value>>, Error> {

@@ -8,6 +8,7 @@ mod history;
 mod members;
 mod promote;
 mod registry;
+mod resources;
 mod rollout;
 mod skew;
 mod split;

@@ -13,6 +13,7 @@ pub(crate) mod namespace;
 pub(crate) mod node;
 mod output;
 mod parameter;
+pub(crate) mod resource;
 pub(crate) mod role;
 pub(crate) mod rollout;
 pub(crate) mod split;

@@ -16,6 +16,7 @@ mod operations;
 mod page;
 mod registry;
 mod replaces;
+mod resources;
 mod rollout;
 mod split;
 mod stop;

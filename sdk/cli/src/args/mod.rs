@@ -7,6 +7,7 @@ mod config;
 mod gateway;
 mod namespace;
 mod node;
+mod resource;
 mod rollout;
 mod split;
 mod values;
@@ -30,6 +31,7 @@ pub(crate) use config::{ConfigCommand, ConfigSetArgs};
 pub(crate) use gateway::GatewayCommand;
 pub(crate) use namespace::{NsCommand, NsUpdateArgs};
 pub(crate) use node::{NodeCommand, NodeListArgs, NodeRegisterArgs, NodeUpdateArgs};
+pub(crate) use resource::{ApplyArgs, ExportArgs};
 pub(crate) use rollout::{RolloutCommand, RolloutPromoteArgs, RolloutStartArgs, ServiceTarget};
 pub(crate) use split::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
 use values::List;
@@ -185,6 +187,10 @@ pub(crate) enum Command {
     /// Undo a change of a weight, a split, policies or the configuration
     #[command(after_help = "Example: kengerctl undo 1767323045678")]
     Undo(UndoArgs),
+    /// Print all non-secret resources, such as policies, as TOML
+    Export(ExportArgs),
+    /// Create and update resources from a TOML file, atomically
+    Apply(ApplyArgs),
     /// Write the whole state of the registry to a file, from which `kenger restore` makes a new cluster
     #[command(after_help = "Example: kengerctl backup kenger.backup")]
     Backup(BackupArgs),

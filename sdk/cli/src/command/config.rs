@@ -1,19 +1,19 @@
 //! The command `config`.
 
-use std::io::stdin;
 use std::path::Path;
 
 use kenger_sdk::{Client, ConfigQuery, WatchOptions};
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
 use kenger_types::config::{ConfigEntry, ValueType};
 use kenger_types::limits::{CONFIG_MAX_ENTRIES, CONFIG_VALUE_MAX_BYTES};
-use kenger_types::{ConfigKey, Invalid, Revision, parse};
+use kenger_types::{ConfigKey, Revision, parse};
 use serde_json::{Value, json};
 
 use super::{consistency, remark_staleness, watch};
 use crate::args::{ConfigCommand, ConfigSetArgs};
 use crate::clock;
 use crate::error::CommandError;
+use crate::input;
 use crate::output::config_value::{excerpt, text};
 use crate::output::{Output, Table, since};
 
@@ -82,19 +82,11 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
 
 /// Reads a file, or standard input for `-`.
 fn read(file: &Path) -> Result<String, CommandError> {
-    let text = match file.to_str() {
-        Some("-") => read_stdin().map_err(|error| Invalid(format!("standard input: {error}")))?,
-        _ => parse::read_text(file)?,
-    };
+    let text = input::read(file)?;
     if text.len() > CONFIG_VALUE_MAX_BYTES {
         return Err(CommandError::Usage(format!("a value has at most {CONFIG_VALUE_MAX_BYTES} bytes")));
     }
     Ok(text)
-}
-
-fn read_stdin() -> Result<String, Invalid> {
-    let bytes = parse::read_bytes(stdin()).map_err(|error| Invalid(error.to_string()))?;
-    parse::decode(&bytes).map(String::from)
 }
 
 async fn list(client: &Client, key: Option<String>, stale: bool, output: Output) -> Result<(), CommandError> {

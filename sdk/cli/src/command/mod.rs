@@ -8,6 +8,7 @@ mod gateway;
 mod member;
 mod namespace;
 mod node;
+mod resource;
 mod rollout;
 mod split;
 mod top;
@@ -49,6 +50,8 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         Command::Backup(args) => backup::run(&client?, args, output).await,
         Command::History(args) => audit::history(&client?, args, output).await,
         Command::Undo(args) => audit::undo(&client?, args, output).await,
+        Command::Export(args) => resource::export(&client?, args, output).await,
+        Command::Apply(args) => resource::apply(&client?, args, output).await,
         Command::Top(args) => top::run(&client?, args, output).await,
         Command::Watch(args) => watch::run(&client?, args, output).await,
         Command::Bench(args) => {

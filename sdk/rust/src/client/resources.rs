@@ -15,7 +15,7 @@ use crate::Error;
 pub struct ResourceQuery {
     /// Only this kind.
     pub kind: Option<KindName>,
-    /// Only the resources of this namespace.
+    /// Omits the resources of other namespaces.
     pub ns: Option<NamespaceName>,
     /// The consistency of the response.
     pub consistency: Consistency,

@@ -71,3 +71,30 @@ fn decode_utf16(bytes: &[u8], code_unit: fn([u8; 2]) -> u16) -> Result<String, I
         _ => Err(Invalid("not valid UTF-16; save it as UTF-8".to_owned())),
     }
 }
+
+/// Describes a syntax error at a byte offset of a TOML file.
+pub fn syntax_error(text: &str, offset: usize, message: &str) -> Invalid {
+    let line = line_at(text, offset);
+    let hint = text.lines().nth(line - 1).and_then(look_alike_hint).unwrap_or_default();
+    Invalid(format!("line {line}: {}{hint}", message.replace('\n', "; ")))
+}
+
+/// Names a character that looks like TOML syntax but is not. Web pages and input methods produce them.
+fn look_alike_hint(line: &str) -> Option<String> {
+    let code = line.split('#').next()?;
+    code.chars().find_map(|c| {
+        let name = match c {
+            '\u{a0}' | '\u{3000}' => "a non-ASCII space",
+            '\u{200b}' | '\u{feff}' => "an invisible character",
+            '“' | '”' | '‘' | '’' => "a typographic quote",
+            '！'..='～' => "a full-width character",
+            _ => return None,
+        };
+        Some(format!("; the line contains {name} (U+{:04X}), retype it in ASCII", u32::from(c)))
+    })
+}
+
+/// Returns the number of the line at a byte offset, from 1.
+pub fn line_at(text: &str, offset: usize) -> usize {
+    text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1
+}

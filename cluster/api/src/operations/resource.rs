@@ -1,0 +1,118 @@
+//! Lists and changes the resources of all public kinds.
+
+use std::sync::Arc;
+
+use kenger_cluster::Committed;
+use kenger_cluster::state::{Command, Output, Proposal, ResourceWrite};
+use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
+use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
+use kenger_types::resource::{KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Spec};
+use kenger_types::{ErrorCode, Invalid, Revision};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{At, Authorized, Consistency, List, Namespaces, Result, propose, read, role};
+use crate::access::Caller;
+use crate::api::Api;
+use crate::error::HttpError;
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct ListQuery {
+    /// Only this kind.
+    kind: Option<KindName>,
+    /// Only resources with this name.
+    name: Option<ResourceName>,
+    /// Omits the resources of other namespaces.
+    ns: Option<Namespaces>,
+    #[serde(default)]
+    consistency: Consistency,
+}
+
+pub(crate) async fn list(
+    api: &Api,
+    caller: &Authorized<role::Read>,
+    query: ListQuery,
+) -> Result<At<List<Resource>>> {
+    let kinds = match query.kind {
+        Some(kind) => {
+            PublicKind::find(kind.as_str()).map_err(|error| HttpError::invalid("kind", error))?;
+            vec![kind]
+        }
+        None => PUBLIC_KINDS.iter().filter_map(|kind| kind.name.parse().ok()).collect(),
+    };
+    let filter = caller.filter(query.ns.map(Into::into))?.with_kinds(kinds);
+
+    Ok(read(api, query.consistency).await?.map(|state| {
+        let named =
+            filter.resources(&state).filter(|it| query.name.as_ref().is_none_or(|name| it.key.name == *name));
+        let resources: Vec<_> = named.map(|record| record.view()).collect();
+        List::new(resources.into_iter())
+    }))
+}
+
+pub(crate) async fn batch(
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    request: ResourceBatch,
+) -> Result<At<ResourceBatchResult>> {
+    check_size(request.put.len() + request.delete.len(), RESOURCE_BATCH_MAX_WRITES, "writes")?;
+
+    let mut writes = Vec::new();
+    for (index, ResourcePut { kind, name, spec, if_revision, .. }) in request.put.into_iter().enumerate() {
+        let key = ResourceKey { kind, name };
+        writes.push(checked_write(caller, &format!("put[{index}]"), &key, Some(&spec), if_revision)?);
+    }
+    for (index, ResourceDelete { kind, name, if_revision, .. }) in request.delete.into_iter().enumerate() {
+        let key = ResourceKey { kind, name };
+        writes.push(checked_write(caller, &format!("delete[{index}]"), &key, None, if_revision)?);
+    }
+    let bytes = writes.iter().filter_map(|write| write.spec.as_ref()).map(|spec| spec.json().len()).sum();
+    check_size(bytes, RESOURCE_BATCH_MAX_BYTES, "bytes")?;
+
+    let command = Command::WriteResources { writes, create_namespaces: request.create_namespaces };
+    let Committed { revision, output } =
+        if request.dry_run { dry_run(api, command).await? } else { propose(api, caller, command).await? };
+    let Output::Resources(records) = output else { return Err(HttpError::unexpected(&output)) };
+    let resources = records.iter().map(|record| record.view()).collect();
+    Ok(At::new(revision, ResourceBatchResult::new(revision, resources)))
+}
+
+/// Validates and authorizes the entry of a batch at the JSON path `entry`.
+fn checked_write(
+    caller: &Caller,
+    entry: &str,
+    key: &ResourceKey,
+    spec: Option<&Spec>,
+    if_revision: Option<Revision>,
+) -> Result<ResourceWrite> {
+    let invalid = |field: &str, error: Invalid| {
+        HttpError::invalid(format!("{entry}.{field}"), format!("{key}: {error}"))
+    };
+    let kind = PublicKind::find(key.kind.as_str()).map_err(|error| invalid("kind", error))?;
+    let spec = spec.map(|spec| kind.normalize(spec)).transpose().map_err(|error| invalid("spec", error))?;
+    let write = ResourceWrite { key: key.clone(), descriptor: kind.descriptor, spec, if_revision };
+
+    match write.namespace().map_err(|error| invalid("name", error))? {
+        Some(ns) => caller.check(&ns)?,
+        None => caller.check_unscoped()?,
+    }
+    Ok(write)
+}
+
+fn check_size(size: usize, max: usize, unit: &str) -> Result<()> {
+    if size > max {
+        let message = format!("a batch has at most {max} {unit}, this one has {size}; split it");
+        return Err(HttpError::new(ErrorCode::PayloadTooLarge, message));
+    }
+    Ok(())
+}
+
+/// Applies a command to a copy of the current state.
+async fn dry_run(api: &Api, command: Command) -> Result<Committed> {
+    // A new cluster has no schema until then.
+    api.member().wait_for_first_revision().await;
+    let At { revision, value: state, .. } = read(api, Consistency::Linearizable).await?;
+
+    let proposal = Proposal::new(api.member().wall_clock().unix_ms(), command);
+    Ok(Committed { revision, output: Arc::unwrap_or_clone(state).apply(&proposal).result? })
+}

@@ -1,0 +1,114 @@
+//! The file of `export` and `apply`: TOML with one table `[KIND.NAME]` for each resource.
+
+use std::collections::BTreeMap;
+
+use kenger_types::resource::{Resource, ResourceKey, Spec};
+use kenger_types::{Invalid, parse};
+use toml::{Table, Value};
+
+/// Has no time or revision, so that the file changes only with the resources.
+const HEADER: &str = "# Kenger resources, for `kengerctl apply`.\n";
+
+pub(super) type Manifest = BTreeMap<ResourceKey, Spec>;
+
+/// Sorts kinds, names and fields.
+pub(super) fn render(resources: &[Resource]) -> Result<String, toml::ser::Error> {
+    let mut kinds = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for resource in resources {
+        kinds.entry(&resource.kind).or_default().insert(&resource.name, &resource.spec);
+    }
+    Ok(format!("{HEADER}\n{}", toml::to_string(&kinds)?))
+}
+
+pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
+    let kinds = text.parse::<Table>().map_err(|error| {
+        parse::syntax_error(text, error.span().unwrap_or_default().start, error.message())
+    })?;
+
+    let mut manifest = Manifest::new();
+    for (kind, resources) in kinds {
+        let Value::Table(resources) = resources else {
+            return Err(Invalid(format!(
+                "{kind}: expected tables of the form [KIND.NAME], such as [policy.web]"
+            )));
+        };
+        for (name, fields) in resources {
+            let (key, spec) =
+                entry(&kind, &name, &fields).map_err(|error| Invalid(format!("{kind} {name:?}: {error}")))?;
+            manifest.insert(key, spec);
+        }
+    }
+    Ok(manifest)
+}
+
+fn entry(kind: &str, name: &str, fields: &Value) -> Result<(ResourceKey, Spec), Invalid> {
+    let Value::Table(table) = fields else {
+        return Err(Invalid(format!("expected a table of the form [{kind}.NAME]")));
+    };
+    table.iter().try_for_each(|(field, value)| check_value(field, value))?;
+
+    let json = serde_json::to_value(table).map_err(|error| Invalid(error.to_string()))?;
+    Ok((ResourceKey { kind: kind.parse()?, name: name.parse()? }, json.try_into()?))
+}
+
+/// Rejects values that JSON lacks. `inf` would become `null` and silently unset its field.
+fn check_value(path: &str, value: &Value) -> Result<(), Invalid> {
+    match value {
+        Value::Float(number) if !number.is_finite() => {
+            Err(Invalid(format!("{path}: {value} is not a finite number")))
+        }
+        Value::Datetime(time) => Err(Invalid(format!("{path}: {time} is a TOML date or time; use a string"))),
+        Value::Array(items) => items.iter().try_for_each(|item| check_value(path, item)),
+        Value::Table(table) => {
+            table.iter().try_for_each(|(field, value)| check_value(&format!("{path}.{field}"), value))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kenger_types::{Revision, Timestamp};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn any_kind_is_read_back_and_the_order_is_stable() {
+        let mut resources = [
+            (
+                "route",
+                "shop.example/购物 \"车\"",
+                json!({"a": {"b": [0.01, 5]}, "to": [{"ns": "x\n\u{1b}"}], "z": true}),
+            ),
+            ("policy", "shop.prod", json!({})),
+            ("policy", "a", json!({"health": {"rise": 2}})),
+        ]
+        .map(|(kind, name, spec)| {
+            let key = ResourceKey { kind: kind.parse().unwrap(), name: name.parse().unwrap() };
+            Resource::new(key, None, spec.try_into().unwrap(), Timestamp::from_unix_ms(0), Revision(1))
+        });
+
+        let text = render(&resources).unwrap();
+        resources.reverse();
+        assert_eq!(render(&resources).unwrap(), text);
+        assert_eq!(parse(&text), Ok(resources.map(|resource| (resource.key(), resource.spec)).into()));
+        assert_eq!(parse(&render(&[]).unwrap()), Ok(Manifest::new()));
+    }
+
+    #[test]
+    fn errors_name_the_line_or_the_entry() {
+        for (text, expected) in [
+            ("[policy.web]\n[policy.web]", "line 2: duplicate key"),
+            ("[policy.web]\nhost = “a”", "typographic quote"),
+            ("[[policy]]\nname = 'web'", "policy: expected tables"),
+            ("[policy]\nrise = 1", "policy \"rise\": expected a table"),
+            ("[policy.'']", "must not be empty"),
+            ("[policy.web.timeouts]\nresponse = inf", "policy \"web\": timeouts.response: inf"),
+            ("[policy.web.timeouts]\nresponse = 00:05:00", "timeouts.response: 00:05:00 is a TOML date"),
+        ] {
+            let error = parse(text).unwrap_err().0;
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

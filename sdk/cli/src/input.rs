@@ -1,0 +1,22 @@
+//! Reads a file argument, where `-` means standard input.
+
+use std::io::stdin;
+use std::path::Path;
+
+use kenger_types::{Invalid, parse};
+
+/// Errors begin with the file's [`name`].
+pub(crate) fn read(file: &Path) -> Result<String, Invalid> {
+    if file != "-" {
+        return parse::read_text(file);
+    }
+
+    let bytes = parse::read_bytes(stdin()).map_err(|error| Invalid(error.to_string()));
+    let text = bytes.and_then(|bytes| parse::decode(&bytes).map(String::from));
+    text.map_err(|error| Invalid(format!("{}: {error}", name(file))))
+}
+
+/// Returns the name of the file for messages.
+pub(crate) fn name(file: &Path) -> String {
+    if file == "-" { "standard input".to_owned() } else { file.display().to_string() }
+}
