@@ -89,7 +89,8 @@ fn ineffective_check(language: Language, check: &IneffectiveCheck) -> String {
         language,
         "Namespace {ns} has an {check}.",
         "{ns} 的健康检查无效：{path} 返回 {status} 而不是 {expected_status}，故障节点也可能通过检查。请确保该路径存在、\
-         无需认证、不会重定向，并接受以节点地址作为 Host（Django：ALLOWED_HOSTS），或改用其他健康检查路径。"
+         无需认证、不会重定向，或改用其他路径。Host（Django：ALLOWED_HOSTS）和状态码可用 `kengerctl policy set {ns}` 的 \
+         `--health-host` 和 `--health-statuses` 设置。"
     )
 }
 

@@ -12,6 +12,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use kenger_page::{Fields, Viewer};
 use kenger_types::api::header::API_TOKEN;
+use kenger_types::policy::Policy;
 use kenger_types::{ApiError, ErrorCode, NamespaceName, Node};
 
 use super::cookie;
@@ -87,7 +88,8 @@ pub(crate) async fn action(
         HttpError::new(ErrorCode::PathNotFound, message)
     };
     let service = view::service(&state, record, viewer.now);
-    let (title, part) = kenger_page::action(&viewer, &service, &nodes, &fields).ok_or_else(gone)?;
+    let policy = state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default();
+    let (title, part) = kenger_page::action(&viewer, &service, &nodes, &policy, &fields).ok_or_else(gone)?;
     let figures = view::visible(&api, &caller, api.latest_figures().get().await);
     Ok(document(HTML, kenger_page::document(&viewer, &figures, &title, &[part], false)))
 }

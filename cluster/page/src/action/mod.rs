@@ -11,6 +11,7 @@ mod scope;
 mod split;
 
 use kenger_types::Node;
+use kenger_types::policy::Policy;
 use kenger_types::text::shell_word;
 use maud::{Markup, html};
 
@@ -21,8 +22,14 @@ use crate::model::{Service, Viewer};
 use crate::view::Part;
 
 /// Shows an action before it is done. `None`: there is no such action, or the node has left.
-pub fn action(viewer: &Viewer, service: &Service, nodes: &[Node], fields: &Fields) -> Option<(String, Part)> {
-    let scope = Scope { language: viewer.language, service, nodes, fields };
+pub fn action(
+    viewer: &Viewer,
+    service: &Service,
+    nodes: &[Node],
+    policy: &Policy,
+    fields: &Fields,
+) -> Option<(String, Part)> {
+    let scope = Scope { language: viewer.language, service, nodes, policy, fields };
     let name = fields.get("do")?;
     let dialog = match name.as_str() {
         "weight" => scope.weight()?,

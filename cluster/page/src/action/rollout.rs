@@ -20,6 +20,7 @@ impl Scope<'_> {
             old.max_by(|(_, one), (_, other)| one.total_cmp(other)).map(|(version, _)| version.label());
         let from = self.field("from").or(busiest).unwrap_or_default();
         let steps = self.field("steps");
+        let default_steps = self.policy.rollout.steps.as_ref().map(join_numbers);
         let again = self.field("again").is_some();
         let plan = self.rollout(from, steps, again);
         let fields = html! {
@@ -32,7 +33,7 @@ impl Scope<'_> {
                     option value=(label) selected[from == label] { (label) }
                 } } }
             label { (language.of("Steps in percent", "各阶段的百分比")) " "
-                input type="text" name="steps" value=(steps.unwrap_or_default()) placeholder=(language.of("by traffic", "按流量自动选择")); }
+                input type="text" name="steps" value=(steps.unwrap_or_default()) placeholder=(default_steps.as_deref().unwrap_or(language.of("by traffic", "按流量自动选择"))); }
             label { input type="checkbox" name="again" value="yes" checked[again];
                 " " (language.of("Try a version again that has failed", "重试曾经失败的版本")) }
         };
@@ -63,15 +64,23 @@ impl Scope<'_> {
             parts.iter().filter(|(version, part)| **part > 0.0 && **version != from && **version != to);
         let others: Vec<&str> = others.map(|(version, _)| version.label()).collect();
         let others = (!others.is_empty()).then(|| join(language, others));
-        let shares = match &steps {
+
+        let mut body = RolloutRequest::new(ns.clone(), to.clone());
+        body.from = Some(from.clone());
+        body.steps.clone_from(&steps);
+        body.again = again;
+        let mut effective = body.clone();
+        effective.apply_defaults(|_| self.policy.rollout.clone())?;
+
+        let shares = match &effective.steps {
             Some(steps) => join(language, steps.iter().map(|share| share.to_string())),
             None => language.of("up to 100%", "100%").to_owned(),
         };
         let mut effects = vec![
             say!(
                 language,
-                "{new} gets {shares} of the requests to {ns}, one step after the other, as long as it is no worse than {old}. Each step takes at least a minute.",
-                "只要 {new} 不比 {old} 差，它在 {ns} 的流量比例将依次提高到 {shares}。每个阶段至少一分钟。"
+                "{new} gets {shares} of the requests to {ns}, one step after the other, as long as it is no worse than {old}.",
+                "只要 {new} 不比 {old} 差，它在 {ns} 的流量比例将依次提高到 {shares}。"
             ),
             say!(
                 language,
@@ -79,6 +88,7 @@ impl Scope<'_> {
                 "如果它出错，几秒内它的请求回到 {old}。"
             ),
         ];
+        effects.extend(self.describe_settings(&effective));
         if !self.service.versions.contains_key(to.as_str()) {
             effects.push(say!(
                 language,
@@ -106,12 +116,36 @@ impl Scope<'_> {
         command.extend(steps.iter().map(|steps| format!("--steps={}", join_numbers(steps))));
         command.extend(again.then(|| "--again".to_owned()));
 
-        let mut body = RolloutRequest::new(ns.clone(), to);
-        body.from = Some(from);
-        body.steps = steps;
-        body.again = again;
         let warnings = warning.into_iter().collect();
         Ok(Plan { effects, warnings, command, path: path::ROLLOUT_START, body: json(&body) })
+    }
+
+    /// Describes the settings that the dialog has no fields for.
+    fn describe_settings(&self, request: &RolloutRequest) -> Vec<String> {
+        let language = self.language;
+        let settings = request.settings();
+        let seconds = settings.step_seconds;
+        let mut sentences = vec![match settings.manual {
+            true => {
+                language.of("Each step lasts until you promote it.", "每个阶段都需要手动推进。").to_owned()
+            }
+            false => say!(language, "Each step takes at least {seconds} s.", "每个阶段至少 {seconds} 秒。"),
+        }];
+
+        let mut flags = request.options().flags();
+        flags.extend(request.bake_seconds.map(|seconds| format!("--bake-time={seconds}s")));
+        flags.extend(request.warm_up_seconds.map(|seconds| format!("--warm-up={seconds}s")));
+        flags.extend(settings.quiet_ok.then(|| "--quiet-ok".to_owned()));
+        flags.extend(settings.hold_new.then(|| "--hold-new".to_owned()));
+        if !flags.is_empty() {
+            let flags = flags.join(" ");
+            sentences.push(say!(
+                language,
+                "The namespace's policy adds {flags}",
+                "命名空间策略还会应用 {flags}"
+            ));
+        }
+        sentences
     }
 
     /// Changes the active rollout. `None`: there is none, or no such action.

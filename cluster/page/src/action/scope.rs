@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kenger_types::policy::Policy;
 use kenger_types::version_check::VersionCheck;
 use kenger_types::{NamespaceName, Node, NodeId, NodeStatus, ServiceVersion, Weight, traffic};
 use maud::Markup;
@@ -19,6 +20,7 @@ pub(super) struct Scope<'a> {
     pub(super) service: &'a Service,
     /// All nodes of the service.
     pub(super) nodes: &'a [Node],
+    pub(super) policy: &'a Policy,
     pub(super) fields: &'a Fields,
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kenger_cluster::state::{Command, Schema, State as Registry};
 use kenger_types::api::{RolloutDetails, RolloutRequest};
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
+use kenger_types::policy::Policy;
 use kenger_types::rollout::{Replacement, Rollout, Steps};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::{ErrorCode, Extended, NamespaceName, NodeStatus, Share, rollout_plan, traffic};
@@ -18,30 +19,38 @@ use crate::operations::{At, Authorized, Result, role};
 pub(crate) async fn start(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    request: RolloutRequest,
+    mut request: RolloutRequest,
 ) -> Result<At<Extended<Rollout, RolloutDetails>>> {
+    caller.check(&request.ns)?;
+    for service in &request.with {
+        caller.check(&service.ns)?;
+    }
+
+    api.prepare_read(false).await?;
+    let state = api.member().state();
+    request
+        .apply_defaults(|ns| {
+            state.resource::<Policy>(ns.as_str()).map(|it| it.value.rollout).unwrap_or_default()
+        })
+        .map_err(|error| HttpError::new(ErrorCode::Conflict, error.to_string()))?;
+
     let settings = request.settings();
     let options = request.options();
     let RolloutRequest { ns, to, from, with, mut steps, again, replace, if_revision, .. } = request;
     let mut services = vec![Replacement { ns, to, from }];
     services.extend(with);
-    for service in &services {
-        caller.check(&service.ns)?;
-    }
     if replace {
         for service in &services {
             check_release(api, caller, &service.ns).await?;
         }
     }
 
-    api.prepare_read(false).await?;
     check_members(api, &options).await?;
     for Replacement { ns, from, to } in &services {
         check_versions(api, ns, |check| check.rollout(from.as_ref(), to))?;
     }
 
     // A missing namespace has no gateway either, and `apply` has the better error for it.
-    let state = api.member().state();
     let needs_gateways = !settings.manual || !options.checks.is_empty();
     if needs_gateways && services.iter().all(|service| state.namespace(&service.ns).is_some()) {
         api.member().refresh_gateways().await?;
@@ -86,7 +95,7 @@ fn check_gateways(
 ) -> Result<()> {
     let serving = || gateways.iter().filter(|gateway| gateway.namespaces.contains_key(ns));
     let reporting = || serving().filter(|gateway| gateway.status == GatewayStatus::Reporting);
-    if reporting().any(|gateway| options.checks.is_empty() || !predates_checks(gateway)) {
+    if reporting().any(|gateway| options.checks.is_empty() || !gateway.predates_0_4()) {
         return Ok(());
     }
 
@@ -102,11 +111,6 @@ fn check_gateways(
         ),
     };
     Err(HttpError::new(ErrorCode::Conflict, message))
-}
-
-/// Release 0.1 does not report. The release is unknown until a gateway has reported to a new leader.
-fn predates_checks(gateway: &Gateway) -> bool {
-    gateway.version.as_ref().is_some_and(|release| release.starts_with("0.2.") || release.starts_with("0.3."))
 }
 
 /// Chooses the steps for the service with the fewest requests, and for the one with the smallest canary.
