@@ -6,6 +6,7 @@
 mod fake;
 mod history;
 mod members;
+mod policy;
 mod promote;
 mod registry;
 mod resources;

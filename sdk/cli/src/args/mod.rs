@@ -7,6 +7,7 @@ mod config;
 mod gateway;
 mod namespace;
 mod node;
+mod policy;
 mod resource;
 mod rollout;
 mod split;
@@ -31,6 +32,7 @@ pub(crate) use config::{ConfigCommand, ConfigSetArgs};
 pub(crate) use gateway::GatewayCommand;
 pub(crate) use namespace::{NsCommand, NsUpdateArgs};
 pub(crate) use node::{NodeCommand, NodeListArgs, NodeRegisterArgs, NodeUpdateArgs};
+pub(crate) use policy::{FieldChange, PolicyCommand, PolicySetArgs};
 pub(crate) use resource::{ApplyArgs, ExportArgs};
 pub(crate) use rollout::{RolloutCommand, RolloutPromoteArgs, RolloutStartArgs, ServiceTarget};
 pub(crate) use split::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
@@ -169,6 +171,9 @@ pub(crate) enum Command {
     /// Release a new version step by step, and take it back if it fails
     #[command(subcommand, arg_required_else_help = true)]
     Rollout(RolloutCommand),
+    /// Set the health check, timeouts and rollout defaults of a namespace
+    #[command(subcommand, arg_required_else_help = true)]
+    Policy(PolicyCommand),
     /// Show the gateways
     #[command(subcommand, arg_required_else_help = true)]
     Gateway(GatewayCommand),

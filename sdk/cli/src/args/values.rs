@@ -82,6 +82,15 @@ pub(crate) enum OrDefault<T> {
 }
 
 impl<T> OrDefault<T> {
+    pub(crate) fn parse_with(text: &str, parse: fn(&str) -> Result<T, Invalid>) -> Result<Self, Invalid> {
+        if parse::is_keyword(text, "default") {
+            return Ok(OrDefault::Default);
+        }
+        parse(text)
+            .map(OrDefault::Value)
+            .map_err(|Invalid(why)| Invalid(format!("{why} (or the word default)")))
+    }
+
     pub(crate) fn value(self) -> Option<T> {
         match self {
             OrDefault::Value(value) => Some(value),
@@ -94,12 +103,7 @@ impl<T: FromStr<Err = Invalid>> FromStr for OrDefault<T> {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        if parse::is_keyword(text, "default") {
-            return Ok(OrDefault::Default);
-        }
-        text.parse()
-            .map(OrDefault::Value)
-            .map_err(|Invalid(why)| Invalid(format!("{why} (or the word default)")))
+        Self::parse_with(text, str::parse)
     }
 }
 

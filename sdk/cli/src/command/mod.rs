@@ -8,6 +8,7 @@ mod gateway;
 mod member;
 mod namespace;
 mod node;
+mod policy;
 mod resource;
 mod rollout;
 mod split;
@@ -44,6 +45,7 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         Command::Ns(command) => namespace::run(&client?, command, output).await,
         Command::Node(command) => node::run(&client?, command, output).await,
         Command::Rollout(command) => rollout::run(&client?, command, output).await,
+        Command::Policy(command) => policy::run(&client?, command, output).await,
         Command::Split(command) => split::run(&client?, command, output).await,
         Command::Gateway(command) => gateway::run(&client?, command, output).await,
         Command::Config(command) => config::run(&client?, command, output).await,

@@ -1,0 +1,215 @@
+//! The command `policy`. Its flags have the names of the gateway settings and rollout flags that they stand for.
+
+use clap::{Args, Subcommand};
+use kenger_types::policy::{HostHeader, Period, StatusSet};
+use kenger_types::rollout::Steps;
+use kenger_types::rollout_options::AllowedChange;
+use kenger_types::{HealthPath, Invalid, NamespaceName, parse};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::values::{Condition, OrDefault, Switch, WaitOption};
+use crate::error::CommandError;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PolicyCommand {
+    /// Change fields of a namespace's policy
+    Set(Box<PolicySetArgs>),
+    /// Show the fields that policies set
+    #[command(after_help = "Example: kengerctl policy show web")]
+    Show {
+        /// Name of the namespace [default: all]
+        ns: Option<NamespaceName>,
+    },
+    /// Remove a namespace's policy
+    #[command(after_help = "Example: kengerctl policy clear web")]
+    Clear {
+        /// Name of the namespace
+        ns: NamespaceName,
+        #[command(flatten)]
+        condition: Condition,
+        #[command(flatten)]
+        wait: WaitOption,
+    },
+}
+
+const SET_HELP: &str = "\
+Only the named fields change. The value `default` removes a field, so that the gateway's setting
+or the built-in rollout default applies again.
+
+Examples:
+  kengerctl policy set web --health-host shop.example --health-statuses 2xx --wait
+  kengerctl policy set web --response-timeout 5m --steps 10,50,100 --manual
+  kengerctl policy set web --response-timeout default --manual=default
+";
+
+#[derive(Debug, Args)]
+#[command(after_help = SET_HELP)]
+pub(crate) struct PolicySetArgs {
+    /// Name of the namespace
+    pub(crate) ns: NamespaceName,
+    #[command(flatten)]
+    pub(crate) condition: Condition,
+    #[command(flatten)]
+    pub(crate) wait: WaitOption,
+    #[command(flatten)]
+    health: HealthFlags,
+    #[command(flatten)]
+    timeouts: TimeoutFlags,
+    #[command(flatten)]
+    rollout: RolloutFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Health check")]
+struct HealthFlags {
+    /// Host header of checks, instead of the node's address
+    #[arg(long, value_name = "HOST", value_parser = field(str::parse::<HostHeader>))]
+    health_host: Option<Value>,
+    /// The only statuses that pass, such as 200, 2xx or 200-204,401
+    #[arg(long, value_name = "STATUS,…", value_parser = field(str::parse::<StatusSet>))]
+    health_statuses: Option<Value>,
+    /// Interval between checks of a node
+    #[arg(long, value_name = "TIME", value_parser = field(str::parse::<Period>))]
+    health_interval: Option<Value>,
+    /// Timeout of a check
+    #[arg(long, value_name = "TIME", value_parser = field(str::parse::<Period>))]
+    health_timeout: Option<Value>,
+    /// Consecutive successful checks that mark a node healthy
+    #[arg(long, value_name = "NUMBER", value_parser = field(number))]
+    health_rise: Option<Value>,
+    /// Consecutive failed checks that mark a node unhealthy
+    #[arg(long, value_name = "NUMBER", value_parser = field(number))]
+    health_fall: Option<Value>,
+    /// Percentage of healthy weight below which unhealthy nodes also receive requests
+    #[arg(long, value_name = "PERCENT", value_parser = field(percent))]
+    health_panic_percent: Option<Value>,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Timeouts")]
+struct TimeoutFlags {
+    /// Timeout for connecting to a node
+    #[arg(long, value_name = "TIME", value_parser = field(str::parse::<Period>))]
+    connect_timeout: Option<Value>,
+    /// Timeout for an exchange with a node that makes no progress
+    #[arg(long, value_name = "TIME", value_parser = field(str::parse::<Period>))]
+    response_timeout: Option<Value>,
+    /// Idle timeout of WebSockets and other tunnels
+    #[arg(long, value_name = "TIME", value_parser = field(str::parse::<Period>))]
+    tunnel_idle_timeout: Option<Value>,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Defaults for `rollout start`")]
+struct RolloutFlags {
+    /// Shares of the traffic in percent
+    #[arg(long, value_name = "PERCENT,…", value_parser = field(str::parse::<Steps>))]
+    steps: Option<Value>,
+    /// Minimum duration of each step but the last
+    #[arg(long, value_name = "TIME", value_parser = field(parse::seconds))]
+    step_time: Option<Value>,
+    /// Minimum duration of the last step
+    #[arg(long, value_name = "TIME", value_parser = field(parse::seconds))]
+    bake_time: Option<Value>,
+    /// Ignore slow responses for this time after the beginning of a step
+    #[arg(long, value_name = "TIME", value_parser = field(parse::seconds))]
+    warm_up: Option<Value>,
+    /// Path for synthetic checks; repeatable, and replaces all earlier paths
+    #[arg(long = "check", value_name = "PATH", value_parser = field(str::parse::<HealthPath>))]
+    checks: Vec<Value>,
+    /// Intended differences from the old version: redirects, 4xx or latency
+    #[arg(long, value_name = "CHANGE,…", value_parser = field(parse::list::<AllowedChange>))]
+    allow: Option<Value>,
+    /// Do not retry on the old version a GET or HEAD that the new one fails with 5xx
+    #[arg(long, switch = field(parse::boolean))]
+    no_retry: Option<Value>,
+    /// Do not set the cookie that keeps a page and its assets on one version
+    #[arg(long, switch = field(parse::boolean))]
+    no_cookie: Option<Value>,
+    /// Wait for `rollout promote` before each step
+    #[arg(long, switch = field(parse::boolean))]
+    manual: Option<Value>,
+    /// Continue without traffic, too, if the new version passes its health checks
+    #[arg(long, switch = field(parse::boolean))]
+    quiet_ok: Option<Value>,
+    /// After a rollout, give further new versions no requests before their rollout
+    #[arg(long, switch = field(parse::boolean))]
+    hold_new: Option<Value>,
+}
+
+/// A change of one field of a policy.
+#[derive(Debug)]
+pub(crate) struct FieldChange {
+    pub(crate) section: &'static str,
+    pub(crate) field: &'static str,
+    /// `null` removes the field.
+    pub(crate) value: Value,
+}
+
+impl PolicySetArgs {
+    /// Returns the changes that the flags name, at least one.
+    pub(crate) fn changes(&self) -> Result<Vec<FieldChange>, CommandError> {
+        let Self { health, timeouts, rollout, .. } = self;
+        let checks = match rollout.checks.as_slice() {
+            [] => None,
+            [Value::Null] => Some(Value::Null),
+            paths if paths.contains(&Value::Null) => {
+                return Err(CommandError::Usage(
+                    "`--check default` cannot be combined with paths".to_owned(),
+                ));
+            }
+            paths => Some(paths.into()),
+        };
+
+        let flags = [
+            ("health", "host", &health.health_host),
+            ("health", "statuses", &health.health_statuses),
+            ("health", "interval", &health.health_interval),
+            ("health", "timeout", &health.health_timeout),
+            ("health", "rise", &health.health_rise),
+            ("health", "fall", &health.health_fall),
+            ("health", "panic_percent", &health.health_panic_percent),
+            ("timeouts", "connect", &timeouts.connect_timeout),
+            ("timeouts", "response", &timeouts.response_timeout),
+            ("timeouts", "tunnel_idle", &timeouts.tunnel_idle_timeout),
+            ("rollout", "steps", &rollout.steps),
+            ("rollout", "step_seconds", &rollout.step_time),
+            ("rollout", "bake_seconds", &rollout.bake_time),
+            ("rollout", "warm_up_seconds", &rollout.warm_up),
+            ("rollout", "checks", &checks),
+            ("rollout", "allow", &rollout.allow),
+            ("rollout", "no_retry", &rollout.no_retry),
+            ("rollout", "no_cookie", &rollout.no_cookie),
+            ("rollout", "manual", &rollout.manual),
+            ("rollout", "quiet_ok", &rollout.quiet_ok),
+            ("rollout", "hold_new", &rollout.hold_new),
+        ];
+        let changes: Vec<_> = flags
+            .into_iter()
+            .filter_map(|(section, field, value)| Some(FieldChange { section, field, value: value.clone()? }))
+            .collect();
+
+        if changes.is_empty() {
+            let message =
+                "name at least one field, such as --health-host; `kengerctl policy set --help` lists all";
+            return Err(CommandError::Usage(message.to_owned()));
+        }
+        Ok(changes)
+    }
+}
+
+/// Returns a parser that yields the JSON of a field, or `null` for the word `default`.
+fn field<T: Serialize>(
+    parse: fn(&str) -> Result<T, Invalid>,
+) -> impl Fn(&str) -> Result<Value, Invalid> + Clone {
+    move |text| Ok(json!(OrDefault::parse_with(text, parse)?.value()))
+}
+
+fn number(text: &str) -> Result<u16, Invalid> {
+    parse::integer(text).ok_or_else(|| Invalid(format!("{text:?} is not an integer up to 100")))
+}
+
+fn percent(text: &str) -> Result<u16, Invalid> {
+    number(parse::trim(text).trim_end_matches(['%', '％']))
+}

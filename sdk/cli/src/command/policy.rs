@@ -1,0 +1,155 @@
+//! The command `policy`.
+
+use std::collections::BTreeMap;
+
+use kenger_sdk::{Client, Error};
+use kenger_types::policy::Policy;
+use kenger_types::resource::{Descriptor, Kind};
+use kenger_types::{ErrorCode, NamespaceName, Revision};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::{find_namespace, gateway};
+use crate::args::{FieldChange, PolicyCommand, PolicySetArgs};
+use crate::error::CommandError;
+use crate::output::{Output, Table};
+
+/// An attempt fails only because another writer has succeeded, so this many concurrent commands all succeed.
+const ATTEMPTS_MAX: usize = 16;
+
+/// A policy by section and field. Unlike [`Policy`], it keeps the fields of later releases.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct PolicyFields(BTreeMap<String, Map<String, Value>>);
+
+impl Kind for PolicyFields {
+    const NAME: &str = Policy::NAME;
+    const DESCRIPTOR: Descriptor = Policy::DESCRIPTOR;
+}
+
+impl PolicyFields {
+    fn apply(&mut self, changes: &[FieldChange]) {
+        for FieldChange { section, field, value } in changes {
+            let fields = self.0.entry((*section).to_owned()).or_default();
+            match value {
+                Value::Null => fields.remove(*field),
+                value => fields.insert((*field).to_owned(), value.clone()),
+            };
+        }
+        self.0.retain(|_, fields| !fields.is_empty());
+    }
+}
+
+pub(super) async fn run(client: &Client, command: PolicyCommand, output: Output) -> Result<(), CommandError> {
+    match command {
+        PolicyCommand::Set(args) => set(client, &args, output).await,
+        PolicyCommand::Show { ns } => show(client, ns, output).await,
+        PolicyCommand::Clear { ns, condition, wait } => {
+            find_namespace(client, &ns, false).await?;
+            let revision = client.delete_resource::<Policy>(ns.as_str(), condition.if_revision).await?;
+            report(&ns, &PolicyFields::default(), revision, output)?;
+            gateway::confirm(client, wait, &ns, output).await
+        }
+    }
+}
+
+async fn set(client: &Client, args: &PolicySetArgs, output: Output) -> Result<(), CommandError> {
+    let changes = args.changes()?;
+    let if_revision = args.condition.if_revision;
+    find_namespace(client, &args.ns, false).await?;
+
+    let mut retries = if if_revision.is_some() { 0 } else { ATTEMPTS_MAX - 1 };
+    let (policy, revision) = loop {
+        match update(client, &args.ns, &changes, if_revision).await {
+            Err(error) if error.code() == Some(ErrorCode::RevisionMismatch) && retries > 0 => retries -= 1,
+            result => break result?,
+        }
+    };
+
+    report(&args.ns, &policy, revision, output)?;
+    if args.wait.wait && policy.0.keys().any(|section| section != "rollout") {
+        check_gateway_releases(client, &args.ns).await?;
+    }
+    gateway::confirm(client, args.wait, &args.ns, output).await
+}
+
+/// Fails if a gateway would confirm the revision although it ignores policies.
+async fn check_gateway_releases(client: &Client, ns: &NamespaceName) -> Result<(), CommandError> {
+    let gateways = client.gateways_with_diagnostics().await?;
+    let outdated =
+        gateways.iter().filter(|gateway| gateway.predates_0_4() && gateway.namespaces.contains_key(ns));
+    let names: Vec<_> = outdated.map(|gateway| gateway.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+
+    Err(CommandError::Unconfirmed(format!(
+        "the policy was set, but gateways before release 0.4 ignore it; upgrade {}",
+        names.join(", ")
+    )))
+}
+
+/// Reads the policy and writes it back with the changes, unless it has changed in between. Deletes an empty policy.
+async fn update(
+    client: &Client,
+    ns: &NamespaceName,
+    changes: &[FieldChange],
+    if_revision: Option<Revision>,
+) -> Result<(PolicyFields, Revision), Error> {
+    let current = client.resource::<PolicyFields>(ns.as_str()).await?;
+    let (mut policy, mod_revision) =
+        current.map(|current| (current.spec, current.mod_revision)).unwrap_or_default();
+    policy.apply(changes);
+
+    let if_revision = if_revision.or(Some(mod_revision));
+    let revision = match policy.0.is_empty() {
+        true => client.delete_resource::<Policy>(ns.as_str(), if_revision).await?,
+        false => client.put_resource(ns.as_str(), &policy, if_revision).await?,
+    };
+    Ok((policy, revision))
+}
+
+fn report(
+    ns: &NamespaceName,
+    policy: &PolicyFields,
+    revision: Revision,
+    output: Output,
+) -> Result<(), CommandError> {
+    let verb = if policy.0.is_empty() { "removed" } else { "set" };
+    output.done(&json!({ "ns": ns, "spec": policy, "revision": revision }), || {
+        format!("policy of {ns:?} {verb} (revision {revision})")
+    })
+}
+
+async fn show(client: &Client, ns: Option<NamespaceName>, output: Output) -> Result<(), CommandError> {
+    let policies = match &ns {
+        Some(ns) => {
+            find_namespace(client, ns, false).await?;
+            Vec::from_iter(client.resource::<PolicyFields>(ns.as_str()).await?)
+        }
+        None => client.resources::<PolicyFields>().await?,
+    };
+    if policies.is_empty() && !output.is_json() {
+        output.remark("no policy is set; the gateways' settings and the built-in rollout defaults apply");
+        return Ok(());
+    }
+
+    let titles = ["NAMESPACE", "FIELD", "VALUE", ">REVISION"];
+    let mut table = Table::new(if output.is_wide() { &titles } else { &titles[..3] });
+    for policy in &policies {
+        for (section, fields) in &policy.spec.0 {
+            for (field, value) in fields {
+                let field = format!("{section}.{field}");
+                table.row([policy.name.to_string(), field, text(value), policy.mod_revision.to_string()]);
+            }
+        }
+    }
+    output.answer(&policies, || table.render())
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
+}
