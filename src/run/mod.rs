@@ -5,7 +5,7 @@
 //! rest of its process [`tree`].
 
 mod address;
-mod health_path;
+mod health_check;
 mod listeners;
 mod probe;
 mod program;

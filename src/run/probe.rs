@@ -4,18 +4,20 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use kenger_types::{HealthPath, Host, Port};
+use kenger_types::policy::Period;
+use kenger_types::{Host, Port};
+use reqwest::header::HOST;
 use reqwest::redirect::Policy;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
-use super::health_path::HealthPathSource;
+use super::health_check::{HealthCheck, HealthCheckSource};
 use super::listeners::OtherListeners;
 
 /// The wait after the first failed check. It doubles until [`RECHECK_MAX`].
 const RECHECK_MIN: Duration = Duration::from_millis(50);
 const RECHECK_MAX: Duration = Duration::from_millis(500);
-/// Longest time for a check, as gateways have it.
+/// The default timeout of a check, as in gateways.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The log says what a program lacks that does not serve for this long.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
@@ -24,17 +26,16 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Time from one look at the port of a running program to the next.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Waits until the program passes its health check at one of the `candidates`, and returns that one. Any final status below 500
-/// passes, because the program may not have the health path; gateways have the same rule for the first node of a version.
+/// Waits until the program passes its health check at one of the `candidates`, and returns that one.
 pub(super) async fn until_serving<'a>(
     candidates: &'a [Probe],
-    path: &mut HealthPathSource,
+    source: &mut HealthCheckSource,
     others: &OtherListeners,
 ) -> &'a Probe {
     let mut wait = RECHECK_MIN;
     let mut report_at = Instant::now() + REPORT_AFTER;
     loop {
-        match find_serving(candidates, path, others).await {
+        match find_serving(candidates, source, others).await {
             Ok(probe) => return probe,
             Err(problem) if Instant::now() >= report_at => {
                 tracing::warn!("waiting to register: {problem}");
@@ -49,16 +50,16 @@ pub(super) async fn until_serving<'a>(
 
 async fn find_serving<'a>(
     candidates: &'a [Probe],
-    path: &mut HealthPathSource,
+    source: &mut HealthCheckSource,
     others: &OtherListeners,
 ) -> Result<&'a Probe, String> {
-    let path = path.get().await?;
+    let check = source.get().await?;
 
     // The preferred candidate is checked last, so that it also wins if the program becomes ready between two checks.
     let mut serving = None;
     let mut problems = Vec::new();
     for probe in candidates.iter().rev() {
-        match probe.check(&path, others).await {
+        match probe.check(&check, others).await {
             Ok(()) => serving = Some(probe),
             Err(problem) => problems.insert(0, problem),
         }
@@ -80,22 +81,27 @@ impl Probe {
         Self { address: (own.unwrap_or(Ipv4Addr::LOCALHOST.into()), port.get()).into(), host: host.clone() }
     }
 
-    async fn check(&self, path: &HealthPath, others: &OtherListeners) -> Result<(), String> {
+    async fn check(&self, check: &HealthCheck, others: &OtherListeners) -> Result<(), String> {
         let address = self.address;
-        let url = format!("http://{address}{path}");
+        let url = format!("http://{address}{}", check.path);
+        let timeout = check.policy.timeout.map_or(CHECK_TIMEOUT, Period::get);
+
         // A new client for each check keeps no connection and no memory while the program serves.
-        let client = reqwest::Client::builder().no_proxy().redirect(Policy::none()).timeout(CHECK_TIMEOUT);
+        let client = reqwest::Client::builder().no_proxy().redirect(Policy::none()).timeout(timeout);
         let client = client.build().map_err(|error| error.to_string())?;
-        match client.get(&url).send().await {
+        let mut request = client.get(&url);
+        if let Some(host) = &check.policy.host {
+            request = request.header(HOST, host.as_str());
+        }
+
+        match request.send().await {
             Ok(_) if others.are_alone() => {
                 Err(format!("port {} belongs to another program that was started earlier", address.port()))
             }
             // hyper skips interim responses (RFC 9110, section 15.2), except for 101.
-            Ok(response) if (200..500).contains(&response.status().as_u16()) => Ok(()),
+            Ok(response) if check.accepts(response.status().as_u16()) => Ok(()),
             Ok(response) => Err(format!("{url} answers {}", response.status())),
-            Err(error) if error.is_timeout() => {
-                Err(format!("{url} does not answer within {CHECK_TIMEOUT:?}"))
-            }
+            Err(error) if error.is_timeout() => Err(format!("{url} does not answer within {timeout:?}")),
             Err(error) if error.is_connect() && address.ip().is_loopback() => {
                 Err(format!("{address} refuses connections"))
             }

@@ -11,7 +11,7 @@ use kenger_types::{ErrorCode, Host};
 use tokio_util::sync::CancellationToken;
 
 use super::address;
-use super::health_path::HealthPathSource;
+use super::health_check::HealthCheckSource;
 use super::listeners::{self, OtherListeners};
 use super::probe::{self, Probe};
 use crate::settings::RunConfig;
@@ -59,14 +59,14 @@ impl Service {
     }
 
     async fn follow_program(&mut self) -> Infallible {
-        let mut path = HealthPathSource::new(
+        let mut check = HealthCheckSource::new(
             self.config.health_path.clone(),
             self.client.clone(),
             self.config.namespace.clone(),
         );
         let candidates: Vec<_> =
             self.hosts().await.iter().map(|host| Probe::new(host, self.config.port)).collect();
-        let probe = probe::until_serving(&candidates, &mut path, &self.others).await;
+        let probe = probe::until_serving(&candidates, &mut check, &self.others).await;
         if self.config.host.is_none() {
             tracing::info!(
                 "gateways reach this program at {}, unless --host sets another address",
@@ -95,7 +95,7 @@ impl Service {
             // lose a weight of 0 that an operator has set. If the program does not come back, the node expires.
             tracing::warn!("the program refuses connections: no heartbeats until it serves again");
             self.registration = None;
-            probe::until_serving(slice::from_ref(probe), &mut path, &self.others).await;
+            probe::until_serving(slice::from_ref(probe), &mut check, &self.others).await;
         }
     }
 

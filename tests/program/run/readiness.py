@@ -1,4 +1,5 @@
 """A server whose path /ready sends 103 Early Hints, and then 503 until the file `ready` exists. Other paths are 404.
+The host shop.example gets 204.
 
 Usage: readiness.py HOST PORT, or without arguments under socket activation.
 """
@@ -17,6 +18,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if self.path == "/ready":
             self.wfile.write(b"HTTP/1.1 103 Early Hints\r\n\r\n")
             status = 200 if os.path.exists("ready") else 503
+        if self.headers["Host"] == "shop.example":
+            status = 204
         self.send_response(status)
         self.end_headers()
 

@@ -32,6 +32,20 @@ async fn the_final_status_at_the_health_path_of_the_namespace_decides() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_probe_follows_the_policy_of_the_namespace() {
+    let registry = Cluster::start(1).await;
+    registry.json("ns add demo").await;
+    registry.json("policy set demo --health-statuses 204").await;
+    let service = Service::new();
+    let running = Running::start(run(&service, &registry, "127.0.0.1"));
+    running.line("/api/status answers 404");
+    assert_eq!(nodes(&registry).await.len(), 0);
+
+    registry.json("policy set demo --health-host shop.example").await;
+    running.line("registered");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_program_and_the_registry_may_use_different_ip_versions() {
     // Stands for `localhost`, which resolves to ::1 first on many machines.
     let Ok(ipv6) = TcpListener::bind("[::1]:0").await else {

@@ -1,0 +1,80 @@
+//! Determines the health check that gateways will make, so that the readiness probe makes the same one.
+
+use std::time::Duration;
+
+use kenger_sdk::{Client, Consistency, Error};
+use kenger_types::policy::{HealthPolicy, Policy};
+use kenger_types::{HealthPath, NamespaceName};
+use tokio::time::Instant;
+
+/// How long a namespace's check is cached. An operator may correct it while the probe fails.
+const CACHE_TIME: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(super) struct HealthCheck {
+    pub(super) path: HealthPath,
+    pub(super) policy: HealthPolicy,
+}
+
+impl HealthCheck {
+    /// Unless the policy names the statuses, any final status below 500 passes, because the program may not have the health
+    /// path. Gateways have the same rule for the first node of a version.
+    pub(super) fn accepts(&self, status: u16) -> bool {
+        self.policy
+            .statuses
+            .as_ref()
+            .map_or((200..500).contains(&status), |statuses| statuses.contains(status))
+    }
+}
+
+pub(super) struct HealthCheckSource {
+    /// Overrides the namespace's path.
+    path: Option<HealthPath>,
+    client: Client,
+    namespace: NamespaceName,
+    cached: Option<(HealthCheck, Instant)>,
+}
+
+impl HealthCheckSource {
+    pub(super) fn new(path: Option<HealthPath>, client: Client, namespace: NamespaceName) -> Self {
+        Self { path, client, namespace, cached: None }
+    }
+
+    /// # Errors
+    /// The registry is unavailable.
+    pub(super) async fn get(&mut self) -> Result<HealthCheck, String> {
+        if let Some((check, read_at)) = &self.cached
+            && read_at.elapsed() < CACHE_TIME
+        {
+            return Ok(check.clone());
+        }
+
+        let path = match &self.path {
+            Some(path) => path.clone(),
+            None => or_default(self.namespace_path().await)?,
+        };
+        let policy = self.client.raw_resource::<Policy>(self.namespace.as_str()).await;
+        let policy = or_default(policy.map(|policy| policy?.spec.decode_known::<Policy>().ok()))?.health;
+
+        let check = HealthCheck { path, policy };
+        self.cached = Some((check.clone(), Instant::now()));
+        Ok(check)
+    }
+
+    async fn namespace_path(&self) -> Result<Option<HealthPath>, Error> {
+        let namespaces = self.client.namespaces(Consistency::Linearizable).await?.data;
+        let namespace = namespaces.into_iter().find(|namespace| namespace.name == self.namespace);
+        Ok(namespace.map(|namespace| namespace.health_path))
+    }
+}
+
+fn or_default<T: Default>(read: Result<Option<T>, Error>) -> Result<T, String> {
+    match read {
+        Ok(value) => Ok(value.unwrap_or_default()),
+        Err(error) if error.is_retryable() => {
+            Err(format!("cannot read the namespace's health check: {error}"))
+        }
+        // A member of a release without policies, or a wrong token, which the registration reports.
+        Err(_) => Ok(T::default()),
+    }
+}
