@@ -5,6 +5,7 @@ mod dev;
 mod doctor;
 mod exit;
 mod gateway;
+mod http;
 mod logging;
 mod pin;
 mod process;

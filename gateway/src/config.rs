@@ -1,12 +1,12 @@
 //! The configuration of a gateway. The program `kenger` reads and checks it; `Default` has the defaults
 //! that it documents.
 
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
+use kenger_sdk::Credentials;
 use kenger_types::policy::{HealthPolicy, HostHeader, Period, StatusSet, TimeoutPolicy};
 use kenger_types::{GatewayName, NamespaceName, Network};
 
@@ -60,27 +60,17 @@ impl Default for Config {
     }
 }
 
-/// Members to connect to, and the token for them.
-#[derive(Clone, PartialEq, Eq)]
+/// Members to connect to, and the credentials for them.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegistryConfig {
-    /// Members, as `http://HOST:PORT`; tried in this order until one names the leader.
+    /// Members, as URLs; tried in this order until one names the leader.
     pub endpoints: Vec<String>,
-    pub token: Option<String>,
+    pub credentials: Credentials,
 }
 
 impl Default for RegistryConfig {
     fn default() -> Self {
-        Self { endpoints: vec!["http://127.0.0.1:5000".to_owned()], token: None }
-    }
-}
-
-impl fmt::Debug for RegistryConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let token_set = self.token.is_some();
-        f.debug_struct("RegistryConfig")
-            .field("endpoints", &self.endpoints)
-            .field("token_set", &token_set)
-            .finish()
+        Self { endpoints: vec!["http://127.0.0.1:5000".to_owned()], credentials: Credentials::default() }
     }
 }
 

@@ -145,8 +145,7 @@ impl Gateway {
         let shutdown = stop_admin.clone().cancelled_owned();
         let admin_listener = tokio::net::TcpListener::from_std(admin_listener).map_err(RunError::Worker)?;
         let limits = AdminLimits::new(reserved_files);
-        let members = &config.registry.endpoints;
-        let registry = RegistryApi::new(members, Arc::clone(&feed), admin, limits.registry_requests_max);
+        let registry = RegistryApi::new(client, Arc::clone(&feed), admin, limits.registry_requests_max);
         let api = Arc::new(Admin { config, sources, registry, limits, stop: stop.clone() });
         spawn(&mut tasks, "the admin API", admin::serve(api, admin_listener, shutdown));
         if let Some(predecessor) = predecessor {
@@ -290,11 +289,8 @@ fn default_name(admin: SocketAddr) -> GatewayName {
 }
 
 fn client(registry: &RegistryConfig) -> Result<Client, RunError> {
-    let mut builder = Client::builder().endpoints(registry.endpoints.iter().cloned());
-    if let Some(token) = &registry.token {
-        builder = builder.token(token.clone());
-    }
-    Ok(builder.build()?)
+    let builder = Client::builder().endpoints(registry.endpoints.iter().cloned());
+    Ok(builder.credentials(registry.credentials.clone()).build()?)
 }
 
 /// Offers the sockets to a new gateway. Returns when it has taken them over.

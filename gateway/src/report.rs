@@ -163,7 +163,8 @@ impl Reporter {
             Err(error) if error.code() == Some(ErrorCode::PermissionDenied) => {
                 if !std::mem::replace(has_warned, true) {
                     tracing::warn!(
-                        "the token of this gateway may read, but not report; give it the role `gateway`, so that \
+                        %error,
+                        "this gateway may not report; its token (--token) needs the role `gateway`, so that \
                          `--wait` and `node drain` need not guess what the gateway does"
                     );
                 }

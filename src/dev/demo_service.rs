@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +17,7 @@ use kenger_sdk::{Client, KeepOptions, RegistrationPhase, RegistrationStatus};
 use kenger_types::api::NodeRegister;
 use kenger_types::metadata::VERSION_KEY;
 use kenger_types::{Host, Metadata, NamespaceName, Port, Weight, parse};
+use kengerctl::CredentialArgs;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -57,12 +57,8 @@ pub(crate) struct DemoServiceArgs {
     /// The URLs of the members, separated by commas
     #[arg(long, required = true)]
     registry: Vec<String>,
-    /// A file with the token of the registry
-    #[arg(long, value_name = "FILE", conflicts_with = "token")]
-    token_file: Option<PathBuf>,
-    /// The token of the registry. Prefer the environment: other users of this machine can see arguments
-    #[arg(long, env = "KENGER_TOKEN", hide_env_values = true)]
-    token: Option<String>,
+    #[command(flatten)]
+    credentials: CredentialArgs,
 }
 
 /// Serves until SIGTERM or Ctrl-C.
@@ -135,12 +131,8 @@ async fn ready(State(service): State<Arc<Service>>) -> (StatusCode, &'static str
 }
 
 fn client(args: &DemoServiceArgs) -> Result<Client, BoxError> {
-    let token = match &args.token_file {
-        Some(file) => Some(parse::token_file(file)?),
-        None => args.token.clone(),
-    };
     let builder = Client::builder().endpoints(args.registry.iter().flat_map(|list| parse::items(list)));
-    Ok(token.into_iter().fold(builder, |builder, token| builder.token(token)).build()?)
+    Ok(builder.credentials(args.credentials.resolve()?).build()?)
 }
 
 fn node(args: &DemoServiceArgs, listening: SocketAddr) -> Result<NodeRegister, BoxError> {

@@ -66,6 +66,7 @@ pub(crate) fn run(command: &RunCommand) -> ExitCode {
 
 async fn run_program(command: &[OsString], config: RunConfig) -> u8 {
     let port = config.port;
+    let credentials = config.credentials.clone();
     let mut service = match Service::new(config) {
         Ok(service) => service,
         Err(error) => {
@@ -80,7 +81,7 @@ async fn run_program(command: &[OsString], config: RunConfig) -> u8 {
             return exit::SOFTWARE;
         }
     };
-    let mut program = match Program::start(command, port) {
+    let mut program = match Program::start(command, port, &credentials) {
         Ok(program) => program,
         Err(error) => {
             tracing::error!("cannot start {}: {error}", command[0].display());

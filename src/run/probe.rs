@@ -87,7 +87,7 @@ impl Probe {
         let timeout = check.policy.timeout.map_or(CHECK_TIMEOUT, Period::get);
 
         // A new client for each check keeps no connection and no memory while the program serves.
-        let client = reqwest::Client::builder().no_proxy().redirect(Policy::none()).timeout(timeout);
+        let client = crate::http::plaintext_client().redirect(Policy::none()).timeout(timeout);
         let client = client.build().map_err(|error| error.to_string())?;
         let mut request = client.get(&url);
         if let Some(host) = &check.policy.host {

@@ -3,10 +3,14 @@
 use std::ffi::{CString, OsString};
 use std::fs::File;
 use std::io;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
+use std::path::{self, PathBuf};
 use std::process::{self, Command};
 
+use kenger_sdk::Credentials;
 use kenger_types::Port;
+use kenger_types::trust::variable;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::prctl::set_child_subreaper;
@@ -31,7 +35,7 @@ pub(super) struct Program {
 
 impl Program {
     /// Starts the program. The first word of `command` is its name. Must be called before there are other threads.
-    pub(super) fn start(command: &[OsString], port: Port) -> io::Result<Self> {
+    pub(super) fn start(command: &[OsString], port: Port, credentials: &Credentials) -> io::Result<Self> {
         let tree = Tree::new(port);
         // Orphans become children of this process instead of PID 1, so that they stay in the tree.
         if let Err(error) = set_child_subreaper(true) {
@@ -52,6 +56,7 @@ impl Program {
         for name in PID_VARIABLES {
             hand_over_pid_variable(&mut command, name)?;
         }
+        hand_over_trust(&mut command, credentials)?;
 
         let pid = Pid::from_raw(command.spawn()?.id().cast_signed());
         Ok(Self { pid, exit_code: None, tree, shutdown: None })
@@ -164,6 +169,35 @@ impl Program {
         // Fails only if the group has exited meanwhile.
         let _ = killpg(self.pid, Signal::SIGCONT);
     }
+}
+
+/// Puts the pins and the CA file into the program's environment, wherever they were set. Otherwise an SDK in the
+/// program would send an inherited token in plaintext. A token from a flag or a file is not handed over.
+fn hand_over_trust(command: &mut Command, credentials: &Credentials) -> io::Result<()> {
+    let pins: Vec<_> = credentials.pins.iter().map(ToString::to_string).collect();
+    // The program may change its working directory.
+    let absolute = |file: &Option<PathBuf>| file.as_ref().map(path::absolute).transpose();
+    let variables: [(&str, Option<OsString>); 3] = [
+        (variable::PIN, (!pins.is_empty()).then(|| pins.join(",").into())),
+        (variable::PIN_FILE, absolute(&credentials.pin_file)?.map(Into::into)),
+        (variable::CA_FILE, absolute(&credentials.ca_file)?.map(Into::into)),
+    ];
+
+    for (name, value) in variables {
+        let name = CString::new(name)?;
+        let value = value.map(|value| CString::new(value.into_vec())).transpose()?;
+        // SAFETY: as in `hand_over_pid_variable`, which `Command::env` would break.
+        unsafe {
+            command.pre_exec(move || {
+                Errno::result(match &value {
+                    Some(value) => libc::setenv(name.as_ptr(), value.as_ptr(), 1),
+                    None => libc::unsetenv(name.as_ptr()),
+                })?;
+                Ok(())
+            });
+        }
+    }
+    Ok(())
 }
 
 /// If the variable holds the PID of this process, the program finds its own PID there.

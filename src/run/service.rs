@@ -36,7 +36,7 @@ impl Service {
     /// Must be called before the program is started.
     pub(super) fn new(config: RunConfig) -> Result<Self, Error> {
         let builder = Client::builder().endpoints(config.registry.iter().map(ToString::to_string));
-        let client = config.token.iter().fold(builder, |builder, token| builder.token(token)).build()?;
+        let client = builder.credentials(config.credentials.clone()).build()?;
         let others = OtherListeners::find(config.port);
         Ok(Self { client, config, others, registration: None, registered: None })
     }

@@ -13,10 +13,10 @@ use kenger_types::limits::FILTER_MAX_NAMESPACES;
 use kenger_types::parse::socket_address;
 use serde::Deserialize;
 
+use super::credentials;
 use super::program::Program;
 use super::reader::source::Source;
 use super::reader::{Reader, is_off, parse};
-use super::token;
 
 const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(86_400);
 const WORKERS_MAX: usize = 1_024;
@@ -139,12 +139,14 @@ fn registry(r: &mut Reader, config: &mut Config) {
     if !endpoints.is_empty() {
         config.registry.endpoints = endpoints;
     }
-    config.registry.token = token::read(
+    config.registry.credentials = credentials::read(
         r,
-        "KENGER_GATEWAY_TOKEN",
+        Gateway::PREFIX,
         "Registry token with the gateway role. Flags are visible to other processes: prefer the variable or a \
-         file",
+         file. Without any token setting, KENGER_TOKEN or KENGER_TOKEN_FILE is used",
     );
+    credentials::fall_back_to_shared_token(r, &mut config.registry.credentials);
+
     // Several gateways may be started in one directory.
     let default_file = config.listeners.first().map_or_else(String::new, |listener| {
         let ip = listener.address.ip().to_string().replace(':', "_");

@@ -9,6 +9,7 @@
 //! row that is missing in `docs/settings.md`.
 
 mod arguments;
+mod credentials;
 mod gateway;
 mod log;
 mod member;
@@ -17,7 +18,6 @@ mod reader;
 #[cfg(test)]
 mod reference;
 mod run;
-mod token;
 
 pub(crate) use arguments::Arguments;
 pub(crate) use gateway::Gateway;

@@ -65,6 +65,11 @@ impl Reader {
         format!("{}{}", self.prefix, key.to_uppercase())
     }
 
+    /// Returns a variable that no setting has read.
+    pub(super) fn take_variable(&mut self, name: &str) -> Option<Value> {
+        self.given.take_variable(name)
+    }
+
     /// Returns the source of the value in force.
     pub(super) fn source(&self, key: &str) -> Source {
         self.in_force(key).map_or(Source::Default, |value| value.source)

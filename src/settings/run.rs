@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use kenger_sdk::Endpoint;
+use kenger_sdk::{Credentials, Endpoint};
 use kenger_types::api::NodeRegister;
 use kenger_types::metadata::VERSION_KEY;
 use kenger_types::{HealthPath, Host, Metadata, NamespaceName, Port, Weight, Zone};
 
+use super::credentials;
 use super::program::Program;
 use super::reader::source::Source;
 use super::reader::{Reader, duration, parse};
-use super::token;
 
 const REGISTRY_DEFAULT: &str = "http://127.0.0.1:5000";
 const HEARTBEAT_INTERVALS: RangeInclusive<Duration> =
@@ -28,7 +28,7 @@ pub(crate) struct Run;
 pub(crate) struct RunConfig {
     /// At least one.
     pub(crate) registry: Vec<Endpoint>,
-    pub(crate) token: Option<String>,
+    pub(crate) credentials: Credentials,
     pub(crate) namespace: NamespaceName,
     /// Without a host, the address of this machine is determined.
     pub(crate) host: Option<Host>,
@@ -94,7 +94,7 @@ impl Program for Run {
             .pairs();
         let zone = r.setting("zone").help("Availability zone or data center").optional("ZONE", parse);
 
-        let (registry, token) = registry(r);
+        let (registry, credentials) = registry(r);
         let heartbeat_interval = r
             .setting("heartbeat_interval")
             .help("Interval between heartbeats")
@@ -116,7 +116,7 @@ impl Program for Run {
         let metadata = metadata(r, meta, version);
         Some(RunConfig {
             registry,
-            token,
+            credentials,
             namespace: namespace?,
             host,
             port: port?,
@@ -130,8 +130,8 @@ impl Program for Run {
     }
 }
 
-/// Returns the members' addresses and the token for them.
-fn registry(r: &mut Reader) -> (Vec<Endpoint>, Option<String>) {
+/// Returns the members' addresses and the credentials for them.
+fn registry(r: &mut Reader) -> (Vec<Endpoint>, Credentials) {
     r.group("Registry");
     let mut registry = r
         .setting("registry")
@@ -139,16 +139,16 @@ fn registry(r: &mut Reader) -> (Vec<Endpoint>, Option<String>) {
         .help("Comma-separated API addresses of the members, such as http://192.0.2.1:5000")
         .default_text(REGISTRY_DEFAULT)
         .list("LIST", parse::<Endpoint>);
-    let token = token::read(
+    let credentials = credentials::read(
         r,
-        "KENGER_TOKEN",
+        "KENGER_",
         "Registry token with the register role. Flags are visible to other processes, and the program inherits \
          the variable: prefer a file",
     );
     if registry.is_empty() {
         registry.extend(parse::<Endpoint>(REGISTRY_DEFAULT));
     }
-    (registry, token)
+    (registry, credentials)
 }
 
 /// Combines the settings `meta` and `version`; the latter takes precedence.

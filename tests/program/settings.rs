@@ -128,7 +128,7 @@ const WRONG_VALUES: &[(&[&str], &str, &str, &str)] = &[
     (GATEWAY, "response-timeout", "2000", "response_timeout: \"2000\" is ambiguous"),
     (GATEWAY, "slow-start", "5M", "slow_start: \"5M\" is ambiguous"),
     (GATEWAY, "header-bytes-max", "2M", "header_bytes_max: \"2M\" is not a size from"),
-    (GATEWAY, "token-file", "/nonexistent/token", "token_file: /nonexistent/token: No such file"),
+    (GATEWAY, "token-file", "/nonexistent/token", "token_file: token file /nonexistent/token: No such file"),
     (GATEWAY, "health-timeout", "6s", "health_timeout: 6s is longer than health_interval, 5s"),
 ];
 

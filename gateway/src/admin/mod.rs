@@ -10,6 +10,7 @@ mod views;
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -59,7 +60,7 @@ pub(crate) async fn serve(admin: Arc<Admin>, listener: TcpListener, shutdown: im
         };
         while connections.try_join_next().is_some() {}
         make_room(&mut open, admin.limits.connections_max);
-        let Ok((stream, _)) = accepted else {
+        let Ok((stream, client)) = accepted else {
             tokio::time::sleep(ACCEPT_RETRY_WAIT).await;
             continue;
         };
@@ -75,7 +76,7 @@ pub(crate) async fn serve(admin: Arc<Admin>, listener: TcpListener, shutdown: im
                 let idle = Arc::clone(&idle);
                 async move {
                     idle.set(None);
-                    let response = respond(&admin, request, asks_registry).await;
+                    let response = respond(&admin, client.ip(), request, asks_registry).await;
                     idle.set(Some(Instant::now()));
                     Ok::<_, Infallible>(response)
                 }
@@ -129,7 +130,12 @@ fn make_room(open: &mut Vec<OpenConnection>, max: usize) {
     }
 }
 
-async fn respond(admin: &Admin, request: Request<Incoming>, asks_registry: Arc<AtomicBool>) -> AnyResponse {
+async fn respond(
+    admin: &Admin,
+    client: IpAddr,
+    request: Request<Incoming>,
+    asks_registry: Arc<AtomicBool>,
+) -> AnyResponse {
     // Probes and Prometheus may come through a proxy with a host name of its own.
     let is_for_all = matches!(request.uri().path(), "/healthz" | "/readyz" | "/metrics");
     if !is_for_all && let Err(error) = admin.registry.check_host(request.headers()) {
@@ -138,7 +144,7 @@ async fn respond(admin: &Admin, request: Request<Incoming>, asks_registry: Arc<A
     if !RegistryApi::has(request.uri().path()) {
         return respond_here(admin, &request).map(Either::Left);
     }
-    match admin.registry.pass_on(request, asks_registry).await {
+    match admin.registry.pass_on(client, request, asks_registry).await {
         Ok(response) => response.map(Either::Right),
         Err(error) => error_response(&error).map(Either::Left),
     }

@@ -2,9 +2,12 @@
 //!
 //! The gateway runs beside the services and knows the members. A client that sends its requests to the admin API does
 //! not notice when a member is down. Requests carry the client's token, and never the gateway's.
+//!
+//! They use TLS if the gateway does. The hop from a remote client is still plaintext, so the gateway tells the member,
+//! which lists the client in `tls status` and rejects it under `tls require`.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,9 +26,9 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use kenger_sdk::Endpoint;
+use kenger_sdk::{Client, Endpoint};
 use kenger_types::address::is_local_host;
-use kenger_types::api::path;
+use kenger_types::api::{header, path};
 use kenger_types::limits::{BODY_MAX_BYTES, WAIT_MAX_MS};
 use kenger_types::{ApiError, ErrorCode};
 use serde::de::IgnoredAny;
@@ -39,7 +42,6 @@ const SMALL_BODY_BYTES: u64 = 64 << 10;
 const LARGE_BODIES_MAX: usize = 32;
 /// The body of a request must arrive within this time.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A member must begin its response within this time. One without a leader waits for three seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most members that redirect a request to another one.
@@ -53,7 +55,7 @@ const REPEATABLE: [&str; 5] =
 
 #[derive(Debug)]
 pub(crate) struct RegistryApi {
-    members: Vec<Endpoint>,
+    client: Client,
     feed: Arc<FeedStatus>,
     places: Arc<Semaphore>,
     /// Streams take a place for long, so they can have only half of them.
@@ -84,14 +86,9 @@ struct Failure {
 
 impl RegistryApi {
     /// `admin` is the address that clients connect to.
-    pub(crate) fn new(
-        members: &[String],
-        feed: Arc<FeedStatus>,
-        admin: SocketAddr,
-        requests_max: usize,
-    ) -> Self {
+    pub(crate) fn new(client: Client, feed: Arc<FeedStatus>, admin: SocketAddr, requests_max: usize) -> Self {
         Self {
-            members: members.iter().filter_map(|member| member.parse().ok()).collect(),
+            client,
             feed,
             places: Arc::new(Semaphore::new(requests_max)),
             stream_places: Arc::new(Semaphore::new(requests_max / 2)),
@@ -113,12 +110,14 @@ impl RegistryApi {
     /// ended.
     pub(crate) async fn pass_on(
         &self,
+        from: IpAddr,
         request: Request<Incoming>,
         in_progress: Arc<AtomicBool>,
     ) -> Result<Response<MemberBody>, ApiError> {
         let busy =
             |_| ApiError::new(ErrorCode::TooManyRequests, "the gateway passes on too many requests already");
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        mark_if_remote(&mut head.headers, from.to_canonical());
         let is_large = body.size_hint().upper().is_none_or(|bytes| bytes > SMALL_BODY_BYTES);
         let _large_body = is_large.then(|| self.large_bodies.try_acquire().map_err(busy)).transpose()?;
         let body = receive(body).await?;
@@ -132,7 +131,7 @@ impl RegistryApi {
         let mut refusal = None;
         let mut may_be_applied = false;
         for member in self.order() {
-            match follow(&member, &head, &body).await {
+            match follow(&self.client, &member, &head, &body).await {
                 // Nothing was done, and another member may be able to do it.
                 Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
                     refusal = Some(response);
@@ -163,7 +162,8 @@ impl RegistryApi {
     /// Returns the members. The sender of the feed is the first, because it is alive, and usually the leader.
     fn order(&self) -> Vec<Endpoint> {
         let connected = self.feed.report().member.and_then(|member| member.parse::<Endpoint>().ok());
-        let others = self.members.iter().filter(|member| Some(*member) != connected.as_ref()).cloned();
+        let others =
+            self.client.endpoints().iter().filter(|member| Some(*member) != connected.as_ref()).cloned();
         connected.clone().into_iter().chain(others).collect()
     }
 
@@ -177,6 +177,14 @@ impl RegistryApi {
         let message =
             format!("the admin API accepts only localhost or an IP address as the host, not {host:?}");
         Err(ApiError::new(ErrorCode::PermissionDenied, message))
+    }
+}
+
+fn mark_if_remote(headers: &mut HeaderMap, client: IpAddr) {
+    if !client.is_loopback()
+        && let Ok(address) = HeaderValue::try_from(client.to_string())
+    {
+        headers.insert(header::PLAINTEXT_CLIENT, address);
     }
 }
 
@@ -213,10 +221,15 @@ fn is_idempotent_write(head: &Parts, body: &[u8]) -> bool {
 
 /// Sends the request to a member, and follows its redirects to the leader. Many clients would lose their token on the
 /// way.
-async fn follow(member: &Endpoint, head: &Parts, body: &Bytes) -> Result<Response<Incoming>, Failure> {
+async fn follow(
+    client: &Client,
+    member: &Endpoint,
+    head: &Parts,
+    body: &Bytes,
+) -> Result<Response<Incoming>, Failure> {
     let mut member = member.clone();
     for _ in 0..REDIRECTS_MAX {
-        let response = send(&member, head, body).await?;
+        let response = send(client, &member, head, body).await?;
         let leader = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
         match leader.and_then(Endpoint::from_location) {
             Some(leader) if response.status() == StatusCode::TEMPORARY_REDIRECT => member = leader,
@@ -226,12 +239,15 @@ async fn follow(member: &Endpoint, head: &Parts, body: &Bytes) -> Result<Respons
     Err(Failure { reason: "too many redirects".to_owned(), is_unknown: false })
 }
 
-async fn send(member: &Endpoint, head: &Parts, body: &Bytes) -> Result<Response<Incoming>, Failure> {
+async fn send(
+    client: &Client,
+    member: &Endpoint,
+    head: &Parts,
+    body: &Bytes,
+) -> Result<Response<Incoming>, Failure> {
     let not_sent = |reason: String| Failure { reason, is_unknown: false };
     let lost = |reason: String| Failure { reason, is_unknown: true };
-    let connecting = timeout(CONNECT_TIMEOUT, kenger_net::connect(member.authority())).await;
-    let stream = connecting.map_err(|_| not_sent("no connection in time".to_owned()))?;
-    let stream = stream.map_err(|error| not_sent(error.to_string()))?;
+    let stream = client.connect(member).await.map_err(|error| not_sent(error.to_string()))?;
     let handshake = http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| not_sent(error.to_string()))?;
     // Ends when the response was read, or dropped.
@@ -290,5 +306,23 @@ impl Body for MemberBody {
 
     fn size_hint(&self) -> SizeHint {
         self.incoming.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_remote_client_is_named_whatever_it_claims() {
+        let mut headers = HeaderMap::new();
+        mark_if_remote(&mut headers, [127, 0, 0, 1].into());
+        assert!(headers.is_empty());
+
+        headers.insert(header::PLAINTEXT_CLIENT, HeaderValue::from_static("127.0.0.1"));
+        headers.insert(CONNECTION, HeaderValue::from_static(header::PLAINTEXT_CLIENT));
+        mark_if_remote(&mut headers, [192, 0, 2, 1].into());
+        remove_hop_by_hop(&mut headers);
+        assert_eq!(headers[header::PLAINTEXT_CLIENT], "192.0.2.1");
     }
 }

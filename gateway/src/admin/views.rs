@@ -71,7 +71,7 @@ pub(super) fn config(admin: &Admin) -> Value {
     let mut body = Map::new();
     let mut set = |key: &str, value: Value| body.insert(key.to_owned(), value);
     set("registry_url", json!(config.registry.endpoints.first()));
-    set("token_set", json!(config.registry.token.is_some()));
+    set("token_set", json!(config.registry.credentials.has_token()));
     // The original Kenger polled the registry at this interval. This gateway does not poll.
     set("sync_interval", json!(0));
     set("endpoints", json!(config.registry.endpoints));

@@ -188,7 +188,15 @@ fn handle(
         }
         WatchEvent::Disconnected(disconnected) => {
             let (endpoint, reason) = (&disconnected.endpoint, &disconnected.reason);
-            let error = format!("{endpoint}: {reason}");
+            let advice = match reason {
+                DisconnectReason::Refused(refused)
+                    if refused.error == kenger_types::ErrorCode::Unauthenticated =>
+                {
+                    "; the gateway's token comes from --token, --token-file or KENGER_GATEWAY_TOKEN"
+                }
+                _ => "",
+            };
+            let error = format!("{endpoint}: {reason}{advice}");
             let must_log = match reason {
                 DisconnectReason::ForeignCluster { .. } => status.set_foreign_cluster(error.clone()),
                 _ => status.set_disconnected(error.clone()),

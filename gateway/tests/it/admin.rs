@@ -39,9 +39,10 @@ fn nodes_and_health_have_the_original_format() {
 #[test]
 fn config_shows_the_connection_to_the_registry_and_no_token() {
     run(async {
-        let rig =
-            TestGateway::with(Vec::new(), |config| config.registry.token = Some("hidden-token".to_owned()))
-                .await;
+        let rig = TestGateway::with(Vec::new(), |config| {
+            config.registry.credentials.token = Some("hidden-token".to_owned())
+        })
+        .await;
         let config = rig.admin_json("/config").await;
         assert_eq!(config["registry_url"], format!("http://{}", rig.registry.address()));
         assert_eq!((&config["token_set"], &config["sync_interval"]), (&json!(true), &json!(0)));

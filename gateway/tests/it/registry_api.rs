@@ -14,7 +14,7 @@ use crate::support::{Answer, RawClient, Service, TestGateway, config, dead_addre
 async fn gateway(members: &[SocketAddr]) -> Gateway {
     let mut config = config(members[0]);
     config.registry.endpoints = members.iter().map(|member| format!("http://{member}")).collect();
-    config.registry.token = Some("the-gateway's-own".to_owned());
+    config.registry.credentials.token = Some("the-gateway's-own".to_owned());
     Gateway::start(config).await.unwrap()
 }
 

@@ -34,7 +34,7 @@ Exit codes:
   73  the name is taken, --if-revision does not match, or the cluster cannot do it now
   75  the request may have been carried out, or --wait did not hear from every gateway; check first
   76  the new version of a rollout was rolled back or aborted
-  77  the token is missing or wrong, or does not allow this";
+  77  the token is missing or wrong, or does not allow this; or no member could be verified by TLS";
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
@@ -93,6 +93,10 @@ impl CommandError {
                 let failures: String = failures.iter().map(|failure| format!("\n  {failure}")).collect();
                 translated(format!("no registry member could handle the request:{failures}"))
             }
+            CommandError::Registry(Error::Untrusted { failures }) => {
+                let failures: String = failures.iter().map(|failure| format!("\n  {failure}")).collect();
+                format!("no registry member could be verified, so nothing was sent:{failures}")
+            }
             CommandError::Registry(error) => translated(error.to_string()),
             CommandError::Usage(text)
             | CommandError::NotFound(text)
@@ -111,6 +115,9 @@ impl CommandError {
     pub(crate) fn hint(&self) -> Option<&'static str> {
         let CommandError::Registry(error) = self else { return None };
         match (self.exit(), error) {
+            (_, Error::Untrusted { .. }) => Some(
+                "trust comes from --pin, --pin-file, --ca-file or their variables, or else from the token",
+            ),
             (Exit::Permission, _) => Some("the token comes from --token or KENGER_TOKEN"),
             (Exit::Unavailable, Error::Unavailable { failures })
                 if failures.iter().all(|failure| failure.code.is_none()) =>
@@ -148,6 +155,7 @@ fn registry_exit(error: &Error) -> Exit {
         Error::Config(_) => Exit::Usage,
         Error::Refused { error, .. } => code_exit(error.error),
         Error::Unavailable { .. } => Exit::Unavailable,
+        Error::Untrusted { .. } => Exit::Permission,
         Error::OutcomeUnknown { .. } => Exit::Unknown,
         _ => Exit::Other,
     }

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 
-pub use args::Cli;
+pub use args::{Cli, CredentialArgs};
 pub use confirm::ask;
 use error::{CommandError, Exit};
 

@@ -26,6 +26,20 @@ pub const SERVER_NAME_SUFFIX: &str = ".kenger.internal";
 /// Maximum number of pins in a list. A client may need a handshake for each.
 pub const PINS_MAX: usize = 8;
 
+/// The environment variables that all client programs read.
+pub mod variable {
+    /// The token.
+    pub const TOKEN: &str = "KENGER_TOKEN";
+    /// A file with the token.
+    pub const TOKEN_FILE: &str = "KENGER_TOKEN_FILE";
+    /// Comma-separated pins.
+    pub const PIN: &str = "KENGER_PIN";
+    /// A file with pins.
+    pub const PIN_FILE: &str = "KENGER_PIN_FILE";
+    /// A PEM file with trusted CAs.
+    pub const CA_FILE: &str = "KENGER_CA_FILE";
+}
+
 const PIN_BYTES: usize = 32;
 const SERVER_NAME_DIGITS: usize = 16;
 

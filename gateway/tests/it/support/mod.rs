@@ -56,7 +56,10 @@ pub(crate) struct TestGateway {
 pub(crate) fn config(registry: SocketAddr) -> Config {
     let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut config = Config {
-        registry: RegistryConfig { endpoints: vec![format!("http://{registry}")], token: None },
+        registry: RegistryConfig {
+            endpoints: vec![format!("http://{registry}")],
+            ..RegistryConfig::default()
+        },
         listeners: vec![ListenerConfig { address: any_port, namespace: "demo".parse().unwrap() }],
         admin: any_port,
         workers: 2,

@@ -4,6 +4,7 @@ mod audit;
 mod bench;
 mod cluster;
 mod config;
+mod credentials;
 mod gateway;
 mod namespace;
 mod node;
@@ -13,13 +14,12 @@ mod rollout;
 mod split;
 mod values;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser, Subcommand};
 use clap_complete::Shell;
-use kenger_sdk::Client;
 use kenger_types::audit::Reason;
+use kenger_sdk::{Client, Credentials};
 use kenger_types::{NamespaceName, Revision, parse};
 
 use crate::error::{CommandError, EXIT_CODES};
@@ -29,6 +29,8 @@ pub(crate) use audit::{HistoryArgs, UndoArgs};
 pub(crate) use bench::{BenchArgs, BenchCommand, BenchOptions, CONNECTIONS_MAX, ClusterBench, HttpArgs};
 pub(crate) use cluster::{BackupArgs, ClusterCommand, MemberCommand};
 pub(crate) use config::{ConfigCommand, ConfigSetArgs};
+pub use credentials::CredentialArgs;
+use credentials::variable;
 pub(crate) use gateway::GatewayCommand;
 pub(crate) use namespace::{NsCommand, NsUpdateArgs};
 pub(crate) use node::{NodeCommand, NodeListArgs, NodeRegisterArgs, NodeUpdateArgs};
@@ -61,8 +63,6 @@ pub struct Cli {
 
 const ENDPOINTS_VARIABLE: &str = "KENGER_ENDPOINTS";
 const ENDPOINT_DEFAULT: &str = "http://127.0.0.1:5000";
-const TOKEN_VARIABLE: &str = "KENGER_TOKEN";
-const TOKEN_FILE_VARIABLE: &str = "KENGER_TOKEN_FILE";
 
 /// The options of all commands. Their variables are not read by clap, which would then show them as arguments
 /// in the usage line of every error.
@@ -73,13 +73,8 @@ pub(crate) struct Global {
     /// [env: KENGER_ENDPOINTS] [default: http://127.0.0.1:5000]
     #[arg(short, long, global = true, value_name = "URL,…", value_parser = parse::list::<String>)]
     endpoints: Vec<List<String>>,
-    /// Token for the registry; safer in the variable, because other users of this machine can see options
-    /// [env: KENGER_TOKEN]
-    #[arg(long, global = true, value_name = "TOKEN")]
-    token: Option<String>,
-    /// File that contains the token [env: KENGER_TOKEN_FILE]
-    #[arg(long, global = true, value_name = "FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    credentials: CredentialArgs,
     /// Output format: table, wide (a table with more columns) or json
     #[arg(
         short,
@@ -109,46 +104,23 @@ impl Global {
         if self.timeout.is_zero() {
             return Err(CommandError::Usage("--timeout must be greater than 0".to_owned()));
         }
-        let mut builder = match self.endpoints.is_empty() {
+        let builder = match self.endpoints.is_empty() {
             false => Client::builder().endpoints(self.endpoints.concat()),
             true => {
                 let listed = variable(ENDPOINTS_VARIABLE).unwrap_or_else(|| ENDPOINT_DEFAULT.to_owned());
                 Client::builder().endpoints(parse::items(&listed))
             }
         };
-        if let Some(token) = self.token()? {
-            builder = builder.token(token);
-        }
-        Ok(builder.timeout(self.timeout).build()?)
+        Ok(builder.credentials(self.credentials()?).timeout(self.timeout).build()?)
     }
 
-    /// Returns the token. As in `kenger run`, flags take precedence over variables, and within each, a token
-    /// over a token file.
-    pub(crate) fn token(&self) -> Result<Option<String>, CommandError> {
-        let flags = (self.token.clone().filter(|token| !token.is_empty()), self.token_file.clone());
-        let variables = (variable(TOKEN_VARIABLE), variable(TOKEN_FILE_VARIABLE).map(PathBuf::from));
-
-        for (token, file) in [flags, variables] {
-            if let Some(token) = token {
-                return Ok(Some(parse::token(&token)?.to_owned()));
-            }
-            if let Some(file) = file {
-                let token = parse::token_file(file);
-                return token.map(Some).map_err(|error| CommandError::Usage(format!("token file {error}")));
-            }
-        }
-        Ok(None)
+    pub(crate) fn credentials(&self) -> Result<Credentials, CommandError> {
+        Ok(self.credentials.resolve()?)
     }
 
     pub(crate) fn output(&self) -> Output {
         Output::new(self.output, self.quiet)
     }
-}
-
-/// Reads an environment variable. An empty one counts as not set.
-fn variable(name: &str) -> Option<String> {
-    let value = parse::trim(&std::env::var_os(name)?.to_string_lossy()).to_owned();
-    (!value.is_empty()).then_some(value)
 }
 
 #[derive(Debug, Subcommand)]

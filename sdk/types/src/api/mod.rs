@@ -150,6 +150,9 @@ pub mod header {
     /// The kinds of [resources](crate::resource) that a subscriber follows, separated by commas. It is a header
     /// because members of release 0.3 reject unknown parameters.
     pub const RESOURCES: &str = "x-kenger-resources";
+    /// The IP address of a remote client whose plaintext request a gateway relays. Members treat the request as
+    /// plaintext. The header can only take rights away, so it needs no authentication.
+    pub const PLAINTEXT_CLIENT: &str = "x-kenger-plaintext-client";
     /// Milliseconds since the answering member last heard from a leader. Only on stale reads.
     pub const LEADER_LAG_MS: &str = "x-kenger-leader-lag-ms";
 }
