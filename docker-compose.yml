@@ -37,11 +37,7 @@ x-member-environment: &member-environment
 
 x-client-environment: &client-environment
   KENGER_TOKEN: ${KENGER_TOKEN:-change-me}
-
-x-when-members-are-ready: &when-members-are-ready
-  member-1: { condition: service_healthy }
-  member-2: { condition: service_healthy }
-  member-3: { condition: service_healthy }
+  KENGER_PIN_FILE: /etc/kenger/pin
 
 services:
   member-1:
@@ -62,6 +58,20 @@ services:
     ports: ["127.0.0.1:${KENGER_MEMBER_3_PORT:-5200}:5000"]
     volumes: ["member-3:/var/lib/kenger"]
 
+  # Copies the cluster's pin and CA certificate, which are public, to a volume for clients. With the pin they use TLS.
+  # Run it again after `kengerctl tls rotate`: docker compose up pin
+  pin:
+    <<: *kenger
+    restart: "no"
+    entrypoint: [sh, -c, "until cp /member/pin /member/ca.pem /var/lib/kenger/; do sleep 1; done"]
+    network_mode: none
+    volumes: ["member-1:/member:ro", "pin:/var/lib/kenger"]
+    healthcheck: { disable: true }
+    depends_on:
+      member-1: { condition: service_healthy }
+      member-2: { condition: service_healthy }
+      member-3: { condition: service_healthy }
+
   demo-v1:
     <<: *kenger
     command:
@@ -70,12 +80,14 @@ services:
       - --weight=90
       - --listen=0.0.0.0:7000
       - --host=demo-v1
-      - --registry=http://member-1:5000,http://member-2:5000,http://member-3:5000
+      - --registry=https://member-1:5000,https://member-2:5000,https://member-3:5000
     environment: *client-environment
     healthcheck: &service-health
       <<: *health
       test: [CMD, kenger, healthcheck, --url, "http://127.0.0.1:7000/ready"]
-    depends_on: *when-members-are-ready
+    volumes: ["pin:/etc/kenger:ro"]
+    depends_on: &when-the-pin-is-there
+      pin: { condition: service_completed_successfully }
 
   demo-v2:
     <<: *kenger
@@ -85,27 +97,27 @@ services:
       - --weight=10
       - --listen=0.0.0.0:7000
       - --host=demo-v2
-      - --registry=http://member-1:5000,http://member-2:5000,http://member-3:5000
+      - --registry=https://member-1:5000,https://member-2:5000,https://member-3:5000
     environment: *client-environment
     healthcheck: *service-health
-    depends_on: *when-members-are-ready
+    volumes: ["pin:/etc/kenger:ro"]
+    depends_on: *when-the-pin-is-there
 
   gateway:
     <<: *kenger
     command:
       - gateway
-      - --registry=http://member-1:5000,http://member-2:5000,http://member-3:5000
+      - --registry=https://member-1:5000,https://member-2:5000,https://member-3:5000
       - --listen=0.0.0.0:18080=demo
       - --admin=0.0.0.0:8081
       - --cache-file=/var/lib/kenger/gateway.cache
       # Shorter than stop_grace_period.
       - --shutdown-grace=15s
-    environment:
-      KENGER_GATEWAY_TOKEN: ${KENGER_TOKEN:-change-me}
+    environment: *client-environment
     ports:
       - "127.0.0.1:${KENGER_GATEWAY_PORT:-18080}:18080"
       - "127.0.0.1:${KENGER_ADMIN_PORT:-8081}:8081"
-    volumes: ["gateway:/var/lib/kenger"]
+    volumes: ["gateway:/var/lib/kenger", "pin:/etc/kenger:ro"]
     healthcheck:
       <<: *health
       test: [CMD, kenger, healthcheck, --url, "http://127.0.0.1:8081/readyz"]
@@ -117,4 +129,5 @@ volumes:
   member-1:
   member-2:
   member-3:
+  pin:
   gateway:

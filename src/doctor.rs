@@ -9,10 +9,11 @@ use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 use kenger_cluster::config::{StaticMember, Timing};
 use kenger_cluster::doctor::{self, DiskTest, Medium};
-use kenger_cluster::{Env, Member, MemberConfig};
-use kenger_sdk::{Client, Endpoint, Error};
+use kenger_cluster::{Env, Member, MemberConfig, PIN_FILE};
+use kenger_sdk::{Client, Error};
 use kenger_types::ClusterId;
 use kenger_types::cluster::DiskStatus;
+use kenger_types::trust::{self, Pin};
 use nix::sys::resource::{Resource, getrlimit};
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
@@ -191,7 +192,7 @@ async fn members(config: &ServeConfig) -> Vec<Finding> {
     let own = Member::joined_as(&Env::system(), &member.data_dir).ok().flatten().map(|(_, cluster)| cluster);
     let others = member.members.iter().filter(|other| other.id != member.id);
     let others = join_all(others.map(|other| both_ports(member, other, own))).await;
-    let joined = join_all(join.iter().map(|endpoint| api("join", endpoint.to_string()))).await;
+    let joined = join_all(join.iter().map(|endpoint| api("join", endpoint.to_string(), Vec::new()))).await;
     others.into_iter().flatten().chain(joined).collect()
 }
 
@@ -208,7 +209,11 @@ async fn both_ports(config: &MemberConfig, other: &StaticMember, own: Option<Clu
     if findings[0].level == Level::Ok {
         findings.extend(measure_rtt(config, other).await.map(|rtt| judge_rtt(&subject, rtt, &config.timing)));
     }
-    findings.push(api(&subject, format!("http://{}", other.api)).await);
+
+    // A member that has joined its cluster knows the pin, so the check can connect as pinned clients do.
+    let pins = trust::pin_file(config.data_dir.join(PIN_FILE)).unwrap_or_default();
+    let scheme = if pins.is_empty() { "http" } else { "https" };
+    findings.push(api(&subject, format!("{scheme}://{}", other.api), pins).await);
     findings
 }
 
@@ -268,24 +273,39 @@ async fn peer(config: &MemberConfig, other: &StaticMember, own: Option<ClusterId
     }
 }
 
-async fn api(subject: &str, url: String) -> Finding {
-    let advice = "start that member, and check its addresses and the firewall";
+async fn api(subject: &str, url: String, pins: Vec<Pin>) -> Finding {
+    let is_pinned = !pins.is_empty();
     let answer = async {
-        let endpoint: Endpoint = url.parse().map_err(|error| format!("{error}"))?;
-        let client = Client::builder().endpoints([&url]).timeout(ANSWER_LIMIT).build();
-        let client = client.map_err(|error| error.to_string())?;
+        let client = Client::builder().endpoints([&url]).pins(pins).timeout(ANSWER_LIMIT).build()?;
         let before = Env::system().unix_ms();
-        let health = client.healthz(&endpoint).await.map_err(|error| match error {
-            Error::Unavailable { failures } => {
-                failures.into_iter().map(|failure| failure.reason).collect::<Vec<_>>().join(", ")
-            }
-            other => other.to_string(),
-        })?;
+        let health = client.healthz(client.preferred()).await?;
         let after = Env::system().unix_ms();
-        Ok::<_, String>(health.time.map(|time| time.unix_ms().abs_diff(before.midpoint(after))))
+        Ok(health.time.map(|time| time.unix_ms().abs_diff(before.midpoint(after))))
     };
+    let describe = |error: Error| match error {
+        Error::Unavailable { failures } | Error::Untrusted { failures } => {
+            let reasons: Vec<_> = failures.into_iter().map(|failure| failure.reason).collect();
+            format!("{url} (listen_api): {}", reasons.join(", "))
+        }
+        other => format!("{url} (listen_api): {other}"),
+    };
+
     match answer.await {
-        Err(error) => Finding::problem(subject, format!("{url} (listen_api): {error}"), advice),
+        Err(error @ Error::Untrusted { .. }) if is_pinned => {
+            let advice =
+                "pinned clients cannot use this address; a proxy in front of it must pass TLS through";
+            Finding::warning(subject, describe(error), advice)
+        }
+        Err(error @ Error::Untrusted { .. }) => Finding::warning(
+            subject,
+            describe(error),
+            "joining needs no trusted certificate: it relies on the peer secret",
+        ),
+        Err(error) => Finding::problem(
+            subject,
+            describe(error),
+            "start that member, and check its addresses and the firewall",
+        ),
         Ok(Some(ms)) if Duration::from_millis(ms) > CLOCK_DIFFERENCE_MAX => {
             let advice = "synchronize the clocks (NTP): times in lists, logs and backups are wrong. Nothing else depends on them";
             Finding::warning(subject, format!("{url} answers; its clock differs by {ms} ms"), advice)

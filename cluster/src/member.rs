@@ -43,6 +43,7 @@ mod schema_gate;
 mod service;
 mod start;
 mod stats;
+mod tls_report;
 mod trust;
 
 pub use stats::MemberStats;

@@ -153,6 +153,7 @@ fn service(
     weight: u16,
 ) -> Component {
     let address = ports.service(index);
+    let pin_file = directory.pin_file();
     let arguments = [
         "demo-service",
         "--version",
@@ -167,6 +168,8 @@ fn service(
         &registry(ports).join(","),
         "--token-file",
         &directory.argument(Directory::TOKEN_FILE),
+        "--pin-file",
+        &pin_file.to_string_lossy(),
     ];
     Component {
         name: format!("demo {version}"),
@@ -183,6 +186,7 @@ fn service(
 struct GatewayFile {
     registry: Vec<String>,
     token: &'static str,
+    pin_file: PathBuf,
     admin: String,
     cache_file: PathBuf,
     shutdown_grace: &'static str,
@@ -199,6 +203,7 @@ fn gateway(directory: &Directory, ports: Ports, program: &Path) -> Result<Compon
     let file = GatewayFile {
         registry: registry(ports),
         token: TOKEN,
+        pin_file: directory.pin_file(),
         admin: ports.admin().to_string(),
         cache_file: directory.join("gateway.cache"),
         shutdown_grace: GATEWAY_GRACE,
@@ -226,7 +231,7 @@ fn write_toml(directory: &Directory, name: &str, file: &impl Serialize) -> Resul
 
 /// Returns the URLs of all members.
 fn registry(ports: Ports) -> Vec<String> {
-    (1..=MEMBERS).map(|id| format!("http://{}", ports.api(id))).collect()
+    (1..=MEMBERS).map(|id| format!("https://{}", ports.api(id))).collect()
 }
 
 fn strings(words: &[&str]) -> Vec<String> {

@@ -65,6 +65,11 @@ impl Directory {
         self.join(name).to_string_lossy().into_owned()
     }
 
+    /// The first member writes this file before it is ready.
+    pub(super) fn pin_file(&self) -> PathBuf {
+        self.join("member-1").join(kenger_cluster::PIN_FILE)
+    }
+
     pub(super) fn peer_secret_file(&self) -> PathBuf {
         self.join("peer-secret")
     }

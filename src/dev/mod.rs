@@ -13,7 +13,7 @@ mod processes;
 mod ready;
 mod terminal;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
@@ -72,10 +72,11 @@ async fn run_system(args: &DevArgs) -> Result<(), DevError> {
     ports.check_free()?;
     let directory = Directory::open(args.data_dir.as_deref(), ports)?;
     let components = components::plan(&directory, ports)?;
+    let pin_file = directory.pin_file();
     let mut processes = Processes::new(args.verbose);
 
     let outcome = tokio::select! {
-        outcome = serve(&mut processes, components, ports) => outcome,
+        outcome = serve(&mut processes, components, ports, &pin_file) => outcome,
         () = stop.next() => Ok(()),
     };
     eprintln!("\nstopping …");
@@ -104,7 +105,12 @@ fn reason_to_keep(outcome: &Result<(), DevError>, ports: Ports) -> Option<String
 }
 
 /// Starts all processes and reports each that ends. Returns only if the start fails.
-async fn serve(processes: &mut Processes, components: Vec<Component>, ports: Ports) -> Result<(), DevError> {
+async fn serve(
+    processes: &mut Processes,
+    components: Vec<Component>,
+    ports: Ports,
+    pin_file: &Path,
+) -> Result<(), DevError> {
     let started = Instant::now();
     let progress = terminal::Progress::new();
     for stage in [Stage::Members, Stage::Services, Stage::Gateway] {
@@ -112,14 +118,14 @@ async fn serve(processes: &mut Processes, components: Vec<Component>, ports: Por
         for component in components.iter().filter(|component| component.stage == stage) {
             processes.start(component.clone())?;
         }
-        let ready = tokio::time::timeout(READY_TIMEOUT, ready::wait(stage, ports));
+        let ready = tokio::time::timeout(READY_TIMEOUT, ready::wait(stage, ports, pin_file));
         tokio::select! {
             ready = ready => ready.map_err(|_| DevError::NotReady { goal: stage.goal(), after: READY_TIMEOUT })?,
             (component, status) = processes.next_end() => return Err(ended_early(&component, status)),
         }
     }
     progress.done();
-    let leader = ready::leader(ports).await;
+    let leader = ready::leader(ports, pin_file).await;
     terminal::welcome(processes, ports, leader, started.elapsed());
     loop {
         let (component, status) = processes.next_end().await;

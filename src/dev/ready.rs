@@ -1,5 +1,6 @@
 //! Waits for a stage of the start, with the same requests that any client can send.
 
+use std::path::Path;
 use std::time::Duration;
 
 use kenger_sdk::{Client, NodeQuery};
@@ -13,28 +14,33 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until the components of the stage are ready, without a time limit.
-pub(super) async fn wait(stage: Stage, ports: Ports) {
-    while !is_ready(stage, ports).await {
+pub(super) async fn wait(stage: Stage, ports: Ports, pin_file: &Path) {
+    while !is_ready(stage, ports, pin_file).await {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the leader, if a member knows it.
-pub(super) async fn leader(ports: Ports) -> Option<MemberId> {
-    client((1..=MEMBERS).map(|id| ports.api(id).to_string()))?.cluster_status().await.ok()?.data.leader_id
+pub(super) async fn leader(ports: Ports, pin_file: &Path) -> Option<MemberId> {
+    client(pin_file, (1..=MEMBERS).map(|id| ports.api(id).to_string()))?
+        .cluster_status()
+        .await
+        .ok()?
+        .data
+        .leader_id
 }
 
-async fn is_ready(stage: Stage, ports: Ports) -> bool {
+async fn is_ready(stage: Stage, ports: Ports, pin_file: &Path) -> bool {
     match stage {
-        Stage::Members => members_are_ready(ports).await,
-        Stage::Services => services_are_registered(ports).await.unwrap_or(false),
+        Stage::Members => members_are_ready(ports, pin_file).await,
+        Stage::Services => services_are_registered(ports, pin_file).await.unwrap_or(false),
         Stage::Gateway => is_healthy(&format!("http://{}/", ports.gateway())).await,
     }
 }
 
-async fn members_are_ready(ports: Ports) -> bool {
+async fn members_are_ready(ports: Ports, pin_file: &Path) -> bool {
     for id in 1..=MEMBERS {
-        let Some(client) = client([ports.api(id).to_string()]) else { return false };
+        let Some(client) = client(pin_file, [ports.api(id).to_string()]) else { return false };
         if client.readyz(client.preferred()).await.is_err() {
             return false;
         }
@@ -44,20 +50,22 @@ async fn members_are_ready(ports: Ports) -> bool {
 
 /// Returns true if the registry lists every service as online, and each service reports that it has registered.
 /// The list alone is not enough: a reused directory has the nodes of the last run.
-async fn services_are_registered(ports: Ports) -> Option<bool> {
+async fn services_are_registered(ports: Ports, pin_file: &Path) -> Option<bool> {
     for index in (0..).take(SERVICES.len()) {
         if !is_healthy(&format!("http://{}/ready", ports.service(index))).await {
             return Some(false);
         }
     }
     let query = NodeQuery { ns: Some(NAMESPACE.parse().ok()?), ..NodeQuery::default() };
-    let nodes = client((1..=MEMBERS).map(|id| ports.api(id).to_string()))?.nodes(&query).await.ok()?.data;
+    let nodes =
+        client(pin_file, (1..=MEMBERS).map(|id| ports.api(id).to_string()))?.nodes(&query).await.ok()?.data;
     let online =
         |port: u16| nodes.iter().any(|node| node.port.get() == port && node.status == NodeStatus::Online);
     Some((0..).take(SERVICES.len()).all(|index| online(ports.service(index).port())))
 }
 
-fn client(endpoints: impl IntoIterator<Item = String>) -> Option<Client> {
+/// Returns `None` until the pin file exists.
+fn client(pin_file: &Path, endpoints: impl IntoIterator<Item = String>) -> Option<Client> {
     let builder = Client::builder().endpoints(endpoints).token(TOKEN).attempt_timeout(ATTEMPT_TIMEOUT);
-    builder.timeout(ATTEMPT_TIMEOUT).build().ok()
+    builder.pin_file(pin_file).timeout(ATTEMPT_TIMEOUT).build().ok()
 }

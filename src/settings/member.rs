@@ -1,6 +1,7 @@
 //! Settings of `kenger serve`.
 
 mod address;
+mod certificate;
 mod secret;
 mod tokens;
 mod webhook;
@@ -149,6 +150,7 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
         "HOST:PORT",
         address::listen,
     );
+    let certificate = certificate::read(r);
     let default = ApiConfig::default();
     let auto_create_namespace = r
         .setting("auto_create_namespace")
@@ -185,7 +187,14 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
         r.wrong("token", "give at least one token; only --insecure-no-auth needs none");
     }
     let registration = registration(r);
-    let api = ApiConfig { tokens, auto_create_namespace, metrics_without_token, registration, ..default };
+    let api = ApiConfig {
+        tokens,
+        auto_create_namespace,
+        metrics_without_token,
+        registration,
+        certificate,
+        ..default
+    };
     (listen_api, api, is_open)
 }
 

@@ -16,6 +16,7 @@ mod scenarios;
 mod settings;
 mod signals;
 mod silent_address;
+mod tls;
 mod webhook;
 
 mod support;

@@ -15,6 +15,7 @@ use crate::error::HttpError;
 use crate::figures::LatestFigures;
 use crate::metrics::{Metrics, WebhookMetrics};
 use crate::registration::RegistrationLimits;
+use crate::tls::{CertificateFiles, Tls};
 use crate::token::Token;
 use crate::wire::response;
 
@@ -32,6 +33,8 @@ pub struct ApiConfig {
     /// Serves `/metrics` to clients without a token.
     pub metrics_without_token: bool,
     pub registration: RegistrationLimits,
+    /// The certificate for clients without a pin.
+    pub certificate: Option<CertificateFiles>,
 }
 
 impl Default for ApiConfig {
@@ -43,6 +46,7 @@ impl Default for ApiConfig {
             auto_create_namespace: true,
             metrics_without_token: false,
             registration: RegistrationLimits::default(),
+            certificate: None,
         }
     }
 }
@@ -56,6 +60,7 @@ struct Shared {
     config: Sender<Arc<ApiConfig>>,
     limits: RequestLimits,
     metrics: Metrics,
+    tls: Arc<Tls>,
     stopping: CancellationToken,
     tokens: Mutex<AcceptedTokens>,
     latest_figures: LatestFigures,
@@ -73,13 +78,14 @@ impl Api {
     /// streams end.
     pub fn new(member: Member, config: ApiConfig, stopping: CancellationToken) -> Self {
         let limits = RequestLimits::new(config.connections_max);
-        let metrics = Metrics::new(member.clone(), limits.watch_streams());
+        let tls = Tls::new(&member);
+        let metrics = Metrics::new(member.clone(), limits.watch_streams(), &tls.metrics);
         let config = Arc::new(config);
         let tokens = api_tokens::accepted(&config.tokens, None);
         let tokens = Mutex::new(AcceptedTokens { config: Arc::clone(&config), entry: None, tokens });
         let config = Sender::new(config);
         let latest_figures = LatestFigures::default();
-        Self(Arc::new(Shared { member, config, limits, metrics, stopping, tokens, latest_figures }))
+        Self(Arc::new(Shared { member, config, limits, metrics, tls, stopping, tokens, latest_figures }))
     }
 
     /// Replaces the settings. Event streams end if their token is not among the new ones.
@@ -117,6 +123,15 @@ impl Api {
             *known = AcceptedTokens { config, entry: entry.cloned(), tokens };
         }
         Arc::clone(&known.tokens)
+    }
+
+    pub(crate) fn tls(&self) -> &Tls {
+        &self.0.tls
+    }
+
+    /// Notifies after each [`reconfigure`](Self::reconfigure).
+    pub(crate) fn reconfigurations(&self) -> Receiver<Arc<ApiConfig>> {
+        self.0.config.subscribe()
     }
 
     pub(crate) fn limits(&self) -> &RequestLimits {

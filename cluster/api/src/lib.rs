@@ -4,7 +4,7 @@
 //! limits). `endpoint` then parses it, calls one of the `operations` and renders the result. Operations authorize,
 //! validate and call the [`Member`](kenger_cluster::Member), whatever the protocol. Only `error` chooses HTTP statuses.
 //!
-//! Modules import each other in one direction: `token`, `fold`, `figures` ← `error` ← `access`, `wire` ← `registration`,
+//! Modules import each other in one direction: `token`, `fold`, `figures`, `tls` ← `error` ← `access`, `wire` ← `registration`,
 //! `metrics` ← `api` ← `admission`, `operations` ← `endpoint` ← `handlers`, `page` ← `routes` ← `server`.
 
 mod access;
@@ -21,6 +21,7 @@ mod page;
 mod registration;
 mod routes;
 mod server;
+mod tls;
 pub mod token;
 mod wire;
 
@@ -29,3 +30,4 @@ pub use metrics::WebhookMetrics;
 pub use registration::{HostPattern, RegistrationLimits};
 pub use routes::endpoints;
 pub use server::{Listener, serve};
+pub use tls::CertificateFiles;

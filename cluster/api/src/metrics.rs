@@ -20,6 +20,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::access::Quota;
+use crate::tls::TlsMetrics;
 
 /// Label of all paths that do not exist.
 const UNMATCHED: &str = "unmatched";
@@ -89,7 +90,7 @@ fn latency_buckets() -> Histogram {
 }
 
 impl Metrics {
-    pub(crate) fn new(member: Member, watch_streams: Arc<Quota>) -> Self {
+    pub(crate) fn new(member: Member, watch_streams: Arc<Quota>, tls: &TlsMetrics) -> Self {
         let mut registry = Registry::with_prefix("kenger");
         let requests = Family::default();
         let durations = Family::new_with_constructor(latency_buckets as fn() -> Histogram);
@@ -108,6 +109,7 @@ impl Metrics {
             Info::new(vec![("version".to_owned(), env!("CARGO_PKG_VERSION").to_owned())]),
         );
         registry.register_collector(Box::new(MemberCollector { member, watch_streams }));
+        tls.register(&mut registry);
         let unmatched = route_metrics(UNMATCHED, &requests, &durations);
         let webhook = WebhookMetrics::register(&mut registry);
         Self { registry, requests, durations, connections, unmatched, webhook }

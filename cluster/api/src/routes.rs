@@ -16,9 +16,9 @@ use crate::api::Api;
 use crate::endpoint::openapi::Document;
 use crate::endpoint::{Endpoint, Ignored, get, post, undocumented};
 use crate::error::HttpError;
-use crate::handlers::{backup, email, heartbeat, probe, sync, watch};
+use crate::handlers::{backup, ca, email, heartbeat, probe, sync, watch};
 use crate::operations::{
-    self, Authorized, audit, cluster, config, gateway, namespace, node, resource, role, rollout, split,
+    self, Authorized, audit, cluster, config, gateway, namespace, node, resource, role, rollout, split, tls,
 };
 use crate::page;
 use crate::token::Role;
@@ -65,6 +65,12 @@ fn table() -> Vec<Endpoint> {
         post(path::MEMBER_REPLACE, Write, cluster::replace_member, "Replace a member that lost its data"),
         get(path::RESOURCE_LIST, Read, resource::list, "List resources"),
         post(path::RESOURCE_BATCH, Write, resource::batch, "Put and delete resources atomically"),
+        get(path::TLS_CA, Probe, ca::download, "Download the CA certificates"),
+        get(path::TLS_STATUS, Read, tls::status, "Get the pins, the TLS mode and plaintext clients"),
+        post(path::TLS_REQUIRE, Write, tls::require, "Reject plaintext clients"),
+        post(path::TLS_ALLOW_PLAINTEXT, Write, tls::allow_plaintext, "Accept plaintext clients"),
+        post(path::TLS_ROTATE, Write, tls::rotate, "Add a second CA"),
+        post(path::TLS_RETIRE, Write, tls::retire, "Remove the older CA"),
         get(path::CONFIG_LIST, Read, config::list, "List configuration entries"),
         get(path::CONFIG_SEARCH, Read, config::list, "Search configuration entries by key"),
         post(path::CONFIG_ADD, Write, config::add, "Add a configuration entry"),

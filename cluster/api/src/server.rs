@@ -1,5 +1,8 @@
 //! Accepts connections up to a limit, serves them with time limits, and closes them when the member stops.
 //!
+//! One port serves TLS and plaintext. A handshake counts as an idle connection of an unknown client, so it is among the
+//! first to be closed at the limit.
+//!
 //! hyper itself answers requests that are not valid HTTP: with 400, with 414 (a target of more than 64 KiB) or
 //! with 431 (a head that is too long, or has more than 100 headers). These responses have no body, so no
 //! envelope either, and hyper has no hook to add one. The Rust SDK reports them as `Error::Unexpected`.
@@ -18,9 +21,11 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use kenger_cluster::connections::{ConnectionLimit, Place};
+use kenger_cluster::env::{BoxStream, Stream};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
 use tokio_util::io::InspectWriter;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -28,6 +33,7 @@ use tower::ServiceExt;
 
 use crate::access::Client;
 use crate::api::Api;
+use crate::tls::Security;
 use crate::{page, routes};
 
 /// A connection is closed if no complete request head arrives within this time, also if it is idle. Longer than
@@ -43,6 +49,10 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// Pause after an accept that failed because the system has no resources.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// After `tls require`, plaintext requests in progress have this long to finish. Streams are cut off then.
+const PLAINTEXT_DRAIN_MAX: Duration = Duration::from_secs(1);
+/// The operator's certificate is reread this often, which also works for replaced files and symbolic links.
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A source of connections: TCP, or the network of a simulation.
 pub trait Listener: Send {
@@ -83,15 +93,24 @@ pub async fn serve(mut listener: impl Listener, api: Api) {
     let limit = ConnectionLimit::new("the API", api.config().connections_max);
     let is_local = listener.is_local();
     let _collecting = AbortOnDropHandle::new(tokio::spawn(page::collect(api.clone())));
+    api.tls().load_certificate(api.config().certificate.clone()).await;
+    let _following = AbortOnDropHandle::new(tokio::spawn(follow_tls_settings(api.clone())));
+
     let connections = TaskTracker::new();
     let aborting = CancellationToken::new();
     while let Some(accepted) = stopping.run_until_cancelled(accept(&mut listener, &limit)).await {
         let (stream, address, place) = accepted;
         let open = place.open();
-        let client = Client { address, is_local, activity: Arc::clone(&open.activity) };
-        let connection = connection(stream, client, router.clone(), api.clone());
-        let (api, aborting) = (api.clone(), aborting.clone());
+        let router = router.clone();
+        let api = api.clone();
+        let aborting = aborting.clone();
         connections.spawn(async move {
+            let connection = async {
+                let Some((stream, security)) = handshake(stream, &api).await else { return };
+                let activity = Arc::clone(&open.activity);
+                let client = Client { address, is_local, activity, security: Arc::new(security) };
+                connection(stream, client, router, api.clone()).await;
+            };
             api.metrics().connections().inc();
             tokio::select! {
                 () = connection => {}
@@ -103,11 +122,27 @@ pub async fn serve(mut listener: impl Listener, api: Api) {
     }
     drop(listener);
     connections.close();
-    if tokio::time::timeout(DRAIN_MAX, connections.wait()).await.is_err() {
+    if timeout(DRAIN_MAX, connections.wait()).await.is_err() {
         tracing::warn!(connections = connections.len(), "closing connections with unfinished requests");
         aborting.cancel();
         connections.wait().await;
     }
+}
+
+async fn follow_tls_settings(api: Api) {
+    let reload_certificate = async {
+        let mut settings = api.reconfigurations();
+        loop {
+            let files = settings.borrow_and_update().certificate.clone();
+            let has_files = files.is_some();
+            api.tls().load_certificate(files).await;
+            tokio::select! {
+                _ = settings.changed() => {}
+                () = sleep(CERTIFICATE_POLL_INTERVAL), if has_files => {}
+            }
+        }
+    };
+    tokio::join!(reload_certificate, api.tls().follow_mode(api.member()));
 }
 
 async fn accept<L: Listener>(listener: &mut L, limit: &ConnectionLimit) -> (L::Stream, SocketAddr, Place) {
@@ -118,7 +153,7 @@ async fn accept<L: Listener>(listener: &mut L, limit: &ConnectionLimit) -> (L::S
             Err(e) if is_of_connection(&e) => {}
             Err(e) => {
                 tracing::error!(target: kenger_types::log::THROTTLED, "cannot accept a connection: {e}; trying again");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_PAUSE).await;
             }
         }
     }
@@ -143,13 +178,21 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-async fn connection(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    client: Client,
-    router: Router,
-    api: Api,
-) {
+/// Returns `None` if the client stays silent, its TLS handshake fails, or the member stops.
+async fn handshake(stream: impl Stream + 'static, api: &Api) -> Option<(BoxStream, Security)> {
+    let accepting = timeout(HEAD_READ_MAX, api.tls().accept(stream));
+    let accepted = api.stopping().run_until_cancelled(accepting).await?.ok()?;
+    accepted.inspect_err(|error| tracing::debug!(%error, "a connection ended before its first request")).ok()
+}
+
+async fn connection(stream: BoxStream, client: Client, router: Router, api: Api) {
     let stopping = api.stopping().clone();
+    let forbidden = {
+        let api = api.clone();
+        let security = Arc::clone(&client.security);
+        async move { api.tls().forbids(&security).await }
+    };
+
     // A client that still receives a long response is not idle.
     let activity = Arc::clone(&client.activity);
     let stream = InspectWriter::new(stream, move |_| activity.touch());
@@ -172,6 +215,10 @@ async fn connection(
         () = stopping.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
+        }
+        () = forbidden => {
+            connection.as_mut().graceful_shutdown();
+            timeout(PLAINTEXT_DRAIN_MAX, connection).await.unwrap_or(Ok(()))
         }
     };
     if let Err(e) = ended {

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::replica::Replica;
 use super::stats::MemberStats;
+use super::tls_report::TlsReporter;
 use crate::config::MemberConfig;
 use crate::error::MembershipError;
 use crate::fatal::FirstFatalError;
@@ -50,6 +51,7 @@ pub(super) struct Parts {
     pub(super) obstacles: Arc<Obstacles>,
     pub(super) reporter: Arc<StatusReporter>,
     pub(super) membership: Arc<Membership>,
+    pub(super) tls_reporter: TlsReporter,
     pub(super) authority_keeper: Arc<AuthorityKeeper>,
     /// Cancelled when this member may take part in Raft. See
     /// [`PositionReports`](crate::membership::PositionReports).

@@ -83,6 +83,7 @@ impl Service for PeerSession {
             Request::Gateways(question) => {
                 answer(async move { Response::Gateways(parts.gateways.answer(&question).await) })
             }
+            Request::TlsReport => answer(async move { parts.tls_reporter.respond() }),
             Request::ChangeMembers(change, actor) => {
                 answer(async move { Response::MembersChanged(parts.change_members(change, actor).await) })
             }

@@ -14,6 +14,7 @@ use super::disk_watch;
 use super::parts::Parts;
 use super::publisher::Publisher;
 use super::replica::Replica;
+use super::tls_report::TlsReporter;
 use crate::backup::Seed;
 use crate::config::MemberConfig;
 use crate::env::{Env, Listener};
@@ -110,6 +111,7 @@ pub(super) async fn start(
         hub,
         obstacles,
         reporter,
+        tls_reporter: TlsReporter::default(),
         authority_keeper: Arc::new(authority_keeper),
         introduced: CancellationToken::new(),
         port_closed: CancellationToken::new(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kenger_state::Actor;
 use kenger_tls::Authority;
+use kenger_types::api::tls::MemberTls;
 use kenger_types::trust::Pin;
 use tokio::sync::watch;
 
@@ -50,6 +51,17 @@ impl Member {
 
         let is_public = self.parts().config.has_public_secret();
         of_members.chain(is_public.then(|| PUBLIC_SECRET.to_owned())).collect()
+    }
+
+    /// Sets the source of this member's entry in [`tls_reports`](Self::tls_reports). The API calls it once.
+    pub fn provide_tls_report(&self, report: impl Fn() -> MemberTls + Send + Sync + 'static) {
+        self.parts().tls_reporter.provide(report);
+    }
+
+    /// Asks all members for the certificates and recent clients of their API.
+    pub async fn tls_reports(&self) -> Vec<MemberTls> {
+        let parts = self.parts();
+        parts.tls_reporter.collect(&parts.leader, self.id(), self.state().schema()).await
     }
 
     /// Returns the configured `host:port` of this member's API.

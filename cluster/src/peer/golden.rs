@@ -71,6 +71,7 @@ fn requests() -> Vec<Request> {
         Request::ChangeMembers(MemberChange::Promote(MemberId(3)), Actor::Unknown),
         Request::Gateways(Bytes::from_static(b"\"list\"")),
         Request::StateDiffers(StateDifference { index: 1_000, majority: Some(7 << 20) }),
+        Request::TlsReport,
     ]
 }
 
@@ -127,6 +128,7 @@ fn responses() -> Vec<Response> {
         })),
         Response::Gateways(Ok(Bytes::from_static(b"\"noted\""))),
         Response::Removed,
+        Response::TlsReport(Bytes::from_static(b"{}")),
     ]
 }
 

@@ -58,6 +58,8 @@ pub(crate) enum Request {
     Gateways(Bytes),
     /// Informs a member that its state differs from that of others.
     StateDiffers(StateDifference),
+    /// Asks for the certificates and recent clients of the member's API.
+    TlsReport,
 }
 
 /// The state of a member differs from that of others after a log entry.
@@ -88,6 +90,7 @@ impl Request {
             Request::ChangeMembers(..) => "change members",
             Request::Gateways(_) => "gateways",
             Request::StateDiffers(_) => "state differs",
+            Request::TlsReport => "tls report",
         }
     }
 
@@ -99,6 +102,7 @@ impl Request {
             | Request::ChangeMembers(..)
             | Request::Gateways(_)
             | Request::StateDiffers(_) => Schema::V2,
+            Request::TlsReport => Schema::V4,
             _ => Schema::V1,
         }
     }
@@ -121,7 +125,8 @@ impl Request {
             | Request::Position(..)
             | Request::ChangeMembers(..)
             | Request::Gateways(_)
-            | Request::StateDiffers(_) => matches!(purpose, Purpose::Client),
+            | Request::StateDiffers(_)
+            | Request::TlsReport => matches!(purpose, Purpose::Client),
             Request::Heartbeats(_) | Request::LastHeard(_) => matches!(purpose, Purpose::Lease),
         }
     }
@@ -163,6 +168,8 @@ pub(crate) enum Response {
     Gateways(Result<Bytes, ReadError>),
     /// To [`Request::Position`]: the sender was removed from the cluster.
     Removed,
+    /// To [`Request::TlsReport`], as JSON.
+    TlsReport(Bytes),
 }
 
 impl Response {
@@ -172,6 +179,7 @@ impl Response {
             Response::Noted | Response::MembersChanged(_) | Response::Gateways(_) | Response::Removed => {
                 Schema::V2
             }
+            Response::TlsReport(_) => Schema::V4,
             _ => Schema::V1,
         }
     }
@@ -194,6 +202,7 @@ impl Response {
             Response::MembersChanged(_) => "members changed",
             Response::Gateways(_) => "gateways",
             Response::Removed => "removed",
+            Response::TlsReport(_) => "tls report",
         }
     }
 }

@@ -40,7 +40,7 @@ fn nodes_and_health_have_the_original_format() {
 fn config_shows_the_connection_to_the_registry_and_no_token() {
     run(async {
         let rig = TestGateway::with(Vec::new(), |config| {
-            config.registry.credentials.token = Some("hidden-token".to_owned())
+            config.registry.credentials.token = Some("hidden-token".to_owned());
         })
         .await;
         let config = rig.admin_json("/config").await;

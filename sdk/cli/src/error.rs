@@ -138,6 +138,7 @@ impl CommandError {
 fn translated(message: String) -> String {
     [
         ("consistency=stale", "--stale"),
+        ("or use `force`", "or use --force"),
         (": `Authorization: Bearer TOKEN` or `X-API-Token: TOKEN`", ""),
         ("`GET /api/upstream/namespace/list`", "`kengerctl ns list`"),
     ]

@@ -146,9 +146,9 @@ async fn invalid_arguments_have_exit_code_64_and_send_nothing() {
         assert_eq!((ran.code, ran.out.as_str()), (64, ""), "{args:?}: {}", ran.err);
         assert!(!ran.err.is_empty());
     }
-    let ran = run("https://127.0.0.1:5000", &["node", "list"]).await;
+    let ran = run("ftp://127.0.0.1:5000", &["node", "list"]).await;
     assert_eq!(ran.code, 64);
-    assert!(ran.err.contains("TLS"), "{}", ran.err);
+    assert!(ran.err.contains("http or https"), "{}", ran.err);
     assert_eq!(member.count(), 0);
 }
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use kenger_cluster::connections::Activity;
 
+use crate::tls::Security;
+
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     pub(crate) address: SocketAddr,
@@ -13,6 +15,7 @@ pub(crate) struct Client {
     /// Records when the connection was last used. At the limit of connections, idle
     /// connections are closed, the least recently used first.
     pub(crate) activity: Arc<Activity>,
+    pub(crate) security: Arc<Security>,
 }
 
 #[cfg(test)]
@@ -25,6 +28,11 @@ pub(super) mod tests {
     pub(crate) fn client() -> Client {
         let place = ConnectionLimit::new("tests", 1).try_place().unwrap();
         let activity = Arc::clone(&place.open().activity);
-        Client { address: SocketAddr::from(([127, 0, 0, 1], 1)), is_local: true, activity }
+        Client {
+            address: SocketAddr::from(([127, 0, 0, 1], 1)),
+            is_local: true,
+            activity,
+            security: Arc::default(),
+        }
     }
 }

@@ -1,8 +1,9 @@
-//! Checks every request before its handler runs: host, token, body, and the limit of its kind. Also limits the
+//! Checks every request before its handler runs: host, token, TLS, body, and the limit of its kind. Also limits the
 //! time of the handler, and counts the response.
 
 mod body;
 mod host;
+mod plaintext;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -89,11 +90,16 @@ async fn handle(
         Access::Config => Some(Role::Read),
         Access::Metrics => (!config.metrics_without_token).then_some(Role::Read),
     };
-    let caller = match needed {
-        Some(role) => authenticate(admission, &tokens, client, request.headers(), role)?,
-        None => Caller::default(),
-    };
-    let caller = caller.with_origin(Origin::new(client.address, path, request.headers())?);
+
+    let caller =
+        needed.map(|role| authenticate(admission, &tokens, client, request.headers(), role)).transpose();
+    let is_open_probe = needed.is_none() && *kind == RequestKind::Probe;
+    if !is_open_probe {
+        plaintext::check(api, client, request.headers(), caller.as_ref().ok().and_then(Option::as_ref))?;
+    }
+
+    let caller =
+        caller?.unwrap_or_default().with_origin(Origin::new(client.address, path, request.headers())?);
     if *access == Access::Config {
         caller.check_config()?;
     }

@@ -18,6 +18,7 @@ pub(crate) mod role;
 pub(crate) mod rollout;
 pub(crate) mod split;
 pub(crate) mod sync;
+pub(crate) mod tls;
 
 use std::sync::Arc;
 

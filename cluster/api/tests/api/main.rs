@@ -22,4 +22,5 @@ mod split;
 mod stop;
 mod support;
 mod sync;
+mod tls;
 mod watch;

@@ -1,7 +1,7 @@
 //! Starts members in this process, with their API on a free port, and sends requests to them.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use kenger_types::MemberId;
 use reqwest::{Method, RequestBuilder};
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +23,27 @@ pub(crate) const SOON: Duration = Duration::from_secs(20);
 
 /// The token with the role `admin`.
 pub(crate) const ADMIN: &str = "admin-token";
+
+/// Members see connections from this loopback address as coming from 192.0.2.7.
+pub(crate) const REMOTE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 7));
+
+struct WithRemoteClient(TcpListener);
+
+impl kenger_api::Listener for WithRemoteClient {
+    type Stream = TcpStream;
+
+    async fn accept(&mut self) -> std::io::Result<(TcpStream, SocketAddr)> {
+        let (stream, mut address) = kenger_api::Listener::accept(&mut self.0).await?;
+        if address.ip() == REMOTE {
+            address.set_ip([192, 0, 2, 7].into());
+        }
+        Ok((stream, address))
+    }
+
+    fn is_local(&self) -> bool {
+        self.0.is_local()
+    }
+}
 
 /// Returns a token whose text is its name.
 pub(crate) fn token(text: &str, role: Role, namespaces: &[&str]) -> Arc<Token> {
@@ -41,6 +62,7 @@ pub(crate) struct Options {
     pub(crate) metrics_without_token: bool,
     pub(crate) lease: LeaseTimes,
     pub(crate) feed_ring_revisions: usize,
+    pub(crate) connections_max: usize,
 }
 
 impl Default for Options {
@@ -51,6 +73,7 @@ impl Default for Options {
             metrics_without_token: false,
             lease: LeaseTimes::default(),
             feed_ring_revisions: 1_000,
+            connections_max: ApiConfig::default().connections_max,
         }
     }
 }
@@ -118,6 +141,7 @@ async fn launch(members: usize, started: usize, options: Options) -> Vec<Server>
             tokens: options.tokens.clone(),
             auto_create_namespace: options.auto_create_namespace,
             metrics_without_token: options.metrics_without_token,
+            connections_max: options.connections_max,
             ..ApiConfig::default()
         };
         Server::start(config, api_config, peer, api, data_dir)
@@ -194,7 +218,10 @@ impl Server {
         let (address, peer_address) = (listener.local_addr().unwrap(), peer.local_addr().unwrap());
         let member = Member::start(config, Env::system(), Box::new(peer)).await.unwrap();
         let stop = CancellationToken::new();
-        let serving = tokio::spawn(kenger_api::serve(listener, Api::new(member.clone(), api, stop.clone())));
+        let serving = tokio::spawn(kenger_api::serve(
+            WithRemoteClient(listener),
+            Api::new(member.clone(), api, stop.clone()),
+        ));
         let client = reqwest::Client::builder()
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()

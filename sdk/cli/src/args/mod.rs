@@ -12,14 +12,15 @@ mod policy;
 mod resource;
 mod rollout;
 mod split;
+mod tls;
 mod values;
 
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser, Subcommand};
 use clap_complete::Shell;
-use kenger_types::audit::Reason;
 use kenger_sdk::{Client, Credentials};
+use kenger_types::audit::Reason;
 use kenger_types::{NamespaceName, Revision, parse};
 
 use crate::error::{CommandError, EXIT_CODES};
@@ -38,6 +39,7 @@ pub(crate) use policy::{FieldChange, PolicyCommand, PolicySetArgs};
 pub(crate) use resource::{ApplyArgs, ExportArgs};
 pub(crate) use rollout::{RolloutCommand, RolloutPromoteArgs, RolloutStartArgs, ServiceTarget};
 pub(crate) use split::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
+pub(crate) use tls::TlsCommand;
 use values::List;
 pub(crate) use values::{Address, OrDefault, Stale, WaitOption};
 
@@ -131,6 +133,9 @@ pub(crate) enum Command {
     /// Show and change the members
     #[command(subcommand)]
     Member(MemberCommand),
+    /// Require TLS of clients, and rotate the cluster's CA
+    #[command(subcommand, arg_required_else_help = true)]
+    Tls(TlsCommand),
     /// Manage namespaces, which are pools of nodes
     #[command(subcommand, visible_alias = "namespace", arg_required_else_help = true)]
     Ns(NsCommand),

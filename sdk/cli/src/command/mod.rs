@@ -12,6 +12,7 @@ mod policy;
 mod resource;
 mod rollout;
 mod split;
+mod tls;
 mod top;
 mod watch;
 
@@ -42,6 +43,7 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         }
         Command::Cluster(command) => cluster::run(&client?, command, output).await,
         Command::Member(command) => member::run(&client?, command, output).await,
+        Command::Tls(command) => tls::run(&client?, command, output).await,
         Command::Ns(command) => namespace::run(&client?, command, output).await,
         Command::Node(command) => node::run(&client?, command, output).await,
         Command::Rollout(command) => rollout::run(&client?, command, output).await,

@@ -15,6 +15,7 @@ mod probe;
 mod resources;
 mod rollouts;
 mod sync;
+mod tls;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -16,6 +16,7 @@ mod rollout;
 pub(crate) mod rollout_request;
 mod split;
 mod sync;
+pub mod tls;
 
 pub use config::{ConfigAdd, ConfigDelete, ConfigPage, ConfigUpdate};
 pub use heartbeat::{HeartbeatAck, HeartbeatBatch, HeartbeatBatchAck, HeartbeatBatchItem};
@@ -91,6 +92,18 @@ pub mod path {
     pub const CLUSTER_REPLACES: &str = "/api/cluster/replaces";
     /// `POST` [`TransferLeader`](crate::cluster::TransferLeader).
     pub const TRANSFER_LEADER: &str = "/api/cluster/transfer-leader";
+    /// `GET`: the certificates of the cluster's CAs as PEM. Needs no token.
+    pub const TLS_CA: &str = "/api/tls/ca";
+    /// `GET`: a [`TlsStatus`](super::tls::TlsStatus).
+    pub const TLS_STATUS: &str = "/api/tls/status";
+    /// `POST` a [`TlsChange`](super::tls::TlsChange): rejects plaintext clients.
+    pub const TLS_REQUIRE: &str = "/api/tls/require";
+    /// `POST`: accepts plaintext clients.
+    pub const TLS_ALLOW_PLAINTEXT: &str = "/api/tls/allow-plaintext";
+    /// `POST`: adds a second CA, and returns its pin.
+    pub const TLS_ROTATE: &str = "/api/tls/rotate";
+    /// `POST` a [`TlsChange`](super::tls::TlsChange): removes the older CA, and returns its pin.
+    pub const TLS_RETIRE: &str = "/api/tls/retire";
     /// `POST` [`MemberAdd`](crate::cluster::MemberAdd).
     pub const MEMBER_ADD: &str = "/api/cluster/member/add";
     /// `POST` [`MemberSelect`](crate::cluster::MemberSelect).

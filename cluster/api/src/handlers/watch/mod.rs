@@ -71,7 +71,7 @@ async fn open(
     let after = cursor(&query, &headers)?;
     let condition = condition(&query)?;
     if condition == Condition::IsLeader
-        && let Some(redirect) = redirect_to_leader(&api, &uri)?
+        && let Some(redirect) = redirect_to_leader(&api, &uri, client.security.is_tls)?
     {
         return Ok(redirect);
     }
@@ -153,7 +153,7 @@ fn resource_kinds(headers: &HeaderMap) -> Result<Vec<KindName>, HttpError> {
 }
 
 /// Returns a redirect if another member is the leader.
-fn redirect_to_leader(api: &Api, uri: &Uri) -> Result<Option<Response>, HttpError> {
+fn redirect_to_leader(api: &Api, uri: &Uri, is_tls: bool) -> Result<Option<Response>, HttpError> {
     let leadership = api.member().leadership();
     if leadership.is_leader {
         return Ok(None);
@@ -162,8 +162,10 @@ fn redirect_to_leader(api: &Api, uri: &Uri) -> Result<Option<Response>, HttpErro
         HttpError::new(ErrorCode::NoLeader, "no leader is known; try again, or ask another member")
     })?;
     let path_and_query = uri.path_and_query().map_or("/", |path_and_query| path_and_query.as_str());
-    let location = HeaderValue::try_from(format!("http://{}{path_and_query}", leader.api)).map_err(|e| {
-        HttpError::new(ErrorCode::Internal, format!("the leader's address {:?}: {e}", leader.api))
-    })?;
+    let scheme = if is_tls { "https" } else { "http" };
+    let location =
+        HeaderValue::try_from(format!("{scheme}://{}{path_and_query}", leader.api)).map_err(|e| {
+            HttpError::new(ErrorCode::Internal, format!("the leader's address {:?}: {e}", leader.api))
+        })?;
     Ok(Some(error::redirect(location)))
 }

@@ -1,0 +1,65 @@
+//! Enforces `tls require`, and records the clients that depend on plaintext or on a pin.
+
+use std::net::IpAddr;
+
+use axum::http::HeaderMap;
+use axum::http::header::USER_AGENT;
+use kenger_types::ErrorCode;
+use kenger_types::api::header::PLAINTEXT_CLIENT;
+
+use crate::access::{Caller, Client};
+use crate::api::Api;
+use crate::error::HttpError;
+use crate::tls::{Channel, TlsMode};
+
+/// `caller` is `None` unless the request is authenticated. Only then is the client recorded, so that a stranger can
+/// neither fill the list nor hold up `tls require`. A rejection does not tell whether the token was valid.
+pub(super) fn check(
+    api: &Api,
+    client: &Client,
+    headers: &HeaderMap,
+    caller: Option<&Caller>,
+) -> Result<(), HttpError> {
+    let record = |channel, address| {
+        if let Some(caller) = caller {
+            client.security.presence.get_or_init(|| {
+                let user_agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
+                api.tls().clients.connect(
+                    channel,
+                    address,
+                    caller.token_hash().map(|_| caller.name()),
+                    user_agent,
+                )
+            });
+        }
+    };
+
+    let Some(sender) = plaintext_sender(client, headers) else {
+        if let Some(pin) = client.security.pin {
+            record(Channel::Pinned(pin), client.address.ip().to_canonical());
+        }
+        return Ok(());
+    };
+    record(Channel::Plaintext, sender);
+    api.tls().metrics.plaintext_requests.inc();
+
+    if TlsMode::of(&api.member().state()).required {
+        tracing::warn!(target: kenger_types::log::THROTTLED, "rejected a plaintext request of {sender}: TLS is required");
+        let message = "this cluster requires TLS: connect to a member with a pinned token, a pin (KENGER_PIN) or \
+                       https://, and replace any token that was sent in plaintext";
+        return Err(HttpError::new(ErrorCode::PermissionDenied, message));
+    }
+    // Fails if an earlier request has set it.
+    let _ = client.security.exposed.set(());
+    Ok(())
+}
+
+/// Returns the machine that has sent this request over a network in plaintext, to this member or to a gateway.
+fn plaintext_sender(client: &Client, headers: &HeaderMap) -> Option<IpAddr> {
+    let peer = client.address.ip().to_canonical();
+    if !client.security.is_tls && !peer.is_loopback() {
+        return Some(peer);
+    }
+    let relayed = headers.get(PLAINTEXT_CLIENT)?;
+    Some(relayed.to_str().ok().and_then(|text| text.parse().ok()).unwrap_or(peer))
+}

@@ -1,0 +1,96 @@
+//! Tests TLS between the programs: pins, rotation of the CA, and the settings of each client.
+
+mod operator;
+mod sdk;
+
+use std::fs;
+
+use kenger_types::trust::{self, Pin};
+use tokio::process::Command;
+
+use crate::support::{Cluster, TOKEN, eventually, free_address, kenger, text};
+
+fn pin_of(cluster: &Cluster) -> Pin {
+    trust::pin_file(cluster.data_dir(1).join("pin")).unwrap()[0]
+}
+
+#[tokio::test]
+async fn tokens_survive_a_rotation_with_the_new_pin() {
+    let cluster = Cluster::start(1).await;
+    let old = pin_of(&cluster);
+    let token = format!("--token {}", old.token(TOKEN));
+    let ca_file = format!("--ca-file {}", cluster.data_dir(1).join("ca.pem").display());
+    let expect = async |line: String, code: i32, part: &str| {
+        let (found, out, err) = cluster.ctl(&line).await;
+        assert!(found == code && format!("{out}{err}").contains(part), "{line}: {found}\n{out}{err}");
+    };
+
+    expect(format!("tls require {token}"), 0, "TLS is required").await;
+    let rotated = cluster.json(&format!("tls rotate {token}")).await;
+    let new = rotated["pin"].as_str().unwrap();
+    for trust in [token.clone(), format!("--pin {new}"), ca_file.clone()] {
+        expect(format!("tls status {trust}"), 0, &format!("old pin: {old}")).await;
+    }
+
+    expect(format!("tls retire --pin {new}"), 73, "--force").await;
+    expect(format!("tls retire --pin {new} --force"), 0, &old.to_string()).await;
+    for command in ["node list", "ns add web", "watch"] {
+        expect(format!("{command} {token}"), 77, "does not match the pin").await;
+    }
+    for trust in [format!("--pin {old},{new}"), ca_file] {
+        expect(format!("tls status {token} {trust}"), 0, new).await;
+    }
+}
+
+#[tokio::test]
+async fn a_gateway_follows_reports_and_relays_once_its_pin_file_is_right() {
+    let cluster = Cluster::start(1).await;
+    let pin_file = cluster.directory().join("gateway.pin");
+    fs::write(&pin_file, Pin::of(b"another CA").to_string()).unwrap();
+
+    let admin = free_address();
+    let mut command = Command::from(kenger());
+    command.args(["gateway", "--name=edge", "--cache-file=off", "--registry", &cluster.api_address(1)]);
+    command.args([format!("--admin={admin}"), format!("--listen={}=demo", free_address())]);
+    command.env("KENGER_TOKEN", TOKEN).env("KENGER_PIN_FILE", &pin_file);
+    let _gateway = command.kill_on_drop(true).spawn().unwrap();
+
+    let relayed = async || cluster.ctl(&format!("node list --endpoints {admin}")).await;
+    eventually("the relay names the cause", async || relayed().await.2.contains("does not match the pin"))
+        .await;
+
+    fs::write(&pin_file, pin_of(&cluster).to_string()).unwrap();
+    eventually("the gateway reports", async || cluster.ctl("gateway list").await.1.contains("edge")).await;
+    assert_eq!(relayed().await.0, 0);
+}
+
+#[test]
+fn the_shared_token_never_overrides_or_breaks_the_settings_of_a_gateway() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (settings, shared, expected) in [("token = 'own'", "shared", "line 1"), ("", "two words", "not set")]
+    {
+        fs::write(&file, settings).unwrap();
+        let mut command = kenger();
+        command.args(["gateway", "--check", "--listen=127.0.0.1:1=demo", "--config"]).arg(file.path());
+        let out = text(&command.env("KENGER_TOKEN", shared).output().unwrap().stdout);
+        assert!(out.lines().any(|line| line.starts_with("token ") && line.contains(expected)), "{out}");
+    }
+}
+
+#[test]
+fn run_hands_its_pin_to_the_program_but_not_its_token() {
+    let pin = Pin::of(b"a CA").to_string();
+    let mut command = kenger();
+    command.args(["run", "--namespace=demo", "--port=1", "--registry", &free_address().to_string()]);
+    command.args([
+        "--token=geheim",
+        "--pin",
+        &pin,
+        "--",
+        "/bin/sh",
+        "-c",
+        "echo $KENGER_PIN$KENGER_PIN_FILE$KENGER_TOKEN",
+    ]);
+    let output = command.env("KENGER_PIN_FILE", "overridden").output().unwrap();
+    assert_eq!(text(&output.stdout).trim(), pin, "{}", text(&output.stderr));
+}
