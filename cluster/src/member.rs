@@ -128,6 +128,11 @@ impl Member {
         Timestamp::from_unix_ms(self.parts().leader.env.unix_ms())
     }
 
+    /// Returns random bits for secrets. Outside simulations, they come from a cryptographic generator.
+    pub fn random_u128(&self) -> u128 {
+        self.parts().leader.env.random_u128()
+    }
+
     /// Returns this member's id.
     pub fn id(&self) -> MemberId {
         self.parts().config.id

@@ -177,6 +177,7 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
         is_open && r.source("insecure_no_auth") == Source::Flag,
     );
     let tokens = tokens::check(r, written);
+    tokens::warn_of_placeholders(r, &tokens, &listen_api);
     if is_open && !tokens.is_empty() {
         r.wrong("insecure_no_auth", "tokens are given, too, but would not be checked: remove one of both");
     }

@@ -243,6 +243,23 @@ fn the_token_file_of_a_client_does_not_add_an_admin_token() {
 }
 
 #[test]
+fn a_placeholder_token_causes_a_warning_beyond_loopback() {
+    let pinned = format!("kenger1.{}.defaultToken", "0".repeat(64));
+    for (token, listen, warns) in [
+        ("change-me", "0.0.0.0:5000", true),
+        (&pinned, "[::]:5000", true),
+        ("change-me", "127.0.0.2:5000", false),
+        ("change-me", "localhost:5000", false),
+        ("geheim-other", "0.0.0.0:5000", false),
+    ] {
+        let output =
+            check(SERVE, &["--token", token, "--listen-api", listen, "--advertise", "127.0.0.1"], &[]);
+        let has_warned = output.errors.contains("\"token-2\" is a well-known placeholder");
+        assert_eq!((output.code, has_warned), (OK, warns), "{token} on {listen}: {}", output.errors);
+    }
+}
+
+#[test]
 fn metadata_may_be_a_table() {
     let file = File::new("meta = { dn = 'cn=a,ou=b' }\n");
     check(RUN, &["--config", file.path()], &[]).shows(&format!(r"meta = dn=cn=a\,ou=b ({})", file.line(1)));

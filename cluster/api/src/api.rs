@@ -1,16 +1,14 @@
 //! The state that all handlers share.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::response::Response;
 use kenger_cluster::Member;
-use kenger_cluster::state::ConfigRecord;
-use kenger_types::config::API_TOKENS;
 use kenger_types::{ClusterId, ErrorCode};
 use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
 
-use crate::access::{Caller, RequestLimits, api_tokens};
+use crate::access::{Authenticator, RequestLimits};
 use crate::error::HttpError;
 use crate::figures::LatestFigures;
 use crate::metrics::{Metrics, WebhookMetrics};
@@ -62,15 +60,8 @@ struct Shared {
     metrics: Metrics,
     tls: Arc<Tls>,
     stopping: CancellationToken,
-    tokens: Mutex<AcceptedTokens>,
+    authenticator: Arc<Authenticator>,
     latest_figures: LatestFigures,
-}
-
-/// The accepted tokens, with the settings and the configuration entry that they were read from.
-struct AcceptedTokens {
-    config: Arc<ApiConfig>,
-    entry: Option<Arc<ConfigRecord>>,
-    tokens: Arc<[Arc<Token>]>,
 }
 
 impl Api {
@@ -80,16 +71,24 @@ impl Api {
         let limits = RequestLimits::new(config.connections_max);
         let tls = Tls::new(&member);
         let metrics = Metrics::new(member.clone(), limits.watch_streams(), &tls.metrics);
-        let config = Arc::new(config);
-        let tokens = api_tokens::accepted(&config.tokens, None);
-        let tokens = Mutex::new(AcceptedTokens { config: Arc::clone(&config), entry: None, tokens });
-        let config = Sender::new(config);
+        let authenticator = Arc::new(Authenticator::new(member.clone(), config.tokens.clone()));
+        let config = Sender::new(Arc::new(config));
         let latest_figures = LatestFigures::default();
-        Self(Arc::new(Shared { member, config, limits, metrics, tls, stopping, tokens, latest_figures }))
+        Self(Arc::new(Shared {
+            member,
+            config,
+            limits,
+            metrics,
+            tls,
+            stopping,
+            authenticator,
+            latest_figures,
+        }))
     }
 
     /// Replaces the settings. Event streams end if their token is not among the new ones.
     pub fn reconfigure(&self, config: ApiConfig) {
+        self.0.authenticator.reconfigure(config.tokens.clone());
         self.0.config.send_replace(Arc::new(config));
     }
 
@@ -106,23 +105,8 @@ impl Api {
         Arc::clone(&self.0.config.borrow())
     }
 
-    pub(crate) fn token_changes(&self) -> TokenChanges {
-        let mut settings = self.0.config.subscribe();
-        // The tokens may have changed since the caller was authenticated.
-        settings.mark_changed();
-        TokenChanges { settings, config: self.member().config_changes() }
-    }
-
-    /// Returns all tokens that this member accepts; none if every client is allowed everything.
-    pub(crate) fn tokens(&self) -> Arc<[Arc<Token>]> {
-        let (config, state) = (self.config(), self.member().state());
-        let entry = state.config_entry(API_TOKENS);
-        let mut known = self.0.tokens.lock().unwrap_or_else(PoisonError::into_inner);
-        if !Arc::ptr_eq(&known.config, &config) || known.entry.as_ref() != entry {
-            let tokens = api_tokens::accepted(&config.tokens, entry.map(|entry| &**entry));
-            *known = AcceptedTokens { config, entry: entry.cloned(), tokens };
-        }
-        Arc::clone(&known.tokens)
+    pub(crate) fn authenticator(&self) -> &Arc<Authenticator> {
+        &self.0.authenticator
     }
 
     pub(crate) fn tls(&self) -> &Tls {
@@ -171,29 +155,5 @@ impl Api {
             let reason = waits.unwrap_or_else(|| "this member belongs to no cluster yet".to_owned());
             HttpError::new(ErrorCode::NotReady, reason)
         })
-    }
-}
-
-/// Notifies when the accepted tokens may have changed.
-pub(crate) struct TokenChanges {
-    settings: Receiver<Arc<ApiConfig>>,
-    config: Receiver<()>,
-}
-
-impl TokenChanges {
-    /// Waits until the caller's token is not accepted any more. Cancel-safe.
-    pub(crate) async fn removed(&mut self, api: &Api, caller: &Caller) {
-        loop {
-            let changed = tokio::select! {
-                changed = self.settings.changed() => changed,
-                changed = self.config.changed() => changed,
-            };
-            match changed {
-                Ok(()) if caller.is_among(&api.tokens()) => {}
-                Ok(()) => return,
-                // The member has ended. The stream ends, too.
-                Err(_) => std::future::pending().await,
-            }
-        }
     }
 }

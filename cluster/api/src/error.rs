@@ -25,7 +25,7 @@ enum ExtraHeader {
     None,
     /// `WWW-Authenticate`
     Challenge {
-        unknown_token: bool,
+        invalid_token: bool,
     },
     /// `Connection: close`
     Close,
@@ -35,10 +35,10 @@ impl ExtraHeader {
     fn header(self) -> Option<(HeaderName, HeaderValue)> {
         match self {
             ExtraHeader::None => None,
-            ExtraHeader::Challenge { unknown_token: false } => {
+            ExtraHeader::Challenge { invalid_token: false } => {
                 Some((WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"kenger\"")))
             }
-            ExtraHeader::Challenge { unknown_token: true } => Some((
+            ExtraHeader::Challenge { invalid_token: true } => Some((
                 WWW_AUTHENTICATE,
                 HeaderValue::from_static("Bearer realm=\"kenger\", error=\"invalid_token\""),
             )),
@@ -63,12 +63,17 @@ impl HttpError {
     }
 
     pub(crate) fn unknown_token() -> Self {
-        Self::unauthenticated("this cluster does not know the token", true)
+        Self::invalid_token("this cluster does not know the token")
     }
 
-    fn unauthenticated(message: &str, unknown_token: bool) -> Self {
+    /// Reports a token or session that is unknown, expired or revoked (RFC 6750, section 3.1).
+    pub(crate) fn invalid_token(message: &str) -> Self {
+        Self::unauthenticated(message, true)
+    }
+
+    fn unauthenticated(message: &str, invalid_token: bool) -> Self {
         let error = ApiError::new(ErrorCode::Unauthenticated, message);
-        Self { error, extra: ExtraHeader::Challenge { unknown_token } }
+        Self { error, extra: ExtraHeader::Challenge { invalid_token } }
     }
 
     /// Reports a defect of this member, and logs the value that no correct member returns.
@@ -82,8 +87,8 @@ impl HttpError {
         Self::new(ErrorCode::Internal, "internal error; the log of this member has the details")
     }
 
-    pub(crate) fn is_unknown_token(&self) -> bool {
-        self.extra == ExtraHeader::Challenge { unknown_token: true }
+    pub(crate) fn is_invalid_token(&self) -> bool {
+        self.extra == ExtraHeader::Challenge { invalid_token: true }
     }
 
     /// Closes the connection after the response, because the rest of the body was not read.
@@ -97,7 +102,6 @@ impl HttpError {
         self.error.error
     }
 
-    #[cfg(test)]
     pub(crate) fn error(&self) -> &ApiError {
         &self.error
     }

@@ -19,6 +19,7 @@ use crate::error::HttpError;
 use crate::handlers::{backup, ca, email, heartbeat, probe, sync, watch};
 use crate::operations::{
     self, Authorized, audit, cluster, config, gateway, namespace, node, resource, role, rollout, split, tls,
+    token,
 };
 use crate::page;
 use crate::token::Role;
@@ -77,6 +78,9 @@ fn table() -> Vec<Endpoint> {
         post(path::CONFIG_UPDATE, Write, config::update, "Change a configuration entry"),
         post(path::CONFIG_DELETE, Write, config::delete, "Delete a configuration entry"),
         get(path::CONFIG_WATCH, Read, watch::watch_config, "Follow configuration changes"),
+        get(path::TOKEN_LIST, Read, token::list, "List tokens"),
+        post(path::TOKEN_CREATE, Write, token::create, "Create a token"),
+        post(path::TOKEN_REVOKE, Write, token::revoke, "Revoke a token"),
         get(path::AUDIT_LIST, Read, audit::list, "List the audit log"),
         post(path::AUDIT_UNDO, Write, audit::undo, "Undo a change"),
         post(path::EMAIL_SEND, Write, email::send, "Not supported: always responds with 501"),
@@ -89,7 +93,7 @@ fn table() -> Vec<Endpoint> {
         undocumented(Method::GET, "/ui/", VIEWER, Read, page::show),
         undocumented(Method::GET, "/ui/ns/{name}", VIEWER, Read, page::show),
         undocumented(Method::GET, "/ui/action", VIEWER, Read, page::action),
-        undocumented(Method::POST, "/ui/login", VIEWER, Write, page::login),
+        undocumented(Method::POST, "/ui/login", VIEWER, Read, page::login),
         undocumented(Method::POST, "/ui/logout", Access::Open, Read, page::logout),
         undocumented(Method::GET, "/ui/page.js", Access::Open, Read, page::script),
         undocumented(Method::GET, "/ui/page.css", Access::Open, Read, page::style),

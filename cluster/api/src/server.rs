@@ -93,6 +93,9 @@ pub async fn serve(mut listener: impl Listener, api: Api) {
     let limit = ConnectionLimit::new("the API", api.config().connections_max);
     let is_local = listener.is_local();
     let _collecting = AbortOnDropHandle::new(tokio::spawn(page::collect(api.clone())));
+    let authenticator = Arc::clone(api.authenticator());
+    let _replicating =
+        AbortOnDropHandle::new(tokio::spawn(async move { authenticator.sessions().replicate().await }));
     api.tls().load_certificate(api.config().certificate.clone()).await;
     let _following = AbortOnDropHandle::new(tokio::spawn(follow_tls_settings(api.clone())));
 

@@ -1,66 +1,48 @@
-//! Tokens of the API, with their roles. A token is stored as its SHA-256, so that logs and core dumps do not
-//! reveal it.
+//! The tokens in a member's settings. Only their SHA-256 is kept, so that logs and core dumps do not reveal them.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+pub use kenger_types::token::Role;
+use kenger_types::trust::token_secret;
 use kenger_types::{NamespaceName, parse};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
 
-/// Each request is compared with all tokens.
+/// Maximum number of tokens from each source: settings, `api_tokens`, and issued tokens.
 pub const TOKENS_MAX: usize = 1_000;
 
-/// The rights of a token. `admin` includes all others, and all others include `read`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    /// Read nodes, namespaces, the feed, status and metrics.
-    Read,
-    /// Register, deregister and send heartbeats.
-    Register,
-    /// Report as a gateway. Services do not need it, and a report can make a release continue.
-    Gateway,
-    Admin,
-}
-
-impl Role {
-    /// Returns true if a token with this role may do what needs the role `other`.
-    pub fn includes(self, other: Role) -> bool {
-        self == other || self == Role::Admin || other == Role::Read
-    }
-
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Role::Read => "read",
-            Role::Register => "register",
-            Role::Gateway => "gateway",
-            Role::Admin => "admin",
-        }
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
-
-impl FromStr for Role {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let roles = [Role::Read, Role::Register, Role::Gateway, Role::Admin];
-        Ok(parse::keyword(text, &roles.map(|role| (role.as_str(), role)))?)
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct TokenHash([u8; 32]);
 
 impl TokenHash {
     pub fn of(token: &[u8]) -> Self {
         Self(Sha256::digest(token).into())
+    }
+
+    /// Hashes a token without its pin, which current clients do not send.
+    pub fn of_secret(token: &str) -> Self {
+        Self::of(token_secret(token).as_bytes())
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl TryFrom<String> for TokenHash {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<TokenHash> for String {
+    fn from(hash: TokenHash) -> String {
+        format!("{hash:x}")
     }
 }
 
@@ -124,27 +106,6 @@ impl Token {
             hash: TokenHash::of(of_members(peer_secret).as_bytes()),
         }
     }
-
-    pub fn allows(&self, namespace: &NamespaceName) -> bool {
-        self.namespaces.is_empty() || self.namespaces.contains(namespace)
-    }
-}
-
-/// Finds a presented token. Takes the same time for every input, so that its duration reveals nothing about the
-/// tokens.
-pub(crate) fn find<'a, T: AsRef<Token>>(tokens: &'a [T], presented: &[u8]) -> Option<&'a T> {
-    let presented = TokenHash::of(presented);
-    let mut found = Choice::from(0);
-    let mut index = 0;
-    for (i, token) in (0u64..).zip(tokens) {
-        let same = token.as_ref().hash.0.ct_eq(&presented.0);
-        index.conditional_assign(&i, same);
-        found |= same;
-    }
-    if !bool::from(found) {
-        return None;
-    }
-    tokens.get(usize::try_from(index).ok()?)
 }
 
 #[cfg(test)]
@@ -160,18 +121,6 @@ mod tests {
             allows_config: false,
             hash: TokenHash::of(text.as_bytes()),
         })
-    }
-
-    #[test]
-    fn only_the_exact_text_finds_a_token() {
-        let tokens = [token("first", "aaaa"), token("middle", "bbbb"), token("last", "cccc")];
-        for (name, text) in [("first", "aaaa"), ("middle", "bbbb"), ("last", "cccc")] {
-            assert_eq!(find(&tokens, text.as_bytes()).unwrap().name, name);
-        }
-        for text in ["", "aaa", "aaaaa", "AAAA", "bbbb ", "\0"] {
-            assert!(find(&tokens, text.as_bytes()).is_none(), "{text:?}");
-        }
-        assert!(find::<Arc<Token>>(&[], b"aaaa").is_none());
     }
 
     #[test]

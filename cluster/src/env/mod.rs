@@ -73,8 +73,9 @@ impl Env {
         self.uses_tls
     }
 
-    #[cfg(test)]
-    pub(crate) fn with_wall_clock(self, wall_clock: Arc<dyn WallClock>) -> Self {
+    /// Replaces the wall clock.
+    #[must_use]
+    pub fn with_wall_clock(self, wall_clock: Arc<dyn WallClock>) -> Self {
         Self { wall_clock, ..self }
     }
 

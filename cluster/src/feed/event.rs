@@ -70,7 +70,7 @@ impl FeedEvent {
     /// so they need every event.
     pub fn is_wanted(&self, filter: &FeedFilter) -> bool {
         filter.is_all()
-            || (self.config.is_some() && filter.is_config())
+            || self.config.as_ref().is_some_and(|effect| filter.wants_key(&effect.record().key))
             || self.changes.iter().any(|change| filter.wants(change.namespace()))
             || self.resources.iter().any(|effect| filter.wants_resource(effect.record()))
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use kenger_state::{ResourceRecord, State};
 use kenger_types::resource::KindName;
-use kenger_types::{FeedDigest, NamespaceName};
+use kenger_types::token::KeyPrefix;
+use kenger_types::{ConfigKey, FeedDigest, NamespaceName};
 
 /// A set of namespaces, or the configuration. The empty set selects all namespaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -12,6 +13,8 @@ pub struct FeedFilter {
     namespaces: BTreeSet<NamespaceName>,
     kinds: BTreeSet<KindName>,
     is_config: bool,
+    /// `None` selects the whole configuration.
+    key_prefixes: Option<BTreeSet<KeyPrefix>>,
     needs_folded_splits: bool,
 }
 
@@ -28,6 +31,11 @@ impl FeedFilter {
     /// Selects the configuration, and no namespace.
     pub fn config() -> Self {
         Self { is_config: true, ..Self::default() }
+    }
+
+    /// Selects the configuration keys that these prefixes cover, and no namespace.
+    pub fn config_keys(prefixes: impl IntoIterator<Item = KeyPrefix>) -> Self {
+        Self { key_prefixes: Some(prefixes.into_iter().collect()), ..Self::config() }
     }
 
     /// Selects the same for a subscriber that does not know splits. Its snapshots must express them by the weights of nodes.
@@ -62,6 +70,11 @@ impl FeedFilter {
 
     pub fn wants(&self, namespace: &NamespaceName) -> bool {
         self.is_all() || self.namespaces.contains(namespace)
+    }
+
+    pub fn wants_key(&self, key: &ConfigKey) -> bool {
+        let covers = |prefix: &KeyPrefix| prefix.covers(key.as_str());
+        self.is_config && self.key_prefixes.as_ref().is_none_or(|prefixes| prefixes.iter().any(covers))
     }
 
     pub fn wants_resource(&self, record: &ResourceRecord) -> bool {

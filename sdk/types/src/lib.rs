@@ -57,6 +57,7 @@ pub mod split;
 pub mod step_report;
 pub mod text;
 pub mod time;
+pub mod token;
 pub mod traffic;
 pub mod trust;
 mod unique_keys;

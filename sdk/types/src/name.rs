@@ -100,6 +100,12 @@ text!(
     string(1, NAME_MAX_BYTES, "^[A-Za-z0-9._-]+$")
 );
 text!(
+    /// The name of an issued token: 1 to 64 of the characters `A-Z a-z 0-9 . _ -`.
+    TokenName,
+    read_name,
+    string(1, NAME_MAX_BYTES, "^[A-Za-z0-9._-]+$")
+);
+text!(
     /// The availability zone or machine room of a node: 1 to 64 characters of `A-Z a-z 0-9 . _ -`.
     Zone,
     read_name,

@@ -15,6 +15,19 @@ const FILE: &str = "token_file";
 const SEVERAL: &str = "tokens";
 /// Longest name, in bytes.
 const NAME_MAX_BYTES: usize = 64;
+/// Tokens from this project's examples, and other first guesses.
+const PLACEHOLDERS: [&str; 10] = [
+    "change-me",
+    "change-me-change-me",
+    "changeme",
+    "defaultToken",
+    "TOKEN",
+    "SECRET",
+    "token",
+    "secret",
+    "admin",
+    "password",
+];
 
 /// A token as it was written, and the setting that has it.
 pub(super) struct Written {
@@ -151,6 +164,25 @@ pub(super) fn check(r: &mut Reader, mut written: Vec<Written>) -> Vec<Arc<Token>
     tokens
 }
 
+/// Warns about placeholders if other machines can reach the API. Release 0.3 accepted them, so they are no error.
+pub(super) fn warn_of_placeholders(r: &mut Reader, tokens: &[Arc<Token>], listen_api: &str) {
+    let is_loopback = parse::split_host_port(listen_api).is_ok_and(|(host, _)| {
+        host.as_str() == "localhost" || host.address().is_some_and(|ip| ip.to_canonical().is_loopback())
+    });
+    if is_loopback {
+        return;
+    }
+
+    let placeholders = PLACEHOLDERS.map(TokenHash::of_secret);
+    for token in tokens.iter().filter(|token| placeholders.contains(&token.hash)) {
+        r.warnings.push(format!(
+            "the token {:?} is a well-known placeholder, and the API listens on {listen_api}; replace it with the \
+             output of `openssl rand -hex 32`",
+            token.name
+        ));
+    }
+}
+
 /// Returns a token that allows everything, as each token of the original Kenger does (`docs/from-nginx.md`).
 fn from_text(text: &str, number: usize) -> Result<Token, Vec<String>> {
     let hash = hash(text).map_err(|mistake| vec![mistake])?;
@@ -159,7 +191,7 @@ fn from_text(text: &str, number: usize) -> Result<Token, Vec<String>> {
 }
 
 fn hash(text: &str) -> Result<TokenHash, String> {
-    Ok(TokenHash::of(parse::token(text)?.as_bytes()))
+    Ok(TokenHash::of_secret(parse::token(text)?))
 }
 
 fn from_table(table: toml::Table) -> Result<Token, Vec<String>> {

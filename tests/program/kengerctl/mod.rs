@@ -13,6 +13,7 @@ mod resources;
 mod rollout;
 mod skew;
 mod split;
+mod token;
 mod values;
 mod watch;
 

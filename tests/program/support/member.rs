@@ -22,7 +22,7 @@ pub(crate) struct Member {
     pub(crate) lines: mpsc::Receiver<String>,
     pub(crate) api: String,
     pub(crate) peer: String,
-    _data_dir: TempDir,
+    pub(crate) data_dir: TempDir,
 }
 
 impl Drop for Member {
@@ -71,7 +71,7 @@ impl Member {
         change(program);
         let mut child = program.stderr(Stdio::piped()).spawn().unwrap();
         let lines = lines_of(child.stderr.take().unwrap());
-        let mut running = Self { child, lines, api: String::new(), peer: String::new(), _data_dir: data_dir };
+        let mut running = Self { child, lines, api: String::new(), peer: String::new(), data_dir };
         let serving: Value = serde_json::from_str(&running.line("\"serving\"")).unwrap();
         let address = |key: &str| serving[key].as_str().unwrap().to_owned();
         (running.api, running.peer) = (address("api"), address("peer"));

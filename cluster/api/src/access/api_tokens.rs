@@ -3,15 +3,12 @@
 //! Clients write plain tokens. Members store and return only their hashes, and leave hashes in a written list as they
 //! are, so that a client can write back the list that it has read.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use kenger_cluster::state::ConfigRecord;
+use kenger_cluster::state::State;
 use kenger_types::config::{API_TOKENS, ValueType};
 use kenger_types::parse;
 use serde_json::Value;
 
-use crate::token::{Role, TOKENS_MAX, Token, TokenHash};
+use crate::token::{TOKENS_MAX, TokenHash};
 
 /// Distinguishes a hash from a token, which may have 64 hexadecimal digits, too.
 const HASH_PREFIX: &str = "sha256:";
@@ -30,7 +27,7 @@ pub(crate) fn hashed(value_type: ValueType, value: Value) -> Result<Value, Strin
     let hashed = items.iter().enumerate().map(|(i, item)| {
         let text = item.as_str().ok_or_else(|| format!("[{i}] is not a string"))?;
         let token = parse::token(text).map_err(|error| format!("[{i}]: {error}"))?;
-        Ok(parse_hash(token).unwrap_or_else(|| TokenHash::of(token.as_bytes())))
+        Ok(parse_hash(token).unwrap_or_else(|| TokenHash::of_secret(token)))
     });
     hashed.map(|hash| hash.map(|hash| format!("{HASH_PREFIX}{hash:x}"))).collect()
 }
@@ -39,17 +36,11 @@ fn parse_hash(text: &str) -> Option<TokenHash> {
     text.strip_prefix(HASH_PREFIX)?.parse().ok()
 }
 
-/// Returns the tokens of the settings (`own`) and those of the entry. Without own tokens the member accepts every
-/// client, whatever the entry contains. If a token is in both, the settings determine its role.
-pub(crate) fn accepted(own: &[Arc<Token>], entry: Option<&ConfigRecord>) -> Arc<[Arc<Token>]> {
-    let value = entry.filter(|_| !own.is_empty()).map(|record| record.value.value());
-    let hashes = value.iter().flat_map(|value| value.as_array()).flatten();
-    let hashes = hashes.filter_map(|hash| parse_hash(hash.as_str()?));
-    let shared = hashes.filter(|hash| own.iter().all(|token| token.hash != *hash)).map(|hash| {
-        let (name, namespaces) = (API_TOKENS.to_owned(), BTreeSet::new());
-        Arc::new(Token { name, role: Role::Admin, namespaces, allows_config: false, hash })
-    });
-    own.iter().cloned().chain(shared).collect()
+/// Returns the hashes that the entry has.
+pub(super) fn hashes(state: &State) -> Vec<TokenHash> {
+    let value = state.config_entry(API_TOKENS).map(|record| record.value.value());
+    let items = value.iter().filter_map(Value::as_array).flatten();
+    items.filter_map(|item| parse_hash(item.as_str()?)).collect()
 }
 
 #[cfg(test)]

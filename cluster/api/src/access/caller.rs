@@ -1,79 +1,36 @@
-//! Authenticates requests by their token.
+//! The authenticated sender of a request, and what it may do.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
-use axum::http::HeaderMap;
-use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use kenger_cluster::FeedFilter;
 use kenger_cluster::state::Actor;
-use kenger_types::api::header::API_TOKEN;
 use kenger_types::config::API_TOKENS;
+use kenger_types::token::{KeyPrefix, Rights, Role, TokenSource};
 use kenger_types::{ConfigKey, ErrorCode, NamespaceName};
 
 use super::origin::Origin;
+use super::table::KnownToken;
 use crate::error::HttpError;
-use crate::token::{self, Role, Token, TokenHash};
+use crate::token::TokenHash;
 
 /// The sender of a request. Without a token everything is allowed: either the member runs with
 /// `--insecure-no-auth`, or the path needs no token.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Caller {
-    token: Option<Arc<Token>>,
+    token: Option<Arc<KnownToken>>,
+    /// The id of the dashboard session that stands in for the token.
+    session: Option<String>,
     origin: Origin,
 }
 
 impl Caller {
-    /// Finds the token of a request and checks its role.
-    pub(crate) fn authenticate(
-        tokens: &[Arc<Token>],
-        headers: &HeaderMap,
-        needed: Role,
-    ) -> Result<Self, HttpError> {
-        if tokens.is_empty() {
-            return Ok(Self::default());
-        }
-        let presented = presented(headers).ok_or_else(HttpError::missing_token)?;
-        let token = token::find(tokens, presented).ok_or_else(HttpError::unknown_token)?;
-        let caller = Self { token: Some(token.clone()), ..Self::default() };
-        caller.check_role(needed)?;
-        Ok(caller)
-    }
-
-    pub(crate) fn check_role(&self, needed: Role) -> Result<(), HttpError> {
-        let Some(token) = self.token.as_ref().filter(|token| !token.role.includes(needed)) else {
-            return Ok(());
-        };
-        let message =
-            format!("this request needs the role {needed}; the token {:?} has {}", token.name, token.role);
-        Err(HttpError::new(ErrorCode::PermissionDenied, message))
-    }
-
-    pub(crate) fn is_cluster_admin(&self) -> bool {
-        self.is_admin() && !self.is_scoped()
-    }
-
-    pub(crate) fn may_write(&self, namespace: &NamespaceName) -> bool {
-        self.allows(namespace)
-    }
-
-    pub(crate) fn check_read(&self, namespace: &NamespaceName) -> Result<(), HttpError> {
-        self.check(namespace)
-    }
-
-    pub(crate) fn may_read_key(&self, _key: &str) -> bool {
-        self.check_config().is_ok()
-    }
-
-    pub(crate) fn check_write_key(&self, key: &ConfigKey) -> Result<(), HttpError> {
-        if key.as_str() != API_TOKENS || self.is_cluster_admin() {
-            return self.check_config();
-        }
-        let message = format!("only a token with the role admin for all namespaces may change {API_TOKENS}");
-        Err(HttpError::new(ErrorCode::PermissionDenied, message))
+    pub(super) fn new(token: Arc<KnownToken>, session: Option<String>) -> Self {
+        Self { token: Some(token), session, origin: Origin::default() }
     }
 
     pub(crate) fn with_origin(self, origin: Origin) -> Self {
@@ -85,85 +42,156 @@ impl Caller {
         self.origin.actor(self.token.as_ref().map(|token| token.name.as_str()), self.is_admin())
     }
 
-    pub(crate) fn token_hash(&self) -> Option<TokenHash> {
-        self.token.as_ref().map(|token| token.hash)
-    }
-
-    pub(crate) fn is_admin(&self) -> bool {
-        self.token.as_ref().is_none_or(|token| token.role == Role::Admin)
-    }
-
-    /// Returns true if the caller would be recognized with these tokens, too.
-    pub(crate) fn is_among(&self, tokens: &[Arc<Token>]) -> bool {
-        self.token.as_ref().map_or(tokens.is_empty(), |token| tokens.contains(token))
-    }
-
     /// Returns the token's name for logs; a dash without a token.
     pub(crate) fn name(&self) -> &str {
         self.token.as_ref().map_or("-", |token| &token.name)
     }
 
-    /// Returns true if the token is valid for some namespaces only.
+    pub(crate) fn token_hash(&self) -> Option<TokenHash> {
+        self.token.as_ref().map(|token| token.hash)
+    }
+
+    pub(super) fn token(&self) -> Option<&Arc<KnownToken>> {
+        self.token.as_ref()
+    }
+
+    pub(crate) fn session(&self) -> Option<&str> {
+        self.session.as_deref()
+    }
+
+    /// Returns true if a change of the replicated state can end the caller's token or session.
+    pub(crate) fn is_revocable(&self) -> bool {
+        self.session.is_some() || self.token().is_some_and(|token| token.source != TokenSource::Settings)
+    }
+
+    fn rights(&self) -> Option<&Rights> {
+        self.token.as_ref().map(|token| &token.rights)
+    }
+
+    fn require(&self, is_allowed: bool, otherwise: impl Display) -> Result<(), HttpError> {
+        if is_allowed {
+            return Ok(());
+        }
+        Err(HttpError::new(ErrorCode::PermissionDenied, format!("the token {:?} {otherwise}", self.name())))
+    }
+}
+
+/// Roles and namespaces.
+impl Caller {
+    pub(crate) fn check_role(&self, needed: Role) -> Result<(), HttpError> {
+        let Some(rights) = self.rights().filter(|rights| !rights.role.includes(needed)) else {
+            return Ok(());
+        };
+        let message =
+            format!("this request needs the role {needed}; the token {:?} has {}", self.name(), rights.role);
+        Err(HttpError::new(ErrorCode::PermissionDenied, message))
+    }
+
+    pub(crate) fn is_admin(&self) -> bool {
+        self.rights().is_none_or(|rights| rights.role == Role::Admin)
+    }
+
+    pub(crate) fn is_cluster_admin(&self) -> bool {
+        self.rights().is_none_or(Rights::is_cluster_admin)
+    }
+
+    /// Returns the namespaces to which the role is limited; nothing if it applies to all.
+    pub(crate) fn own_namespaces(&self) -> impl Iterator<Item = &NamespaceName> {
+        self.rights().into_iter().flat_map(|rights| &rights.namespaces)
+    }
+
+    /// Returns true if the role applies to some namespaces only.
     pub(crate) fn is_scoped(&self) -> bool {
-        self.token.as_ref().is_some_and(|token| !token.namespaces.is_empty())
+        self.own_namespaces().next().is_some()
     }
 
-    pub(crate) fn allows(&self, namespace: &NamespaceName) -> bool {
-        self.token.as_ref().is_none_or(|token| token.allows(namespace))
-    }
-
-    /// Fails unless the token is valid for this namespace.
-    pub(crate) fn check(&self, namespace: &NamespaceName) -> Result<(), HttpError> {
-        if self.allows(namespace) {
-            return Ok(());
-        }
-        Err(HttpError::new(
-            ErrorCode::PermissionDenied,
-            format!("the token {:?} is not valid for the namespace {namespace:?}", self.name()),
-        ))
-    }
-
-    /// Fails if the token is valid for some namespaces only, because the request concerns the whole cluster.
+    /// Fails if the role applies to some namespaces only, because the request concerns the whole cluster.
     pub(crate) fn check_unscoped(&self) -> Result<(), HttpError> {
-        if !self.is_scoped() {
-            return Ok(());
-        }
-        Err(HttpError::new(
-            ErrorCode::PermissionDenied,
-            format!(
-                "the token {:?} is valid for some namespaces only; this needs a token for all",
-                self.name()
-            ),
-        ))
+        self.require(!self.is_scoped(), "is valid for some namespaces only; this needs a token for all")
     }
 
-    /// Fails unless the token is valid for the configuration.
-    pub(crate) fn check_config(&self) -> Result<(), HttpError> {
-        let allows =
-            |token: &Token| token.allows_config || (token.role == Role::Admin && token.namespaces.is_empty());
-        if self.token.as_ref().is_none_or(|token| allows(token)) {
-            return Ok(());
-        }
-        Err(HttpError::new(
-            ErrorCode::PermissionDenied,
-            format!(
-                "the token {:?} is not valid for the configuration; this needs the role admin for all namespaces, or \
-                 `config = true` in the settings of the token",
-                self.name()
-            ),
-        ))
+    /// Returns true if the role applies to the namespace.
+    pub(crate) fn may_write(&self, namespace: &NamespaceName) -> bool {
+        self.rights()
+            .is_none_or(|rights| rights.namespaces.is_empty() || rights.namespaces.contains(namespace))
     }
 
-    /// Limits a read to the requested namespaces; without any, to all that the token is valid for.
+    /// Returns true if the caller may read the namespace, as its own or by a grant.
+    pub(crate) fn allows(&self, namespace: &NamespaceName) -> bool {
+        let is_granted =
+            |rights: &Rights| rights.read_all_namespaces || rights.read_namespaces.contains(namespace);
+        self.may_write(namespace) || self.rights().is_some_and(is_granted)
+    }
+
+    /// Fails unless the role applies to the namespace. Every change needs this.
+    pub(crate) fn check(&self, namespace: &NamespaceName) -> Result<(), HttpError> {
+        self.check_read(namespace)?;
+        self.require(self.may_write(namespace), format_args!("may only read the namespace {namespace:?}"))
+    }
+
+    pub(crate) fn check_read(&self, namespace: &NamespaceName) -> Result<(), HttpError> {
+        self.require(self.allows(namespace), format_args!("is not valid for the namespace {namespace:?}"))
+    }
+
+    /// Limits a read to the requested namespaces; without any, to all that the caller may read.
     pub(crate) fn filter(&self, requested: Option<BTreeSet<NamespaceName>>) -> Result<FeedFilter, HttpError> {
-        match (requested, &self.token) {
-            (Some(names), _) => {
-                names.iter().try_for_each(|name| self.check(name))?;
-                Ok(FeedFilter::namespaces(names))
-            }
-            (None, Some(token)) => Ok(FeedFilter::namespaces(token.namespaces.iter().cloned())),
-            (None, None) => Ok(FeedFilter::all()),
+        if let Some(names) = requested.filter(|names| !names.is_empty()) {
+            names.iter().try_for_each(|name| self.check_read(name))?;
+            return Ok(FeedFilter::namespaces(names));
         }
+
+        Ok(match self.rights() {
+            Some(rights) if self.is_scoped() && !rights.read_all_namespaces => {
+                FeedFilter::namespaces(&rights.namespaces | &rights.read_namespaces)
+            }
+            _ => FeedFilter::all(),
+        })
+    }
+}
+
+/// The configuration.
+impl Caller {
+    /// Returns `None` if the caller may read every key, even `api_tokens`, as `config = true` in the settings allows.
+    fn readable_prefixes(&self) -> Option<impl Iterator<Item = &KeyPrefix>> {
+        let KnownToken { rights, source, .. } = &**self.token()?;
+        let reads_all = rights.is_cluster_admin()
+            || (*source == TokenSource::Settings && rights.write_config.contains(&KeyPrefix::ALL));
+        (!reads_all).then(|| rights.read_config.union(&rights.write_config))
+    }
+
+    /// Fails unless the caller may read any part of the configuration.
+    pub(crate) fn check_config(&self) -> Result<(), HttpError> {
+        self.require(
+            self.readable_prefixes().is_none_or(|mut prefixes| prefixes.next().is_some()),
+            "is not valid for the configuration; this needs the role admin for all namespaces, a token created \
+             with --read-config or --write-config, or `config = true` in the settings of the token",
+        )
+    }
+
+    pub(crate) fn may_read_key(&self, key: &str) -> bool {
+        self.readable_prefixes().is_none_or(|mut prefixes| prefixes.any(|prefix| prefix.covers(key)))
+    }
+
+    pub(crate) fn check_write_key(&self, key: &ConfigKey) -> Result<(), HttpError> {
+        if key.as_str() == API_TOKENS {
+            return self.require(
+                self.is_cluster_admin(),
+                format_args!("may not change {API_TOKENS}; this needs the role admin for all namespaces"),
+            );
+        }
+
+        let is_granted =
+            |rights: &Rights| rights.write_config.iter().any(|prefix| prefix.covers(key.as_str()));
+        self.require(
+            self.is_cluster_admin() || self.rights().is_some_and(is_granted),
+            format_args!("may not write the configuration key {key:?}"),
+        )
+    }
+
+    /// Selects the changes of the keys that the caller may read.
+    pub(crate) fn config_filter(&self) -> FeedFilter {
+        self.readable_prefixes()
+            .map_or_else(FeedFilter::config, |prefixes| FeedFilter::config_keys(prefixes.cloned()))
     }
 }
 
@@ -175,109 +203,30 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     }
 }
 
-/// Returns the token in a request's headers. `Authorization` with another scheme than Bearer is ignored: it
-/// may be for a proxy in front of the member.
-fn presented(headers: &HeaderMap) -> Option<&[u8]> {
-    let bearer = headers.get(AUTHORIZATION).and_then(|value| {
-        let (scheme, token) = value.as_bytes().split_at_checked(7)?;
-        scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
-    });
-    let token = bearer.or_else(|| headers.get(API_TOKEN).map(|value| value.as_bytes().trim_ascii()))?;
-    (!token.is_empty()).then_some(token)
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
 
-    /// Returns a token whose text is its name.
-    fn token(name: &str, role: Role, namespaces: &[&str]) -> Arc<Token> {
-        Arc::new(Token {
-            name: name.to_owned(),
-            role,
-            namespaces: namespaces.iter().map(|ns| ns.parse().unwrap()).collect(),
-            allows_config: false,
-            hash: TokenHash::of(name.as_bytes()),
-        })
+    fn with_rights(name: &str, rights: Rights) -> Caller {
+        let hash = TokenHash::of(name.as_bytes());
+        let token =
+            KnownToken { name: name.to_owned(), source: TokenSource::Issued, rights, hash, expires_at: None };
+        Caller::new(token.into(), None)
     }
 
     pub(crate) fn caller(name: &str) -> Caller {
-        Caller { token: Some(token(name, Role::Register, &[])), ..Caller::default() }
-    }
-
-    fn tokens() -> Vec<Arc<Token>> {
-        vec![
-            token("r", Role::Read, &[]),
-            token("w", Role::Register, &["shop"]),
-            token("g", Role::Gateway, &[]),
-            token("a", Role::Admin, &[]),
-        ]
-    }
-
-    fn authenticate(name: &'static str, value: &str, needed: Role) -> Result<Caller, ErrorCode> {
-        let mut headers = HeaderMap::new();
-        headers.insert(name, value.parse().unwrap());
-        Caller::authenticate(&tokens(), &headers, needed).map_err(|error| error.code())
+        with_rights(name, Rights::new(Role::Register))
     }
 
     #[test]
-    fn a_token_is_read_from_either_header() {
-        assert_eq!(authenticate("authorization", "Bearer a", Role::Admin).unwrap().name(), "a");
-        assert_eq!(authenticate("authorization", "bEARER  a ", Role::Admin).unwrap().name(), "a");
-        assert_eq!(authenticate("x-api-token", "a", Role::Admin).unwrap().name(), "a");
-        for (name, value) in [
-            ("authorization", "a"),
-            ("authorization", "Bearer"),
-            ("authorization", "Bearer "),
-            ("authorization", "Basic a"),
-            ("authorization", "Bearer b"),
-            ("x-api-token", ""),
-            ("x-api-token", "Bearer a"),
-        ] {
-            assert_eq!(
-                authenticate(name, value, Role::Read).unwrap_err(),
-                ErrorCode::Unauthenticated,
-                "{name}: {value}"
-            );
-        }
-        let nothing = Caller::authenticate(&tokens(), &HeaderMap::new(), Role::Read);
-        assert_eq!(nothing.unwrap_err().code(), ErrorCode::Unauthenticated);
-    }
-
-    #[test]
-    fn every_role_includes_read_and_only_admin_includes_all() {
-        use Role::{Admin, Gateway, Read, Register};
-        for (token, allowed) in [
-            ("r", &[Read][..]),
-            ("w", &[Read, Register]),
-            ("g", &[Read, Gateway]),
-            ("a", &[Read, Register, Gateway, Admin]),
-        ] {
-            for role in [Read, Register, Gateway, Admin] {
-                let result =
-                    authenticate("x-api-token", token, role).map(|_| ()).map_err(|code| code.status());
-                let expected = if allowed.contains(&role) { Ok(()) } else { Err(403) };
-                assert_eq!(result, expected, "{token} as {role}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_scoped_token_is_valid_for_its_namespaces_only() {
-        let caller = authenticate("x-api-token", "w", Role::Read).unwrap();
+    fn an_empty_selection_does_not_widen_a_scoped_token() {
         let [shop, other]: [NamespaceName; 2] = ["shop", "other"].map(|ns| ns.parse().unwrap());
-        assert!(caller.check(&shop).is_ok());
-        assert_eq!(caller.check(&other).unwrap_err().code(), ErrorCode::PermissionDenied);
-        let all = caller.filter(None).unwrap();
-        assert!(all.wants(&shop) && !all.wants(&other));
-        assert!(caller.filter(Some([shop, other.clone()].into())).is_err());
-        let everywhere = authenticate("x-api-token", "r", Role::Read).unwrap();
-        assert!(everywhere.filter(None).unwrap().wants(&other));
-    }
+        let mut rights = Rights::new(Role::Read);
+        rights.namespaces.insert(shop.clone());
 
-    #[test]
-    fn without_any_token_everything_is_allowed() {
-        let caller = Caller::authenticate(&[], &HeaderMap::new(), Role::Admin).unwrap();
-        assert!(caller.check(&"any".parse().unwrap()).is_ok() && !caller.is_scoped());
+        for requested in [None, Some(BTreeSet::new())] {
+            let filter = with_rights("shop", rights.clone()).filter(requested).unwrap();
+            assert!(filter.wants(&shop) && !filter.wants(&other));
+        }
     }
 }

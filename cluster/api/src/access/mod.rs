@@ -1,22 +1,30 @@
-//! The sender of a request: its connection (`client`), its token (`caller`), and whether it is a gateway (`reader`).
-//! `api_tokens` has the tokens of the replicated configuration. Limits on concurrent requests
-//! keep one token from using the whole member.
+//! The sender of a request: its connection (`client`), its rights (`caller`, `rule`), and whether it is a gateway (`reader`).
+//!
+//! Tokens come from the settings, `api_tokens` and `issued`, and meet in one `table`. `authenticator` finds the caller
+//! there, directly or through a `session`. Limits on concurrent requests keep one token from using the whole member.
 
 pub(crate) mod api_tokens;
+mod authenticator;
 mod caller;
 mod client;
+pub(crate) mod issued;
 mod limits;
 mod origin;
 mod quota;
 pub(crate) mod reader;
 mod rule;
+mod session;
+mod session_store;
+mod table;
 
+pub(crate) use authenticator::{Authenticator, CallerWatch};
 pub(crate) use caller::Caller;
 pub(crate) use client::Client;
 pub(crate) use limits::{RequestKind, RequestLimits};
 pub(crate) use origin::Origin;
 pub(crate) use quota::{Quota, Reservation};
 pub(crate) use rule::Access;
+pub(crate) use session::SessionSecret;
 
 #[cfg(test)]
 pub(crate) mod testing {

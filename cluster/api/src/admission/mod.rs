@@ -4,9 +4,10 @@
 mod body;
 mod host;
 mod plaintext;
+mod revocation;
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::Extension;
@@ -18,11 +19,11 @@ use futures_util::FutureExt;
 use kenger_types::ErrorCode;
 use tokio::time::Instant;
 
-use crate::access::{Access, Caller, Client, Origin, RequestKind, RequestLimits};
+use crate::access::{Access, Caller, Client, Origin, RequestKind, RequestLimits, SessionSecret};
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::metrics::RouteMetrics;
-use crate::token::{Role, Token};
+use crate::token::Role;
 
 /// Everything below has shorter limits, so a handler that takes longer is stuck.
 const HANDLER_MAX: Duration = Duration::from_secs(30);
@@ -78,9 +79,9 @@ async fn handle(
     next: Next,
 ) -> Result<Response, HttpError> {
     let Admission { api, path, access, kind, .. } = admission;
-    let (config, tokens) = (api.config(), api.tokens());
+    let is_open = api.authenticator().is_open();
     host::check(request.version(), request.headers())?;
-    if tokens.is_empty() && client.is_local {
+    if is_open && client.is_local {
         host::check_is_local(request.headers())?;
     }
     let needed = match access {
@@ -88,11 +89,14 @@ async fn handle(
         Access::Role(role) => Some(*role),
         Access::ClusterAdmin => Some(Role::Admin),
         Access::Config => Some(Role::Read),
-        Access::Metrics => (!config.metrics_without_token).then_some(Role::Read),
+        Access::Metrics => (!api.config().metrics_without_token).then_some(Role::Read),
     };
 
-    let caller =
-        needed.map(|role| authenticate(admission, &tokens, client, request.headers(), role)).transpose();
+    let session = request.extensions().get();
+    let caller = match needed {
+        Some(role) => authenticate(admission, client, request.headers(), session, role).await.map(Some),
+        None => Ok(None),
+    };
     let is_open_probe = needed.is_none() && *kind == RequestKind::Probe;
     if !is_open_probe {
         plaintext::check(api, client, request.headers(), caller.as_ref().ok().and_then(Option::as_ref))?;
@@ -108,29 +112,36 @@ async fn handle(
     if request.method() == Method::POST
         && matches!(kind, RequestKind::Heartbeat | RequestKind::Write | RequestKind::Poll)
     {
-        request = body::receive(request, &mut body_memory, tokens.is_empty()).await?;
+        request = body::receive(request, &mut body_memory, is_open).await?;
+        revocation::check_before_write(api, &caller, *kind).await?;
     }
     request.extensions_mut().insert(caller.clone());
-    let response = within_limits(api.limits(), *kind, &caller, client, next.run(request)).await?;
+
+    let is_read = request.method().is_safe();
+    let handler = pin!(within_limits(api.limits(), *kind, &caller, client, next.run(request)));
+    let response =
+        if is_read { revocation::guard_read(api, &caller, *kind, handler).await? } else { handler.await? };
     if needed == Some(Role::Admin) || is_config_write {
         tracing::info!(path, token = caller.name(), status = response.status().as_u16(), "admin request");
     }
     Ok(response)
 }
 
-fn authenticate(
+async fn authenticate(
     admission: &Admission,
-    tokens: &[Arc<Token>],
     client: &Client,
     headers: &HeaderMap,
+    session: Option<&SessionSecret>,
     role: Role,
 ) -> Result<Caller, HttpError> {
-    let caller = Caller::authenticate(tokens, headers, role).inspect_err(|error| {
-        if error.is_unknown_token() {
+    let caller = admission.api.authenticator().authenticate(headers, session).await.inspect_err(|error| {
+        if error.is_invalid_token() {
             let (address, path) = (client.address, admission.path);
-            tracing::warn!(target: kenger_types::log::THROTTLED, "{address} sent a wrong token to {path}");
+            let reason = &error.error().message;
+            tracing::warn!(target: kenger_types::log::THROTTLED, reason, "{address} sent a wrong token to {path}");
         }
     })?;
+    caller.check_role(role)?;
     client.activity.recognize();
     Ok(caller)
 }

@@ -7,7 +7,7 @@ use kenger_cluster::{Committed, ProposeError};
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
 use kenger_types::config::{API_TOKENS, ConfigEntry, ConfigValue, ValueType};
 use kenger_types::limits::CONFIG_MAX_ENTRIES;
-use kenger_types::{ConfigId, ConfigKey, ErrorCode};
+use kenger_types::{ConfigId, ConfigKey};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
@@ -46,11 +46,7 @@ pub(crate) struct Page {
 }
 
 /// Lists the entries whose key contains the text `key`, sorted by key.
-pub(crate) async fn list(
-    api: &Api,
-    _caller: &Authorized<role::Config>,
-    query: ListQuery,
-) -> Result<At<Page>> {
+pub(crate) async fn list(api: &Api, caller: &Authorized<role::Config>, query: ListQuery) -> Result<At<Page>> {
     let text = query.key.as_str();
     let page = in_range("page", query.page.unwrap_or(1), u64::MAX)?;
     let page_size = in_range("page_size", query.page_size.unwrap_or(PAGE_SIZE_DEFAULT), CONFIG_MAX_ENTRIES)?;
@@ -58,7 +54,8 @@ pub(crate) async fn list(
     let skipped = usize::try_from(page - 1).unwrap_or(usize::MAX).saturating_mul(size);
 
     Ok(read(api, query.consistency).await?.map(|state| {
-        let mut found: Vec<_> = state.config().filter(|record| record.key.as_str().contains(text)).collect();
+        let readable = state.config().filter(|record| caller.may_read_key(record.key.as_str()));
+        let mut found: Vec<_> = readable.filter(|record| record.key.as_str().contains(text)).collect();
         // kengerkit looks for a key among the first 100 results of a search for it.
         found.sort_by_key(|record| record.key.as_str() != text);
 
@@ -93,7 +90,7 @@ pub(crate) async fn update(
     let is_partial = value.is_none() || value_type.is_none();
     let mut attempts = 1;
     loop {
-        let before = find(api, id, key.as_ref()).await?;
+        let before = find(api, caller, id, key.as_ref()).await?;
         let value_type = value_type.unwrap_or(before.value.value_type());
         let value = value.clone().unwrap_or_else(|| before.value.value());
         let value = checked(caller, &before.key, value_type, value)?;
@@ -120,8 +117,8 @@ pub(crate) async fn delete(
     caller: &Authorized<role::Config>,
     ConfigDelete { id, key, if_revision }: ConfigDelete,
 ) -> Result<At<ConfigEntry>> {
-    let record = find(api, id, key.as_ref()).await?;
-    check_key(caller, &record.key)?;
+    let record = find(api, caller, id, key.as_ref()).await?;
+    caller.check_write_key(&record.key)?;
     change(api, caller, Command::DeleteConfig { id: record.id, if_revision }).await
 }
 
@@ -143,8 +140,16 @@ async fn changed(api: &Api, Committed { revision, output }: Committed) -> Result
     }
 }
 
-async fn find(api: &Api, id: Option<ConfigId>, key: Option<&ConfigKey>) -> Result<Arc<ConfigRecord>> {
+/// Finds an entry to change. The error does not reveal whether an entry exists that the caller may not read.
+async fn find(
+    api: &Api,
+    caller: &Caller,
+    id: Option<ConfigId>,
+    key: Option<&ConfigKey>,
+) -> Result<Arc<ConfigRecord>> {
     let check = |name: &str| HttpError::invalid(name, "give either the id or the key of the entry");
+    key.map(|key| caller.check_write_key(key)).transpose()?;
+
     api.prepare_read(false).await?;
     let state = api.member().state();
     let (found, sought) = match (id, key) {
@@ -153,23 +158,15 @@ async fn find(api: &Api, id: Option<ConfigId>, key: Option<&ConfigKey>) -> Resul
         (None, None) => return Err(check("key")),
         (Some(_), Some(_)) => return Err(check("id")),
     };
-    found.cloned().ok_or_else(|| Rejection::ConfigNotFound(sought).into())
+    let readable = found.filter(|record| caller.may_read_key(record.key.as_str()));
+    readable.cloned().ok_or_else(|| Rejection::ConfigNotFound(sought).into())
 }
 
 /// Converts a value to its type. Tokens are replaced by their hashes before anything is stored or sent.
 fn checked(caller: &Caller, key: &ConfigKey, value_type: ValueType, mut value: Value) -> Result<ConfigValue> {
-    check_key(caller, key)?;
+    caller.check_write_key(key)?;
     if key.as_str() == API_TOKENS {
         value = api_tokens::hashed(value_type, value).map_err(|e| HttpError::invalid("value", e))?;
     }
     ConfigValue::new(value_type, &value).map_err(|e| HttpError::invalid("value", e))
-}
-
-/// Fails if the entry has tokens of the role `admin`, and the caller does not have this role itself.
-fn check_key(caller: &Caller, key: &ConfigKey) -> Result<()> {
-    if key.as_str() != API_TOKENS || (caller.is_admin() && !caller.is_scoped()) {
-        return Ok(());
-    }
-    let message = format!("only a token with the role admin for all namespaces may change {API_TOKENS}");
-    Err(HttpError::new(ErrorCode::PermissionDenied, message))
 }

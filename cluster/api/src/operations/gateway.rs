@@ -44,9 +44,8 @@ pub(crate) async fn report(
     report.namespaces.keys().try_for_each(|name| caller.check(name))?;
     if report.namespaces.is_empty() {
         // That means all, and cannot be more than the token allows.
-        let allowed = caller.filter(None)?;
         report.namespaces =
-            allowed.selected().map(|name| (name.clone(), NamespaceTraffic::default())).collect();
+            caller.own_namespaces().map(|name| (name.clone(), NamespaceTraffic::default())).collect();
     }
     // One more for all further versions together.
     let has_room = |versions: &BTreeMap<_, _>| versions.len() <= REPORT_MAX_VERSIONS + 1;
@@ -174,7 +173,7 @@ pub(crate) async fn wait(
     WaitQuery { revision, ns: namespace, wait }: WaitQuery,
 ) -> Result<Propagation> {
     match &namespace {
-        Some(name) => caller.check(name)?,
+        Some(name) => caller.check_read(name)?,
         None => caller.check_unscoped()?,
     }
     api.prepare_read(false).await?;

@@ -19,6 +19,7 @@ pub(crate) mod rollout;
 pub(crate) mod split;
 pub(crate) mod sync;
 pub(crate) mod tls;
+pub(crate) mod token;
 
 use std::sync::Arc;
 

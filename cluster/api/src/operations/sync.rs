@@ -76,12 +76,7 @@ pub(crate) async fn pools(api: &Api, caller: &Authorized<role::Read>, query: Syn
 
     if let Some((since, wait)) = waiting(&query)? {
         api.prepare_read(query.consistency.is_stale()).await?;
-        let mut token_changes = api.token_changes();
-        let has_changed = tokio::select! {
-            biased;
-            _ = token_changes.removed(api, caller) => return Err(HttpError::unknown_token()),
-            has_changed = changed_since(api, since, &filter, wait) => has_changed,
-        };
+        let has_changed = changed_since(api, since, &filter, wait).await;
 
         // Without a change here, another member may still have acknowledged one, so the read is repeated.
         if has_changed && !query.consistency.is_stale() {

@@ -4,14 +4,13 @@ use axum::Extension;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::{
-    ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY,
-    SET_COOKIE, VIA, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, VIA,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderValue, Method, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
 use kenger_page::{Fields, Viewer};
-use kenger_types::api::header::API_TOKEN;
 use kenger_types::policy::Policy;
 use kenger_types::{ApiError, ErrorCode, NamespaceName, Node};
 
@@ -21,7 +20,6 @@ use super::view::{self, View};
 use crate::access::{Caller, Client};
 use crate::api::Api;
 use crate::error::{self, HttpError};
-use crate::wire::response;
 
 /// The page runs only its own script, sends requests only to its own member, and cannot be framed by other pages.
 const POLICY: HeaderValue = HeaderValue::from_static(
@@ -92,24 +90,6 @@ pub(crate) async fn action(
     let (title, part) = kenger_page::action(&viewer, &service, &nodes, &policy, &fields).ok_or_else(gone)?;
     let figures = view::visible(&api, &caller, api.latest_figures().get().await);
     Ok(document(HTML, kenger_page::document(&viewer, &figures, &title, &[part], false)))
-}
-
-/// Stores the token of the request in a cookie.
-pub(crate) async fn login(State(api): State<Api>, headers: HeaderMap) -> Response {
-    let token = headers.get(API_TOKEN);
-    with_cookie(token.and_then(|token| cookie::set_token(token.as_bytes(), api.member().cluster_id())))
-}
-
-/// Removes the cookie, unless another web page asks for it.
-pub(crate) async fn logout(State(api): State<Api>, headers: HeaderMap) -> Response {
-    let is_from_page = headers.contains_key(cookie::PAGE);
-    with_cookie(is_from_page.then(|| cookie::forget_token(api.member().cluster_id())).flatten())
-}
-
-fn with_cookie(cookie: Option<HeaderValue>) -> Response {
-    let mut answer = response::ok(());
-    answer.headers_mut().extend(cookie.map(|cookie| (SET_COOKIE, cookie)));
-    answer
 }
 
 /// Turns the error of a view into a page. Asks for a token if there is none.

@@ -7,9 +7,11 @@
 mod collector;
 mod cookie;
 mod handlers;
+mod login;
 mod stream;
 mod view;
 
 pub(crate) use collector::collect;
 pub(crate) use cookie::{ROOT, as_client_request};
-pub(crate) use handlers::{action, explain_errors, login, logout, root, script, show, style};
+pub(crate) use handlers::{action, explain_errors, root, script, show, style};
+pub(crate) use login::{login, logout};

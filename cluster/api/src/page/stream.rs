@@ -14,8 +14,8 @@ use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
 use super::view::{View, visible};
-use crate::access::{Caller, Reservation};
-use crate::api::{Api, TokenChanges};
+use crate::access::{Caller, CallerWatch, Reservation};
+use crate::api::Api;
 use crate::wire::{events, response};
 
 /// The page connects again if it gets no event for 12 seconds. So an event without changes follows after this time.
@@ -27,7 +27,7 @@ pub(super) struct PartStream {
     viewer: Viewer,
     view: View,
     figures: Receiver<Arc<Figures>>,
-    token_changes: TokenChanges,
+    caller_watch: CallerWatch,
     /// The last content of each part. The first event has all of them, because the page may be old.
     sent: BTreeMap<&'static str, String>,
     event_due: Instant,
@@ -43,9 +43,10 @@ impl PartStream {
         view: View,
         held: (Reservation, InUse),
     ) -> Self {
-        let (figures, token_changes) = (api.latest_figures().subscribe(), api.token_changes());
+        let figures = api.latest_figures().subscribe();
+        let caller_watch = api.authenticator().watch(caller.clone());
         let (api, sent, event_due) = (api.clone(), BTreeMap::new(), Instant::now());
-        Self { api, caller, viewer, view, figures, token_changes, sent, event_due, _held: held }
+        Self { api, caller, viewer, view, figures, caller_watch, sent, event_due, _held: held }
     }
 
     pub(super) fn into_response(self) -> Response {
@@ -64,8 +65,9 @@ impl PartStream {
                 return Some(events::message(&changed));
             }
             tokio::select! {
+                biased;
                 () = self.api.stopping().cancelled() => return None,
-                () = self.token_changes.removed(&self.api, &self.caller) => return None,
+                _ = self.caller_watch.ended() => return None,
                 changed = self.figures.changed() => changed.ok()?,
                 () = tokio::time::sleep_until(self.event_due) => {}
             }

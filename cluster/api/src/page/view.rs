@@ -77,7 +77,8 @@ impl View {
                 flagged.into_iter().take(FLAGGED_MAX).map(|record| service(&state, record, viewer.now));
             return Ok(kenger_page::overview(viewer, figures, &services, &flagged.collect::<Vec<_>>()));
         };
-        caller.check(name)?;
+        caller.check_read(name)?;
+        let viewer = &Viewer { is_admin: viewer.is_admin && caller.may_write(name), ..*viewer };
         let record = find(&state, name)?;
         let (uses, are_complete) = node_uses(figures);
         let mut matching: Vec<_> =

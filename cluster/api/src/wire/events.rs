@@ -95,7 +95,8 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
     }
     if filter.is_config() {
         out.extend_from_slice(br#","config":"#);
-        list(state.config().map(|record| record.view()), &mut out);
+        let wanted = state.config().filter(|record| filter.wants_key(&record.key));
+        list(wanted.map(|record| record.view()), &mut out);
     }
     out.push(b'}');
     end(out)

@@ -4,13 +4,13 @@ use kenger_api::token::Role;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
+use crate::sessions::log_in;
 use crate::support::events::Events;
 use crate::support::{ADMIN, Answer, Options, Server, answer, token, until, upgraded};
 
-/// Starts a request of a browser that has logged in with this token.
+/// Starts a request of the page's viewer. `sessions.rs` tests the cookie that stands in for the token.
 fn browser(server: &Server, method: Method, path: &str, token: &str) -> RequestBuilder {
-    let cluster = server.member.cluster_id().unwrap();
-    server.bare(method, path).header("cookie", format!("kenger_token_{cluster}={token}"))
+    server.bare(method, path).bearer_auth(token)
 }
 
 async fn page(server: &Server, path: &str) -> Answer {
@@ -43,7 +43,8 @@ async fn a_browser_logs_in_with_a_token_that_scripts_cannot_read() {
     assert_eq!(answer(login("wrong")).await.error(), "unauthenticated");
     let welcome = answer(login(ADMIN)).await;
     let cookie = welcome.header("set-cookie").unwrap();
-    for part in [&*format!("={ADMIN};"), "Path=/ui/", "HttpOnly", "SameSite=Lax"] {
+    assert!(!cookie.contains(ADMIN), "{cookie}");
+    for part in ["Path=/ui/", "HttpOnly", "SameSite=Lax"] {
         assert!(cookie.contains(part), "{part} in {cookie}");
     }
     let overview = page(&server, "/ui/").await;
@@ -62,7 +63,8 @@ async fn other_web_pages_cannot_use_the_cookie_to_change_anything() {
     let server = upgraded(Options::default()).await;
     register(&server, "web", 1, "v1").await;
     let body = json!({"ns": "web", "host": "h", "port": 1, "weight": 7});
-    let request = |path| browser(&server, Method::POST, path, ADMIN).json(&body);
+    let cookie = log_in(&server, ADMIN).await;
+    let request = |path| server.bare(Method::POST, path).header("cookie", &cookie).json(&body);
     assert_eq!(answer(request("/ui/api/upstream/node/weight")).await.status, 401);
     assert_eq!(answer(request("/api/upstream/node/weight")).await.status, 401);
     let own = answer(request("/ui/api/upstream/node/weight").header("x-kenger-page", "1")).await;
@@ -150,6 +152,7 @@ async fn the_request_of_each_action_is_valid_and_its_command_names_the_same_valu
         ("do=promote", "rollout promote web --from-step=1", "/step", json!(2)),
         ("do=abort", "rollout abort web", "/state", json!("aborted")),
     ];
+    let cookie = log_in(&server, ADMIN).await;
     for (query, command, pointer, expected) in checks {
         if query == "do=pause" {
             server.post("/api/upstream/rollout/start", manual.clone()).await.data();
@@ -165,7 +168,7 @@ async fn the_request_of_each_action_is_valid_and_its_command_names_the_same_valu
             .map(|(_, form)| format!(" data-send=\"/ui/api{form}"))
             .unwrap();
         let (path, body) = (attribute(&form, "data-send"), attribute(&form, "data-body"));
-        let request = browser(&server, Method::POST, &path, ADMIN).header("x-kenger-page", "1");
+        let request = server.bare(Method::POST, &path).header("cookie", &cookie).header("x-kenger-page", "1");
         let done = answer(request.header("content-type", "application/json").body(body)).await;
         assert_eq!(result(pointer)(done.data()), expected, "{query}: {}", done.text);
         if query == "do=promote" {

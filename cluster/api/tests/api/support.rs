@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kenger_api::token::{Role, Token, TokenHash};
 use kenger_api::{Api, ApiConfig};
 use kenger_cluster::config::{Compaction, Founding, LeaseTimes, StaticMember, Timing};
+use kenger_cluster::env::WallClock;
 use kenger_cluster::state::{Actor, Command, Schema};
 use kenger_cluster::{Env, Member, MemberConfig, StoreKind};
 use kenger_types::MemberId;
@@ -78,9 +79,34 @@ impl Default for Options {
     }
 }
 
+/// A member's wall clock, which follows the system's until a test stops it.
+#[derive(Default)]
+pub(crate) struct Clock {
+    stopped_at_ms: Mutex<Option<u64>>,
+}
+
+impl Clock {
+    pub(crate) fn stop(&self) {
+        self.advance_ms(0);
+    }
+
+    /// Also stops the clock.
+    pub(crate) fn advance_ms(&self, ms: u64) {
+        let now_ms = self.unix_ms();
+        *self.stopped_at_ms.lock().unwrap() = Some(now_ms + ms);
+    }
+}
+
+impl WallClock for Clock {
+    fn unix_ms(&self) -> u64 {
+        self.stopped_at_ms.lock().unwrap().unwrap_or_else(|| Env::system().unix_ms())
+    }
+}
+
 /// A running member with its API.
 pub(crate) struct Server {
     pub(crate) member: Member,
+    pub(crate) clock: Arc<Clock>,
     pub(crate) address: SocketAddr,
     pub(crate) peer_address: SocketAddr,
     pub(crate) stop: CancellationToken,
@@ -216,7 +242,9 @@ impl Server {
         data_dir: TempDir,
     ) -> Self {
         let (address, peer_address) = (listener.local_addr().unwrap(), peer.local_addr().unwrap());
-        let member = Member::start(config, Env::system(), Box::new(peer)).await.unwrap();
+        let clock = Arc::new(Clock::default());
+        let env = Env::system().with_wall_clock(clock.clone());
+        let member = Member::start(config, env, Box::new(peer)).await.unwrap();
         let stop = CancellationToken::new();
         let serving = tokio::spawn(kenger_api::serve(
             WithRemoteClient(listener),
@@ -227,7 +255,16 @@ impl Server {
             .no_proxy()
             .build()
             .unwrap();
-        Self { member, address, peer_address, stop, serving: Some(serving), client, _data_dir: data_dir }
+        Self {
+            member,
+            clock,
+            address,
+            peer_address,
+            stop,
+            serving: Some(serving),
+            client,
+            _data_dir: data_dir,
+        }
     }
 
     /// Starts a request without a token.
@@ -299,6 +336,18 @@ pub(crate) mod events {
         /// Returns the next event; `None` at the end of the stream.
         pub(crate) async fn next(&mut self) -> Option<Event> {
             tokio::time::timeout(SOON, self.read()).await.expect("an event or the end should arrive")
+        }
+
+        /// Waits for the end of the stream, and returns its last event.
+        pub(crate) async fn last(mut self) -> Option<Event> {
+            let mut last = None;
+            let reading = async {
+                while let Some(event) = self.read().await {
+                    last = Some(event);
+                }
+            };
+            tokio::time::timeout(SOON, reading).await.expect("the stream should end");
+            last
         }
 
         /// Returns the next event, which must have this name.

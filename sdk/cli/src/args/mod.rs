@@ -13,6 +13,7 @@ mod resource;
 mod rollout;
 mod split;
 mod tls;
+mod token;
 mod values;
 
 use std::time::Duration;
@@ -40,6 +41,7 @@ pub(crate) use resource::{ApplyArgs, ExportArgs};
 pub(crate) use rollout::{RolloutCommand, RolloutPromoteArgs, RolloutStartArgs, ServiceTarget};
 pub(crate) use split::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
 pub(crate) use tls::TlsCommand;
+pub(crate) use token::{TokenCommand, TokenCreateArgs};
 use values::List;
 pub(crate) use values::{Address, OrDefault, Stale, WaitOption};
 
@@ -157,6 +159,9 @@ pub(crate) enum Command {
     /// Manage the configuration, which is a store of keys with typed values
     #[command(subcommand, arg_required_else_help = true)]
     Config(ConfigCommand),
+    /// Create, list and revoke API tokens
+    #[command(subcommand, arg_required_else_help = true)]
+    Token(TokenCommand),
     /// Show requests, failures and response times by version, live
     #[command(after_help = "Example: kengerctl top web")]
     Top(TopArgs),

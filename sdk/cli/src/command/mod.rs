@@ -13,6 +13,7 @@ mod resource;
 mod rollout;
 mod split;
 mod tls;
+mod token;
 mod top;
 mod watch;
 
@@ -51,6 +52,7 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         Command::Split(command) => split::run(&client?, command, output).await,
         Command::Gateway(command) => gateway::run(&client?, command, output).await,
         Command::Config(command) => config::run(&client?, command, output).await,
+        Command::Token(command) => token::run(&client?, command, output).await,
         Command::Backup(args) => backup::run(&client?, args, output).await,
         Command::History(args) => audit::history(&client?, args, output).await,
         Command::Undo(args) => audit::undo(&client?, args, output).await,

@@ -16,6 +16,7 @@ mod resources;
 mod rollouts;
 mod sync;
 mod tls;
+mod token;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -130,6 +130,12 @@ pub mod path {
     pub const CONFIG_DELETE: &str = "/api/config/delete";
     /// `GET`: the [change feed](crate::feed) of the configuration.
     pub const CONFIG_WATCH: &str = "/api/config/watch";
+    /// `GET`: a list of [`TokenInfo`](crate::token::TokenInfo).
+    pub const TOKEN_LIST: &str = "/api/token/list";
+    /// `POST` [`TokenCreate`](crate::token::TokenCreate).
+    pub const TOKEN_CREATE: &str = "/api/token/create";
+    /// `POST` [`TokenRevoke`](crate::token::TokenRevoke).
+    pub const TOKEN_REVOKE: &str = "/api/token/revoke";
     /// `GET`: lists entries of the audit log, newest first.
     pub const AUDIT_LIST: &str = "/api/audit/list";
     /// `POST`: restores the values from before a revision.

@@ -57,7 +57,7 @@ pub(crate) async fn watch_config(
     caller: &Authorized<role::Config>,
     request: Http<ConfigWatchQuery>,
 ) -> Result<Feed, HttpError> {
-    open(api.clone(), Caller::clone(caller), request, FeedFilter::config()).await.map(Feed)
+    open(api.clone(), Caller::clone(caller), request, caller.config_filter()).await.map(Feed)
 }
 
 async fn open(

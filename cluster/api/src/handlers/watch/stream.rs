@@ -20,8 +20,8 @@ use kenger_types::{ClusterId, Extended, Revision};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
-use crate::access::{Caller, Reservation};
-use crate::api::{Api, TokenChanges};
+use crate::access::{Caller, CallerWatch, Reservation};
+use crate::api::Api;
 use crate::wire::{events, response};
 
 /// An idle stream sends a bookmark this often.
@@ -77,8 +77,7 @@ pub(super) struct EventStream {
     bookmark_due: Instant,
     /// The first item of the feed, while the bookmark before it is sent.
     next_item: Option<FeedItem>,
-    token_changes: TokenChanges,
-    caller: Caller,
+    caller: CallerWatch,
     /// Changes when gateways shall report at once.
     reports_wanted: Receiver<u64>,
     wants_report: bool,
@@ -109,8 +108,7 @@ impl EventStream {
             sent: Revision(0),
             bookmark_due: Instant::now() + BOOKMARK_INTERVAL,
             next_item: None,
-            token_changes: api.token_changes(),
-            caller,
+            caller: api.authenticator().watch(caller),
             reports_wanted: api.member().reports_wanted(),
             wants_report: false,
             gateway,
@@ -148,7 +146,7 @@ impl EventStream {
             tokio::select! {
                 biased;
                 reason = condition_lost(&self.api, &mut self.leadership, self.condition) => return Some(self.end(reason)),
-                () = self.token_changes.removed(&self.api, &self.caller) => return Some(self.end("the token was changed")),
+                error = self.caller.ended() => return Some(self.end(&error.error().message)),
                 item = self.subscription.next() => match item {
                     Ok(item) => if let Some(event) = self.encode(item).await { return Some(event) },
                     // The subscriber was too slow, or a snapshot of the leader replaced the state. It

@@ -1,0 +1,263 @@
+//! Turns a token or a session into a [`Caller`], and notices when it is no longer valid.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use axum::http::header::AUTHORIZATION;
+use kenger_cluster::Member;
+use kenger_types::ErrorCode;
+use kenger_types::api::header::API_TOKEN;
+use kenger_types::trust::token_secret;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+
+use super::caller::Caller;
+use super::issued::SECRET_PREFIX;
+use super::session::SessionSecret;
+use super::session_store::SessionStore;
+use super::table::TokenTable;
+use crate::error::HttpError;
+use crate::token::{Token, TokenHash};
+
+/// Maximum number of requests with unknown credentials that wait for the leader. Anyone can send them.
+const LOOKUPS_MAX: usize = 256;
+/// A stream whose token will expire rereads the wall clock at least this often, because the clock may jump.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A dashboard stream checks its session this often.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(crate) struct Authenticator {
+    member: Member,
+    /// Rebuilt by the first request after a change, so it is never older than the member's state.
+    table: watch::Sender<Arc<TokenTable>>,
+    sessions: SessionStore,
+    lookups: Semaphore,
+}
+
+impl Authenticator {
+    pub(crate) fn new(member: Member, settings: Vec<Arc<Token>>) -> Self {
+        Self {
+            table: watch::Sender::new(TokenTable::new(settings, &member.state()).into()),
+            sessions: SessionStore::new(member.clone()),
+            lookups: Semaphore::new(LOOKUPS_MAX),
+            member,
+        }
+    }
+
+    /// Replaces the tokens of the settings.
+    pub(crate) fn reconfigure(&self, settings: Vec<Arc<Token>>) {
+        self.table.send_replace(TokenTable::new(settings, &self.member.state()).into());
+    }
+
+    pub(crate) fn tokens(&self) -> Arc<TokenTable> {
+        let table = Arc::clone(&self.table.borrow());
+        if table.is_current(&self.member.state()) {
+            return table;
+        }
+
+        self.table.send_if_modified(|table| {
+            // Another request may have rebuilt the table while this one waited for the lock.
+            let state = self.member.state();
+            let is_stale = !table.is_current(&state);
+            if is_stale {
+                *table = table.rebuilt(&state).into();
+            }
+            is_stale
+        });
+        Arc::clone(&self.table.borrow())
+    }
+
+    /// Returns true if the member accepts every client.
+    pub(crate) fn is_open(&self) -> bool {
+        self.table.borrow().is_open()
+    }
+
+    pub(crate) fn sessions(&self) -> &SessionStore {
+        &self.sessions
+    }
+
+    /// Identifies the sender of a request. A token in its headers takes precedence over a session.
+    pub(crate) async fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        session: Option<&SessionSecret>,
+    ) -> Result<Caller, HttpError> {
+        match (presented(headers), session) {
+            _ if self.is_open() => Ok(Caller::default()),
+            (Some(token), _) => self.by_token(token).await,
+            (None, Some(session)) => self.by_session(session).await,
+            (None, None) => Err(HttpError::missing_token()),
+        }
+    }
+
+    async fn by_token(&self, presented: &[u8]) -> Result<Caller, HttpError> {
+        let look_up = || {
+            let table = self.tokens();
+            self.caller(&table, &table.find(presented)?, None)
+        };
+        if let Some(result) = look_up() {
+            return result;
+        }
+
+        // Without a leader this fails with 503, not 401, so that the client tries another member.
+        if str::from_utf8(presented).is_ok_and(|text| token_secret(text).starts_with(SECRET_PREFIX)) {
+            self.catch_up().await?;
+        }
+        look_up().unwrap_or_else(|| Err(HttpError::unknown_token()))
+    }
+
+    async fn by_session(&self, secret: &SessionSecret) -> Result<Caller, HttpError> {
+        let id = secret.id();
+        self.catch_up_for_session(&id).await;
+        let session = self.sessions.get(&id).ok_or_else(session_ended)?;
+
+        let table = self.tokens();
+        let hash = table.hashes().find(|hash| session.belongs_to(secret, hash));
+        hash.and_then(|hash| self.caller(&table, &hash, Some(id))).unwrap_or_else(|| Err(session_ended()))
+    }
+
+    fn caller(
+        &self,
+        table: &TokenTable,
+        hash: &TokenHash,
+        session: Option<String>,
+    ) -> Option<Result<Caller, HttpError>> {
+        let token = table.get(hash, self.member.wall_clock())?;
+        Some(token.map(|token| Caller::new(Arc::clone(token), session)))
+    }
+
+    /// Ends a session, even one that another member has only just created.
+    pub(crate) async fn log_out(&self, secret: &SessionSecret) {
+        self.catch_up_for_session(&secret.id()).await;
+        self.sessions.log_out(secret).await;
+    }
+
+    /// Ignores errors: a browser with an unknown session must reach the login form, also without a quorum.
+    async fn catch_up_for_session(&self, id: &str) {
+        if self.sessions.get(id).is_none() && self.sessions.can_replicate() {
+            let _ = self.catch_up().await;
+        }
+    }
+
+    /// Waits until this member knows the credentials that other members have just created.
+    async fn catch_up(&self) -> Result<(), HttpError> {
+        let _permit = self.lookups.try_acquire().map_err(|_| {
+            HttpError::new(ErrorCode::TooManyRequests, "too many requests with unknown tokens; try again")
+        })?;
+        // Boxed, so that this rare path does not enlarge the future of every request.
+        Ok(Box::pin(self.member.read_barrier()).await?)
+    }
+
+    /// Fails unless the caller would be authenticated again, with the same rights.
+    pub(crate) fn verify(&self, caller: &Caller) -> Result<(), HttpError> {
+        if caller.session().is_some_and(|id| self.sessions.get(id).is_none()) {
+            return Err(session_ended());
+        }
+
+        let table = self.tokens();
+        let is_unchanged = match caller.token() {
+            Some(token) => table.get(&token.hash, self.member.wall_clock()).transpose()? == Some(token),
+            None => table.is_open(),
+        };
+        if is_unchanged { Ok(()) } else { Err(HttpError::invalid_token("the token was changed")) }
+    }
+
+    /// Follows the validity of a caller, for a stream or a long poll.
+    pub(crate) fn watch(self: &Arc<Self>, caller: Caller) -> CallerWatch {
+        let mut table = self.table.subscribe();
+        // The tokens may have changed since the caller was authenticated.
+        table.mark_changed();
+        CallerWatch {
+            authenticator: Arc::clone(self),
+            caller,
+            table,
+            state: self.member.config_changes(),
+            check_at: None,
+        }
+    }
+}
+
+/// Notices when a caller's token or session ends.
+pub(crate) struct CallerWatch {
+    authenticator: Arc<Authenticator>,
+    caller: Caller,
+    table: watch::Receiver<Arc<TokenTable>>,
+    state: watch::Receiver<()>,
+    /// `None` if time alone cannot end the caller's validity.
+    check_at: Option<Instant>,
+}
+
+impl CallerWatch {
+    /// Waits until the caller is no longer valid, and returns the reason. Cancel-safe.
+    pub(crate) async fn ended(&mut self) -> HttpError {
+        loop {
+            let check_at = self.check_at;
+            let is_due = async {
+                match check_at {
+                    Some(at) => tokio::time::sleep_until(at).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                Ok(()) = self.table.changed() => {}
+                Ok(()) = self.state.changed() => {}
+                () = is_due => {}
+            }
+
+            if let Err(error) = self.authenticator.verify(&self.caller) {
+                return error;
+            }
+            self.check_at = self.check_interval().map(|interval| Instant::now() + interval);
+        }
+    }
+
+    fn check_interval(&self) -> Option<Duration> {
+        if self.caller.session().is_some() {
+            return Some(SESSION_CHECK_INTERVAL);
+        }
+        let expires_at = self.caller.token()?.expires_at?;
+        let left_ms = expires_at.unix_ms().saturating_sub(self.authenticator.member.wall_clock().unix_ms());
+        Some(Duration::from_millis(left_ms).min(CLOCK_CHECK_INTERVAL))
+    }
+}
+
+fn session_ended() -> HttpError {
+    HttpError::invalid_token("the session has ended; log in again")
+}
+
+/// Returns the token in a request's headers. `Authorization` with another scheme than Bearer is ignored: it
+/// may be for a proxy in front of the member.
+fn presented(headers: &HeaderMap) -> Option<&[u8]> {
+    let bearer = headers.get(AUTHORIZATION).and_then(|value| {
+        let (scheme, token) = value.as_bytes().split_at_checked(7)?;
+        scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
+    });
+    let token = bearer.or_else(|| headers.get(API_TOKEN).map(|value| value.as_bytes().trim_ascii()))?;
+    (!token.is_empty()).then_some(token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_read_from_either_header() {
+        for (name, value, expected) in [
+            ("authorization", "Bearer a", Some("a")),
+            ("authorization", "bEARER  a ", Some("a")),
+            ("authorization", "a", None),
+            ("authorization", "Bearer", None),
+            ("authorization", "Bearer ", None),
+            ("authorization", "Basic a", None),
+            ("x-api-token", "a", Some("a")),
+            ("x-api-token", "", None),
+            ("x-api-token", "Bearer a", Some("Bearer a")),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(name, value.parse().unwrap());
+            assert_eq!(presented(&headers), expected.map(str::as_bytes), "{name}: {value}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The resource kind `token`: tokens that the cluster has issued, stored under their names.
+
+use kenger_cluster::Member;
+use kenger_types::resource::{Descriptor, Kind, Quota, Scope, Visibility};
+use kenger_types::token::{RIGHTS_MAX_BYTES, Rights, TokenInfo, TokenSource, TokenStatus};
+use kenger_types::{Invalid, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::error::HttpError;
+use crate::token::{TOKENS_MAX, TokenHash};
+
+/// Starts every issued secret, so that members and secret scanners recognize one.
+pub(crate) const SECRET_PREFIX: &str = "kgt_";
+/// Number of earlier tokens of a name that still get their own error.
+const PREDECESSORS_MAX: usize = 4;
+/// No record is larger, so the byte quota never rejects a revocation.
+const RECORD_MAX_BYTES: usize = RIGHTS_MAX_BYTES + (2 << 10);
+
+/// An issued token. The record outlives the token, so that its clients learn why they are rejected.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct IssuedToken {
+    pub(crate) hash: TokenHash,
+    pub(crate) rights: Rights,
+    pub(crate) created_at: Timestamp,
+    pub(crate) created_by: String,
+    pub(crate) expires_at: Option<Timestamp>,
+    pub(crate) revoked_at: Option<Timestamp>,
+    /// Earlier tokens of this name, newest first.
+    pub(crate) predecessors: Vec<(TokenHash, TokenEnd)>,
+}
+
+impl Kind for IssuedToken {
+    const NAME: &str = "token";
+    const DESCRIPTOR: Descriptor = Descriptor::new(
+        Scope::Cluster,
+        Visibility::Secret,
+        Quota { count: TOKENS_MAX as u64, bytes: (TOKENS_MAX * RECORD_MAX_BYTES) as u64 },
+    );
+
+    fn validate(&self) -> Result<(), Invalid> {
+        self.rights.validate()
+    }
+}
+
+impl IssuedToken {
+    /// Returns `None` while the token is active.
+    pub(crate) fn end(&self, now: Timestamp) -> Option<TokenEnd> {
+        let expired = self.expires_at.filter(|at| *at <= now).map(TokenEnd::Expired);
+        self.revoked_at.map(TokenEnd::Revoked).or(expired)
+    }
+
+    /// Returns the predecessors of a token that takes over the name; `None` while this one is active.
+    pub(crate) fn into_predecessors(mut self, now: Timestamp) -> Option<Vec<(TokenHash, TokenEnd)>> {
+        self.predecessors.insert(0, (self.hash, self.end(now)?));
+        self.predecessors.truncate(PREDECESSORS_MAX);
+        Some(self.predecessors)
+    }
+
+    pub(crate) fn info(&self, name: &str, now: Timestamp) -> TokenInfo {
+        let mut info = TokenInfo::new(name.to_owned(), TokenSource::Issued, self.rights.clone());
+        info.status = match self.end(now) {
+            None => TokenStatus::Active,
+            Some(TokenEnd::Expired(_)) => TokenStatus::Expired,
+            Some(TokenEnd::Revoked(_)) => TokenStatus::Revoked,
+        };
+        info.created_at = Some(self.created_at);
+        info.created_by = Some(self.created_by.clone());
+        info.expires_at = self.expires_at;
+        info.revoked_at = self.revoked_at;
+        info
+    }
+}
+
+/// How and when a token became invalid.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum TokenEnd {
+    Expired(Timestamp),
+    Revoked(Timestamp),
+}
+
+impl TokenEnd {
+    pub(crate) fn at(self) -> Timestamp {
+        let (Self::Expired(at) | Self::Revoked(at)) = self;
+        at
+    }
+
+    pub(super) fn error(self, name: &str) -> HttpError {
+        let what = match self {
+            Self::Expired(_) => "expired",
+            Self::Revoked(_) => "was revoked",
+        };
+        HttpError::invalid_token(&format!(
+            "the token {name:?} {what} at {}; ask an admin for a new one",
+            self.at()
+        ))
+    }
+}
+
+/// Returns 256 random bits as hexadecimal digits. They cannot be guessed, so a fast hash protects them.
+pub(crate) fn random_secret(member: &Member) -> String {
+    format!("{:032x}{:032x}", member.random_u128(), member.random_u128())
+}

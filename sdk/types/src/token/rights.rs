@@ -1,0 +1,190 @@
+//! What a token allows: a role, limited to namespaces and extended by grants.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::config::API_TOKENS;
+use crate::limits::CONFIG_KEY_MAX_BYTES;
+use crate::schema::{PRINTABLE, describe, string};
+use crate::{ConfigKey, Invalid, NamespaceName, parse};
+
+/// Maximum size of an issued token's [`Rights`] as JSON.
+pub const RIGHTS_MAX_BYTES: usize = 8 << 10;
+
+/// A set of operations. `admin` includes all other roles, and all include `read`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Role {
+    /// Read nodes, namespaces, the feed, status and metrics.
+    Read,
+    /// Register, deregister and send heartbeats.
+    Register,
+    /// Report as a gateway. Services must not have it, because reports decide rollouts.
+    Gateway,
+    /// All operations.
+    Admin,
+}
+
+impl Role {
+    /// Returns true if a token with this role may do what needs the role `other`.
+    pub fn includes(self, other: Role) -> bool {
+        self == other || self == Role::Admin || other == Role::Read
+    }
+
+    /// Returns the role's name.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Role::Read => "read",
+            Role::Register => "register",
+            Role::Gateway => "gateway",
+            Role::Admin => "admin",
+        }
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+impl FromStr for Role {
+    type Err = Invalid;
+
+    fn from_str(text: &str) -> Result<Self, Invalid> {
+        let roles = [Role::Read, Role::Register, Role::Gateway, Role::Admin];
+        parse::keyword(text, &roles.map(|role| (role.as_str(), role)))
+    }
+}
+
+/// What a token allows. Unknown fields are rejected, because a misspelled `namespaces` would allow all.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Rights {
+    /// The operations that the token allows in its namespaces.
+    pub role: Role,
+    /// The namespaces in which the role applies; all if empty.
+    #[serde(default)]
+    pub namespaces: BTreeSet<NamespaceName>,
+    /// Other namespaces that the token may read.
+    #[serde(default)]
+    pub read_namespaces: BTreeSet<NamespaceName>,
+    /// Allows reading all other namespaces.
+    #[serde(default)]
+    pub read_all_namespaces: bool,
+    /// Configuration keys that the token may read.
+    #[serde(default)]
+    pub read_config: BTreeSet<KeyPrefix>,
+    /// Configuration keys that the token may read and write, whatever its role is.
+    #[serde(default)]
+    pub write_config: BTreeSet<KeyPrefix>,
+}
+
+impl Rights {
+    /// Returns a role for all namespaces, without grants.
+    pub fn new(role: Role) -> Self {
+        Self {
+            role,
+            namespaces: BTreeSet::new(),
+            read_namespaces: BTreeSet::new(),
+            read_all_namespaces: false,
+            read_config: BTreeSet::new(),
+            write_config: BTreeSet::new(),
+        }
+    }
+
+    /// Returns true for `admin` in all namespaces, which also covers members, tokens and the configuration.
+    pub fn is_cluster_admin(&self) -> bool {
+        self.role == Role::Admin && self.namespaces.is_empty()
+    }
+
+    /// Checks the rights of a new token.
+    ///
+    /// # Errors
+    /// They are too large, or have a grant without effect, whose author has probably mistaken it for a limit.
+    pub fn validate(&self) -> Result<(), Invalid> {
+        if self.namespaces.is_empty() && !self.read_namespaces.is_empty() {
+            let message =
+                "a token without namespaces reads all of them; to limit it, give its own namespaces";
+            return Err(Invalid(message.to_owned()));
+        }
+        if self.is_cluster_admin() && !(self.read_config.is_empty() && self.write_config.is_empty()) {
+            let message = "an admin token without namespaces writes the whole configuration; to limit it to key \
+                           prefixes, give it namespaces or another role";
+            return Err(Invalid(message.to_owned()));
+        }
+
+        let bytes = serde_json::to_vec(self).map_or(usize::MAX, |json| json.len());
+        if bytes > RIGHTS_MAX_BYTES {
+            return Err(Invalid(format!(
+                "namespaces and grants must fit in {RIGHTS_MAX_BYTES} bytes of JSON, not {bytes}"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// The start of configuration keys, written `shop.` or `shop.*`. `*` matches all keys.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct KeyPrefix(String);
+
+describe!(KeyPrefix, "The start of configuration keys, such as `shop.*`. `*` matches all keys.", |_| string(
+    1,
+    CONFIG_KEY_MAX_BYTES + 1,
+    PRINTABLE
+));
+
+impl KeyPrefix {
+    /// Matches every key.
+    pub const ALL: Self = Self(String::new());
+
+    /// Returns true if the key starts with this prefix. No prefix covers `api_tokens`, which holds admin tokens.
+    pub fn covers(&self, key: &str) -> bool {
+        key.starts_with(&self.0) && key != API_TOKENS
+    }
+}
+
+impl FromStr for KeyPrefix {
+    type Err = Invalid;
+
+    fn from_str(text: &str) -> Result<Self, Invalid> {
+        match text.strip_suffix('*').unwrap_or(text) {
+            // An unset shell variable must not grant everything.
+            "" if text.is_empty() => {
+                Err(Invalid("a key prefix must not be empty; * matches all keys".to_owned()))
+            }
+            "" => Ok(Self::ALL),
+            start if start.contains('*') => {
+                Err(Invalid(format!("the key prefix {text:?} may have * only at its end")))
+            }
+            start => Ok(Self(start.parse::<ConfigKey>()?.into())),
+        }
+    }
+}
+
+impl TryFrom<String> for KeyPrefix {
+    type Error = Invalid;
+
+    fn try_from(text: String) -> Result<Self, Invalid> {
+        text.parse()
+    }
+}
+
+impl From<KeyPrefix> for String {
+    fn from(prefix: KeyPrefix) -> String {
+        prefix.to_string()
+    }
+}
+
+impl fmt::Display for KeyPrefix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}*", self.0)
+    }
+}
