@@ -7,6 +7,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ClusterId, MemberId, Revision, Timestamp};
 
+pub(crate) mod paths {
+    /// `GET` [`ClusterStatus`](super::ClusterStatus).
+    pub const CLUSTER_STATUS: &str = "/api/cluster/status";
+    /// `POST` [`ClusterReplaces`](super::ClusterReplaces).
+    pub const CLUSTER_REPLACES: &str = "/api/cluster/replaces";
+    /// `POST` [`TransferLeader`](super::TransferLeader).
+    pub const TRANSFER_LEADER: &str = "/api/cluster/transfer-leader";
+    /// `POST` [`MemberAdd`](super::MemberAdd).
+    pub const MEMBER_ADD: &str = "/api/cluster/member/add";
+    /// `POST` [`MemberSelect`](super::MemberSelect).
+    pub const MEMBER_PROMOTE: &str = "/api/cluster/member/promote";
+    /// `POST` [`MemberSelect`](super::MemberSelect).
+    pub const MEMBER_REMOVE: &str = "/api/cluster/member/remove";
+    /// `POST` [`MemberReplace`](super::MemberReplace).
+    pub const MEMBER_REPLACE: &str = "/api/cluster/member/replace";
+    /// `GET`: the whole state as a file.
+    pub const BACKUP: &str = "/api/cluster/backup";
+}
+
 /// The address of a member's HTTP API.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct MemberAddress {

@@ -48,6 +48,11 @@ use crate::{
     Revision,
 };
 
+pub(crate) mod paths {
+    /// `GET`: the [change feed](crate::feed).
+    pub const WATCH: &str = "/api/upstream/watch";
+}
+
 /// The name of an event, which determines the type of its body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventName {

@@ -18,6 +18,18 @@ use crate::places::Places;
 use crate::step_report::StepReport;
 use crate::{ClusterId, Extended, GatewayName, HealthPath, NamespaceName, Node, NodeId, ProcessId, Revision};
 
+pub(crate) mod paths {
+    /// `POST` [`GatewayReport`](super::GatewayReport).
+    pub const GATEWAY_REPORT: &str = "/api/upstream/gateway/report";
+    /// `GET`: all [gateways](super::Gateway) that the registry knows.
+    pub const GATEWAY_LIST: &str = "/api/upstream/gateway/list";
+    /// `GET`: waits until all gateways route by a revision, as [`Propagation`](super::Propagation).
+    pub const GATEWAY_WAIT: &str = "/api/upstream/gateway/wait";
+    /// `POST` [`GatewayForget`](super::GatewayForget), responds with a
+    /// [`ForgetOutcome`](super::ForgetOutcome).
+    pub const GATEWAY_FORGET: &str = "/api/upstream/gateway/forget";
+}
+
 /// Body of `gateway/report`. Unlike in other requests, unknown fields are allowed: the gateway may run a later release
 /// than the members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,6 +7,21 @@ use serde_json::Value;
 use crate::config::{ConfigEntry, ValueType};
 use crate::{ConfigId, ConfigKey, Description, Revision};
 
+pub(crate) mod paths {
+    /// `GET` [`ConfigPage`](super::ConfigPage): all configuration entries.
+    pub const CONFIG_LIST: &str = "/api/config/list";
+    /// `GET` [`ConfigPage`](super::ConfigPage): the configuration entries whose key contains the text `key`.
+    pub const CONFIG_SEARCH: &str = "/api/config/search";
+    /// `POST` [`ConfigAdd`](super::ConfigAdd).
+    pub const CONFIG_ADD: &str = "/api/config/add";
+    /// `POST` [`ConfigUpdate`](super::ConfigUpdate).
+    pub const CONFIG_UPDATE: &str = "/api/config/update";
+    /// `POST` [`ConfigDelete`](super::ConfigDelete).
+    pub const CONFIG_DELETE: &str = "/api/config/delete";
+    /// `GET`: the [change feed](crate::feed) of the configuration.
+    pub const CONFIG_WATCH: &str = "/api/config/watch";
+}
+
 /// Body of `config/add`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

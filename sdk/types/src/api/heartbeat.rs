@@ -6,6 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::node::NodeAddress;
 use crate::NodeStatus;
 
+pub(crate) mod paths {
+    /// `POST` [`NodeAddress`](super::NodeAddress) for one node, [`HeartbeatBatch`](super::HeartbeatBatch) for
+    /// many.
+    pub const HEARTBEAT: &str = "/api/upstream/heartbeat";
+}
+
 /// Body of `heartbeat` for many nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

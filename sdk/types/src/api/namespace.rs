@@ -5,6 +5,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Description, HealthPath, NamespaceId, NamespaceName, Revision};
 
+pub(crate) mod paths {
+    /// `GET`: all [namespaces](crate::Namespace).
+    pub const NAMESPACE_LIST: &str = "/api/upstream/namespace/list";
+    /// `POST` [`NamespaceAdd`](super::NamespaceAdd).
+    pub const NAMESPACE_ADD: &str = "/api/upstream/namespace/add";
+    /// `POST` [`NamespaceUpdate`](super::NamespaceUpdate).
+    pub const NAMESPACE_UPDATE: &str = "/api/upstream/namespace/update";
+    /// `POST` [`NamespaceDelete`](super::NamespaceDelete).
+    pub const NAMESPACE_DELETE: &str = "/api/upstream/namespace/delete";
+}
+
 /// Body of `namespace/add`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -10,6 +10,23 @@ use crate::{
     HealthPath, Host, Metadata, NamespaceName, NodeId, Port, Revision, TtlSeconds, Wait, Weight, Zone,
 };
 
+pub(crate) mod paths {
+    /// `GET`: [nodes](crate::Node), filtered by `ns`, `status` and `version`.
+    pub const NODE_LIST: &str = "/api/upstream/node/list";
+    /// `POST` [`NodeRegister`](super::NodeRegister).
+    pub const NODE_REGISTER: &str = "/api/upstream/node/register";
+    /// `POST` [`NodeDeregister`](super::NodeDeregister).
+    pub const NODE_DEREGISTER: &str = "/api/upstream/node/deregister";
+    /// `POST` [`NodeWeight`](super::NodeWeight).
+    pub const NODE_WEIGHT: &str = "/api/upstream/node/weight";
+    /// `POST` [`NodeDrain`](super::NodeDrain), answers with a [`DrainProgress`](crate::gateway::DrainProgress).
+    pub const NODE_DRAIN: &str = "/api/upstream/node/drain";
+    /// `POST` [`NodeUpdate`](super::NodeUpdate).
+    pub const NODE_UPDATE: &str = "/api/upstream/node/update";
+    /// `POST` [`NodeDelete`](super::NodeDelete).
+    pub const NODE_DELETE: &str = "/api/upstream/node/delete";
+}
+
 /// Body of `node/register`. Registering the same namespace, host and port again updates the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -6,6 +6,13 @@ use serde::{Deserialize, Serialize};
 use crate::Revision;
 use crate::resource::{KindName, Resource, ResourceKey, ResourceName, Spec};
 
+pub(crate) mod paths {
+    /// `GET`: public [resources](crate::resource::Resource), filtered by `kind`, `name` and `ns`.
+    pub const RESOURCE_LIST: &str = "/api/resource/list";
+    /// `POST` [`ResourceBatch`](super::ResourceBatch).
+    pub const RESOURCE_BATCH: &str = "/api/resource/batch";
+}
+
 /// Body of `resource/batch`. Either all writes take effect, in one revision, or none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]

@@ -8,6 +8,21 @@ use crate::rollout::{Evidence, Replacement, Rollout, RolloutSettings, RolloutSta
 use crate::rollout_options::RolloutOptions;
 use crate::{NamespaceName, Revision, ServiceVersion};
 
+pub(crate) mod paths {
+    /// `GET`: the [rollouts](super::NamespaceRollouts) of all namespaces, or of those in `ns`.
+    pub const ROLLOUT_LIST: &str = "/api/upstream/rollout/list";
+    /// `POST` [`RolloutRequest`](crate::api::RolloutRequest), returns the [rollout](crate::rollout::Rollout).
+    pub const ROLLOUT_START: &str = "/api/upstream/rollout/start";
+    /// `POST` [`RolloutSelect`](super::RolloutSelect), answers with the [rollout](crate::rollout::Rollout).
+    pub const ROLLOUT_PAUSE: &str = "/api/upstream/rollout/pause";
+    /// As [`ROLLOUT_PAUSE`].
+    pub const ROLLOUT_RESUME: &str = "/api/upstream/rollout/resume";
+    /// `POST` [`RolloutPromote`](super::RolloutPromote), responds with the [rollout](crate::rollout::Rollout).
+    pub const ROLLOUT_PROMOTE: &str = "/api/upstream/rollout/promote";
+    /// As [`ROLLOUT_PAUSE`].
+    pub const ROLLOUT_ABORT: &str = "/api/upstream/rollout/abort";
+}
+
 /// Body of `rollout/start` with the fields of release 0.3. [`RolloutRequest`] has all fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -7,6 +7,13 @@ use super::given;
 use crate::split::{RequestKey, SplitRule};
 use crate::{NamespaceName, Revision, Shares};
 
+pub(crate) mod paths {
+    /// `POST` [`SplitSet`](super::SplitSet), answers with the [namespace](crate::Namespace).
+    pub const SPLIT_SET: &str = "/api/upstream/split/set";
+    /// `POST` [`SplitClear`](super::SplitClear), answers with the [namespace](crate::Namespace).
+    pub const SPLIT_CLEAR: &str = "/api/upstream/split/clear";
+}
+
 /// Body of `split/set`: divides the traffic of a namespace among versions. Fields other than the shares stay unchanged
 /// if they are absent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,6 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{HealthPath, Host, Metadata, NamespaceName, Port, Revision, Weight};
 
+pub(crate) mod paths {
+    /// `GET`: the nodes that may take traffic, as a [`SyncEnvelope`](super::SyncEnvelope).
+    pub const SYNC: &str = "/api/upstream/sync";
+}
+
 /// Answer of `sync`: an [`Envelope`](crate::Envelope) with a `version`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SyncEnvelope {

@@ -9,6 +9,23 @@ use serde::{Deserialize, Serialize};
 use crate::trust::Pin;
 use crate::{MemberId, Timestamp};
 
+pub(crate) mod paths {
+    /// `GET`: the certificates of the cluster's CAs as PEM. Needs no token.
+    pub const TLS_CA: &str = "/api/tls/ca";
+    /// `GET`: a [`TlsStatus`](super::TlsStatus).
+    pub const TLS_STATUS: &str = "/api/tls/status";
+    /// `POST` a [`TlsChange`](super::TlsChange): rejects plaintext clients.
+    pub const TLS_REQUIRE: &str = "/api/tls/require";
+    /// `POST`: accepts plaintext clients.
+    pub const TLS_ALLOW_PLAINTEXT: &str = "/api/tls/allow-plaintext";
+    /// `POST`: adds a second CA, and returns its pin.
+    pub const TLS_ROTATE: &str = "/api/tls/rotate";
+    /// `POST` a [`TlsChange`](super::TlsChange): removes the older CA, and returns its pin.
+    pub const TLS_RETIRE: &str = "/api/tls/retire";
+    /// `GET`, without a token: the member's peer address, for members that join.
+    pub const TLS_JOIN: &str = "/api/tls/join";
+}
+
 /// A client is listed while it is connected, and for this long afterwards.
 pub const CLIENT_MEMORY_SECONDS: u64 = 300;
 /// Maximum number of clients that a member names in one list. One more entry stands for all others.

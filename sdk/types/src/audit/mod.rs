@@ -6,4 +6,4 @@ mod request;
 
 pub use entry::{ActorKind, AuditActor, AuditChange, AuditEntry};
 pub use reason::{REASON_HEADER, REASON_MAX_BYTES, Reason};
-pub use request::{AuditPage, PAGE_DEFAULT_ENTRIES, PAGE_MAX_ENTRIES, Since, Undo, Undone};
+pub use request::*;

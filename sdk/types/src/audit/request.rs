@@ -11,6 +11,13 @@ use super::entry::{AuditChange, AuditEntry};
 use crate::schema::describe;
 use crate::{Invalid, Revision, Timestamp, parse};
 
+pub(crate) mod paths {
+    /// `GET`: lists entries of the audit log, newest first.
+    pub const AUDIT_LIST: &str = "/api/audit/list";
+    /// `POST`: restores the values from before a revision.
+    pub const AUDIT_UNDO: &str = "/api/audit/undo";
+}
+
 /// Number of entries on a page if the request has no limit.
 pub const PAGE_DEFAULT_ENTRIES: usize = 100;
 

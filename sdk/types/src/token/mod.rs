@@ -12,6 +12,15 @@ pub use crate::name::TokenName;
 use crate::parse::SecondsVisitor;
 pub use rights::{KeyPrefix, RIGHTS_MAX_BYTES, Rights, Role};
 
+pub(crate) mod paths {
+    /// `GET`: a list of [`TokenInfo`](super::TokenInfo).
+    pub const TOKEN_LIST: &str = "/api/token/list";
+    /// `POST` [`TokenCreate`](super::TokenCreate).
+    pub const TOKEN_CREATE: &str = "/api/token/create";
+    /// `POST` [`TokenRevoke`](super::TokenRevoke).
+    pub const TOKEN_REVOKE: &str = "/api/token/revoke";
+}
+
 /// Body of `token/create`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
