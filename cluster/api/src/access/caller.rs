@@ -1,7 +1,6 @@
 //! The authenticated sender of a request, and what it may do.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -196,10 +195,11 @@ impl Caller {
 }
 
 impl<S: Sync> FromRequestParts<S> for Caller {
-    type Rejection = Infallible;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Infallible> {
-        Ok(parts.extensions.get::<Caller>().cloned().unwrap_or_default())
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, HttpError> {
+        // The default caller may do everything, so a route that bypasses admission must fail.
+        parts.extensions.get().cloned().ok_or_else(|| HttpError::unexpected(&"a request without a caller"))
     }
 }
 

@@ -77,6 +77,12 @@ impl<'a> Description<'a> {
         self.success = Response { content: content(media_type, None), ..response(text) };
     }
 
+    /// Names the schema of a server-sent event in the text of the 200 response. OpenAPI 3.1 has no field for it.
+    pub(crate) fn event<T: JsonSchema>(&mut self, name: &str) {
+        self.generator.subschema_for::<T>();
+        self.success.description += &format!("\n- `{name}`: schema `{}`", T::schema_name());
+    }
+
     /// Adds a header to the 200 response.
     pub(crate) fn response_header<T: JsonSchema>(&mut self, name: &str, purpose: &str) {
         let header = Header {

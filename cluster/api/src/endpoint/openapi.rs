@@ -7,6 +7,7 @@ use axum::body::Bytes;
 use axum::http::Method;
 use axum::response::Response;
 use kenger_types::api::header;
+use kenger_types::audit::REASON_HEADER;
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};
@@ -14,7 +15,7 @@ use serde_json::Value;
 
 use super::describe::{Description, schema_object};
 use super::{Endpoint, Reply};
-use crate::access::Access;
+use crate::access::{Access, RequestKind};
 use crate::wire::response;
 
 const BEARER_SCHEME: &str = "bearer";
@@ -72,6 +73,10 @@ fn operation(endpoint: &Endpoint, generator: &mut SchemaGenerator) -> Option<Ope
     let mut description = Description::new(&endpoint.method, generator);
     (documentation.input)(&mut description);
     (documentation.reply)(&mut description);
+    if endpoint.kind == RequestKind::Write {
+        description
+            .request_header::<String>(REASON_HEADER, "A reason for the audit log, as percent-encoded UTF-8.");
+    }
 
     // `/api/upstream/node/list` has the id `node_list` and the tag `node`.
     let name = endpoint.path.trim_start_matches("/api").trim_start_matches("/upstream");
