@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kenger_api::token::{Role, Token};
+use kenger_types::NodeId;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
 use crate::support::{ADMIN, Options, SOON, Server, answer, token, upgraded};
 
-/// The tokens of the columns of `access.txt`.
-const CALLERS: [&str; 11] = [
+/// The tokens of the columns of `access.txt`, except the last one, which the member creates.
+const FIXED_TOKENS: [&str; 11] = [
     "",
     "unknown",
     "read",
@@ -67,7 +68,7 @@ fn rows() -> impl Iterator<Item = Row> {
         Row {
             method: words.next().unwrap().parse().unwrap(),
             path: words.next().unwrap(),
-            expected: words.by_ref().take(CALLERS.len()).collect(),
+            expected: words.by_ref().take(FIXED_TOKENS.len() + 1).collect(),
             input: words.collect(),
         }
     })
@@ -76,9 +77,11 @@ fn rows() -> impl Iterator<Item = Row> {
 impl Row {
     fn request(&self, server: &Server, token: &str) -> RequestBuilder {
         let path = self.path.replace("{name}", "shop");
+        let revision = server.member.state().node_by_id(NodeId(1)).map(|node| node.mod_revision);
         let input = self
             .input
             .replace("$NODE", r#""ns":"shop","host":"127.0.0.1","port":1"#)
+            .replace("$REVISION", &revision.unwrap_or_default().to_string())
             .replace("$CLUSTER", &server.member.cluster_id().unwrap().to_string());
 
         let request = match self.method {
@@ -89,7 +92,7 @@ impl Row {
     }
 }
 
-/// Starts a member whose namespace `shop` has a node and a rollout.
+/// Starts a member whose namespace `shop` has a node, a rollout, a policy and a history.
 async fn server() -> Server {
     let tokens = vec![
         token("read", Role::Read, &[]),
@@ -112,7 +115,19 @@ async fn server() -> Server {
         .post("/api/upstream/rollout/start", json!({"ns": "shop", "to": "v2", "manual": true}))
         .await
         .data();
+    server.post("/api/upstream/node/update", json!({"id": 1, "weight": 4})).await.data();
+    let policy = json!({"kind": "policy", "name": "shop", "spec": {}});
+    server.post("/api/resource/batch", json!({"put": [policy]})).await.data();
     server
+}
+
+/// Returns the token of each column.
+async fn tokens(server: &Server) -> Vec<String> {
+    let rights =
+        json!({"role": "admin", "namespaces": ["bank"], "read_namespaces": ["shop"], "read_config": ["k"]});
+    let created = server.post("/api/token/create", json!({"name": "grant", "rights": rights})).await;
+    let grant = created.data()["token"].as_str().unwrap();
+    FIXED_TOKENS.into_iter().chain([grant]).map(str::to_owned).collect()
 }
 
 /// Returns a cell of the matrix. An invalid request is not `yes`, because it may have failed before authorization.
@@ -122,7 +137,11 @@ async fn outcome(request: RequestBuilder) -> String {
     assert_eq!(status == 401, response.headers().contains_key("www-authenticate"));
 
     match status {
-        200 | 307 | 404 | 409 | 501 => "yes".to_owned(),
+        200 | 307 | 404 | 501 => "yes".to_owned(),
+        409 => {
+            let is_hidden = response.text().await.unwrap().contains("not visible to this token");
+            if is_hidden { "hid" } else { "yes" }.to_owned()
+        }
         401 | 403 => status.to_string(),
         _ => {
             let error: Value = response.json().await.unwrap();
@@ -145,11 +164,12 @@ fn the_matrix_has_every_endpoint() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_endpoint_admits_exactly_the_expected_tokens() {
     let server = server().await;
+    let tokens = tokens(&server).await;
 
     let mut wrong = Vec::new();
     for row in rows() {
         let mut actual = Vec::new();
-        for token in CALLERS {
+        for token in &tokens {
             actual.push(outcome(row.request(&server, token)).await);
         }
         if actual != row.expected {
@@ -170,9 +190,10 @@ async fn each_endpoint_admits_exactly_the_expected_tokens() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_header_replaces_a_token_or_adds_to_its_rights() {
     let server = server().await;
+    let tokens = tokens(&server).await;
 
     for row in rows() {
-        for (token, expected) in CALLERS.iter().zip(&row.expected).filter(|(_, cell)| **cell != "yes") {
+        for (token, expected) in tokens.iter().zip(&row.expected).filter(|(_, cell)| **cell != "yes") {
             let request = row.request(&server, token);
             let request = CLAIMS.iter().fold(request, |request, (name, value)| request.header(*name, *value));
             assert_eq!(outcome(request).await, *expected, "{} as {token:?}", row.path);
