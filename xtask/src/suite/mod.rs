@@ -157,6 +157,9 @@ impl Suite {
             self.step("compatibility", |suite| {
                 suite.python(&["pytest", "-p", "no:cacheprovider", "tests/compatibility"])
             });
+            self.step("openapi", |suite| {
+                suite.python(&["pytest", "-p", "no:cacheprovider", "tests/openapi"])
+            });
 
             // These hold cargo's lock, so they overlap the steps that mostly wait and do not call cargo.
             let clippy = self.background("clippy", |_| lints::clippy());

@@ -1,0 +1,147 @@
+"""Checks `/openapi.json` against a live member. `KENGER_OPENAPI_SEED` selects other generated requests."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import jsonschema_rs
+import pytest
+import schemathesis
+from system import API_PORT, TOKEN, System, environment
+
+ROOT = Path(__file__).parents[2]
+KENGER = Path(os.environ.get("KENGER_BIN_DIR", ROOT / "target/debug")) / "kenger"
+SEED = os.environ.get("KENGER_OPENAPI_SEED", "1")
+RUN_TIMEOUT_SECONDS = 900
+
+CONFORMANCE_CHECKS = (
+    "not_a_server_error,content_type_conformance,response_headers_conformance,response_schema_conformance"
+)
+
+NOT_FUZZED = [
+    # The member would connect to generated addresses.
+    "/api/cluster/member/add",
+    "/api/cluster/member/replace",
+    # These responses never end.
+    "/api/upstream/watch",
+    "/api/config/watch",
+    # Always 501.
+    "/api/tools/email/_send",
+]
+
+Json = dict[str, Any]
+
+
+@pytest.fixture
+def member(tmp_path: Path) -> Iterator[System]:
+    """A member with one of each object, so that lists are not empty. There is no gateway to connect to the nodes."""
+    system = System(KENGER, tmp_path)
+    with system.member():
+        for ns in ("shop", "bank"):
+            for port in (1, 2):
+                node = {"ns": ns, "host": "127.0.0.1", "port": port, "metadata": {"version": f"v{port}"}}
+                system.call("upstream/node/register", node)
+        system.call("upstream/rollout/start", {"ns": "shop", "to": "v2", "manual": True})
+        system.call("config/add", {"key": "k", "value": 1, "value_type": "int"})
+        system.call("resource/batch", {"put": [{"kind": "policy", "name": "shop", "spec": {}}]})
+        system.call("token/create", {"name": "ci", "rights": {"role": "read"}})
+        yield system
+
+
+@pytest.fixture
+def document(member: System) -> Any:
+    return json.loads(member.fetch(API_PORT, "/openapi.json"))
+
+
+def fuzz(member: System, document: Json, *flags: str) -> None:
+    for path in NOT_FUZZED:
+        del document["paths"][path]
+
+    # A generated `wait` can block a request for five minutes.
+    for schema in document["components"]["schemas"].values():
+        schema.get("properties", {}).pop("wait", None)
+    for item in document["paths"].values():
+        for operation in item.values():
+            operation["parameters"] = [it for it in operation.get("parameters", []) if it["name"] != "wait"]
+
+    directory = member.data_dir.parent
+    (directory / "openapi.json").write_text(json.dumps(document))
+    command = [
+        *(sys.executable, "-m", "schemathesis.cli", "run", "openapi.json"),
+        f"--url=http://{member.host}:{API_PORT}",
+        f"--header=Authorization: Bearer {TOKEN}",
+        f"--seed={SEED}",
+        "--generation-database=none",
+        "--generation-with-security-parameters=false",
+        "--suppress-health-check=all",
+        "--max-redirects=0",
+        "--request-timeout=60",
+        "--no-shrink",
+        *flags,
+    ]
+    variables = environment(PYTHONPATH=str(Path(__file__).parent), SCHEMATHESIS_HOOKS="hooks", PYTHONHASHSEED="0")
+    subprocess.run(command, cwd=directory, env=variables, check=True, timeout=RUN_TIMEOUT_SECONDS)
+
+
+def narrow_requests(document: Json, values: dict[str, list[object]]) -> None:
+    """Limits named schemas to some values, in copies that only requests refer to."""
+
+    def copy(part: object) -> Any:
+        return json.loads(json.dumps(part).replace("#/components/schemas/", "#/components/schemas/Request."))
+
+    schemas = document["components"]["schemas"]
+    schemas.update({f"Request.{name}": copy(schema) for name, schema in schemas.items()})
+    schemas.update({f"Request.{name}": {"type": schemas[name]["type"], "enum": values[name]} for name in values})
+
+    for item in document["paths"].values():
+        for operation in item.values():
+            operation.update({key: copy(operation[key]) for key in ("parameters", "requestBody") if key in operation})
+
+
+def validate(document: Json, body: object, description: Json) -> None:
+    schema = description["content"]["application/json"]["schema"]
+    jsonschema_rs.validate({**schema, "components": document["components"]}, body)
+
+
+def test_the_document_is_valid_and_describes_the_contract_examples(document: Json) -> None:
+    assert document["openapi"].startswith("3.1.")
+    schemathesis.openapi.from_dict(document).validate()
+
+    contracts = [json.loads(file.read_text()) for file in sorted((ROOT / "sdk/contract").glob("*.json"))]
+    examples = [(contract, example) for contract in contracts for example in contract.get("valid", [])]
+    assert examples
+
+    for contract, example in examples:
+        operation = document["paths"][contract["path"]][contract["method"].lower()]
+        if "request" in example:
+            validate(document, example.get("canonical", example["request"]), operation["requestBody"])
+        if "response" in example:
+            validate(document, example["response"], operation["responses"]["200"])
+
+
+def test_requests_outside_the_schemas_are_rejected(member: System, document: Json) -> None:
+    fuzz(member, document, "--phases=coverage", f"--checks={CONFORMANCE_CHECKS},negative_data_rejection")
+
+
+def test_responses_about_existing_objects_match_their_schemas(member: System, document: Json) -> None:
+    # Random names would only find 404.
+    existing: dict[str, list[object]] = {
+        "NamespaceName": ["shop", "bank"],
+        "Namespaces": ["shop", "shop,bank"],
+        "Port": [1, 2],
+        "NodeId": [1, 2, 3, 4],
+        "ServiceVersion": ["v1", "v2"],
+        "Shares": [{"v1": 99.5, "v2": 0.5}],
+        "Steps": [[10, 100]],
+        "KindName": ["policy"],
+        "ResourceName": ["shop", "bank"],
+        "TokenName": ["ci", "other"],
+        "ConfigKey": ["k", "other"],
+        "ClusterId": [member.call("cluster/status")["cluster_id"], "0" * 32],
+    }
+    narrow_requests(document, existing)
+    fuzz(member, document, "--phases=fuzzing", "--mode=positive", "--max-examples=6", f"--checks={CONFORMANCE_CHECKS}")
