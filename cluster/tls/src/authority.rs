@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use kenger_types::trust::Pin;
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair,
     KeyUsagePurpose, date_time_ymd,
 };
 use rustls::pki_types::pem::PemObject;
@@ -16,7 +16,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, SecretKeys, provider};
+use crate::{Error, SecretKeys, generate_key, provider};
 
 /// Precedes the certificate in the context of a sealed key.
 const SEAL_CONTEXT: &[u8] = b"kenger api ca v1";
@@ -41,7 +41,7 @@ pub struct SealedAuthority {
 impl Authority {
     /// Creates a CA with a random P-256 key.
     pub fn generate() -> Result<Self, Error> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate = authority_params(&key).self_signed(&key)?;
         Ok(Self { pem: certificate.pem(), certificate: certificate.into(), key })
     }
@@ -75,7 +75,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
 
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let leaf = params.signed_by(&key, &Issuer::new(authority_params(&self.key), &self.key))?;
         let chain = vec![leaf.into(), self.certificate.clone()];
         Ok(Arc::new(CertifiedKey::from_der(chain, key.into(), &provider())?))
@@ -112,6 +112,7 @@ fn authority_params(key: &KeyPair) -> CertificateParams {
 
     let mut params = base_params(&format!("Kenger API CA {suffix}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_identifier_method = KeyIdMethod::Sha256;
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }
@@ -175,5 +176,15 @@ mod tests {
         assert!(sealed.unseal(&SecretKeys::derive(&[b'b'; 64])).is_none());
         let swapped = SealedAuthority { certificate: Authority::generate().unwrap().pem(), ..sealed };
         assert!(swapped.unseal(&keys).is_none());
+    }
+
+    #[test]
+    fn a_ca_that_release_0_4_has_sealed_still_issues_valid_leaves() {
+        let (sealed_key, certificate) = include_str!("sealed-0.4.txt").split_once('\n').unwrap();
+        let sealed =
+            SealedAuthority { certificate: certificate.to_owned(), sealed_key: sealed_key.to_owned() };
+
+        let authority = sealed.unseal(&SecretKeys::derive(&[b'a'; 64])).unwrap();
+        assert!(is_valid(&authority.issue_server(&[]).unwrap(), &authority, "localhost", 0));
     }
 }

@@ -34,3 +34,8 @@ pub enum Error {
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
+
+/// Returns a random P-256 key. rcgen's default, P-384, makes every handshake slower.
+fn generate_key() -> Result<rcgen::KeyPair, Error> {
+    Ok(rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)
+}

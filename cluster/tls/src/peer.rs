@@ -13,7 +13,7 @@ use rustls::{
     ClientConfig, ConnectionCommon, DigitallySignedStruct, PeerIncompatible, ServerConfig, SignatureScheme,
 };
 
-use crate::{Error, provider};
+use crate::{Error, generate_key, provider};
 
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-kenger-peer-v1";
 
@@ -43,11 +43,12 @@ impl Protocol {
 
 /// Returns the configuration of the peer port, with a new self-signed certificate.
 pub fn server_config() -> Result<ServerConfig, Error> {
-    let rcgen::CertifiedKey { cert, signing_key } = rcgen::generate_simple_self_signed([])?;
+    let key = generate_key()?;
+    let certificate = rcgen::CertificateParams::default().self_signed(&key)?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
-        .with_single_cert(vec![cert.into()], signing_key.into())?;
+        .with_single_cert(vec![certificate.into()], key.into())?;
 
     config.alpn_protocols = Protocol::ALL.map(|protocol| protocol.alpn().to_vec()).into();
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -118,5 +119,40 @@ impl ServerCertVerifier for AnyCertificate {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{ClientConnection, Connection, ServerConnection};
+
+    use super::*;
+
+    #[test]
+    fn both_ends_share_a_binding_that_no_other_connection_has() {
+        let server = Arc::new(server_config().unwrap());
+        let client = Arc::new(client_config(Protocol::Join).unwrap());
+        let connect = || {
+            let name = "localhost".try_into().unwrap();
+            let mut ends: [Connection; 2] = [
+                ClientConnection::new(Arc::clone(&client), name).unwrap().into(),
+                ServerConnection::new(Arc::clone(&server)).unwrap().into(),
+            ];
+            // The three flights of TLS 1.3.
+            for sender in [0, 1, 0] {
+                let mut flight = Vec::new();
+                ends[sender].write_tls(&mut flight).unwrap();
+                ends[1 - sender].read_tls(&mut flight.as_slice()).unwrap();
+                ends[1 - sender].process_new_packets().unwrap();
+            }
+            ends.map(|end| match end {
+                Connection::Client(end) => negotiated(&end).unwrap(),
+                Connection::Server(end) => negotiated(&end).unwrap(),
+            })
+        };
+
+        let [caller, callee] = connect();
+        assert_eq!(caller, callee);
+        assert_ne!(connect()[0], caller);
     }
 }
