@@ -6,6 +6,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::support::{ADMIN, Answer, Options, Server, answer, one, token};
+use crate::tokens;
 
 async fn write(server: &Server, path: &str, body: Value) -> u64 {
     let response = server.post(path, body).await;
@@ -73,7 +74,7 @@ async fn an_entry_has_the_token_the_socket_address_and_the_reason() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_are_filtered_and_bounded_in_entries_and_bytes() {
     let server = one(Options::default()).await;
-    let first = add_config(&server, "first", json!(1)).await;
+    let first = add_config(&server, "first", json!([1])).await;
     for key in ["a", "b", "c", "d", "e"] {
         add_config(&server, key, json!(["x".repeat(250_000)])).await;
     }
@@ -118,5 +119,50 @@ async fn reading_and_undoing_need_the_rights_to_the_object() {
     assert!(objects(&list(&server, "web", "").await).is_empty());
     assert_eq!(undo(&server, "web", undone.data()["revision"].as_u64().unwrap()).await.status, 409);
     assert_eq!(objects(&list(&server, ADMIN, "ns=www").await), ["namespace www", "weight web", "weight web"]);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_is_shown_in_part_but_undone_only_with_the_rights_to_all_of_it() {
+    let server = one(scoped_tokens()).await;
+    let put =
+        ["web", "shop"].map(|ns| json!({"kind": "policy", "name": ns, "spec": {"health": {"rise": 3}}}));
+    let batch = write(&server, path::RESOURCE_BATCH, json!({"put": put, "create_namespaces": true})).await;
+
+    assert_eq!(objects(&list(&server, "web", "").await), ["namespace web", "policy web"]);
+    let denied = undo(&server, "web", batch).await;
+    assert!(denied.status == 403 && !denied.text.contains("shop"), "{}", denied.text);
+
+    assert_eq!(undo(&server, ADMIN, batch).await.status, 200);
+    assert_eq!(server.member.state().resource_records("policy").count(), 0);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_prefixes_apply_and_issued_tokens_are_recorded_by_name_only() {
+    let server = one(Options::default()).await;
+    let rights = json!({"role": "read", "read_config": ["common."], "write_config": ["shop."]});
+    let app = tokens::create(&server, "app", rights).await;
+    let login =
+        server.bare(Method::POST, "/ui/login").header("x-api-token", &app).header("x-kenger-page", "1");
+    assert_eq!(answer(login.json(&json!({}))).await.status, 200);
+
+    for (key, status) in [("bank.a", 409), ("common.a", 403), ("shop.a", 200)] {
+        let revision = add_config(&server, key, json!([1])).await;
+        assert_eq!(undo(&server, &app, revision).await.status, status, "{key}");
+    }
+    assert_eq!(
+        objects(&list(&server, &app, "").await),
+        ["config shop.a", "config shop.a", "config common.a"]
+    );
+
+    tokens::revoke(&server, "app").await.data();
+    let all = list(&server, ADMIN, "").await;
+    assert_eq!(objects(&all).len(), 6, "{}", all.text);
+    let revoked = &all.data()["entries"][0];
+    assert_eq!(revoked["action"], "token/revoke");
+    let redacted =
+        json!([{"kind": "token", "ns": null, "name": "app", "before": "(redacted)", "after": "(redacted)"}]);
+    assert_eq!(revoked["changes"], redacted);
     server.stop().await;
 }

@@ -237,6 +237,9 @@ async fn a_forgotten_gateway_stays_forgotten_after_a_failover() {
         let response = servers[0].post("/api/upstream/gateway/forget", json!({"gateway": name})).await;
         assert_eq!(response.data(), &json!({"forgotten": forgotten, "running": 0}));
     }
+    let audit = servers[0].get("/api/audit/list").await;
+    let entries = audit.data()["entries"].as_array().unwrap();
+    assert_eq!(entries.iter().map(|entry| &entry["changes"][0]["name"]).collect::<Vec<_>>(), ["b", "a"]);
     leader.stop().await;
 
     let left = listed(&servers[0]).await;
