@@ -3,6 +3,7 @@
 `KENGER_BIN` is the path of the program `kenger`. Without it, these tests are skipped.
 """
 
+import json
 import os
 import random
 import re
@@ -19,7 +20,7 @@ import pytest
 import requests
 from conftest import LIMIT, SERVICES, TOKEN, Serve, eventually
 
-from kengerkit import AuthenticationError, KengerClient, ServiceRegistry
+from kengerkit import AuthenticationError, KengerClient, ServiceRegistry, TrustError
 
 #: With pytest-xdist, one process runs all tests of this file, with one cluster.
 pytestmark = pytest.mark.xdist_group("cluster")
@@ -37,6 +38,11 @@ class Cluster:
     gateway: str
     #: The process id of the member that leads after the start.
     leader: int
+
+    def ctl(self, line: str) -> Any:
+        command = [os.environ["KENGER_BIN"], "ctl", *line.split(), "-o", "json"]
+        environment = {"KENGER_ENDPOINTS": ",".join(self.members), "KENGER_TOKEN": TOKEN}
+        return json.loads(subprocess.check_output(command, env=environment, timeout=LIMIT))
 
     def nodes(self, port: int) -> list[dict[str, Any]]:
         """Returns the nodes with this port, as any member that answers lists them."""
@@ -125,6 +131,36 @@ def test_a_wrong_token_is_refused(cluster: Cluster) -> None:
     with pytest.raises(RuntimeError) as raised:
         service.start()
     assert isinstance(raised.value.__cause__, AuthenticationError)
+
+
+def test_members_are_verified_by_pin_or_ca_file(cluster: Cluster, tmp_path: Path) -> None:
+    token = cluster.ctl("token create pinned --role admin")["token"]
+    assert token.startswith("kenger1.")
+    KengerClient(cluster.members, token).config.set("pinned", "value")
+
+    ca_file = tmp_path / "ca.pem"
+    ca_file.write_bytes(requests.get(f"{cluster.members[0]}/api/tls/ca", timeout=LIMIT).content)
+    assert KengerClient(cluster.members, TOKEN, ca_file=ca_file).config.get("pinned") == "value"
+
+    with pytest.raises(TrustError, match="no CA with the pin"):
+        KengerClient(cluster.members, token, pin="0" * 64).config.list()
+    with pytest.raises(TrustError, match="not valid for the CA file"):
+        KengerClient(cluster.members, token, ca_file=requests.certs.where()).config.list()
+
+
+@pytest.mark.parametrize(("word", "ttl"), [("expired", "1s"), ("revoked", "1h")])
+def test_an_ended_token_says_why(cluster: Cluster, word: str, ttl: str) -> None:
+    client = KengerClient(cluster.members, cluster.ctl(f"token create for-{ttl} --role admin --ttl {ttl}")["token"])
+    if word == "revoked":
+        cluster.ctl(f"token revoke for-{ttl}")
+
+    with pytest.raises(AuthenticationError, match=word):
+        eventually("the token is rejected", lambda: not client.config.list())
+
+
+def test_the_reason_reaches_the_audit_log(cluster: Cluster) -> None:
+    KengerClient(cluster.members, TOKEN, reason="大促 +50%").config.set("limit", "150")
+    assert "大促 +50%" in str(cluster.ctl("history"))
 
 
 def test_a_service_stays_registered_when_the_leader_dies(cluster: Cluster, serve: Serve) -> None:

@@ -59,13 +59,13 @@ class Credentials:
         self._token = _token(token)
         self._token_file = None if token or token_file is None else _File("token_file", token_file, _token)
         self._pins = () if pin is None else _pins(pin if isinstance(pin, str) else ",".join(pin))
-        self._pin_file = None if pin_file is None else _File("pin_file", pin_file, _pins)
+        self._pin_file = None if self._pins or pin_file is None else _File("pin_file", pin_file, _pins)
         self._ca_file = None if ca_file is None else _File("ca_file", ca_file, _roots)
 
     def current(self) -> tuple[str, Optional[Trust]]:
         """Rereads the files. Returns the secret to send, and whom to trust with it."""
         token = self._token_file.current() if self._token_file else self._token
-        pins = self._pins + (self._pin_file.current() if self._pin_file else ())
+        pins = self._pin_file.current() if self._pin_file else self._pins
         roots = self._ca_file.current() if self._ca_file else b""
 
         # These replace the token's pin, whose CA may have been retired.

@@ -1,6 +1,7 @@
 """The entry point of the SDK."""
 
 from typing import Optional
+from urllib.parse import quote
 
 from . import _settings
 from ._credentials import FilePath, Pins
@@ -21,6 +22,8 @@ class KengerClient:
     With a pinned token, every connection uses TLS. `pin`, `pin_file` and `ca_file` do the same for any token, and
     replace its pin. Without these arguments, KENGER_PIN, KENGER_PIN_FILE and KENGER_CA_FILE apply. Files are reread
     before each request.
+
+    `reason` appears in the audit log with each configuration change of this client.
     """
 
     def __init__(
@@ -34,10 +37,13 @@ class KengerClient:
         pin: Optional[Pins] = None,
         pin_file: Optional[FilePath] = None,
         ca_file: Optional[FilePath] = None,
+        reason: Optional[str] = None,
     ) -> None:
         self._http = HttpClient(
             base_url, token, timeout, token_file=token_file, pin=pin, pin_file=pin_file, ca_file=ca_file
         )
+        if reason:
+            self._http.session.headers["X-Kenger-Reason"] = quote(reason, safe="")
         self.config = ConfigClient(self._http)
         self.email = EmailClient(self._http, email_token)
 
