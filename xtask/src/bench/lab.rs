@@ -27,12 +27,20 @@ pub(super) struct Lab {
 }
 
 impl Lab {
-    pub(super) fn open(target: &Path) -> Result<Self, String> {
+    pub(super) fn open(target: &Path, kenger: &Path) -> Result<Self, String> {
         let all = target.join("bench").join("work");
         sweep(&all);
-        let directory = all.join(std::process::id().to_string());
+        Self::create(all.join(std::process::id().to_string()), kenger)
+    }
+
+    /// Returns a subdirectory for another cluster, whose members run `kenger`.
+    pub(super) fn nested(&self, name: &str, kenger: &Path) -> Result<Self, String> {
+        Self::create(self.path(name), kenger)
+    }
+
+    fn create(directory: PathBuf, kenger: &Path) -> Result<Self, String> {
         fs::create_dir_all(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-        Ok(Self { kenger: target.join("release").join("kenger"), directory })
+        Ok(Self { kenger: kenger.to_owned(), directory })
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

@@ -12,7 +12,8 @@ use super::http::Server;
 use super::lab::{Lab, Process, free_addresses};
 
 pub(super) const TOKEN: &str = "token-of-the-benchmark";
-const SECRET: &str = "a peer secret of the benchmark's";
+/// A raw key, so that restart times include no key stretching.
+const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const GATEWAY_START_LIMIT: Duration = Duration::from_secs(60);
 const ROLLOUT_START_LIMIT: Duration = Duration::from_secs(30);
 const CALL_LIMIT: Duration = Duration::from_secs(5);

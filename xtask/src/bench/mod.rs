@@ -37,7 +37,7 @@ use table::Row;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// After this time, without the build, remaining parts are skipped.
-const TIME_LIMIT: Duration = Duration::from_secs(18 * 60);
+const TIME_LIMIT: Duration = Duration::from_secs(20 * 60);
 
 /// Selects the parts and their length.
 #[derive(Debug, clap::Args)]
@@ -51,7 +51,10 @@ pub(crate) struct Options {
     /// Measure only these parts.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
-    /// Also measure the gateway of this `kenger`, such as an earlier build.
+    /// Measure this `kenger` instead of making a release build.
+    #[arg(long, value_name = "PROGRAM")]
+    program: Option<PathBuf>,
+    /// Compare with this `kenger`, such as an earlier build, in the parts `gateway` and `tls`.
     #[arg(long, value_name = "PROGRAM")]
     earlier: Option<PathBuf>,
     /// Number of killed leaders.
@@ -65,6 +68,8 @@ enum Part {
     Writes,
     /// Heartbeats, beside etcd.
     Heartbeats,
+    /// Writes and heartbeats over TLS, beside plaintext.
+    Tls,
     /// Time from the acknowledgement of a change to its event.
     Watch,
     /// Time from the acknowledgement of a change until gateways route by it.
@@ -84,9 +89,10 @@ enum Part {
 }
 
 /// All parts, in the order in which they run.
-const ALL: [Part; 10] = [
+const ALL: [Part; 11] = [
     Part::Writes,
     Part::Heartbeats,
+    Part::Tls,
     Part::Watch,
     Part::Route,
     Part::Gateway,
@@ -102,6 +108,7 @@ struct Plan {
     /// Runs of each load.
     rounds: usize,
     run_seconds: u32,
+    tls_rounds: usize,
     /// Slices of each proxy and load.
     proxy_rounds: usize,
     watch_changes: u32,
@@ -111,7 +118,7 @@ struct Plan {
     loss_seconds: Option<u32>,
     failover_rounds: usize,
     nodes: u32,
-    /// Another program whose gateway is measured.
+    /// Another program to compare with.
     earlier: Option<PathBuf>,
 }
 
@@ -121,6 +128,7 @@ impl Plan {
             Self {
                 rounds: 3,
                 run_seconds: 5,
+                tls_rounds: 9,
                 proxy_rounds: 40,
                 watch_changes: 1_000,
                 route_changes: 100,
@@ -133,6 +141,7 @@ impl Plan {
             Self {
                 rounds: 1,
                 run_seconds: 1,
+                tls_rounds: 1,
                 proxy_rounds: 3,
                 watch_changes: 100,
                 route_changes: 5,
@@ -172,11 +181,9 @@ fn measure(root: &Path, options: &Options) -> Result<bool, String> {
     if options.install {
         tools::install()?;
     }
-    let mut build = Command::new("cargo");
-    build.args(["build", "--release", "--locked", "--package", "kenger"]).current_dir(root);
-    process::run(&mut build, BUILD_LIMIT).result?;
+    let kenger = options.program.clone().map_or_else(|| build(root), Ok)?;
 
-    let lab = Lab::open(&target(root))?;
+    let lab = Lab::open(&target(root), &kenger)?;
     let mut session = Session::start(&lab, Plan::new(options))?;
     let parts = ALL.iter().filter(|part| options.only.is_empty() || options.only.contains(part));
     for part in parts {
@@ -189,6 +196,14 @@ fn measure(root: &Path, options: &Options) -> Result<bool, String> {
     std::fs::write(&file, text).map_err(|error| format!("{}: {error}", file.display()))?;
     println!("written to {}", file.display());
     Ok(is_whole)
+}
+
+/// Makes a release build of `kenger`, and returns its path.
+fn build(root: &Path) -> Result<PathBuf, String> {
+    let mut build = Command::new("cargo");
+    build.args(["build", "--release", "--locked", "--package", "kenger"]).current_dir(root);
+    process::run(&mut build, BUILD_LIMIT).result?;
+    Ok(target(root).join("release/kenger"))
 }
 
 /// The running clusters and the results so far.
@@ -242,6 +257,7 @@ impl<'a> Session<'a> {
         match part {
             Part::Writes => parts::writes::run(lab, &self.members, etcd, plan),
             Part::Heartbeats => parts::heartbeats::run(lab, &self.members, etcd, plan),
+            Part::Tls => parts::tls::run(lab, plan),
             Part::Watch => parts::feed::watch(lab, &self.members, plan),
             Part::Route => parts::feed::route(lab, &self.members, plan),
             Part::Gateway => match tools::missing(&["nginx", "haproxy"]) {

@@ -6,4 +6,5 @@ pub(super) mod feed;
 pub(super) mod heartbeats;
 pub(super) mod losses;
 pub(super) mod proxy;
+pub(super) mod tls;
 pub(super) mod writes;
