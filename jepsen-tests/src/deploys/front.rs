@@ -41,7 +41,7 @@ impl Front {
         let (ip, directory) = (free_ip(), cluster.directory().to_owned());
         let apis = cluster.apis();
         let members = apis.iter().map(|api| api.url.clone()).collect::<Vec<_>>().join(",");
-        let token = cluster.settings().token.clone();
+        let token = cluster.pinned_token();
         let mut command = kenger_command();
         command.args(["gateway", "--registry", &members, "--admin", &format!("{ip}:{ADMIN_PORT}")]);
         for program in programs {

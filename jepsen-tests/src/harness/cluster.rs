@@ -2,15 +2,16 @@
 
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
-use super::binary::{command_of, kenger};
-use super::client::Api;
+use super::binary::{command_of, kenger, kenger_command};
+use super::client::{Api, TcpTransport, Tls};
 use super::member::{MemberHost, MemberId, free_ip};
 use super::process::{Process, limit_open_files};
 use super::settings::Settings;
@@ -30,11 +31,19 @@ struct Member {
     is_paused: bool,
 }
 
+impl Member {
+    fn new(host: MemberHost, program: PathBuf) -> Self {
+        Self { host, program, process: None, is_paused: false }
+    }
+}
+
 /// Members that run as processes of their own. They are killed when the cluster is dropped.
 #[derive(Debug)]
 pub struct Cluster {
     members: Vec<Member>,
     settings: Settings,
+    /// Read once, so that a fault that changes the CA fails the test.
+    tls: Option<Tls>,
     // Dropped last: the processes end before their directory is removed.
     directory: TempDir,
 }
@@ -49,19 +58,60 @@ impl Cluster {
         Self::start_on(hosts, settings).await
     }
 
-    pub(super) async fn start_on(hosts: Vec<MemberHost>, settings: Settings) -> Self {
+    pub(super) async fn start_on(hosts: Vec<MemberHost>, mut settings: Settings) -> Self {
         let directory = tempfile::Builder::new().prefix("kenger-test-").tempdir().unwrap();
         let program = settings.program.clone().unwrap_or_else(kenger);
-        let members = hosts
-            .into_iter()
-            .map(|host| Member { host, program: program.clone(), process: None, is_paused: false })
-            .collect();
-        let mut cluster = Self { members, settings, directory };
+        settings.client_tls &= program == kenger();
+
+        let members = hosts.into_iter().map(|host| Member::new(host, program.clone())).collect();
+        let mut cluster = Self { members, settings, tls: None, directory };
         for id in cluster.ids() {
             cluster.start_member(id);
         }
         cluster.wait_until_all_ready().await;
         cluster
+    }
+
+    /// Adds a member of this build with `--join`, and waits until it votes. Needs at least two founders.
+    pub async fn join(&mut self) {
+        self.members.push(Member::new(MemberHost::new(free_ip(), None), kenger()));
+        let count = self.members.len();
+        let id = count as MemberId;
+        self.start_member(id);
+        self.wait_until_ready(id).await;
+
+        let api = self.api(id);
+        eventually(&format!("member {id} votes"), READY_LIMIT, async || {
+            api.status()
+                .await
+                .is_some_and(|status| status.members.iter().filter(|it| it.voter).count() == count)
+        })
+        .await;
+    }
+
+    /// Switches new clients to TLS after an upgrade, and waits until all running members serve it.
+    pub async fn enable_tls(&mut self) {
+        self.settings.client_tls = true;
+        self.wait_until_all_ready().await;
+    }
+
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
+    }
+
+    /// Returns the admin token, with the cluster's pin if clients use TLS.
+    pub fn pinned_token(&self) -> String {
+        let secret = &self.settings.token;
+        self.tls().map_or_else(|| secret.clone(), |tls| tls.pin.token(secret))
+    }
+
+    /// Returns the command `kenger ctl LINE` for this cluster.
+    pub fn ctl_command(&self, line: &str) -> Command {
+        let endpoints: Vec<_> = self.ids().into_iter().map(|id| self.api_address(id)).collect();
+        let mut command = kenger_command();
+        command.arg("ctl").args(line.split_whitespace()).stdin(Stdio::null());
+        command.env("KENGER_ENDPOINTS", endpoints.join(",")).env("KENGER_TOKEN", self.pinned_token());
+        command
     }
 
     pub fn ids(&self) -> Vec<MemberId> {
@@ -80,7 +130,8 @@ impl Cluster {
 
     /// Returns a client of one member.
     pub fn api(&self, id: MemberId) -> Api {
-        Api::new(id, &self.api_address(id), Some(&self.settings.token))
+        let transport = Arc::new(TcpTransport::new(self.tls()));
+        Api::over(transport, id, &self.api_address(id), Some(&self.settings.token))
     }
 
     /// Returns a client of each member.
@@ -130,6 +181,14 @@ impl Cluster {
     /// Selects the `kenger` with which a member is started from now on.
     pub fn set_program(&mut self, id: MemberId, program: &Path) {
         program.clone_into(&mut self.member_mut(id).program);
+    }
+
+    /// Restarts a member with another `kenger`, and waits until all members are ready.
+    pub async fn restart_with(&mut self, id: MemberId, program: &Path) {
+        self.stop(id).await;
+        self.set_program(id, program);
+        self.start_member(id);
+        self.wait_until_all_ready().await;
     }
 
     /// Starts a member that does not run.
@@ -182,10 +241,14 @@ impl Cluster {
         let mut command = command_of(&self.member(id).program);
         command
             .arg(task)
-            .args(["--member-id", &id.to_string(), "--members", &self.member_list()])
             .args(["--listen-api", &api.to_string(), "--listen-peer", &peer.to_string()])
             .arg("--data-dir")
             .arg(data_dir);
+        if id <= self.settings.members {
+            command.args(["--member-id", &id.to_string(), "--members", &self.member_list()]);
+        } else {
+            command.args(["--join", &self.api_address(1)]);
+        }
         for (flag, value) in self.settings.flags() {
             command.args([flag, &value]);
         }
@@ -209,7 +272,7 @@ impl Cluster {
         let entry = |(id, member): (u64, &Member)| {
             format!("{id}={}@{}", member.host.advertised_peer(), member.host.api())
         };
-        (1..).zip(&self.members).map(entry).collect::<Vec<_>>().join(",")
+        (1..=self.settings.members).zip(&self.members).map(entry).collect::<Vec<_>>().join(",")
     }
 
     /// Kills a member that runs (SIGKILL).
@@ -263,13 +326,17 @@ impl Cluster {
     /// # Panics
     /// It ends, or is not ready in time.
     pub async fn wait_until_ready(&mut self, id: MemberId) {
-        let api = self.api(id).with_timeout(STATUS_TIMEOUT);
         eventually(&format!("member {id} is ready"), READY_LIMIT, async || {
             let process = self.member_mut(id).process.as_mut().expect("the member was started");
             if let Some(status) = process.exit_status() {
                 panic!("member {id} ended: {status}");
             }
-            api.is_ready().await
+
+            if self.settings.client_tls && self.tls.is_none() {
+                let Some(tls) = Tls::read(&self.data_dir(id)) else { return false };
+                self.tls = Some(tls);
+            }
+            self.api(id).with_timeout(STATUS_TIMEOUT).is_ready().await
         })
         .await;
     }

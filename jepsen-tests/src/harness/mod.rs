@@ -24,8 +24,8 @@ pub use cluster::Cluster;
 pub use machine::{BitFlip, Clocks, Disks, FsyncDelay, flip_bits};
 pub use member::{MemberId, free_ip};
 pub use network::{
-    Cut, Impairment, LinkFault, LinkFaultsId, LinkId, Namespaces, Network, PROBE_LIMIT, ProbeResult, Proxies,
-    ServiceLinks, all_links, links_between, within_namespaces,
+    Capture, CapturedStream, Cut, Impairment, LinkFault, LinkFaultsId, LinkId, Namespaces, Network,
+    PROBE_LIMIT, ProbeResult, Proxies, ServiceLinks, all_links, links_between, within_namespaces,
 };
 pub use process::Process;
 pub use python::{python, repository, run};

@@ -30,6 +30,8 @@ pub struct Settings {
     /// An admin token.
     pub token: String,
     pub peer_secret: String,
+    /// Whether clients use TLS. Another `program` starts without, because releases before 0.4 have none.
+    pub client_tls: bool,
     /// Another `kenger` than the one under test.
     pub program: Option<PathBuf>,
     /// A disk for each member's data directory.
@@ -59,7 +61,9 @@ impl Default for Settings {
             snapshot_keep_entries: 5_000,
             feed_ring: 8_192,
             token: "token-of-the-tests".to_owned(),
-            peer_secret: "peer-secret-of-the-tests".to_owned(),
+            // 64 hexadecimal digits are a raw key, which spares each start the key stretching.
+            peer_secret: "0123456789abcdef".repeat(4),
+            client_tls: true,
             program: None,
             disks: None,
             fsync_delay: None,

@@ -4,15 +4,15 @@
 
 use std::io;
 use std::ops::RangeInclusive;
-use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all};
 use kenger_types::api::{header, path};
-use nix::libc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 
 use super::interface::{Injected, Nemesis};
 use super::members::{MemberChoice, format_ids};
@@ -30,15 +30,13 @@ const OPEN_TIMEOUT: Duration = Duration::from_millis(1_500);
 const READ_LIMIT: Duration = Duration::from_secs(2);
 const QUIET: Duration = Duration::from_millis(250);
 
-nix::ioctl_read_bad!(
-    /// Returns the number of bytes that a socket has received and the program has not read.
-    unread, libc::FIONREAD, libc::c_int
-);
+/// Plaintext only while the members run a release without TLS.
+type Stream = Either<TlsStream<TcpStream>, TcpStream>;
 
 #[derive(Default)]
 pub(super) struct SlowWatcher {
     next: u32,
-    streams: Vec<(MemberId, TcpStream)>,
+    streams: Vec<(MemberId, Stream)>,
 }
 
 impl SlowWatcher {
@@ -63,12 +61,8 @@ impl Nemesis for SlowWatcher {
             if self.streams.is_empty() {
                 return Err(format!("members {} serve no feed now", format_ids(&members)));
             }
-            let unread: Vec<_> = self.streams.iter().filter_map(|(_, stream)| unread_bytes(stream)).collect();
-            let all_have = unread.len() == self.streams.len() && unread.iter().all(|bytes| *bytes > 0);
-            let evidence = all_have.then(|| {
-                let least = unread.iter().min().copied().unwrap_or_default();
-                format!("each of {} subscribers has at least {least} unread bytes", unread.len())
-            });
+            let evidence =
+                Some(format!("{} subscribers stopped reading after status 200", self.streams.len()));
             let detail = format!("{} at members {}", self.streams.len(), format_ids(&members));
             Ok(Injected { members, evidence, detail })
         })
@@ -89,37 +83,35 @@ impl Nemesis for SlowWatcher {
     }
 }
 
-/// Subscribes without reading the response. Returns `None` if the member does not serve the feed now.
-async fn subscribe(testbed: &Testbed, id: MemberId) -> Option<(MemberId, TcpStream)> {
+/// Subscribes and reads only the status. Returns `None` if the member does not serve the feed now.
+async fn subscribe(testbed: &Testbed, id: MemberId) -> Option<(MemberId, Stream)> {
     let address = testbed.cluster.api_address(id);
     let token = &testbed.cluster.settings().token;
     let open = async {
         let socket = TcpSocket::new_v4()?;
         socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
-        let mut stream = socket.connect(address.parse().expect("a socket address")).await?;
+        let stream = socket.connect(address.parse().expect("a socket address")).await?;
+        let mut stream = match testbed.cluster.tls() {
+            Some(tls) => Either::Left(tls.connect(stream).await?),
+            None => Either::Right(stream),
+        };
+
         // With HTTP/1.0 the body is not chunked, and ends with the connection.
         let (path, name) = (path::WATCH, header::API_TOKEN);
         let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{name}: {token}\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
-        let mut start = [0; 12];
-        while stream.peek(&mut start).await? < start.len() {
-            sleep(Duration::from_millis(5)).await;
-        }
-        Ok::<_, io::Error>((start.ends_with(b" 200"), stream))
+        stream.flush().await?;
+
+        let mut status_line = [0; "HTTP/1.0 200".len()];
+        stream.read_exact(&mut status_line).await?;
+        Ok::<_, io::Error>((status_line.ends_with(b" 200"), stream))
     };
     let (is_served, stream) = timeout(OPEN_TIMEOUT, open).await.ok()?.ok()?;
     is_served.then_some((id, stream))
 }
 
-fn unread_bytes(stream: &TcpStream) -> Option<libc::c_int> {
-    let mut bytes = 0;
-    // SAFETY: the request writes one integer, which outlives the call.
-    unsafe { unread(stream.as_raw_fd(), &raw mut bytes) }.ok()?;
-    Some(bytes)
-}
-
 /// Reads the rest of a stream, and notes its events. Returns their number.
-async fn read_rest(testbed: &Testbed, watcher: u32, member: MemberId, mut stream: TcpStream) -> usize {
+async fn read_rest(testbed: &Testbed, watcher: u32, member: MemberId, mut stream: Stream) -> usize {
     let note = |item| {
         let at = testbed.recorder.now();
         testbed.recorder.note(Record::Feed(FeedRecord { at, watcher, member, item }));

@@ -1,4 +1,5 @@
-//! Starts the cluster with an older `kenger`, and upgrades one member after another.
+//! Starts the cluster with an older `kenger`, and upgrades one member after another. After the last one, all
+//! must serve TLS, while the plaintext clients from before the upgrade keep working.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -52,6 +53,9 @@ impl Nemesis for Upgrade {
             let ready = within(READY_LIMIT, async || api.is_ready().await.then_some(())).await;
             assert!(ready.is_some(), "the upgraded member {id} is not ready within {READY_LIMIT:?}");
             self.upgraded.push(id);
+            if self.upgraded.len() == testbed.ids().len() {
+                testbed.cluster.enable_tls().await;
+            }
             Ok(Injected { members: vec![id], evidence, detail: format!("member {id}") })
         })
     }

@@ -36,7 +36,7 @@ impl Gateway {
         }
         command.arg("--cache-file").arg(cluster.directory().join(format!("gateway-{ip}.cache")));
         command.args(["--name", &ip.to_string()]);
-        command.env("KENGER_GATEWAY_TOKEN", &cluster.settings().token);
+        command.env("KENGER_GATEWAY_TOKEN", cluster.pinned_token());
         let log = cluster.directory().join(format!("gateway-{ip}.log"));
         Self { _process: Process::start("gateway", &mut command, &log, None), ip }
     }

@@ -144,7 +144,7 @@ async fn start_rollout(
 ) -> Result<(), String> {
     let mut command = Command::from(command_of(program));
     command.args(["ctl", "rollout", "start", ns.as_str(), "--to", "v2"]).args(flags).kill_on_drop(true);
-    command.env("KENGER_ENDPOINTS", cluster.api_address(1)).env("KENGER_TOKEN", &cluster.settings().token);
+    command.env("KENGER_ENDPOINTS", cluster.api_address(1)).env("KENGER_TOKEN", cluster.pinned_token());
 
     let deadline = Instant::now() + START_LIMIT;
     loop {

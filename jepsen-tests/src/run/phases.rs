@@ -98,12 +98,12 @@ async fn start(
     for id in cluster.ids() {
         recorder.note_process(&member_process(id), ProcessEvent::Started);
     }
-    let token = cluster.settings().token.clone();
+    let token = cluster.pinned_token();
     let mut clients = Clients::new(cluster.apis(), token, recorder.clone(), timers, directory, rng.fork());
     let testbed_rng = rng.fork();
     let mut service_links = None;
     if needs_service_links {
-        let links = ServiceLinks::start(&clients.apis, &clients.token, rng).await;
+        let links = ServiceLinks::start(&clients.apis, rng).await;
         clients.service_apis.clone_from(&links.apis);
         service_links = Some(links);
     }

@@ -4,13 +4,15 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use jepsen_tests::harness::{Cluster, MemberId, Process, Settings, eventually, eventually_some};
+use jepsen_tests::harness::{
+    Cluster, MemberId, Network, Process, Settings, eventually, eventually_some, within_namespaces,
+};
 use kenger_types::{Node, NodeStatus};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::python::python;
+use crate::python::{python, run};
 
 /// The client sends a heartbeat each second.
 const TTL: Duration = Duration::from_secs(4);
@@ -137,4 +139,29 @@ async fn every_method_of_kengerkits_configuration_client_works() {
     // The client waits for many changes, one after the other.
     let status = client.wait(3 * LIMIT).await;
     assert!(status.success(), "{}", client.log_tail());
+}
+
+/// The member has its own network namespace, because loopback is exempt from `tls require`.
+#[test]
+fn kengerkit_works_in_plaintext_until_tls_is_required() {
+    const REGISTER: &str = "import sys, kengerkit as kit; \
+        sys.exit(not kit.ServiceRegistry(kit.KengerClient(*sys.argv[1:]), 'kit', 1, '127.0.0.1').register())";
+
+    let name = "kengerkit_works_in_plaintext_until_tls_is_required";
+    let Some(python) = python(name) else { return };
+    within_namespaces(name, 1, async move |namespaces| {
+        let cluster = namespaces.start(Settings { members: 1, ..Settings::default() }).await;
+        let register = |scheme: &str| {
+            let url = format!("{scheme}://{}", cluster.api_address(1));
+            let mut command = Command::new(&python);
+            command.args(["-c", REGISTER, &url, &cluster.pinned_token()]).env("NO_PROXY", "*");
+            run(command.env("REQUESTS_CA_BUNDLE", cluster.data_dir(1).join("ca.pem")))
+        };
+        register("http").unwrap();
+
+        run(&mut cluster.ctl_command("tls require --force")).unwrap();
+        let error = register("http").unwrap_err();
+        assert!(error.contains("requires TLS"), "{error}");
+        register("https").unwrap();
+    });
 }

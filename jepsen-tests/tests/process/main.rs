@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "errors of the harness fail the test")]
 
 mod deploys;
+mod encryption;
 mod kengerkit;
 mod mixed_releases;
 mod paused_members;

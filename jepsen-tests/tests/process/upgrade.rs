@@ -51,13 +51,6 @@ async fn check_all_members(cluster: &Cluster, nodes: &mut Vec<Node>, step: &str)
     }
 }
 
-async fn restart_with(cluster: &mut Cluster, id: MemberId, program: &Path) {
-    cluster.stop(id).await;
-    cluster.set_program(id, program);
-    cluster.start_member(id);
-    cluster.wait_until_all_ready().await;
-}
-
 /// Returns for each member whether its data directory has the format of release 0.1.
 fn have_old_format(cluster: &Cluster) -> Vec<bool> {
     let manifest = |id| fs::read_to_string(cluster.data_dir(id).join("store.json")).unwrap();
@@ -103,15 +96,15 @@ async fn a_cluster_of_release_0_1_is_upgraded_member_by_member() {
     let mut nodes = Vec::new();
     check_all_members(&cluster, &mut nodes, "old").await;
 
-    restart_with(&mut cluster, 1, &new).await;
+    cluster.restart_with(1, &new).await;
     if cluster.wait_for_leader().await == 1 {
-        restart_with(&mut cluster, 1, &new).await;
+        cluster.restart_with(1, &new).await;
     }
     check_all_members(&cluster, &mut nodes, "old-leader").await;
 
-    restart_with(&mut cluster, 2, &new).await;
+    cluster.restart_with(2, &new).await;
     if cluster.wait_for_leader().await == 3 {
-        restart_with(&mut cluster, 3, &old).await;
+        cluster.restart_with(3, &old).await;
     }
     check_all_members(&cluster, &mut nodes, "new-leader").await;
 
@@ -134,11 +127,11 @@ async fn a_cluster_of_release_0_1_is_upgraded_member_by_member() {
 
     // As long as one member has the old release, the others can be downgraded.
     assert_eq!(have_old_format(&cluster), [true; 3]);
-    restart_with(&mut cluster, 2, &old).await;
+    cluster.restart_with(2, &old).await;
     check_all_members(&cluster, &mut nodes, "downgraded").await;
-    restart_with(&mut cluster, 2, &new).await;
+    cluster.restart_with(2, &new).await;
 
-    restart_with(&mut cluster, 3, &new).await;
+    cluster.restart_with(3, &new).await;
     eventually("the schema is raised", LIMIT, async || have_old_format(&cluster) == [false; 3]).await;
     check_all_members(&cluster, &mut nodes, "new").await;
 

@@ -13,12 +13,13 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use jepsen_tests::harness::{Network, Service, Settings, run, within_namespaces};
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::client::{responses, set_split};
 use super::system::System;
-use crate::support::{PATIENCE, skip, wait_until};
+use crate::support::{PATIENCE, eventually, skip, wait_until};
 
 const SEED: &str = "KENGER_TEST_SEED";
 const DOCUMENT: &str = "kenger-registry-v2.md";
@@ -27,16 +28,7 @@ const NGINX_MODULES: [&str; 2] = ["ndk_http_module.so", "ngx_http_lua_module.so"
 
 #[tokio::test]
 async fn the_lua_module_of_the_original_system_routes_by_weight_and_by_version() {
-    let (module, nginx) = match (seed_module(), nginx_with_lua()) {
-        (Some(module), Some(nginx)) => (module, nginx),
-        (None, _) => {
-            return skip(
-                "original lua module",
-                "kenger-registry-v2.md was not found; KENGER_TEST_SEED names its directory",
-            );
-        }
-        (_, None) => return skip("lua", "nginx, libnginx-mod-http-lua or lua-cjson is not installed"),
-    };
+    let Some((module, nginx)) = module_and_nginx() else { return };
     let system = System::start(&[]);
     let member = system.api_of("member 2");
     let proxy = Nginx::start(&nginx, &module, &member);
@@ -54,6 +46,39 @@ async fn the_lua_module_of_the_original_system_routes_by_weight_and_by_version()
     let answers = responses(&proxy.url, 4_000).await;
     // 40 are expected, with a standard deviation of 6.3.
     assert!((10..=75).contains(&answers["v1"]), "{answers:?}\n{}", proxy.log());
+}
+
+/// The member has its own network namespace, because loopback is exempt from `tls require`.
+#[test]
+fn the_lua_module_syncs_in_plaintext_until_tls_is_required() {
+    let Some((module, nginx)) = module_and_nginx() else { return };
+    within_namespaces("lua", 1, async move |namespaces| {
+        let settings = Settings { members: 1, token: "defaultToken".to_owned(), ..Settings::default() };
+        let cluster = namespaces.start(settings).await;
+        let ctl = |line: &str| run(&mut cluster.ctl_command(line)).unwrap();
+        let services = [Service::start().await.unwrap(), Service::start().await.unwrap()];
+        for service in &services {
+            ctl(&format!("node register demo 127.0.0.1:{}", service.port()));
+        }
+        let proxy = Nginx::start(&nginx, &module, &cluster.api(1).url);
+
+        ctl("tls require --force");
+        let is_rejected = async || proxy.log().contains("registry returned status: 403");
+        eventually("the module logs the rejection", is_rejected).await;
+    });
+}
+
+/// Returns the module and an nginx that can run it, or reports the test as skipped.
+fn module_and_nginx() -> Option<(String, (PathBuf, PathBuf))> {
+    match (seed_module(), nginx_with_lua()) {
+        (Some(module), Some(nginx)) => return Some((module, nginx)),
+        (None, _) => skip(
+            "original lua module",
+            "kenger-registry-v2.md was not found; KENGER_TEST_SEED names its directory",
+        ),
+        (_, None) => skip("lua", "nginx, libnginx-mod-http-lua or lua-cjson is not installed"),
+    }
+    None
 }
 
 /// Returns the text of the module.

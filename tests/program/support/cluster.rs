@@ -7,7 +7,7 @@ use jepsen_tests::harness::{self, Settings};
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::{PATIENCE, kenger};
+use super::PATIENCE;
 
 /// The only token. It has the role `admin`.
 pub(crate) const TOKEN: &str = "token-of-the-test";
@@ -34,8 +34,12 @@ impl Cluster {
         Self::start_with(Settings { members, ..Settings::default() }).await
     }
 
+    /// Clients are unpinned, as in earlier releases. The fault tests cover pinned ones.
     pub(crate) async fn start_with(settings: Settings) -> Self {
-        Self(harness::Cluster::start(Settings { token: TOKEN.to_owned(), ..settings }).await)
+        Self(
+            harness::Cluster::start(Settings { token: TOKEN.to_owned(), client_tls: false, ..settings })
+                .await,
+        )
     }
 
     pub(crate) fn endpoints(&self) -> Vec<String> {
@@ -44,9 +48,7 @@ impl Cluster {
 
     /// Returns the command `kenger ctl LINE`.
     pub(crate) fn command(&self, line: &str) -> Command {
-        let mut command = kenger();
-        command.arg("ctl").args(line.split_whitespace());
-        command.env("KENGER_ENDPOINTS", self.endpoints().join(",")).env("KENGER_TOKEN", TOKEN);
+        let mut command = self.ctl_command(line);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut command = Command::from(command);
         command.kill_on_drop(true);

@@ -71,7 +71,7 @@ impl<T> Reply<T> {
 #[derive(Debug, Clone)]
 pub struct Api {
     pub member: MemberId,
-    /// `http://host:port`
+    /// `http://host:port`, also if the transport uses TLS.
     pub url: String,
     transport: Arc<dyn Transport>,
     timeout: Duration,
@@ -79,14 +79,20 @@ pub struct Api {
 }
 
 impl Api {
+    /// Creates a plaintext client.
     pub fn new(member: MemberId, address: &str, token: Option<&str>) -> Self {
-        Self::over(Arc::new(TcpTransport::new()), member, address, token)
+        Self::over(Arc::new(TcpTransport::new(None)), member, address, token)
     }
 
-    /// Creates a client that sends its requests over another transport than TCP.
+    /// Creates a client that sends its requests over the given transport.
     pub fn over(transport: Arc<dyn Transport>, member: MemberId, address: &str, token: Option<&str>) -> Self {
         let (url, token) = (format!("http://{address}"), token.map(str::to_owned));
         Self { member, url, transport, timeout: DEFAULT_TIMEOUT, token }
+    }
+
+    /// Returns a client of the same member that connects through the TCP proxy at `address`.
+    pub(crate) fn through(&self, address: &str) -> Self {
+        Self { url: format!("http://{address}"), ..self.clone() }
     }
 
     #[must_use]

@@ -8,6 +8,8 @@ use std::pin::Pin;
 use bytes::Bytes;
 use http::{HeaderMap, Request};
 
+use super::tls::Tls;
+
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 pub trait Transport: Send + Sync + fmt::Debug {
@@ -55,21 +57,31 @@ impl TransportResponse {
     }
 }
 
-/// Sends requests over TCP.
+/// Sends requests over TCP. With a CA, it uses TLS whatever the URL says, as pinned clients do.
 #[derive(Debug)]
-pub(super) struct TcpTransport(reqwest::Client);
+pub(crate) struct TcpTransport {
+    client: reqwest::Client,
+    scheme: &'static str,
+}
 
 impl TcpTransport {
-    pub(super) fn new() -> Self {
-        Self(reqwest::Client::builder().no_proxy().build().unwrap())
+    pub(crate) fn new(tls: Option<&Tls>) -> Self {
+        let builder = reqwest::Client::builder().no_proxy();
+        let (builder, scheme) = match tls {
+            Some(tls) => (builder.tls_backend_preconfigured(tls.config.clone()), "https"),
+            // Loading the system's roots for each client would be slow.
+            None => (builder.tls_certs_only([]), "http"),
+        };
+        Self { client: builder.build().unwrap(), scheme }
     }
 }
 
 impl Transport for TcpTransport {
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Result<TransportResponse, TransportError>> {
         Box::pin(async move {
-            let request = reqwest::Request::try_from(request).expect("a valid request");
-            match self.0.execute(request).await {
+            let mut request = reqwest::Request::try_from(request).expect("a valid request");
+            request.url_mut().set_scheme(self.scheme).expect("an HTTP URL");
+            match self.client.execute(request).await {
                 Ok(response) => Ok(TransportResponse {
                     status: response.status().as_u16(),
                     headers: response.headers().clone(),

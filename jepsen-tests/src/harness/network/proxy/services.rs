@@ -29,13 +29,13 @@ impl ServiceLinks {
     ///
     /// # Panics
     /// There is no free port.
-    pub async fn start(members: &[Api], token: &str, rng: &mut fastrand::Rng) -> Self {
+    pub async fn start(members: &[Api], rng: &mut fastrand::Rng) -> Self {
         let links = [(); 2].map(|()| Arc::new(Link::new(rng.fork())));
         let (mut apis, mut listeners) = (Vec::new(), JoinSet::new());
         for member in members {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
-            apis.push(Api::new(member.member, &address, Some(token)));
+            apis.push(member.through(&address));
             let target = member.url.trim_start_matches("http://").parse().unwrap();
             listeners.spawn(accept(listener, target, links.clone()));
         }
