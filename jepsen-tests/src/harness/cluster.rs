@@ -72,7 +72,7 @@ impl Cluster {
         cluster
     }
 
-    /// Adds a member of this build with `--join`, and waits until it votes. Needs at least two founders.
+    /// Adds a member of this build with `--join`, and waits until it votes. Needs several founders.
     pub async fn join(&mut self) {
         self.members.push(Member::new(MemberHost::new(free_ip(), None), kenger()));
         let count = self.members.len();

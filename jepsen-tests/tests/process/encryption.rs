@@ -79,9 +79,9 @@ fn start_clients(cluster: &Cluster, python: &Path) -> [Process; 3] {
     v2.args(["--url", &cluster.api(2).url, "--token", &token, "--namespace", NAMESPACE, "--host", NODE_HOST]);
     v2.env("PYTHONPATH", repository().join("sdk/python/src")).env("KENGER_REGISTRY_VERSION", "v2");
 
-    // Member 3 is a follower, so the gateway also follows a leader hint.
+    // The member that joined is a follower, so the gateway also follows a leader hint.
     let mut gateway = kenger_command();
-    gateway.args(["gateway", "--registry", &cluster.api(3).url, "--workers", "1", "--cache-file", "cache"]);
+    gateway.args(["gateway", "--registry", &cluster.api(4).url, "--workers", "1", "--cache-file", "cache"]);
     gateway.args(["--listen", &format!("127.0.0.1:8080={NAMESPACE}"), "--admin", "127.0.0.1:8081"]);
     gateway.env("KENGER_GATEWAY_TOKEN", &token);
 
@@ -97,7 +97,7 @@ fn founding_join_registration_and_rollout_are_encrypted() {
     let Some(python) = python(name) else { return };
     within_namespaces(name, 0, async move |namespaces| {
         let capture = Capture::start(&namespaces);
-        let mut cluster = Cluster::start(Settings { members: 2, ..Settings::default() }).await;
+        let mut cluster = Cluster::start(Settings::default()).await;
         cluster.join().await;
 
         let _clients = start_clients(&cluster, &python);
@@ -114,6 +114,11 @@ fn founding_join_registration_and_rollout_are_encrypted() {
         let flags = "--from v1 --to v2 --steps 50,100 --step-time 1s --bake-time 1s --quiet-ok --wait";
         let output = run(&mut cluster.ctl_command(&format!("rollout start {NAMESPACE} {flags}"))).unwrap();
         assert!(output.contains("v2 has replaced v1"), "{output}");
+
+        // The benchmarks open their own connections.
+        for bench in ["load --nodes 3 --ns load", "watch --watchers 1 --changes 1"] {
+            run(&mut cluster.ctl_command(&format!("bench {bench}"))).unwrap();
+        }
         Traffic::of(&cluster, capture).assert_encrypted(cluster.settings());
 
         // The control: a capture does show what a plaintext client sends. `mixed_releases` has the controls

@@ -65,7 +65,7 @@ async fn register_everywhere(cluster: &Cluster) {
 fn a_current_member_joins_old_ones_whose_upgrade_ends_encrypted() {
     let Some(old) = old_kenger() else { return skip("joining 0.3", NO_OLD_BIN) };
     within_namespaces("joining 0.3", 0, async move |namespaces| {
-        let settings = Settings { members: 2, program: Some(old), ..Settings::default() };
+        let settings = Settings { program: Some(old), ..Settings::default() };
         let mut cluster = Cluster::start(settings.clone()).await;
 
         let capture = Capture::start(&namespaces);
@@ -75,7 +75,7 @@ fn a_current_member_joins_old_ones_whose_upgrade_ends_encrypted() {
         assert!(reveals(&before.peer, NODE_HOST));
         assert!(reveals(&before.api, &members_token(&settings)));
 
-        for id in [1, 2] {
+        for id in 1..=settings.members {
             cluster.restart_with(id, &kenger()).await;
             register_everywhere(&cluster).await;
         }
