@@ -1,7 +1,7 @@
 //! The environment of a benchmark, with a namespace of its own. Benchmarks never change or delete other
 //! namespaces.
 
-use kenger_sdk::{Client, Consistency};
+use kenger_sdk::{Client, Consistency, Credentials};
 use kenger_types::api::{NamespaceAdd, NamespaceDelete};
 use kenger_types::{ErrorCode, Invalid, Namespace, NamespaceId, NamespaceName};
 
@@ -14,7 +14,7 @@ const DESCRIPTION: &str = "made by kengerctl bench";
 /// The environment of a benchmark.
 pub(super) struct Bench<'a> {
     pub(super) client: &'a Client,
-    pub(super) token: Option<&'a str>,
+    pub(super) credentials: Credentials,
     pub(super) ns: NamespaceName,
     pub(super) output: Output,
     pub(super) show_progress: bool,

@@ -48,7 +48,7 @@ pub(super) async fn run(
         title: "heartbeats",
     };
     let before = members.usage().await;
-    let totals = generator::run(workers, &limits).await?;
+    let totals = generator::run(bench.client, workers, &limits).await?;
     let usage = members.usage().await.since(&before);
     let mut report = Report::of_run("heartbeat", &totals, u64::from(batch), &usage);
     report.setting = BTreeMap::from([
@@ -68,7 +68,7 @@ fn workers(bench: &Bench<'_>, load: &Load, batch: u32) -> Result<Vec<Worker>, Co
         .map(|rate| Duration::from_secs_f64(f64::from(batch) * connections as f64 / f64::from(rate)));
     let mut workers = Vec::with_capacity(connections);
     for (worker, endpoint) in bench.client.endpoints().iter().cycle().take(connections).enumerate() {
-        let builder = RequestBuilder::new(endpoint, bench.token)?;
+        let builder = RequestBuilder::new(bench.client, endpoint)?;
         let own = (0..requests).skip(worker).step_by(connections);
         let prepared =
             own.map(|n| prepare(bench, &builder, n * batch, batch)).collect::<Result<Vec<_>, _>>()?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::generator::{self, Limits, Members, Report, Worker, plain};
+use super::generator::{self, Limits, Members, Report, Worker, anonymous_client, plain};
 use crate::args::{CONNECTIONS_MAX, HttpArgs};
 use crate::error::CommandError;
 
@@ -21,6 +21,7 @@ pub(super) async fn run(
     members: &Members<'_>,
     show_progress: bool,
 ) -> Result<Report, CommandError> {
+    let client = anonymous_client(&load.targets.concat())?;
     let mut workers = Vec::with_capacity(load.clients);
     for (worker, endpoint) in (0_u64..).zip(load.targets.iter().flatten().cycle()).take(load.clients) {
         let (target, path, body) = (endpoint.clone(), load.path.clone(), load.body.clone());
@@ -41,7 +42,7 @@ pub(super) async fn run(
         title: "requests",
     };
     let before = members.usage().await;
-    let totals = generator::run(workers, &limits).await?;
+    let totals = generator::run(&client, workers, &limits).await?;
     let usage = members.usage().await.since(&before);
     let mut report = Report::of_run("http", &totals, 1, &usage);
     report.setting = BTreeMap::from([("clients", load.clients as u64)]);

@@ -43,7 +43,7 @@ pub(super) async fn fill(
     let clients = clients.min(nodes as usize);
     let mut workers = Vec::with_capacity(clients);
     for (worker, endpoint) in bench.client.endpoints().iter().cycle().take(clients).enumerate() {
-        let builder = RequestBuilder::new(endpoint, bench.token)?;
+        let builder = RequestBuilder::new(bench.client, endpoint)?;
         let registration = registration.clone();
         let numbers = (0..nodes).skip(worker).step_by(clients);
         let requests =
@@ -57,5 +57,5 @@ pub(super) async fn fill(
         show_progress: bench.show_progress,
         title: "registering nodes",
     };
-    generator::run(workers, &limits).await
+    generator::run(bench.client, workers, &limits).await
 }

@@ -14,7 +14,7 @@ mod route;
 mod watch;
 mod workload;
 
-use kenger_sdk::{Client, Consistency};
+use kenger_sdk::{Client, Consistency, Credentials};
 
 use crate::args::{BenchArgs, BenchCommand, BenchOptions, ClusterBench};
 use crate::error::CommandError;
@@ -25,7 +25,7 @@ use generator::{Members, Report};
 /// Runs one benchmark and writes its report.
 pub(crate) async fn run(
     client: &Client,
-    token: Option<&str>,
+    credentials: Credentials,
     args: BenchArgs,
     output: Output,
 ) -> Result<(), CommandError> {
@@ -38,7 +38,7 @@ pub(crate) async fn run(
         }
         BenchCommand::Cluster(command) => command,
     };
-    let bench = Bench { client, token, ns, output, show_progress };
+    let bench = Bench { client, credentials, ns, output, show_progress };
     if matches!(command, ClusterBench::Load { cleanup: true, .. }) {
         let deleted = bench.clean_up().await?;
         let what_happened = if deleted { "deleted" } else { "does not exist; nothing to delete" };

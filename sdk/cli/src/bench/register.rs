@@ -21,7 +21,7 @@ pub(super) async fn run(
 ) -> Result<Report, CommandError> {
     let mut workers = Vec::with_capacity(clients);
     for (worker, endpoint) in (0_u32..).zip(bench.client.endpoints().iter().cycle()).take(clients) {
-        let builder = RequestBuilder::new(endpoint, bench.token)?;
+        let builder = RequestBuilder::new(bench.client, endpoint)?;
         let ns = bench.ns.clone();
         let first = worker.wrapping_mul(NODES_PER_WORKER);
         let numbers = (0..NODES_PER_WORKER).map(move |n| first.wrapping_add(n));
@@ -40,7 +40,7 @@ pub(super) async fn run(
         title: "register",
     };
     let before = members.usage().await;
-    let totals = generator::run(workers, &limits).await?;
+    let totals = generator::run(bench.client, workers, &limits).await?;
     let usage = members.usage().await.since(&before);
     let mut report = Report::of_run("register", &totals, 1, &usage);
     report.setting = BTreeMap::from([("clients", clients as u64)]);

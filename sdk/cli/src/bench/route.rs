@@ -24,7 +24,9 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;
 
 use super::context::Bench;
-use super::generator::{Connection, Latencies, Members, Outcome, PreparedRequest, Report, latencies, plain};
+use super::generator::{
+    Connection, Latencies, Members, Outcome, PreparedRequest, Report, anonymous_client, latencies, plain,
+};
 use super::load::{self, FILL_CLIENTS};
 use super::workload;
 use crate::error::CommandError;
@@ -186,7 +188,8 @@ struct GatewayAnswers {
 impl GatewayProbe {
     fn new(gateway: &Endpoint) -> Result<Self, CommandError> {
         let request = plain(gateway, WHO_PATH, None)?;
-        Ok(Self { gateway: gateway.clone(), connection: Connection::new(gateway), request })
+        let connection = Connection::new(&anonymous_client(std::slice::from_ref(gateway))?, gateway);
+        Ok(Self { gateway: gateway.clone(), connection, request })
     }
 
     /// Waits until the gateway routes to `old`.

@@ -110,10 +110,7 @@ async fn subscribe(bench: &Bench<'_>, load: &Load, base: Revision) -> Result<Vec
     for n in 0..load.watchers {
         let mut own: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
         own.rotate_left(n % endpoints.len());
-        let mut builder = kenger_sdk::Client::builder().endpoints(own);
-        if let Some(token) = bench.token {
-            builder = builder.token(token);
-        }
+        let builder = kenger_sdk::Client::builder().endpoints(own).credentials(bench.credentials.clone());
         let options = WatchOptions {
             namespaces: vec![bench.ns.clone()],
             from_leader: load.from_leader,

@@ -7,9 +7,9 @@ use kenger_types::{Host, Invalid, Metadata, NamespaceName, Port};
 
 use crate::error::CommandError;
 
-/// The number of hosts in 198.18.0.0/15, the network that RFC 2544 reserves for benchmarks.
+/// The number of hosts in 127.128.0.0/15. With loopback addresses, no gateway's health checks leave its machine.
 const HOSTS: u32 = 1 << 17;
-const FIRST_HOST: u32 = u32::from_be_bytes([198, 18, 0, 0]);
+const FIRST_HOST: u32 = u32::from_be_bytes([127, 128, 0, 0]);
 /// The first port of each host. Above it there are enough ports to give every 32-bit number an address.
 const FIRST_PORT: u32 = 20_000;
 

@@ -60,9 +60,7 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         Command::Apply(args) => resource::apply(&client?, args, output).await,
         Command::Top(args) => top::run(&client?, args, output).await,
         Command::Watch(args) => watch::run(&client?, args, output).await,
-        Command::Bench(args) => {
-            crate::bench::run(&client?, cli.global.credentials()?.token.as_deref(), args, output).await
-        }
+        Command::Bench(args) => crate::bench::run(&client?, cli.global.credentials()?, args, output).await,
     }
 }
 

@@ -28,7 +28,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("kenger-api", &["kenger-cluster", "kenger-page", "kenger-types"]),
     ("kenger-sdk", &["kenger-types"]),
     ("kenger-gateway", &["kenger-sdk", "kenger-judge", "kenger-net", "kenger-types", "kenger-mutant"]),
-    ("kengerctl", &["kenger-sdk", "kenger-net", "kenger-types"]),
+    ("kengerctl", &["kenger-sdk", "kenger-types"]),
     ("jepsen-tests", &["kenger-types", "kenger-mutant"]),
     (
         "kenger",

@@ -1,5 +1,6 @@
 //! A connection for prepared requests. It does as little work as correct HTTP allows.
 
+use std::io;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
@@ -8,7 +9,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
-use kenger_sdk::Endpoint;
+use kenger_sdk::{Client, Endpoint};
 use serde::Serialize;
 
 use crate::error::CommandError;
@@ -29,11 +30,10 @@ pub(crate) struct RequestBuilder {
 }
 
 impl RequestBuilder {
-    pub(crate) fn new(endpoint: &Endpoint, token: Option<&str>) -> Result<Self, CommandError> {
-        let header =
-            |text: &str| HeaderValue::from_str(text).map_err(|error| CommandError::Usage(error.to_string()));
-        let authorization = token.map(|token| header(&format!("Bearer {token}"))).transpose()?;
-        Ok(Self { host: header(endpoint.authority())?, authorization })
+    pub(crate) fn new(client: &Client, endpoint: &Endpoint) -> Result<Self, CommandError> {
+        let host = HeaderValue::from_str(endpoint.authority())
+            .map_err(|error| CommandError::Usage(error.to_string()))?;
+        Ok(Self { host, authorization: client.authorization() })
     }
 
     /// Prepares a POST request with a JSON body.
@@ -72,6 +72,14 @@ pub(crate) fn plain(
     request.map_err(|error| CommandError::Usage(error.to_string()))
 }
 
+/// Returns a client that connects to servers other than members. The cluster's token and pin do not apply to them.
+pub(crate) fn anonymous_client(servers: &[Endpoint]) -> Result<Client, CommandError> {
+    Ok(Client::builder()
+        .endpoints(servers.iter().map(ToString::to_string))
+        .connect_timeout(CONNECT_TIMEOUT)
+        .build()?)
+}
+
 /// The outcome of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Outcome {
@@ -83,28 +91,24 @@ pub(crate) enum Outcome {
 
 /// A connection that opens when it is used, and reopens after an error.
 pub(crate) struct Connection {
-    authority: String,
+    /// Opens the connection, with TLS if it is configured.
+    client: Client,
+    endpoint: Endpoint,
     sender: Option<SendRequest<Full<Bytes>>>,
 }
 
 impl Connection {
-    pub(crate) fn new(endpoint: &Endpoint) -> Self {
-        Self { authority: endpoint.authority().to_owned(), sender: None }
+    pub(crate) fn new(client: &Client, endpoint: &Endpoint) -> Self {
+        Self { client: client.clone(), endpoint: endpoint.clone(), sender: None }
     }
 
     /// Connects, unless the connection is open.
-    pub(crate) async fn open(&mut self) -> Result<(), Outcome> {
+    pub(crate) async fn open(&mut self) -> io::Result<()> {
         if self.sender.as_ref().is_some_and(|sender| !sender.is_closed()) {
             return Ok(());
         }
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, kenger_net::connect(&self.authority));
-        let stream = match connecting.await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(_)) | Err(_) => return Err(Outcome::Broken("not connected")),
-        };
-        let _ = stream.set_nodelay(true);
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = handshake.map_err(|_| Outcome::Broken("not connected"))?;
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, self.client.connect(&self.endpoint)).await??;
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         tokio::spawn(async move {
             // The sender reports the end of the connection.
             let _ = connection.await;
@@ -115,8 +119,8 @@ impl Connection {
 
     /// Sends a request and reads the whole response.
     pub(crate) async fn send(&mut self, request: PreparedRequest) -> Outcome {
-        if let Err(outcome) = self.open().await {
-            return outcome;
+        if self.open().await.is_err() {
+            return Outcome::Broken("not connected");
         }
         let Some(sender) = &mut self.sender else { return Outcome::Broken("not connected") };
         let exchange = async {

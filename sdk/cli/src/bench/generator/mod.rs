@@ -5,7 +5,7 @@ mod report;
 mod usage;
 mod worker;
 
-pub(super) use connection::{Connection, Outcome, PreparedRequest, RequestBuilder, plain};
+pub(super) use connection::{Connection, Outcome, PreparedRequest, RequestBuilder, anonymous_client, plain};
 pub(super) use report::Report;
 pub(super) use usage::Members;
 pub(super) use worker::{Latencies, Limits, Totals, Worker, latencies, run};

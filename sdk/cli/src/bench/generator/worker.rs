@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use indicatif::{ProgressBar, ProgressStyle};
-use kenger_sdk::Endpoint;
+use kenger_sdk::{Client, Endpoint};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -61,13 +61,17 @@ pub(crate) struct Totals {
 }
 
 /// Opens all connections, then starts all workers at once.
-pub(crate) async fn run(workers: Vec<Worker>, limits: &Limits) -> Result<Totals, CommandError> {
+pub(crate) async fn run(
+    client: &Client,
+    workers: Vec<Worker>,
+    limits: &Limits,
+) -> Result<Totals, CommandError> {
     let done = Arc::new(AtomicU64::new(0));
     let mut opened = Vec::with_capacity(workers.len());
     for worker in workers {
-        let mut connection = Connection::new(&worker.endpoint);
-        if connection.open().await.is_err() {
-            return Err(CommandError::Unavailable(format!("cannot connect to {}", worker.endpoint)));
+        let mut connection = Connection::new(client, &worker.endpoint);
+        if let Err(error) = connection.open().await {
+            return Err(CommandError::Unavailable(format!("cannot connect to {}: {error}", worker.endpoint)));
         }
         opened.push((connection, worker));
     }
