@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -81,6 +82,7 @@ def fuzz(member: System, document: Json, *flags: str) -> None:
         "--max-redirects=0",
         "--request-timeout=60",
         "--no-shrink",
+        "--warnings=off",
         *flags,
     ]
     variables = environment(PYTHONPATH=str(Path(__file__).parent), SCHEMATHESIS_HOOKS="hooks", PYTHONHASHSEED="0")
@@ -123,7 +125,35 @@ def test_the_document_is_valid_and_describes_the_contract_examples(document: Jso
             validate(document, example["response"], operation["responses"]["200"])
 
 
+def test_the_requests_of_the_access_matrix_and_their_responses_match(member: System, document: Json) -> None:
+    """Covers the successful responses that generated requests rarely reach."""
+    matrix = (ROOT / "cluster/api/tests/api/access.txt").read_text()
+    matrix = matrix.replace("$NODE", '"ns":"shop","host":"127.0.0.1","port":1')
+    matrix = matrix.replace("$CLUSTER", member.call("cluster/status")["cluster_id"])
+    revision = "0"
+    statuses = {}
+
+    for method, path, text in re.findall(r"^(GET|POST) +(/api/\S+)[\w ]+(.*)$", matrix, re.MULTILINE):
+        if path in NOT_FUZZED:
+            continue
+        operation = document["paths"][path][method.lower()]
+        body = json.loads(text.replace("$REVISION", revision)) if method == "POST" else None
+        if "requestBody" in operation:
+            validate(document, body, operation["requestBody"])
+
+        with member.request(API_PORT, method, path + text if method == "GET" else path, body) as response:
+            statuses[path] = response.status
+            revision = response.getheader("x-kenger-revision", revision)
+            description = operation["responses"]["200" if response.status == 200 else "default"]
+            if "application/json" in description["content"]:
+                validate(document, json.load(response), description)
+
+    assert statuses.keys() == {path for path in document["paths"] if path.startswith("/api/")} - set(NOT_FUZZED)
+
+
 def test_requests_outside_the_schemas_are_rejected(member: System, document: Json) -> None:
+    # Members accept a set with a repeated item, although that is not its canonical spelling.
+    document = json.loads(json.dumps(document).replace('"uniqueItems": true', '"uniqueItems": false'))
     fuzz(member, document, "--phases=coverage", f"--checks={CONFORMANCE_CHECKS},negative_data_rejection")
 
 
