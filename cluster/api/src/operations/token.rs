@@ -173,10 +173,7 @@ fn not_issued(api: &Api, name: &str) -> HttpError {
         Some(_) => conflict(format!(
             "the token {name:?} is in the members' settings; remove it there and send each member SIGHUP"
         )),
-        None => HttpError::new(
-            ErrorCode::ConfigNotFound,
-            format!("there is no token {name:?}; `kengerctl token list` shows all"),
-        ),
+        None => conflict(format!("there is no token {name:?}; `kengerctl token list` shows all")),
     }
 }
 

@@ -199,21 +199,23 @@ async fn key_prefixes_limit_every_access_to_the_configuration() {
     assert_eq!(column(&own.snapshot().await.data["config"], "key"), ["common.url"]);
 
     add("vault.other").await;
-    for (action, body, status) in [
-        ("add", entry("shop.limit"), 200),
-        ("update", entry("shop.limit"), 200),
-        ("add", entry("shopping"), 403),
-        ("add", entry("common.new"), 403),
-        ("update", json!({"id": read_only, "description": "x"}), 403),
-        ("delete", json!({"id": read_only}), 403),
-        ("delete", json!({"key": "vault.other"}), 403),
-        ("delete", json!({"key": "vault.missing"}), 403),
-        ("update", json!({"id": hidden, "description": "x"}), 404),
-        ("delete", json!({"id": hidden}), 404),
+    let denied = Some("permission_denied");
+    let not_found = Some("config_not_found");
+    for (action, body, error) in [
+        ("add", entry("shop.limit"), None),
+        ("update", entry("shop.limit"), None),
+        ("add", entry("shopping"), denied),
+        ("add", entry("common.new"), denied),
+        ("update", json!({"id": read_only, "description": "x"}), denied),
+        ("delete", json!({"id": read_only}), denied),
+        ("delete", json!({"key": "vault.other"}), denied),
+        ("delete", json!({"key": "vault.missing"}), denied),
+        ("update", json!({"id": hidden, "description": "x"}), not_found),
+        ("delete", json!({"id": hidden}), not_found),
     ] {
         let result = post(&server, &token, &format!("/api/config/{action}"), body.clone()).await;
         assert!(
-            result.status == status && !result.text.contains("vault.key"),
+            result.json["error"].as_str() == error && !result.text.contains("vault.key"),
             "{action} {body}: {}",
             result.text
         );
@@ -239,8 +241,8 @@ async fn no_prefix_covers_api_tokens() {
     let id = server.post("/api/config/add", entry("api_tokens")).await.data()["id"].clone();
     assert_eq!(post(&server, &token, "/api/config/update", entry("api_tokens")).await.status, 403);
     assert_eq!(
-        post(&server, &token, "/api/config/update", json!({"id": id, "value": ["mine"]})).await.status,
-        404
+        post(&server, &token, "/api/config/update", json!({"id": id, "value": ["mine"]})).await.error(),
+        "config_not_found"
     );
     assert_eq!(get(&server, &token, "/api/config/list").await.data()["total"], 0);
     assert_eq!(watch(&server, &token, "/api/config/watch").await.snapshot().await.data["config"], json!([]));
@@ -270,7 +272,7 @@ async fn configured_tokens_are_listed_and_work_with_a_pin() {
 
     assert_error(&revoke(&server, "viewer").await, 409, "SIGHUP");
     assert_error(&revoke(&server, "api_tokens").await, 409, "configuration entry");
-    assert_error(&revoke(&server, "nobody").await, 404, "no token \"nobody\"");
+    assert_error(&revoke(&server, "nobody").await, 409, "no token \"nobody\"");
     for name in ["viewer", "api_tokens", "ci"] {
         let request = json!({"name": name, "rights": {"role": "read"}});
         assert_error(&server.post(CREATE, request).await, 409, "choose another");
@@ -312,7 +314,7 @@ async fn at_the_quota_only_ended_tokens_make_room() {
     assert_error(&server.post(CREATE, request.clone()).await, 409, "1000 active tokens");
     revoke(&server, "first").await.data();
     server.post(CREATE, request).await.data();
-    assert_eq!(revoke(&server, "first").await.status, 404);
+    assert_error(&revoke(&server, "first").await, 409, "no token");
 }
 
 #[tokio::test(flavor = "multi_thread")]
