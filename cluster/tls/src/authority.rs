@@ -124,7 +124,7 @@ fn base_params(common_name: &str) -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.not_before = date_time_ymd(1970, 1, 1);
     params.not_after = date_time_ymd(9999, 12, 31);
-    // Required by RFC 5280, section 4.2.1.1, and by OpenSSL's strict mode.
+    // Required by RFC 5280, "Authority Key Identifier", and by OpenSSL's strict mode.
     params.use_authority_key_identifier_extension = true;
     params
 }
