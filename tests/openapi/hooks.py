@@ -1,6 +1,9 @@
 """Schemathesis hook that keeps generated nodes on loopback."""
 
+from __future__ import annotations
+
 import re
+from typing import Any
 
 import schemathesis
 
@@ -8,7 +11,7 @@ HOST = re.compile(r"[A-Za-z0-9._:-]{1,128}")
 
 
 @schemathesis.hook
-def before_call(context: schemathesis.HookContext, case: schemathesis.Case, kwargs: object) -> None:
+def before_call(context: schemathesis.HookContext, case: schemathesis.Case[Any], kwargs: object) -> None:
     if not isinstance(case.body, dict):
         return
 

@@ -194,6 +194,15 @@ impl IntoResponse for HttpError {
     }
 }
 
+/// The statuses that are not errors, for the OpenAPI document.
+pub(crate) mod documented {
+    pub(crate) use aide::openapi::StatusCode as Status;
+
+    pub(crate) const OK: Status = Status::Code(200);
+    pub(crate) const NOT_MODIFIED: Status = Status::Code(304);
+    pub(crate) const REDIRECT: Status = Status::Code(307);
+}
+
 /// `304 Not Modified`: the client's copy is current.
 pub(crate) fn not_modified(etag: HeaderValue) -> Response {
     (StatusCode::NOT_MODIFIED, [(ETAG, etag)]).into_response()

@@ -28,7 +28,7 @@ const VIEWER: Access = Access::Role(Role::Read);
 
 /// A line has the path, the limit that requests count against, the operation and a summary. The role and the types of
 /// request and response are those in the operation's signature.
-fn table() -> Vec<Endpoint> {
+fn api_endpoints() -> Vec<Endpoint> {
     vec![
         get(path::NAMESPACE_LIST, Read, namespace::list, "List namespaces"),
         post(path::NAMESPACE_ADD, Write, namespace::add, "Create a namespace"),
@@ -89,6 +89,11 @@ fn table() -> Vec<Endpoint> {
         get(path::TLS_JOIN, Probe, probe::join_hint, "Get the peer address for joining"),
         get(path::METRICS, Probe, probe::metrics, "Get Prometheus metrics"),
         get(path::OPENAPI, Read, openapi, "Get this document"),
+    ]
+}
+
+fn dashboard_endpoints() -> Vec<Endpoint> {
+    vec![
         undocumented(Method::GET, "/", Access::Open, Probe, page::root),
         undocumented(Method::GET, "/ui/", VIEWER, Read, page::show),
         undocumented(Method::GET, "/ui/ns/{name}", VIEWER, Read, page::show),
@@ -100,13 +105,17 @@ fn table() -> Vec<Endpoint> {
     ]
 }
 
+fn table() -> impl Iterator<Item = Endpoint> {
+    api_endpoints().into_iter().chain(dashboard_endpoints())
+}
+
 /// Returns the method and path of every endpoint, including those of the dashboard.
 pub fn endpoints() -> impl Iterator<Item = (Method, &'static str)> {
-    table().into_iter().map(|endpoint| (endpoint.method, endpoint.path))
+    table().map(|endpoint| (endpoint.method, endpoint.path))
 }
 
 async fn openapi(_: &Api, _: &Authorized<role::Anyone>, _: Ignored) -> operations::Result<Document> {
-    static DOCUMENT: LazyLock<Document> = LazyLock::new(|| Document::new(&table()));
+    static DOCUMENT: LazyLock<Document> = LazyLock::new(|| Document::new(&api_endpoints()));
     Ok(DOCUMENT.clone())
 }
 

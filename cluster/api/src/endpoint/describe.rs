@@ -2,12 +2,14 @@
 
 use aide::openapi::{
     Content, Header, MediaType, Operation, Parameter, ParameterData, ParameterSchemaOrContent, ReferenceOr,
-    RequestBody, Response, Responses, SchemaObject, StatusCode,
+    RequestBody, Response, Responses, SchemaObject,
 };
 use axum::http::Method;
 use kenger_types::ApiError;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
+
+use crate::error::documented::{OK, Status};
 
 const JSON: &str = "application/json";
 
@@ -99,12 +101,12 @@ impl<'a> Description<'a> {
     }
 
     /// Adds a response without a body.
-    pub(crate) fn empty_response(&mut self, status: u16, text: &str) {
-        self.responses.responses.insert(StatusCode::Code(status), ReferenceOr::Item(response(text)));
+    pub(crate) fn empty_response(&mut self, status: Status, text: &str) {
+        self.responses.responses.insert(status, ReferenceOr::Item(response(text)));
     }
 
     pub(super) fn finish(mut self) -> Operation {
-        self.responses.responses.insert(StatusCode::Code(200), ReferenceOr::Item(self.success));
+        self.responses.responses.insert(OK, ReferenceOr::Item(self.success));
         self.responses.responses.sort_keys();
         Operation { responses: Some(self.responses), ..self.operation }
     }

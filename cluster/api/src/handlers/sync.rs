@@ -53,7 +53,7 @@ impl Reply for Tagged {
         description.json_response::<SyncEnvelope>();
         description.response_header::<String>(ETAG.as_str(), "Equal tags mean equal bodies.");
         description.request_header::<String>(IF_NONE_MATCH.as_str(), "The `ETag` of the previous response.");
-        description.empty_response(304, "Nothing has changed.");
+        description.empty_response(error::documented::NOT_MODIFIED, "Nothing has changed.");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Every endpoint against every kind of token.
 //!
 //! The endpoints come from the router's table and the expectations from `access.txt`, which is never generated: an
-//! endpoint fails these tests until somebody has decided who may use it.
+//! endpoint fails these tests until that file says who may use it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -43,7 +43,8 @@ impl Reply for Feed {
         description.request_header::<Revision>(LAST_EVENT_ID.as_str(), "Takes precedence over `since`.");
         description.request_header::<ClusterId>(header::CLUSTER, "The cluster that the client has followed.");
         description.request_header::<String>(header::RESOURCES, "Kinds of resources, separated by commas.");
-        description.empty_response(307, "With `from=leader`: another member is the leader.");
+        description
+            .empty_response(error::documented::REDIRECT, "With `from=leader`: another member is the leader.");
     }
 }
 
