@@ -63,7 +63,7 @@ services:
   pin:
     <<: *kenger
     restart: "no"
-    entrypoint: [sh, -c, "until cp /member/pin /member/ca.pem /var/lib/kenger/; do sleep 1; done"]
+    entrypoint: [sh, -c, "until cp --update /member/pin /member/ca.pem /var/lib/kenger/; do sleep 1; done"]
     network_mode: none
     volumes: ["member-1:/member:ro", "pin:/var/lib/kenger"]
     healthcheck: { disable: true }

@@ -12,7 +12,7 @@ mod tls;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
@@ -26,7 +26,7 @@ pub use connector::Connection;
 pub(crate) use error::SendError;
 pub use error::TransportError;
 pub(crate) use pool::PoolOptions;
-use pool::ReloadingPool;
+use pool::{Pool, ReloadingPool};
 pub(crate) use request::RequestBuilder;
 
 /// A boxed future, so that [`Transport`] can be a trait object.
@@ -85,6 +85,15 @@ impl AnyTransport {
         self.pool.refreshed().await.connect(&uri).await.map_err(io::Error::other)
     }
 
+    /// Like [`send`](Self::send), for a response without an end. It breaks when the credentials change, so that no
+    /// stream stays on plaintext, an old pin or an old token.
+    pub(crate) async fn subscribe(&self, request: RequestBuilder) -> Result<TransportResponse, SendError> {
+        let opened_with = Arc::downgrade(&self.pool.refreshed().await);
+        let response = self.send(request).await?;
+        let body = Subscription { body: response.body, pool: Arc::clone(&self.pool), opened_with };
+        Ok(TransportResponse { body: Box::new(body), ..response })
+    }
+
     /// Sends a request with the client's token.
     pub(crate) async fn send(&self, request: RequestBuilder) -> Result<TransportResponse, SendError> {
         let pool = self.pool.refreshed().await;
@@ -101,6 +110,26 @@ impl AnyTransport {
             status: head.status,
             headers: head.headers,
             body: Box::new(ResponseBody(body)),
+        })
+    }
+}
+
+struct Subscription {
+    body: Box<dyn Chunks>,
+    pool: Arc<ReloadingPool>,
+    opened_with: Weak<Pool>,
+}
+
+impl Chunks for Subscription {
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>> {
+        Box::pin(async {
+            let current = Arc::downgrade(&self.pool.refreshed().await);
+            if !current.ptr_eq(&self.opened_with) {
+                return Err(TransportError::Lost(
+                    "reconnecting with the new token, pin or CA file".to_owned(),
+                ));
+            }
+            self.body.next().await
         })
     }
 }

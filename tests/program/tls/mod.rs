@@ -62,6 +62,14 @@ async fn a_gateway_follows_reports_and_relays_once_its_pin_file_is_right() {
     fs::write(&pin_file, pin_of(&cluster).to_string()).unwrap();
     eventually("the gateway reports", async || cluster.ctl("gateway list").await.1.contains("edge")).await;
     assert_eq!(relayed().await.0, 0);
+
+    // Otherwise its feed would hold up `tls retire` for ever.
+    fs::write(&pin_file, cluster.json("tls rotate").await["pin"].as_str().unwrap()).unwrap();
+    eventually("the gateway leaves the old CA", async || {
+        let status = cluster.json("tls status").await;
+        status["members"][0]["old_pin_clients"][0]["disconnected_seconds"].is_u64()
+    })
+    .await;
 }
 
 #[test]

@@ -37,8 +37,10 @@ pub(super) async fn follow(
     revisions: Option<u64>,
     output: Output,
 ) -> Result<(), CommandError> {
-    // Ignores an error, because the watch will report it.
-    let _ = client.prefer_responsive().await;
+    // The watch reports other errors, and retries.
+    if let Err(error @ Error::Untrusted { .. }) = client.prefer_responsive().await {
+        return Err(error.into());
+    }
     let (namespaces, is_config) = (options.namespaces.clone(), options.config);
     let mut watch = client.watch(options)?;
     let mut connection = Connection::default();

@@ -106,6 +106,10 @@ impl Verification {
 
         match (error, self.anchor) {
             (Other(OtherError(cause)), _) if cause.is::<WrongPin>() => cause.to_string(),
+            // What `openssl req -x509` creates by default. rustls does not export the type of this error.
+            (Other(cause), _) if format!("{cause:?}").contains("CaUsedAsEndEntity") => {
+                "the server's certificate is marked as a CA; create it with basicConstraints=CA:FALSE, or use a pin".to_owned()
+            }
             (UnknownIssuer | BadSignature, Anchor::Pin(_)) => {
                 "the server's certificate was not issued by the pinned CA".to_owned()
             }

@@ -113,7 +113,7 @@ pub(super) async fn open(transport: AnyTransport, request: RequestBuilder) -> Re
     };
     let late = || OpenError::NotConnected(format!("no answer within {HEADERS_TIMEOUT:?}"));
     let response =
-        tokio::time::timeout(HEADERS_TIMEOUT, transport.send(request)).await.map_err(|_| late())?;
+        tokio::time::timeout(HEADERS_TIMEOUT, transport.subscribe(request)).await.map_err(|_| late())?;
     let mut response = response.map_err(connection)?;
     let header = |name| response.headers.get(name).and_then(|value| value.to_str().ok());
     if response.status == StatusCode::TEMPORARY_REDIRECT {
