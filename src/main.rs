@@ -151,7 +151,7 @@ enum Task {
     Ctl(Box<kengerctl::Cli>),
     /// Run the small web service of the demo.
     #[command(hide = true)]
-    DemoService(dev::demo_service::DemoServiceArgs),
+    DemoService(Box<dev::demo_service::DemoServiceArgs>),
     /// Check a URL: exit code 0 if it answers with status 200, else 1.
     #[command(hide = true)]
     Healthcheck(dev::healthcheck::HealthcheckArgs),
@@ -217,7 +217,7 @@ fn run(cli: Cli) -> ExitCode {
         Task::Doctor(command) => doctor::run(&command),
         Task::Pin(arguments) => pin::run(&arguments),
         Task::Dev(args) => dev::run(&args),
-        Task::DemoService(args) => dev::demo_service::run(args),
+        Task::DemoService(args) => dev::demo_service::run(*args),
         Task::Healthcheck(args) => dev::healthcheck::run(&args),
     }
 }
