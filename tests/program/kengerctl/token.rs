@@ -2,14 +2,20 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 
 use nix::sys::signal::Signal;
 use reqwest::Method;
 
-use crate::support::{Member, kenger, text};
+use crate::support::{Member, kenger, text, wait_until};
 
 const ADMIN: &str = "geheim-admin";
+
+fn start(configure: impl FnOnce(&mut Command)) -> Member {
+    let member = Member::start_with(kenger().env("KENGER_TOKEN", ADMIN), configure);
+    wait_until("the cluster has a CA", || member.data_dir.path().join("pin").exists());
+    member
+}
 
 fn kengerctl(member: &Member, token: &str, line: &str) -> Output {
     let mut command = kenger();
@@ -34,7 +40,7 @@ fn fails(member: &Member, token: &str, line: &str, code: i32, says: &str) {
 
 #[test]
 fn a_token_is_printed_alone_and_works_until_it_is_revoked() {
-    let member = Member::start_with(kenger().env("KENGER_TOKEN", ADMIN), |_| {});
+    let member = start(|_| {});
     let create = "token create shop --role register --ns shop,cart --read-ns pay --read-config common. --write-config shop.* --ttl 90d";
     let token = succeeds(&member, ADMIN, create);
     assert!(token.starts_with("kenger1.") && token.split_whitespace().count() == 1, "{token}");
@@ -62,7 +68,7 @@ fn contents(path: &Path) -> String {
 
 #[test]
 fn no_secret_reaches_logs_metrics_backups_or_the_data_directory() {
-    let mut member = Member::start_with(kenger().env("KENGER_TOKEN", ADMIN), |command| {
+    let mut member = start(|command| {
         command.env("KENGER_PEER_SECRET", "geheim-peer-secret").args(["--log-level", "debug"]);
     });
     let token = succeeds(&member, ADMIN, "token create marker-name --role admin");
@@ -86,4 +92,14 @@ fn no_secret_reaches_logs_metrics_backups_or_the_data_directory() {
         assert!(content.contains(marker), "{place} lacks {marker}");
         assert!(!content.contains("geheim") && !content.contains(secret), "{place} has a secret");
     }
+}
+
+#[test]
+fn a_placeholder_peer_secret_works_with_a_warning() {
+    let member = start(|command| {
+        command.env("KENGER_PEER_SECRET", "change-me-change-me");
+    });
+
+    let status = succeeds(&member, ADMIN, "tls status -o json");
+    assert!(status.contains("the peer secret is built in or a placeholder"), "{status}");
 }

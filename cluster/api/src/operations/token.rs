@@ -128,10 +128,12 @@ async fn current_state(api: &Api, caller: &Caller) -> Result<Arc<State>> {
 }
 
 async fn pin(api: &Api) -> Result<Pin> {
+    // Without a leader, an old schema does not mean that a member runs an old release.
+    api.prepare_read(false).await?;
     if !api.member().supports(Schema::V4).await {
         return Err(ProposeError::Unsupported.into());
     }
-    api.prepare_read(false).await?;
+
     api.member().pin().ok_or_else(|| {
         HttpError::new(
             ErrorCode::NotReady,
