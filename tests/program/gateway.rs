@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use jepsen_tests::harness::http_client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -263,7 +264,7 @@ async fn a_gateway_ends_if_the_process_that_replaced_it_was_killed() {
 async fn a_405_of_the_registry_lists_the_allowed_methods() {
     let registry = Cluster::start(1).await;
     let gateway = Gateway::start(&registry, free_address()).await;
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let client = http_client().build().unwrap();
 
     for address in [gateway.registry, gateway.admin] {
         for (method, path, allowed) in [

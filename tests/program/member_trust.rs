@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
+use jepsen_tests::harness::http_client;
 use kenger_api::token;
 use tokio::net::TcpListener;
 
@@ -37,7 +38,7 @@ async fn the_join_token_of_release_0_3_is_neither_accepted_nor_sent_without_need
     second.start(SECRET, Some(&first)).line("this member votes");
 
     let legacy_token = token::of_members(SECRET.as_bytes());
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let http = http_client().build().unwrap();
     let status = http.get(format!("http://{}/api/cluster/status", first.api)).bearer_auth(&legacy_token);
     assert_eq!(status.send().await.unwrap().status(), StatusCode::UNAUTHORIZED);
 

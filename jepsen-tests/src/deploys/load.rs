@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::program::Program;
 use super::websocket;
-use crate::harness::within;
+use crate::harness::{http_client, within};
 
 const GET_CLIENTS: usize = 3;
 const POST_CLIENTS: usize = 2;
@@ -117,7 +117,7 @@ fn next_id() -> u64 {
 }
 
 fn client() -> reqwest::Client {
-    reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build().unwrap()
+    http_client().timeout(REQUEST_TIMEOUT).build().unwrap()
 }
 
 async fn get(http: &reqwest::Client, url: &str) -> Result<(), String> {

@@ -18,7 +18,7 @@ pub use binary::{kenger, kenger_command, old_kenger};
 pub(crate) use client::parse_response;
 pub use client::{
     Api, BoxFuture, Chunks, Reply, Response, SseEvent, SseParser, SseStream, Transport, TransportError,
-    TransportResponse,
+    TransportResponse, http_client,
 };
 pub use cluster::Cluster;
 pub use machine::{BitFlip, Clocks, Disks, FsyncDelay, flip_bits};

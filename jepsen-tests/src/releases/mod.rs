@@ -10,7 +10,7 @@ use kenger_types::metadata::VERSION_KEY;
 use kenger_types::rollout::Rollout;
 use kenger_types::{Metadata, NamespaceName};
 
-use crate::harness::{Api, Cluster, Process, Service, command_of, free_ip, within};
+use crate::harness::{Api, Cluster, Process, Service, command_of, free_ip, http_client, within};
 
 pub mod rollbacks;
 pub mod steps;
@@ -48,7 +48,7 @@ impl Gateway {
 }
 
 fn client() -> Result<reqwest::Client, String> {
-    reqwest::Client::builder().no_proxy().build().map_err(|error| error.to_string())
+    http_client().build().map_err(|error| error.to_string())
 }
 
 async fn until_served(http: &reqwest::Client, url: &str) -> Result<(), String> {

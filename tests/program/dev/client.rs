@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use jepsen_tests::harness::http_client;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
@@ -133,5 +134,5 @@ pub(crate) async fn set_split(member: &str, namespace: &str, shares: &Value) {
 }
 
 fn client() -> reqwest::Client {
-    reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build().unwrap()
+    http_client().timeout(REQUEST_TIMEOUT).build().unwrap()
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::HeaderMap;
 use axum::routing::get;
+use jepsen_tests::harness::http_client;
 
 use super::registry::gateway;
 use super::split::service;
@@ -23,7 +24,7 @@ struct Load {
 impl Load {
     fn start(url: &str) -> Self {
         let (stop, failed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
-        let (client, url) = (reqwest::Client::new(), url.to_owned());
+        let (client, url) = (http_client().build().unwrap(), url.to_owned());
         let (stopped, counter) = (Arc::clone(&stop), Arc::clone(&failed));
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(Duration::from_millis(10));
@@ -57,7 +58,7 @@ async fn a_good_version_gets_everything_and_a_bad_one_is_rolled_back() {
     let (_gateway, url) = gateway(&cluster, "web", "cache").await;
     // It listens before it knows the nodes.
     eventually("the gateway serves", async || {
-        reqwest::get(&url).await.is_ok_and(|response| response.status() == 200)
+        http_client().build().unwrap().get(&url).send().await.is_ok_and(|response| response.status() == 200)
     })
     .await;
     let load = Load::start(&url);
@@ -100,7 +101,7 @@ async fn a_good_version_gets_everything_and_a_bad_one_is_rolled_back() {
 /// Starts a service that responds with its version and the response of another service, whatever its status is. As a tracing
 /// library would, it passes the header `baggage` on.
 async fn caller(version: &'static str, url: String) -> SocketAddr {
-    let client = reqwest::Client::new();
+    let client = http_client().build().unwrap();
     let respond = async move |headers: HeaderMap| {
         let baggage = headers.get("baggage").map(|value| ("baggage", value));
         let request =
@@ -128,7 +129,8 @@ async fn services_are_released_and_rolled_back_together() {
     let answers = async || {
         let mut answers = BTreeSet::new();
         for _ in 0..200 {
-            answers.insert(reqwest::get(&web).await.unwrap().text().await.unwrap());
+            answers
+                .insert(http_client().build().unwrap().get(&web).send().await.unwrap().text().await.unwrap());
         }
         answers
     };

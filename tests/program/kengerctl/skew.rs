@@ -10,6 +10,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, Uri};
 use axum::response::Html;
 use axum::routing::get;
+use jepsen_tests::harness::http_client;
 use tokio::net::TcpListener;
 
 use super::registry::gateway;
@@ -47,7 +48,7 @@ async fn site(version: &'static str) -> SocketAddr {
 
 /// Sends requests to the gateways in turn.
 async fn load_balancer(gateways: [String; 2]) -> SocketAddr {
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let client = http_client().build().unwrap();
     let turn = Arc::new(AtomicUsize::new(0));
     serve(Router::new().fallback(async move |uri: Uri, headers: HeaderMap| {
         let gateway = &gateways[turn.fetch_add(1, Ordering::Relaxed) % gateways.len()];
@@ -82,7 +83,7 @@ async fn a_site_with_hashed_assets_is_released_without_a_broken_page() {
         );
     };
     let cluster = Cluster::start(1).await;
-    let crawler = reqwest::Client::builder().no_proxy().build().unwrap();
+    let crawler = http_client().build().unwrap();
     cluster.json(&format!("node register web {} -m version=v1 --ttl 600", site("v1").await)).await;
     let gateways = [gateway(&cluster, "web", "first").await, gateway(&cluster, "web", "second").await];
     for (_, url) in &gateways {

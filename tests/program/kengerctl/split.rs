@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use jepsen_tests::harness::http_client;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -40,7 +41,7 @@ async fn respond(stream: TcpStream, version: &str, status: u16) -> std::io::Resu
 
 /// Makes 200 requests, and counts them by version.
 async fn versions(url: &str, header: Option<(&str, &str)>) -> BTreeMap<String, u32> {
-    let client = reqwest::Client::new();
+    let client = http_client().build().unwrap();
     let mut versions = BTreeMap::new();
     for _ in 0..200 {
         let request =

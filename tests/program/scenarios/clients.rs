@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use jepsen_tests::harness::http_client;
 use reqwest::redirect::Policy;
 use tokio::time::MissedTickBehavior;
 
@@ -24,7 +25,7 @@ impl Clients {
         let Some(interval) = Duration::from_secs(1).checked_div(self.per_second) else { return };
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let client = reqwest::Client::builder().no_proxy().redirect(Policy::none()).build().unwrap();
+        let client = http_client().redirect(Policy::none()).build().unwrap();
 
         for number in 0..u32::MAX {
             ticks.tick().await;

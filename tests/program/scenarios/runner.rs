@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::{Json, Router};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use jepsen_tests::harness::http_client;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
@@ -128,7 +129,10 @@ impl Run<'_> {
             self.ctl(&format!("split set {name} v1 --sticky header:user")).await;
         }
         let url = format!("http://{}/api/status", self.listen);
-        eventually(name, async || reqwest::get(&url).await.is_ok_and(|it| it.status() == 200)).await;
+        eventually(name, async || {
+            http_client().build().unwrap().get(&url).send().await.is_ok_and(|it| it.status() == 200)
+        })
+        .await;
 
         let failed_gets = Arc::new(AtomicU32::new(0));
         let _traffic =

@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use jepsen_tests::harness::http_client;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use reqwest::Method;
@@ -36,7 +37,7 @@ impl Browser {
         let lines = BufReader::new(driver.stdout.take().unwrap()).lines().map_while(Result::ok);
         let port =
             { lines }.find_map(|line| Some(line.split_once(STARTED)?.1.trim_end_matches('.').to_owned()));
-        let client = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build().unwrap();
+        let client = http_client().timeout(REQUEST_TIMEOUT).build().unwrap();
         let profile = tempfile::tempdir().unwrap();
         let arguments = [
             "--headless=new",

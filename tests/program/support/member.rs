@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 
+use jepsen_tests::harness::http_client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use reqwest::Method;
@@ -114,7 +115,7 @@ impl Member {
         token: &str,
         body: Option<&Value>,
     ) -> (u16, String) {
-        let client = reqwest::Client::builder().no_proxy().timeout(PATIENCE).build().unwrap();
+        let client = http_client().timeout(PATIENCE).build().unwrap();
         let mut request = client.request(method, format!("http://{}{path}", self.api)).bearer_auth(token);
         if let Some(body) = body {
             request = request.json(body);

@@ -4,6 +4,7 @@ mod receiver;
 
 use std::fs;
 
+use jepsen_tests::harness::http_client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -38,7 +39,7 @@ async fn restart(cluster: &mut Cluster, variables: &[(&str, &str)]) -> u64 {
 async fn wait_for_metric(cluster: &Cluster, member: u64, line: &str) {
     let url = format!("http://{}/metrics", cluster.api_address(member));
     eventually(line, async || {
-        let response = reqwest::Client::new().get(&url).bearer_auth(TOKEN).send().await.unwrap();
+        let response = http_client().build().unwrap().get(&url).bearer_auth(TOKEN).send().await.unwrap();
         response.text().await.unwrap().contains(&format!("kenger_webhook_{line}\n"))
     })
     .await;

@@ -10,4 +10,4 @@ pub use api::{Api, Reply, Response};
 pub use sse::{SseEvent, SseParser, SseStream};
 pub(super) use tls::Tls;
 pub(super) use transport::TcpTransport;
-pub use transport::{BoxFuture, Chunks, Transport, TransportError, TransportResponse};
+pub use transport::{BoxFuture, Chunks, Transport, TransportError, TransportResponse, http_client};

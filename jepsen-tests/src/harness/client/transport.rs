@@ -57,6 +57,11 @@ impl TransportResponse {
     }
 }
 
+/// Returns a client builder without proxies and without the system's roots, which are slow to load.
+pub fn http_client() -> reqwest::ClientBuilder {
+    reqwest::Client::builder().no_proxy().tls_certs_only([])
+}
+
 /// Sends requests over TCP. With a CA, it uses TLS whatever the URL says, as pinned clients do.
 #[derive(Debug)]
 pub(crate) struct TcpTransport {
@@ -66,11 +71,9 @@ pub(crate) struct TcpTransport {
 
 impl TcpTransport {
     pub(crate) fn new(tls: Option<&Tls>) -> Self {
-        let builder = reqwest::Client::builder().no_proxy();
         let (builder, scheme) = match tls {
-            Some(tls) => (builder.tls_backend_preconfigured(tls.config.clone()), "https"),
-            // Loading the system's roots for each client would be slow.
-            None => (builder.tls_certs_only([]), "http"),
+            Some(tls) => (http_client().tls_backend_preconfigured(tls.config.clone()), "https"),
+            None => (http_client(), "http"),
         };
         Self { client: builder.build().unwrap(), scheme }
     }

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
 use crate::actors::Clients;
-use crate::harness::{Process, free_ip, kenger_command, within};
+use crate::harness::{Process, free_ip, http_client, kenger_command, within};
 use crate::history::ProcessEvent;
 
 /// After its start the gateway answers requests within this time.
@@ -47,7 +47,7 @@ impl GatewayProcess {
         let process = Process::start(&name, &mut command, &log, None);
         clients.recorder.note_process(&name, ProcessEvent::Started);
         let mut gateway = Self { name, process, url: format!("http://{ip}:{PORT}/") };
-        let http = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build().unwrap();
+        let http = http_client().timeout(REQUEST_TIMEOUT).build().unwrap();
         let deadline = Instant::now() + READY_LIMIT;
         loop {
             gateway.check(clients)?;

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) use self::gateway::GatewayProcess;
 use super::interface::pause;
 use crate::actors::{Client, Clients};
-use crate::harness::{ANSWERED_BY, FailureLog, REQUEST_ID, Service};
+use crate::harness::{ANSWERED_BY, FailureLog, REQUEST_ID, Service, http_client};
 use crate::history::{Answer, Key, Outcome, Proxied, Record};
 
 pub(super) const HEARTBEAT_INTERVAL_MS: Range<u64> = 700..1_000;
@@ -80,7 +80,7 @@ pub(super) async fn send_requests(
     mut rng: fastrand::Rng,
     clients: Clients,
 ) -> Result<(), String> {
-    let http = reqwest::Client::builder().no_proxy().build().map_err(|error| error.to_string())?;
+    let http = http_client().build().map_err(|error| error.to_string())?;
     while !clients.stop.is_cancelled() {
         let id = rng.u64(..).to_string();
         let called = clients.recorder.now();
