@@ -70,7 +70,7 @@ impl Parts {
             },
         };
         if event.before != event.after {
-            self.record_event(event, Retention::General, actor).await;
+            self.record_event(event, Retention::Security, actor).await;
         }
         result
     }

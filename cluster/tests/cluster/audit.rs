@@ -33,11 +33,12 @@ async fn a_follower_forwards_the_actor_even_of_its_own_removal() {
         state.audit().records().map(|record| record.deltas[0].target.subject.kind()).collect();
     assert_eq!(kinds, ["leader", "member", "namespace"]);
     assert!(state.audit().records().all(|record| record.actor == operator()));
+    assert!(state.audit().records().take(2).all(|record| record.retention == Retention::Security));
 
     // Without a quorum, recording gives up instead of blocking the operation.
     cluster.stop(6 - leader_id - follower_id).await;
     let event = AuditEvent { kind: "backup".to_owned(), name: String::new(), before: None, after: None };
-    leader.record_event(event, Retention::Routine, operator()).await;
+    leader.record_event(event, Retention::Backup, operator()).await;
     assert_eq!(leader.state().audit(), state.audit());
     cluster.stop_all().await;
 }

@@ -50,6 +50,7 @@ async fn set_changes_only_the_named_fields() {
     ] {
         let (code, _, error) = registry.ctl(&format!("policy {line}")).await;
         assert!(code == exit_code && error.contains(text), "{line}: {code}: {error}");
+        assert!(!error.contains("put["), "{error}");
     }
 
     registry.json("policy set web --check default --manual=default").await;

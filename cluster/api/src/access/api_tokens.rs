@@ -3,11 +3,14 @@
 //! Clients write plain tokens. Members store and return only their hashes, and leave hashes in a written list as they
 //! are, so that a client can write back the list that it has read.
 
+use std::collections::HashSet;
+
 use kenger_cluster::state::State;
 use kenger_types::config::{API_TOKENS, ValueType};
 use kenger_types::parse;
 use serde_json::Value;
 
+use super::issued::IssuedToken;
 use crate::token::{TOKENS_MAX, TokenHash};
 
 /// Distinguishes a hash from a token, which may have 64 hexadecimal digits, too.
@@ -32,6 +35,24 @@ pub(crate) fn hashed(value_type: ValueType, value: Value) -> Result<Value, Strin
     hashed.map(|hash| hash.map(|hash| format!("{HASH_PREFIX}{hash:x}"))).collect()
 }
 
+/// Fails if a hashed list has an issued token, which would become valid again when its ended record is deleted.
+pub(crate) fn check_not_issued(list: &Value, state: &State) -> Result<(), String> {
+    let listed: HashSet<_> = hashes_in(list).collect();
+    let issued = state
+        .resources::<IssuedToken>()
+        .find(|token| token.value.hashes().any(|hash| listed.contains(&hash)));
+    let Some(token) = issued else { return Ok(()) };
+
+    let name = &token.record.key.name;
+    Err(format!(
+        "the issued token {name:?} would outlive its revocation in {API_TOKENS}; remove it from the list"
+    ))
+}
+
+fn hashes_in(list: &Value) -> impl Iterator<Item = TokenHash> {
+    list.as_array().into_iter().flatten().filter_map(|item| parse_hash(item.as_str()?))
+}
+
 fn parse_hash(text: &str) -> Option<TokenHash> {
     text.strip_prefix(HASH_PREFIX)?.parse().ok()
 }
@@ -39,8 +60,7 @@ fn parse_hash(text: &str) -> Option<TokenHash> {
 /// Returns the hashes that the entry has.
 pub(super) fn hashes(state: &State) -> Vec<TokenHash> {
     let value = state.config_entry(API_TOKENS).map(|record| record.value.value());
-    let items = value.iter().filter_map(Value::as_array).flatten();
-    items.filter_map(|item| parse_hash(item.as_str()?)).collect()
+    value.iter().flat_map(hashes_in).collect()
 }
 
 #[cfg(test)]

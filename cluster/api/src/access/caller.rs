@@ -207,7 +207,7 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 pub(super) mod tests {
     use super::*;
 
-    fn with_rights(name: &str, rights: Rights) -> Caller {
+    pub(crate) fn with_rights(name: &str, rights: Rights) -> Caller {
         let hash = TokenHash::of(name.as_bytes());
         let token =
             KnownToken { name: name.to_owned(), source: TokenSource::Issued, rights, hash, expires_at: None };

@@ -20,13 +20,20 @@ const RECORD_MAX_BYTES: usize = RIGHTS_MAX_BYTES + (2 << 10);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct IssuedToken {
     pub(crate) hash: TokenHash,
-    pub(crate) rights: Rights,
+    #[serde(rename = "audited")]
+    pub(crate) terms: Terms,
     pub(crate) created_at: Timestamp,
     pub(crate) created_by: String,
-    pub(crate) expires_at: Option<Timestamp>,
-    pub(crate) revoked_at: Option<Timestamp>,
     /// Earlier tokens of this name, newest first.
     pub(crate) predecessors: Vec<(TokenHash, TokenEnd)>,
+}
+
+/// What a token allows, and until when. The audit log shows it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Terms {
+    pub(crate) rights: Rights,
+    pub(crate) expires_at: Option<Timestamp>,
+    pub(crate) revoked_at: Option<Timestamp>,
 }
 
 impl Kind for IssuedToken {
@@ -38,15 +45,15 @@ impl Kind for IssuedToken {
     );
 
     fn validate(&self) -> Result<(), Invalid> {
-        self.rights.validate()
+        self.terms.rights.validate()
     }
 }
 
 impl IssuedToken {
     /// Returns `None` while the token is active.
     pub(crate) fn end(&self, now: Timestamp) -> Option<TokenEnd> {
-        let expired = self.expires_at.filter(|at| *at <= now).map(TokenEnd::Expired);
-        self.revoked_at.map(TokenEnd::Revoked).or(expired)
+        let expired = self.terms.expires_at.filter(|at| *at <= now).map(TokenEnd::Expired);
+        self.terms.revoked_at.map(TokenEnd::Revoked).or(expired)
     }
 
     /// Returns the predecessors of a token that takes over the name; `None` while this one is active.
@@ -56,8 +63,13 @@ impl IssuedToken {
         Some(self.predecessors)
     }
 
+    /// Returns the hashes of this token and its predecessors.
+    pub(super) fn hashes(&self) -> impl Iterator<Item = TokenHash> {
+        self.predecessors.iter().map(|(hash, _)| *hash).chain([self.hash])
+    }
+
     pub(crate) fn info(&self, name: &str, now: Timestamp) -> TokenInfo {
-        let mut info = TokenInfo::new(name.to_owned(), TokenSource::Issued, self.rights.clone());
+        let mut info = TokenInfo::new(name.to_owned(), TokenSource::Issued, self.terms.rights.clone());
         info.status = match self.end(now) {
             None => TokenStatus::Active,
             Some(TokenEnd::Expired(_)) => TokenStatus::Expired,
@@ -65,8 +77,8 @@ impl IssuedToken {
         };
         info.created_at = Some(self.created_at);
         info.created_by = Some(self.created_by.clone());
-        info.expires_at = self.expires_at;
-        info.revoked_at = self.revoked_at;
+        info.expires_at = self.terms.expires_at;
+        info.revoked_at = self.terms.revoked_at;
         info
     }
 }

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kenger_cluster::Member;
 use kenger_cluster::state::{Actor, Command, ResourceWrite, Schema};
+use kenger_cluster::{Member, ProposeError};
 use kenger_types::Timestamp;
 use tokio::sync::watch;
 
@@ -30,8 +30,24 @@ struct Pending {
     logins: Sessions,
     /// Only of sessions that are or may be stored, which bounds their number.
     logouts: BTreeSet<String>,
-    /// The logins of the last write, which may still be applied.
+    /// The logins of the last write, unless it has certainly failed.
     proposed: BTreeSet<String>,
+}
+
+impl Pending {
+    /// Returns the changes to write after a read barrier. From then on, the replicated state decides about the logins
+    /// of the last write: repeating one could undo a logout on another member.
+    fn begin_write(&mut self) -> Self {
+        self.logins.retain(|id, _| !self.proposed.contains(id));
+        self.proposed = self.logins.keys().cloned().collect();
+        self.clone()
+    }
+
+    fn fail_write(&mut self, error: &ProposeError) {
+        if !matches!(error, ProposeError::Unknown(_)) {
+            self.proposed.clear();
+        }
+    }
 }
 
 pub(crate) struct SessionStore {
@@ -118,16 +134,16 @@ impl SessionStore {
             state.resources().map(|session| (session.record.key.name.to_string(), session.value)).collect();
 
         let mut batch = Pending::default();
-        self.pending.send_modify(|pending| {
-            pending.proposed = pending.logins.keys().cloned().collect();
-            batch = pending.clone();
-        });
+        self.pending.send_modify(|pending| batch = pending.begin_write());
 
         let mut wanted = stored.clone();
         wanted.extend(batch.logins);
         wanted.retain(|id, _| !batch.logouts.contains(id));
         evict(&mut wanted, self.member.wall_clock());
-        self.member.propose(difference(&stored, &wanted)?, Actor::Unknown).await?;
+        if let Err(error) = self.member.propose(difference(&stored, &wanted)?, Actor::Unknown).await {
+            self.pending.send_modify(|pending| pending.fail_write(&error));
+            return Err(error.into());
+        }
 
         // A follower applies the write later than the leader.
         self.member.read_barrier().await?;
@@ -180,6 +196,30 @@ mod tests {
         let secret = SessionSecret(format!("{token}-{at_ms}"));
         let session = Session::new(&secret, token, &TokenHash::of(b""), Timestamp::from_unix_ms(at_ms));
         (secret.0, session)
+    }
+
+    #[test]
+    fn a_login_is_written_again_only_if_its_write_has_certainly_failed() {
+        for (error, is_repeated) in [
+            (None, false),
+            (Some(ProposeError::Unknown(String::new())), false),
+            (Some(ProposeError::NoLeader(String::new())), true),
+        ] {
+            let mut pending = Pending { logins: [session("a", 0)].into(), ..Pending::default() };
+            pending.begin_write();
+            if let Some(error) = &error {
+                pending.fail_write(error);
+            }
+            assert!(pending.logins.contains_key("a-0"), "it is valid here until the next barrier");
+
+            pending.logins.extend([session("b", 0)]);
+            let batch = pending.begin_write();
+            assert_eq!(
+                ["a-0", "b-0"].map(|id| batch.logins.contains_key(id)),
+                [is_repeated, true],
+                "{error:?}"
+            );
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use kenger_types::trust::token_secret;
 use kenger_types::{Revision, Timestamp};
 
 use super::api_tokens;
-use super::issued::{IssuedToken, TokenEnd};
+use super::issued::{IssuedToken, Terms, TokenEnd};
 use crate::error::HttpError;
 use crate::token::{Token, TokenHash};
 
@@ -75,7 +75,8 @@ impl TokenTable {
             configured.map(|token| (token.hash, Entry::Known(token.into()))).collect();
 
         for Typed { value, record } in state.resources::<IssuedToken>() {
-            let IssuedToken { hash, rights, expires_at, revoked_at, predecessors, .. } = value;
+            let IssuedToken { hash, terms: Terms { rights, expires_at, revoked_at }, predecessors, .. } =
+                value;
             let name = record.key.name.to_string();
             entries.extend(
                 predecessors.into_iter().map(|(hash, end)| (hash, Entry::Ended { name: name.clone(), end })),

@@ -6,10 +6,12 @@ use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::Response;
+use futures_util::StreamExt;
 use kenger_cluster::backup::Backup;
 use kenger_types::ErrorCode;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
+use crate::access::{Caller, CallerWatch};
 use crate::api::Api;
 use crate::endpoint::{Description, Reply};
 use crate::error::HttpError;
@@ -27,7 +29,8 @@ pub(crate) async fn download(
     query: ReadQuery,
 ) -> Result<At<File>> {
     let At { revision, leader_lag, value } = cluster::backup(api, caller, query).await?;
-    Ok(At { revision, leader_lag, value: stream(value).await? })
+    let caller = api.authenticator().watch(Caller::clone(caller));
+    Ok(At { revision, leader_lag, value: stream(value, caller).await? })
 }
 
 pub(crate) struct File {
@@ -49,8 +52,8 @@ impl Reply for File {
     }
 }
 
-/// Writes the backup on a dedicated thread, at the speed of the client.
-async fn stream(backup: Backup) -> Result<File> {
+/// Writes the backup on a dedicated thread, at the speed of the client, as long as its token is valid.
+async fn stream(backup: Backup, mut caller: CallerWatch) -> Result<File> {
     let measured = tokio::task::spawn_blocking(move || backup.bytes().map(|bytes| (bytes, backup))).await;
     let (bytes, backup) =
         measured.map_err(|error| not_possible(&error))?.map_err(|error| not_possible(&error))?;
@@ -61,7 +64,10 @@ async fn stream(backup: Backup) -> Result<File> {
             tracing::warn!("a backup was not sent completely: {error}");
         }
     });
-    Ok(File { bytes, body: Body::from_stream(ReaderStream::with_capacity(reader, BUFFER_BYTES)) })
+
+    let chunks =
+        ReaderStream::with_capacity(reader, BUFFER_BYTES).take_until(async move { caller.ended().await });
+    Ok(File { bytes, body: Body::from_stream(chunks) })
 }
 
 fn not_possible(reason: &dyn Display) -> HttpError {

@@ -28,8 +28,9 @@ pub(crate) async fn poll(
     let etag = etag(api, &pools.value)?;
     let is_known = request.headers.get_all(IF_NONE_MATCH).iter().any(|value| matches(value, &etag));
 
-    let poller = reader::poller(&request.client, &request.headers, &pools.value.filter);
-    api.member().note_reader(Reader { revision: pools.revision, ..poller });
+    if let Some(poller) = reader::poller(&request.client, &request.headers, caller, &pools.value.filter) {
+        api.member().note_reader(Reader { revision: pools.revision, ..poller });
+    }
 
     Ok(pools.map(|pools| Tagged { etag, pools: (!is_known).then_some(pools) }))
 }

@@ -9,7 +9,7 @@ use kenger_types::cluster::{
 };
 use kenger_types::{ClusterId, ErrorCode, parse};
 
-use super::{At, Authorized, ReadQuery, Result, propose, read, role};
+use super::{At, Authorized, ReadQuery, Result, current_state, propose, read, role};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -89,6 +89,10 @@ pub(crate) async fn transfer_leader(
 
 /// Takes the next step of a change. Clients repeat the request until it is done.
 async fn change_members(api: &Api, caller: &Caller, change: MemberChange) -> Result<MemberProgress> {
+    // Tokens of the settings must also work on a member that cannot catch up.
+    if caller.is_revocable() {
+        current_state(api, caller).await?;
+    }
     Ok(api.member().change_members_as(caller.actor(), change).await?)
 }
 
@@ -108,6 +112,6 @@ pub(crate) async fn backup(
 
     let after = Some(format!("download of revision {revision}"));
     let event = AuditEvent { kind: "backup".to_owned(), name: String::new(), before: None, after };
-    api.member().record_event(event, Retention::Routine, caller.actor()).await;
+    api.member().record_event(event, Retention::Backup, caller.actor()).await;
     Ok(At { revision, leader_lag, value: backup })
 }

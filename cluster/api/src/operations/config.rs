@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{At, Authorized, Consistency, List, Result, propose, read, role};
+use super::{At, Authorized, Consistency, List, Result, current_state, propose, read, role};
 use crate::access::{Caller, api_tokens};
 use crate::api::Api;
 use crate::error::HttpError;
@@ -77,7 +77,7 @@ pub(crate) async fn add(
     caller: &Authorized<role::Config>,
     ConfigAdd { key, value, value_type, description }: ConfigAdd,
 ) -> Result<At<ConfigEntry>> {
-    let value = checked(caller, &key, value_type, value)?;
+    let value = checked(api, caller, &key, value_type, value).await?;
     change(api, caller, Command::AddConfig { key, value, description: description.unwrap_or_default() }).await
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn update(
         let before = find(api, caller, id, key.as_ref()).await?;
         let value_type = value_type.unwrap_or(before.value.value_type());
         let value = value.clone().unwrap_or_else(|| before.value.value());
-        let value = checked(caller, &before.key, value_type, value)?;
+        let value = checked(api, caller, &before.key, value_type, value).await?;
         let command = Command::UpdateConfig {
             id: before.id,
             value,
@@ -150,8 +150,7 @@ async fn find(
     let check = |name: &str| HttpError::invalid(name, "give either the id or the key of the entry");
     key.map(|key| caller.check_write_key(key)).transpose()?;
 
-    api.prepare_read(false).await?;
-    let state = api.member().state();
+    let state = current_state(api, caller).await?;
     let (found, sought) = match (id, key) {
         (Some(id), None) => (state.config_entry_by_id(id), format!("with id {id}")),
         (None, Some(key)) => (state.config_entry(key.as_str()), format!("{key:?}")),
@@ -163,10 +162,18 @@ async fn find(
 }
 
 /// Converts a value to its type. Tokens are replaced by their hashes before anything is stored or sent.
-fn checked(caller: &Caller, key: &ConfigKey, value_type: ValueType, mut value: Value) -> Result<ConfigValue> {
+async fn checked(
+    api: &Api,
+    caller: &Caller,
+    key: &ConfigKey,
+    value_type: ValueType,
+    mut value: Value,
+) -> Result<ConfigValue> {
     caller.check_write_key(key)?;
     if key.as_str() == API_TOKENS {
         value = api_tokens::hashed(value_type, value).map_err(|e| HttpError::invalid("value", e))?;
+        let state = current_state(api, caller).await?;
+        api_tokens::check_not_issued(&value, &state).map_err(|e| HttpError::invalid("value", e))?;
     }
     ConfigValue::new(value_type, &value).map_err(|e| HttpError::invalid("value", e))
 }

@@ -44,6 +44,13 @@ async fn read(api: &Api, consistency: Consistency) -> Result<At<Arc<State>>> {
     Ok(At { revision: state.revision(), leader_lag, value: state })
 }
 
+/// Returns the latest state, unless it ends the caller's token: a revoked admin must not outrun a lagging member.
+async fn current_state(api: &Api, caller: &Caller) -> Result<Arc<State>> {
+    api.prepare_read(false).await?;
+    api.authenticator().verify(caller)?;
+    Ok(api.member().state())
+}
+
 /// Changes the replicated state on behalf of a caller. Nothing else in this crate proposes a command.
 async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Committed, ProposeError> {
     api.member().propose(command, caller.actor()).await

@@ -157,7 +157,11 @@ pub(crate) async fn drain(
             namespace: Some(node.ns.clone()),
             draining: Some(Draining { id: node.id, is_last: is_last() }),
         };
-        (_, waiting_for) = gateway::until_met(api, condition, wait).await;
+        let mut caller = api.authenticator().watch(Caller::clone(caller));
+        (_, waiting_for) = tokio::select! {
+            error = caller.ended() => return Err(error),
+            progress = gateway::until_met(api, condition, wait) => progress,
+        };
     }
     let progress = DrainProgress {
         node: node.view(),

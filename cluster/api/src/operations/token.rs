@@ -1,7 +1,5 @@
 //! Creates, lists and revokes tokens. Only admins of the whole cluster may, so no token can create a stronger one.
 
-use std::sync::Arc;
-
 use kenger_cluster::ProposeError;
 use kenger_cluster::state::{Command, ResourceWrite, Schema, State, Typed};
 use kenger_types::config::API_TOKENS;
@@ -9,9 +7,8 @@ use kenger_types::token::{CreatedToken, TokenCreate, TokenInfo, TokenRevoke, Tok
 use kenger_types::trust::Pin;
 use kenger_types::{ErrorCode, Revision, Timestamp};
 
-use super::{At, Authorized, ReadQuery, Result, propose, read, role};
-use crate::access::Caller;
-use crate::access::issued::{IssuedToken, SECRET_PREFIX, random_secret};
+use super::{At, Authorized, ReadQuery, Result, current_state, propose, read, role};
+use crate::access::issued::{IssuedToken, SECRET_PREFIX, Terms, random_secret};
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::token::{TOKENS_MAX, TokenHash};
@@ -61,13 +58,15 @@ pub(crate) async fn create(
     let secret = format!("{SECRET_PREFIX}{}", random_secret(api.member()));
     let token = IssuedToken {
         hash: TokenHash::of(secret.as_bytes()),
-        rights: request.rights,
         created_at: now,
         created_by: caller.name().to_owned(),
-        expires_at: request
-            .ttl_seconds
-            .map(|ttl| Timestamp::from_unix_ms(now.unix_ms() + u64::from(ttl) * 1_000)),
-        revoked_at: None,
+        terms: Terms {
+            rights: request.rights,
+            expires_at: request
+                .ttl_seconds
+                .map(|ttl| Timestamp::from_unix_ms(now.unix_ms() + u64::from(ttl) * 1_000)),
+            revoked_at: None,
+        },
         predecessors,
     };
     let writes = eviction.into_iter().chain([put(name, &token, if_revision)?]);
@@ -87,7 +86,7 @@ pub(crate) async fn revoke(
     let Typed { value: mut token, record } =
         state.resource::<IssuedToken>(name).ok_or_else(|| not_issued(api, name))?;
 
-    token.revoked_at.get_or_insert(now);
+    token.terms.revoked_at.get_or_insert(now);
     let write = put(name, &token, record.mod_revision)?;
     let committed = propose(api, caller, Command::write_resources([write])).await?;
 
@@ -118,13 +117,6 @@ fn check_request(api: &Api, request: &TokenCreate) -> Result<()> {
         return Err(conflict(format!("the name {name:?} belongs to a configured token; choose another one")));
     }
     Ok(())
-}
-
-/// Returns the latest state, unless it ends the caller's token: a revoked admin must not outrun a lagging member.
-async fn current_state(api: &Api, caller: &Caller) -> Result<Arc<State>> {
-    api.prepare_read(false).await?;
-    api.authenticator().verify(caller)?;
-    Ok(api.member().state())
 }
 
 async fn pin(api: &Api) -> Result<Pin> {

@@ -139,7 +139,7 @@ async fn a_batch_is_shown_in_part_but_undone_only_with_the_rights_to_all_of_it()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn key_prefixes_apply_and_issued_tokens_are_recorded_by_name_only() {
+async fn key_prefixes_apply_and_issued_tokens_are_recorded_without_hashes() {
     let server = one(Options::default()).await;
     let rights = json!({"role": "read", "read_config": ["common."], "write_config": ["shop."]});
     let app = tokens::create(&server, "app", rights).await;
@@ -161,8 +161,15 @@ async fn key_prefixes_apply_and_issued_tokens_are_recorded_by_name_only() {
     assert_eq!(objects(&all).len(), 6, "{}", all.text);
     let revoked = &all.data()["entries"][0];
     assert_eq!(revoked["action"], "token/revoke");
-    let redacted =
-        json!([{"kind": "token", "ns": null, "name": "app", "before": "(redacted)", "after": "(redacted)"}]);
-    assert_eq!(revoked["changes"], redacted);
+
+    let listed = server.get("/api/token/list").await.data()[1].clone();
+    let mut terms =
+        json!({"rights": listed["rights"], "expires_at": listed["expires_at"], "revoked_at": null});
+    assert_eq!(all.data()["entries"][5]["changes"][0]["after"], terms);
+    assert_eq!(revoked["changes"][0]["before"], terms);
+    terms["revoked_at"] = listed["revoked_at"].as_str().unwrap().into();
+    assert_eq!(revoked["changes"][0]["after"], terms);
+
+    assert_eq!(undo(&server, ADMIN, revoked["revision"].as_u64().unwrap()).await.status, 409);
     server.stop().await;
 }

@@ -18,6 +18,7 @@ mod registry;
 mod replaces;
 mod resources;
 mod rollout;
+mod schema;
 mod sessions;
 mod split;
 mod stop;

@@ -48,6 +48,16 @@ async fn a_rollout_replaces_only_a_version_that_gets_requests() {
         server.get("/api/upstream/rollout/list").await.data()[0]["rollouts"][0]["step"] == 1
     })
     .await;
+    let history = server.get("/api/audit/list?ns=web").await;
+    let decision = history.data()["entries"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["action"] == "rollout/promote")
+        .unwrap();
+    assert_eq!(decision["actor"]["kind"], "leader");
+    assert_eq!(decision["changes"][0]["after"]["step"], 1);
+
     let promoted = server.post("/api/upstream/rollout/promote", json!({"ns": "web", "full": true})).await;
     assert_eq!((&promoted.data()["step"], &promoted.data()["share"]), (&json!(20), &json!(95)));
     server.stop().await;

@@ -130,7 +130,7 @@ pub(crate) async fn member_without_cluster(options: Options) -> Server {
 }
 
 /// Starts the first `started` of the members of a cluster.
-async fn launch(members: usize, started: usize, options: Options) -> Vec<Server> {
+pub(crate) async fn launch(members: usize, started: usize, options: Options) -> Vec<Server> {
     let mut sockets = Vec::new();
     for _ in 0..members {
         let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();

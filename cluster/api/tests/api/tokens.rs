@@ -1,12 +1,13 @@
 //! Issued tokens: their lifecycle on all members, and their grants.
 
-use kenger_api::token::Role;
+use kenger_api::token::{Role, TokenHash};
 use kenger_cluster::state::{Actor, Command, ResourceWrite};
 use kenger_types::resource::ResourceKey;
 use kenger_types::trust::{Pin, split_token};
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use crate::gateways::report;
 use crate::support::events::Events;
 use crate::support::{ADMIN, Answer, Options, Server, answer, cluster, one, token, until};
 
@@ -97,6 +98,71 @@ async fn a_token_works_on_every_member_immediately_and_its_revocation_ends_all_s
     get(&servers[0], &successor, NODES).await.data();
     assert_error(&get(&servers[0], &token, NODES).await, 401, "was revoked");
     assert_error(&get(&servers[0], "kgt_guess", NODES).await, 401, "does not know the token");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_admin_cannot_outrun_a_follower() {
+    let mut servers = cluster(3, Options::default()).await;
+    servers.sort_by_key(|server| server.member.leadership().is_leader);
+    let [follower, _, leader] = &servers[..] else { panic!() };
+
+    for (path, body) in
+        [("/api/config/add", entry("api_tokens")), ("/api/cluster/member/remove", json!({"id": 9}))]
+    {
+        let token = create(leader, "ops", json!({"role": "admin"})).await;
+        get(follower, &token, NODES).await.data();
+        revoke(leader, "ops").await.data();
+        assert_error(&post(follower, &token, path, body).await, 401, "was revoked");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocation_ends_a_waiting_drain() {
+    let server = one(Options::default()).await;
+    let token = create(&server, "app", json!({"role": "register"})).await;
+    server.post(REGISTER, node("web")).await.data();
+    report(&server, 1, &json!(0), json!({})).await;
+
+    let mut drain = node("web");
+    drain["wait"] = "50s".into();
+    let (ended, _) = tokio::join!(post(&server, &token, "/api/upstream/node/drain", drain), async {
+        until("the drain waits", async || server.member.state().nodes().all(|node| node.is_draining)).await;
+        revoke(&server, "app").await
+    });
+    assert_error(&ended, 401, "was revoked");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocation_ends_a_backup_download() {
+    let server = one(Options::default()).await;
+    let token = create(&server, "cron", json!({"role": "admin"})).await;
+    // With the copies in the audit log, this is more than the sockets buffer.
+    for key in 0..32 {
+        let entry = json!({"key": format!("k{key}"), "value": "x".repeat(250_000), "value_type": "str"});
+        server.post("/api/config/add", entry).await.data();
+    }
+
+    let download = server.bare(Method::GET, "/api/cluster/backup").bearer_auth(token).send().await.unwrap();
+    assert_eq!(download.status(), 200);
+    revoke(&server, "cron").await.data();
+    assert!(download.bytes().await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn api_tokens_cannot_list_an_issued_token() {
+    let server = one(Options::default()).await;
+    let earlier = create(&server, "app", json!({"role": "read"})).await;
+    revoke(&server, "app").await.data();
+    let active = create(&server, "app", json!({"role": "read"})).await;
+    let hash = format!("sha256:{:x}", TokenHash::of_secret(&active));
+
+    for path in ["/api/config/add", "/api/config/update"] {
+        for token in [&earlier, &active, &hash] {
+            let list = json!({"key": "api_tokens", "value": ["other", token], "value_type": "json"});
+            assert_error(&server.post(path, list).await, 400, "the issued token \"app\"");
+        }
+        server.post(path, entry("api_tokens")).await.data();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -280,13 +346,15 @@ async fn configured_tokens_are_listed_and_work_with_a_pin() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rights_that_allow_more_than_they_seem_to_are_rejected() {
+async fn misleading_rights_are_rejected() {
     let server = one(Options::default()).await;
     let many: Vec<_> = (0..1_000).map(|number| format!("namespace-{number}")).collect();
     for (rights, says) in [
         (json!({"role": "admin", "namespace": ["shop"]}), "namespace"),
         (json!({"role": "read", "read_namespaces": ["shop"]}), "reads all of them"),
         (json!({"role": "admin", "read_config": ["shop."]}), "the whole configuration"),
+        (json!({"role": "gateway", "namespaces": ["a"], "read_namespaces": ["b"]}), "a gateway reports"),
+        (json!({"role": "gateway", "namespaces": ["a"], "read_all_namespaces": true}), "a gateway reports"),
         (json!({"role": "read", "read_config": [""]}), "must not be empty"),
         (json!({"role": "read", "read_config": ["*.url"]}), "only at its end"),
         (json!({"role": "read", "namespaces": many}), "8192 bytes"),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use kenger_types::config::API_TOKENS;
 use kenger_types::feed::{Change, NodeCause};
 use kenger_types::{Namespace, NamespaceName, Node};
 
@@ -33,7 +32,7 @@ impl State {
             actor: actor.clone(),
             action: operation.unwrap_or_else(|| action(command)).to_owned(),
             undoes: if let Command::Undo { revision } = command { Some(*revision) } else { None },
-            retention: retention(command, applied),
+            retention: retention(command, &deltas),
             deltas,
         });
     }
@@ -122,7 +121,7 @@ fn action(command: &Command) -> &'static str {
     }
 }
 
-fn retention(command: &Command, applied: &Applied) -> Retention {
+fn retention(command: &Command, deltas: &[Delta]) -> Retention {
     match command {
         Command::RecordEvent { retention, .. } => *retention,
         Command::Register { .. }
@@ -131,10 +130,16 @@ fn retention(command: &Command, applied: &Applied) -> Retention {
         | Command::SteerRollout {
             seen: Some(_), action: RolloutAction::Block | RolloutAction::Run, ..
         } => Retention::Routine,
-        // An application must not be able to displace the changes of tokens.
-        _ if applied.config.as_ref().is_some_and(|effect| effect.record().key.as_str() != API_TOKENS) => {
+        Command::ReplaceCluster { .. } => Retention::Security,
+        _ if deltas.iter().any(is_for_cluster_admins) => Retention::Security,
+        _ if deltas.iter().any(|delta| matches!(delta.target.subject, Subject::Config(_))) => {
             Retention::Config
         }
         _ => Retention::General,
     }
+}
+
+fn is_for_cluster_admins(delta: &Delta) -> bool {
+    let is_private = delta.descriptor().is_some_and(|descriptor| !descriptor.visibility.is_public());
+    delta.target.ns_id.is_none() && (is_private || delta.is_secret())
 }

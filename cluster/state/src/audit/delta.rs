@@ -95,6 +95,12 @@ impl Value {
         }
     }
 
+    /// Returns what the log may store of a secret value.
+    pub(super) fn redacted(&self) -> Self {
+        let Value::Resource { spec, descriptor } = self else { return Value::Redacted };
+        spec.audited().map_or(Value::Redacted, |spec| Value::Resource { spec, descriptor: *descriptor })
+    }
+
     fn bytes(&self) -> usize {
         let texts = match self {
             Value::Namespace { name, description, health_path, .. } => {
@@ -201,10 +207,9 @@ impl Delta {
         self.after.as_ref().or(self.before.as_ref())
     }
 
-    /// Keeps only whether the object existed.
-    pub(super) fn replace_values(&mut self, placeholder: &Value) {
+    pub(super) fn replace_values(&mut self, replacement: fn(&Value) -> Value) {
         for value in self.before.iter_mut().chain(&mut self.after) {
-            value.clone_from(placeholder);
+            *value = replacement(value);
         }
     }
 

@@ -17,8 +17,12 @@ pub enum Retention {
     General,
     /// Applications write the configuration, too.
     Config,
-    /// What deployments, scheduled jobs and a flapping rollout repeat.
+    /// What deployments and a flapping rollout repeat.
     Routine,
+    /// Tokens, TLS and members, which only admins of the whole cluster change.
+    Security,
+    /// Downloads, which scheduled jobs repeat.
+    Backup,
 }
 
 impl Retention {
@@ -26,15 +30,19 @@ impl Retention {
     pub const fn max_records(self) -> usize {
         match self {
             Retention::General => 10_000,
-            Retention::Config | Retention::Routine => 2_000,
+            Retention::Config | Retention::Routine | Retention::Security => 2_000,
+            Retention::Backup => 1_000,
         }
     }
 
     /// Maximum sum of [`AuditRecord::bytes`].
     pub const fn max_bytes(self) -> usize {
         match self {
-            Retention::General | Retention::Config => 8 << 20,
+            Retention::General => 6 << 20,
+            Retention::Config => 8 << 20,
             Retention::Routine => 1 << 20,
+            Retention::Security => 1_536 << 10,
+            Retention::Backup => 512 << 10,
         }
     }
 }
@@ -88,12 +96,12 @@ impl AuditRecord {
     /// Removes the values that the log must not store.
     pub(super) fn strip(&mut self) {
         for delta in self.deltas.iter_mut().filter(|delta| delta.is_secret()) {
-            delta.replace_values(&Value::Redacted);
+            delta.replace_values(Value::redacted);
         }
 
         if self.bytes() > RECORD_MAX_BYTES {
             for delta in self.deltas.iter_mut().filter(|delta| !delta.is_secret()) {
-                delta.replace_values(&Value::Omitted);
+                delta.replace_values(|_| Value::Omitted);
             }
         }
     }

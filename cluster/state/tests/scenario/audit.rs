@@ -1,6 +1,6 @@
 //! The audit log and undo, with commands in the syntax of the scenario files.
 
-use kenger_state::audit::{AuditRecord, Retention, Value};
+use kenger_state::audit::{AuditEvent, AuditRecord, Retention, Value};
 use kenger_state::{Actor, ClientActor, Command, Proposal, ResourceWrite, State};
 use kenger_types::resource::{Descriptor, Quota, ResourceKey, Scope, Visibility};
 use kenger_types::{ClusterId, Revision};
@@ -180,6 +180,32 @@ fn each_class_is_bounded_and_displaces_only_itself() {
     assert_eq!(of(Retention::Config).count(), Retention::Config.max_bytes() / 400_000);
     registry.assert_undo_fails(config, "not in the audit log");
     registry.undo(weight);
+}
+
+#[test]
+fn neither_namespaces_nor_backups_displace_security_records() {
+    let mut registry = Registry::new();
+    let revisions = [
+        registry.run("add-config api_tokens str=x"),
+        registry.write([resource("token", "ci", Visibility::Secret, Some("x"))]),
+        registry.write([resource("tls", "api", Visibility::Private, Some("x"))]),
+        registry.run("set-weight web/a:1 weight=5"),
+    ];
+    registry.write([resource("ca", "api", Visibility::Internal, Some("x"))]);
+    assert_eq!(registry.newest().retention, Retention::Security);
+
+    for round in 0..60 {
+        registry.write([policy("web", Some(&format!("{round}{}", "x".repeat(60_000))))]);
+    }
+    for _ in 0..Retention::Security.max_records() {
+        let event = AuditEvent { kind: "backup".to_owned(), name: String::new(), before: None, after: None };
+        registry
+            .apply(client("cron", true), Command::RecordEvent { event, retention: Retention::Backup })
+            .unwrap();
+    }
+
+    let kept = revisions.map(|revision| registry.0.audit().at_revision(revision).is_some());
+    assert_eq!(kept, [true, true, true, false]);
 }
 
 #[test]

@@ -103,9 +103,20 @@ async fn update(
     let if_revision = if_revision.or(Some(mod_revision));
     let revision = match policy.0.is_empty() {
         true => client.delete_resource::<Policy>(ns.as_str(), if_revision).await?,
-        false => client.put_resource(ns.as_str(), &policy, if_revision).await?,
+        false => client
+            .put_resource(ns.as_str(), &policy, if_revision)
+            .await
+            .map_err(|error| without_position(error, ns))?,
     };
     Ok((policy, revision))
+}
+
+/// Removes the policy's position in the request and its name, so that the message begins with the invalid field.
+fn without_position(mut failure: Error, ns: &NamespaceName) -> Error {
+    if let Error::Refused { error, .. } = &mut failure {
+        error.message = error.message.replacen(&format!("put[0].spec: policy {ns:?}: "), "", 1);
+    }
+    failure
 }
 
 fn report(

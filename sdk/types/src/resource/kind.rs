@@ -65,7 +65,7 @@ pub enum Visibility {
     Public,
     /// Only in dedicated endpoints and the audit log.
     Private,
-    /// As `Private`, but the spec is never shown.
+    /// As `Private`, but the spec is never shown. The audit log keeps only the object in its field `audited`.
     Secret,
     /// Secret bookkeeping of the members. A write does not increase the revision, and `mod_revision` counts the
     /// changes of the kind instead.

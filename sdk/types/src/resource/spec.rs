@@ -54,6 +54,11 @@ impl Spec {
         }
     }
 
+    /// Returns the part of a [secret](crate::resource::Visibility::Secret) spec that the audit log may keep.
+    pub fn audited(&self) -> Option<Self> {
+        self.value().get_mut("audited")?.take().try_into().ok()
+    }
+
     /// Returns the canonical text.
     pub fn json(&self) -> &str {
         &self.0

@@ -107,8 +107,13 @@ impl Rights {
     /// Checks the rights of a new token.
     ///
     /// # Errors
-    /// They are too large, or have a grant without effect, whose author has probably mistaken it for a limit.
+    /// They are too large, or have a grant that does not fit the role or was probably mistaken for a limit.
     pub fn validate(&self) -> Result<(), Invalid> {
+        if self.role == Role::Gateway && (self.read_all_namespaces || !self.read_namespaces.is_empty()) {
+            let message = "a gateway reports on every namespace that it reads, which a read grant does not allow; \
+                           list them all as the token's own namespaces";
+            return Err(Invalid(message.to_owned()));
+        }
         if self.namespaces.is_empty() && !self.read_namespaces.is_empty() {
             let message =
                 "a token without namespaces reads all of them; to limit it, give its own namespaces";

@@ -100,8 +100,8 @@ async fn open(
     // The revision of another cluster is meaningless here. If this cluster has replaced it, the subscriber gets a snapshot.
     // Otherwise it gets a bookmark with the id of this cluster and gives up, so that its attempts do not cost a snapshot each.
     let after = if other_cluster.is_some() { foreign_cluster.map(|_| state.revision()) } else { after };
-    let gateway =
-        reader::gateway(&client, &headers, &filter).map(|gateway| Reader { foreign_cluster, ..gateway });
+    let gateway = reader::gateway(&client, &headers, &caller, &filter)
+        .map(|gateway| Reader { foreign_cluster, ..gateway });
     let subscription = api.member().subscribe(after, filter);
     // Until the stream ends, it counts against the caller's limit, and its connection counts as in use.
     let held = (place, client.activity.in_use());

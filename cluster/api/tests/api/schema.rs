@@ -1,0 +1,31 @@
+//! A cluster that has not raised its schema yet.
+
+use kenger_cluster::ProposeError;
+use kenger_cluster::state::{Actor, Command, Schema};
+use kenger_types::Revision;
+use serde_json::json;
+
+use crate::support::{Options, SOON, launch, until};
+
+/// The leader keeps the oldest schema while it cannot ask a member for its release. On a single thread, that member
+/// stops between the founding of the cluster and the first election.
+#[tokio::test]
+async fn a_command_of_a_newer_schema_is_not_proposed() {
+    let mut servers = launch(3, 3, Options::default()).await;
+    let founding = async {
+        while servers[0].member.cluster_id().is_none() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(SOON, founding).await.unwrap();
+    servers.remove(2).member.shutdown().await;
+
+    for (server, name) in servers.iter().zip(["web", "shop"]) {
+        until("there is a leader", async || server.member.read_barrier().await.is_ok()).await;
+        server.post("/api/upstream/namespace/add", json!({"name": name})).await.data();
+        assert_eq!(server.member.state().schema(), Schema::V1);
+
+        let result = server.member.propose(Command::Undo { revision: Revision(1) }, Actor::Leader).await;
+        assert_eq!(result.err(), Some(ProposeError::Unsupported));
+    }
+}
