@@ -47,4 +47,4 @@ pub use member::{DirectoryLoss, Member, MemberStats};
 pub use outcome::{Committed, HeartbeatOutcome};
 pub use peer::{ClusterOutline, JoinClient, MemberChange};
 pub use secret::PeerSecret;
-pub use trust::{Inheritance, PIN_FILE, inheritance};
+pub use trust::{GENERATED_SECRET_FILE, Inheritance, PIN_FILE, inheritance};

@@ -30,6 +30,7 @@ use crate::gateways::{Condition, Reader};
 use crate::leader::{Leader, Leadership};
 use crate::outcome::{Committed, HeartbeatOutcome};
 use crate::peer::{self, MemberChange, Purpose, Request, Response};
+use crate::secret::PeerSecret;
 use parts::Parts;
 
 mod admission;
@@ -49,7 +50,6 @@ mod trust;
 pub use stats::MemberStats;
 
 /// What remains of a member whose data directory was deleted, moved or replaced while it ran.
-#[derive(Debug)]
 pub struct DirectoryLoss {
     /// Names the file, and what happened to it.
     pub reason: String,
@@ -58,6 +58,8 @@ pub struct DirectoryLoss {
     pub backup: Option<Backup>,
     /// True if no other member can continue the cluster.
     pub is_only_voter: bool,
+    /// Seals the CA in the backup, and was stored only in the directory. `None` if a secret is configured.
+    pub generated_secret: Option<PeerSecret>,
 }
 
 /// A running member. Clones are handles to the same member.
@@ -411,11 +413,13 @@ impl Member {
         parts.stopping().cancel();
         self.0.has_lost_directory.store(true, Ordering::SeqCst);
 
+        let secret = parts.replica.authorities.secret();
         Some(DirectoryLoss {
             reason,
             member: self.id(),
             backup: self.backup().filter(|backup| backup.revision() > Revision(0)),
             is_only_voter: parts.reporter.voters() == [self.id()],
+            generated_secret: parts.config.peer_secret.is_generated().then(|| secret.clone()),
         })
     }
 

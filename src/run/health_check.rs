@@ -71,7 +71,7 @@ impl HealthCheckSource {
 fn or_default<T: Default>(read: Result<Option<T>, Error>) -> Result<T, String> {
     match read {
         Ok(value) => Ok(value.unwrap_or_default()),
-        Err(error) if error.is_retryable() => {
+        Err(error) if error.is_retryable() || matches!(error, Error::Untrusted { .. }) => {
             Err(format!("cannot read the namespace's health check: {error}"))
         }
         // A member of a release without policies, or a wrong token, which the registration reports.

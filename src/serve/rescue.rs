@@ -4,14 +4,16 @@
 //! supervisor's restart from serving an empty or outdated registry. Then it is renamed, and never deleted.
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter};
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 use std::time::Duration;
 
 use kenger_cluster::backup::{self, Backup, BackupFile};
 use kenger_cluster::config::Founding;
-use kenger_cluster::{DirectoryLoss, Env, Member, MemberConfig, StartError};
+use kenger_cluster::{
+    DirectoryLoss, Env, GENERATED_SECRET_FILE, Member, MemberConfig, PeerSecret, StartError,
+};
 use nix::unistd::geteuid;
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
@@ -52,14 +54,15 @@ impl Rescue {
 
     /// Saves the state, and returns the message for the operator.
     pub(super) async fn save(&self, loss: DirectoryLoss) -> String {
-        let DirectoryLoss { reason, backup, member, is_only_voter } = loss;
+        let DirectoryLoss { reason, backup, member, is_only_voter, generated_secret } = loss;
         let Some(backup) = backup else {
             return format!("{reason}. The member had no data yet; start it with an empty data directory");
         };
         let source = if is_only_voter { Source::OnlyMember } else { Source::Replica };
 
         sleep(REMOVAL_WAIT).await;
-        let saved = tokio::task::block_in_place(|| self.write_anywhere(&backup, source));
+        let saved =
+            tokio::task::block_in_place(|| self.write_anywhere(&backup, generated_secret.as_ref(), source));
         let restore = match saved {
             Some(path) => restore_instructions(&path),
             None => "the state could not be saved; restore the latest backup".to_owned(),
@@ -73,13 +76,24 @@ impl Rescue {
         }
     }
 
-    fn write_anywhere(&self, backup: &Backup, source: Source) -> Option<PathBuf> {
+    fn write_anywhere(
+        &self,
+        backup: &Backup,
+        secret: Option<&PeerSecret>,
+        source: Source,
+    ) -> Option<PathBuf> {
         for directory in &self.directories {
             let path = self.path(directory, source);
-            match write(backup, directory, &path) {
-                Ok(()) => return Some(path),
-                Err(error) => tracing::warn!("cannot save the state in {}: {error}", directory.display()),
+            if let Err(error) = write(backup, directory, &path) {
+                tracing::warn!("cannot save the state in {}: {error}", directory.display());
+                continue;
             }
+            if let Some(secret) = secret
+                && let Err(error) = write_secret(secret, directory, &secret_path(&path))
+            {
+                tracing::warn!("cannot save {GENERATED_SECRET_FILE}, so a restore changes the pin: {error}");
+            }
+            return Some(path);
         }
         None
     }
@@ -126,6 +140,8 @@ impl Rescue {
             }
 
             let archived = path.with_extension(format!("{}.backup", env.unix_ms()));
+            // Fails if the backup has no secret.
+            let _ = fs::rename(secret_path(&path), secret_path(&archived));
             match fs::rename(&path, &archived) {
                 Ok(()) => tracing::info!(file = %archived.display(), "archived the rescue backup"),
                 Err(error) => tracing::warn!("cannot rename {}: {error}; move it away", path.display()),
@@ -135,9 +151,6 @@ impl Rescue {
 
     /// Lists the backups that are not archived. Anyone can write to `/tmp`, so only this user's files count.
     fn pending(&self) -> Vec<(PathBuf, Source)> {
-        let is_own = |path: &Path| {
-            fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.uid() == geteuid().as_raw())
-        };
         let candidates = self.directories.iter().flat_map(|directory| {
             [Source::OnlyMember, Source::Replica].map(|source| (self.path(directory, source), source))
         });
@@ -155,11 +168,36 @@ fn is_mount_point(directory: &Path) -> bool {
     device(directory).zip(directory.parent().and_then(device)).is_some_and(|(own, parent)| own != parent)
 }
 
+fn is_own(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.uid() == geteuid().as_raw())
+}
+
+fn secret_path(backup: &Path) -> PathBuf {
+    backup.with_extension("secret")
+}
+
 fn restore_instructions(backup: &Path) -> String {
-    format!(
+    let restore = format!(
         "the state is saved as a backup. Run `kenger restore {}` with the settings of the member, then start it",
         backup.display()
+    );
+    let secret = secret_path(backup);
+    if !is_own(&secret) {
+        return restore;
+    }
+    format!(
+        "{restore}. To keep the CA and its pin, first copy `{}` into the data directory as `{GENERATED_SECRET_FILE}`",
+        secret.display()
     )
+}
+
+/// Like [`write()`], but replaces the secret that a deleted backup has left behind.
+fn write_secret(secret: &PeerSecret, directory: &Path, path: &Path) -> io::Result<()> {
+    let mut file = NamedTempFile::new_in(directory)?;
+    file.write_all(secret.verbatim())?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    File::open(directory)?.sync_all()
 }
 
 /// Writes a file durably and readable only by its owner. Never overwrites one, and follows no symbolic link.

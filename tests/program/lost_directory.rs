@@ -144,6 +144,34 @@ async fn a_recovered_member_is_not_stopped_by_a_new_cluster_at_its_join_address(
 }
 
 #[tokio::test]
+async fn the_rescued_secret_of_a_single_member_keeps_its_pin() {
+    let place = Place::new();
+    let first = Running::start(place.command("serve"));
+    write(&place, "kept").await;
+    drop(first);
+
+    // Each start generates a secret, but only the first one seals the CA.
+    let member = Running::start(place.command("serve"));
+    write(&place, "kept").await;
+    let pin = || Some(place.ctl("tls status")?["pins"][0].as_str()?.to_owned());
+    let before = pin().unwrap();
+    shell(&place, "rm -r data");
+    exits_with(member, "first copy");
+
+    let instructions = exits_with(Running::start(place.command("serve")), "first copy");
+    let (secret, _) = instructions.split_once("first copy `").unwrap().1.split_once('`').unwrap();
+    shell(
+        &place,
+        &format!("test $(stat -c %a {secret}) = 600; mkdir -p data; cp {secret} data/generated-secret"),
+    );
+    restore(place.command("restore"), &instructions);
+
+    let _restored = Running::start(place.command("serve"));
+    wait_for_key(&place, "kept").await;
+    assert_eq!(pin(), Some(before));
+}
+
+#[tokio::test]
 async fn an_unreadable_rescue_backup_still_prevents_an_empty_start() {
     let place = Place::new();
     let member = Running::start(place.command("serve"));

@@ -9,7 +9,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,8 +49,8 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// Pause after an accept that failed because the system has no resources.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// After `tls require`, plaintext requests in progress have this long to finish. Streams are cut off then.
-const PLAINTEXT_DRAIN_MAX: Duration = Duration::from_secs(1);
+/// After `tls require` or `tls retire`, affected requests have this long to finish. Streams are cut off then.
+const FORBIDDEN_DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The operator's certificate is reread this often, which also works for replaced files and symbolic links.
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -64,6 +64,11 @@ pub trait Listener: Send {
     /// Returns true if only programs on this machine can connect.
     fn is_local(&self) -> bool {
         false
+    }
+
+    /// Returns the address that a client has connected to.
+    fn local_ip(&self, _stream: &Self::Stream) -> Option<IpAddr> {
+        None
     }
 }
 
@@ -82,6 +87,10 @@ impl Listener for TcpListener {
 
     fn is_local(&self) -> bool {
         self.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback())
+    }
+
+    fn local_ip(&self, stream: &TcpStream) -> Option<IpAddr> {
+        stream.local_addr().ok().map(|address| address.ip())
     }
 }
 
@@ -103,6 +112,7 @@ pub async fn serve(mut listener: impl Listener, api: Api) {
     let aborting = CancellationToken::new();
     while let Some(accepted) = stopping.run_until_cancelled(accept(&mut listener, &limit)).await {
         let (stream, address, place) = accepted;
+        let is_same_machine = listener.local_ip(&stream) == Some(address.ip());
         let open = place.open();
         let router = router.clone();
         let api = api.clone();
@@ -111,7 +121,8 @@ pub async fn serve(mut listener: impl Listener, api: Api) {
             let connection = async {
                 let Some((stream, security)) = handshake(stream, &api).await else { return };
                 let activity = Arc::clone(&open.activity);
-                let client = Client { address, is_local, activity, security: Arc::new(security) };
+                let security = Arc::new(security);
+                let client = Client { address, is_local, is_same_machine, activity, security };
                 connection(stream, client, router, api.clone()).await;
             };
             api.metrics().connections().inc();
@@ -193,7 +204,7 @@ async fn connection(stream: BoxStream, client: Client, router: Router, api: Api)
     let forbidden = {
         let api = api.clone();
         let security = Arc::clone(&client.security);
-        async move { api.tls().forbids(&security).await }
+        async move { api.tls().forbids(&security, api.member()).await }
     };
 
     // A client that still receives a long response is not idle.
@@ -221,7 +232,7 @@ async fn connection(stream: BoxStream, client: Client, router: Router, api: Api)
         }
         () = forbidden => {
             connection.as_mut().graceful_shutdown();
-            timeout(PLAINTEXT_DRAIN_MAX, connection).await.unwrap_or(Ok(()))
+            timeout(FORBIDDEN_DRAIN_MAX, connection).await.unwrap_or(Ok(()))
         }
     };
     if let Err(e) = ended {

@@ -27,10 +27,11 @@ impl Member {
     /// Adds a second CA, or replaces those that cannot be unsealed. Returns the new pin.
     ///
     /// # Errors
-    /// There are two CAs already, the peer secret is being rotated, or the write has failed.
-    pub async fn rotate_api_authority(&self, actor: Actor) -> Result<Pin, TrustError> {
+    /// There are two CAs already, the peer secret is being rotated, or the write has failed. Without `force`, also if
+    /// a CA would be replaced while a member does not respond.
+    pub async fn rotate_api_authority(&self, actor: Actor, force: bool) -> Result<Pin, TrustError> {
         self.read_barrier().await?;
-        self.parts().authority_keeper.rotate(actor).await
+        self.parts().authority_keeper.rotate(actor, force).await
     }
 
     /// Removes the older of two CAs, and returns its pin.

@@ -2,12 +2,14 @@
 //!
 //! Every write is a compare-and-set, and only an operator ever replaces a CA: clients have pinned it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kenger_state::{Actor, Command, Schema, State};
 use kenger_tls::Authority;
+use kenger_types::MemberId;
 use kenger_types::log::THROTTLED;
 use kenger_types::trust::Pin;
 use tokio::time::{sleep, timeout};
@@ -15,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::status::StatusReporter;
 use crate::error::TrustError;
 use crate::leader::{FirstWrite, Proposer};
-use crate::trust::{self, Authorities, SealState};
+use crate::trust::{self, Authorities, SealState, TrustReport};
 
 /// Interval between checks for work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,7 +65,7 @@ impl AuthorityKeeper {
     }
 
     /// Adds a CA, which replaces any that cannot be unsealed. The applied state must be up to date.
-    pub(crate) async fn rotate(&self, actor: Actor) -> Result<Pin, TrustError> {
+    pub(crate) async fn rotate(&self, actor: Actor, force: bool) -> Result<Pin, TrustError> {
         let state = self.first_write.state();
         let (mut all, seal) = self.authorities.unseal(&state);
         if seal == SealState::Missing {
@@ -74,7 +76,18 @@ impl AuthorityKeeper {
         if all.len() > 1 {
             return Err(rejected("there are two CAs already; run `kengerctl tls retire` first"));
         }
-        self.check_no_secret_rotation(seal).await?;
+
+        let reports = self.reporter.trust().await;
+        self.check_no_secret_rotation(seal, &reports)?;
+        if seal == SealState::Locked
+            && !force
+            && let Some((id, _)) = reports.iter().find(|(_, report)| report.is_none())
+        {
+            return Err(rejected(format!(
+                "member {id} does not respond, and may have the secret that unseals the CA; start it, or use `force` \
+                 to discard the CA"
+            )));
+        }
 
         let authority = Arc::new(Authority::generate().map_err(rejected)?);
         all.push(Arc::clone(&authority));
@@ -92,16 +105,19 @@ impl AuthorityKeeper {
         let [older, _] = all.as_slice() else {
             return Err(rejected("the last CA cannot be retired; run `kengerctl tls rotate` first"));
         };
-        self.check_no_secret_rotation(seal).await?;
+        self.check_no_secret_rotation(seal, &self.reporter.trust().await)?;
 
         self.proposer.propose(self.put(&all[1..], &state)?, actor).await?;
         Ok(older.pin())
     }
 
     /// A write would seal with a secret that some member lacks, or that is being replaced for a reason.
-    async fn check_no_secret_rotation(&self, seal: SealState) -> Result<(), TrustError> {
+    fn check_no_secret_rotation(
+        &self,
+        seal: SealState,
+        reports: &BTreeMap<MemberId, Option<TrustReport>>,
+    ) -> Result<(), TrustError> {
         let own = self.authorities.secret_id();
-        let reports = self.reporter.trust().await;
         let mut reports = reports.values().flatten();
         if seal == SealState::Earlier || reports.any(|it| it.secret != own || it.seal == SealState::Earlier) {
             return Err(rejected(

@@ -13,6 +13,7 @@ use super::report::{SealState, TrustReport};
 use crate::config::MemberConfig;
 use crate::env::Env;
 use crate::error::StartError;
+use crate::secret::PeerSecret;
 
 pub(crate) struct Authorities {
     keyring: Keyring,
@@ -79,6 +80,11 @@ impl Authorities {
 
     pub(crate) fn seal_state(&self) -> SealState {
         *self.seal.borrow()
+    }
+
+    /// Returns the secret with which this member seals. A generated one may stem from an earlier start.
+    pub(crate) fn secret(&self) -> &PeerSecret {
+        &self.keyring.current
     }
 
     /// Identifies the secret with which this member seals.

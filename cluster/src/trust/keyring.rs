@@ -16,7 +16,8 @@ use crate::error::StartError;
 use crate::secret::PeerSecret;
 use crate::storage::files;
 
-pub(crate) const GENERATED_SECRET_FILE: &str = "generated-secret";
+/// The file in the data directory with the generated secret.
+pub const GENERATED_SECRET_FILE: &str = "generated-secret";
 
 pub(super) struct Keyring {
     /// Seals and unseals.

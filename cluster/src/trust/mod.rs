@@ -12,7 +12,6 @@ mod report;
 pub(crate) use authorities::Authorities;
 pub use files::PIN_FILE;
 pub(crate) use files::publish;
-pub(crate) use keyring::GENERATED_SECRET_FILE;
-pub use keyring::{Inheritance, inheritance};
+pub use keyring::{GENERATED_SECRET_FILE, Inheritance, inheritance};
 pub(crate) use record::AuthorityRecord;
 pub(crate) use report::{LOCKED, PUBLIC_SECRET, SealState, TrustReport};

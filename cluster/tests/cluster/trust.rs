@@ -80,7 +80,7 @@ async fn the_secret_rotates_under_writes_and_the_old_one_is_rejected_everywhere(
         restart_under_writes(&mut cluster, id, Some(1), &mut written).await;
         assert_eq!(pin(&cluster).await, before);
     }
-    let early = cluster.member(1).rotate_api_authority(Actor::Leader).await.unwrap_err();
+    let early = cluster.member(1).rotate_api_authority(Actor::Leader, false).await.unwrap_err();
     assert!(early.to_string().contains("being rotated"), "{early}");
 
     // A member that is down may come back with the old secret only.
@@ -123,6 +123,26 @@ async fn after_all_secrets_change_at_once_writes_continue_and_one_member_can_unl
     restart(&mut cluster, follower, 2, Some(1)).await;
     warns(&cluster, 1, "is finished").await;
     assert_eq!(pin(&cluster).await, before);
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ca_of_the_built_in_secret_is_replaced_only_by_force_while_a_member_is_down() {
+    let insecure = |config: &mut MemberConfig| config.peer_secret = PeerSecret::insecure();
+    let mut cluster = Cluster::started_with(3, StoreKind::Redb, insecure).await;
+    pin(&cluster).await.unwrap();
+    cluster.stop_all().await;
+    for id in 1..=2 {
+        set_secrets(cluster.config(id), 2, None);
+        cluster.start(id).await.unwrap();
+    }
+    assert_eq!(pin(&cluster).await, None);
+    warns(&cluster, 1, "`--insecure-no-auth`, run `kengerctl tls rotate`").await;
+
+    let error = cluster.member(1).rotate_api_authority(Actor::Leader, false).await.unwrap_err();
+    assert!(error.to_string().contains("does not respond"), "{error}");
+    let new = cluster.member(1).rotate_api_authority(Actor::Leader, true).await.unwrap();
+    assert_eq!(pin(&cluster).await, Some(new));
     cluster.stop_all().await;
 }
 
@@ -186,15 +206,17 @@ async fn a_ca_is_rotated_and_retired_and_a_locked_one_is_replaced_on_request() {
     assert_eq!(published(), format!("{first}\n"));
     assert!(member.retire_api_authority(Actor::Leader).await.unwrap_err().to_string().contains("last CA"));
 
-    let second = member.rotate_api_authority(Actor::Leader).await.unwrap();
+    let second = member.rotate_api_authority(Actor::Leader, false).await.unwrap();
     eventually("both pins are published", || published() == format!("{second}\n{first}\n")).await;
-    assert!(member.rotate_api_authority(Actor::Leader).await.unwrap_err().to_string().contains("two CAs"));
+    assert!(
+        member.rotate_api_authority(Actor::Leader, false).await.unwrap_err().to_string().contains("two CAs")
+    );
     assert_eq!(member.retire_api_authority(Actor::Leader).await.unwrap(), first);
     eventually("the old pin is gone", || published() == format!("{second}\n")).await;
 
     restart(&mut cluster, 1, 2, None).await;
     assert_eq!(pin(&cluster).await, None);
-    let third = cluster.member(1).rotate_api_authority(Actor::Leader).await.unwrap();
+    let third = cluster.member(1).rotate_api_authority(Actor::Leader, false).await.unwrap();
     eventually("only the new pin is published", || published() == format!("{third}\n")).await;
     cluster.stop_all().await;
 }

@@ -175,6 +175,37 @@ def test_a_redirect_does_not_downgrade(
     assert registry.authorizations == []
 
 
+def test_a_certificate_failure_does_not_fail_over_to_plaintext(
+    registry: FakeRegistry, member: FakeRegistry, ours: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = KengerClient([f"https://127.0.0.1:{member.port}", registry.url], TOKEN)
+    for repeatable in (True, False, False, True):
+        with pytest.raises(requests.exceptions.SSLError):
+            client._http.post("/api/config/add", {}, repeatable=repeatable)
+    assert registry.authorizations == []
+
+    monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(ours.file))
+    member.answers["add"] = 503, b""
+    registry.answers["add"] = ok({})
+    write(client)
+    assert tokens(registry) == [("http", TOKEN)], "a verified member may be left for a plaintext one"
+
+
+@pytest.mark.parametrize(("prefix", "scheme"), [("", "https"), ("http://", "http")])
+def test_only_an_explicit_address_beside_https_is_plaintext(
+    member: FakeRegistry, ours: Authority, monkeypatch: pytest.MonkeyPatch, prefix: str, scheme: str
+) -> None:
+    monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(ours.file))
+    write(KengerClient(f"HTTPS://127.0.0.1:1, {prefix}127.0.0.1:{member.port}", TOKEN))
+    assert tokens(member) == [(scheme, TOKEN)]
+
+
+def test_a_token_of_release_0_3_may_have_the_prefix(member: FakeRegistry) -> None:
+    with pytest.raises(AuthenticationError):
+        write(KengerClient(member.url, "kenger1.prod.abc"))
+    assert tokens(member) == [("http", "kenger1.prod.abc")]
+
+
 def test_two_pins_survive_a_rotation(member: FakeRegistry, ours: Authority, other: Authority) -> None:
     client = KengerClient(member.url, TOKEN, pin=[other.pin, ours.pin])
     write(client)
@@ -191,7 +222,7 @@ def test_a_token_file_is_reread_but_never_unpins(member: FakeRegistry, ours: Aut
     with pytest.raises(AuthenticationError):
         write(client)
 
-    for text in (ours.token, "", ours.token[:20], TOKEN):
+    for text in (ours.token, "", ours.token[:30], TOKEN):
         file.write_text(text)
         write(client)
     file.unlink()
@@ -225,7 +256,7 @@ def test_trust_files_are_reread(
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({"token": "kenger1.abc.hidden"}, "the token's pin must have 64"),
+        ({"token": "kenger1.abc.kgt_hidden"}, "the token's pin must have 64"),
         ({"token": f"kenger1.{'a' * 64}hidden"}, "the secret is missing"),
         ({"pin": "hidden"}, "a pin must have 64"),
         ({"pin": ""}, "found 0"),

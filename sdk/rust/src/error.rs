@@ -38,7 +38,8 @@ pub enum Error {
         /// True if the request is idempotent, so that it can safely be sent again.
         repeatable: bool,
     },
-    /// No member could be verified: the pin or the CA is wrong, or the server does not speak TLS. Nothing was sent.
+    /// No member has responded, and at least one could not be verified: the pin or the CA is wrong, or the server does
+    /// not speak TLS. Nothing was sent to such a server, and nothing was done.
     #[error("no registry member could be verified: {}", list(.failures))]
     Untrusted {
         /// The reason of each endpoint, in the order in which they were tried.

@@ -55,6 +55,13 @@ pub trait Chunks: Send {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>>;
 }
 
+/// For a [`Transport`] that is built on `reqwest`.
+impl Chunks for reqwest::Response {
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>> {
+        Box::pin(async { self.chunk().await.map_err(|error| TransportError::lost(&error)) })
+    }
+}
+
 /// The transport of a client.
 #[derive(Clone)]
 pub(crate) struct AnyTransport {
@@ -73,7 +80,12 @@ impl AnyTransport {
     }
 
     pub(crate) fn uses_tls(&self) -> bool {
-        self.pool.current().uses_tls()
+        self.handshakes_max() > 0
+    }
+
+    /// Returns how many TLS handshakes a new connection may need: one for each pin, and one for other roots.
+    pub(crate) fn handshakes_max(&self) -> u32 {
+        self.pool.current().handshakes_max()
     }
 
     pub(crate) fn authorization(&self) -> Option<HeaderValue> {
@@ -143,5 +155,17 @@ impl Chunks for ResponseBody {
             // A frame without data has the trailers, which end the body.
             Ok(frame.and_then(|frame| frame.into_data().ok()))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_response_of_reqwest_is_a_body_as_in_release_0_3() {
+        let mut body: Box<dyn Chunks> = Box::new(reqwest::Response::from(http::Response::new("text")));
+        assert_eq!(body.next().await, Ok(Some("text".into())));
+        assert_eq!(body.next().await, Ok(None));
     }
 }

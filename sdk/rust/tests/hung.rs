@@ -10,14 +10,17 @@ use kenger_sdk::{
     BoxFuture, Chunks, Client, Consistency, Error, Transport, TransportError, TransportResponse,
 };
 use kenger_types::api::{NodeAddress, NodeWeight};
+use kenger_types::trust::Pin;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 const SOON: Duration = Duration::from_secs(1);
 /// The time that the member `slow` takes for all answers except to probes.
 const SLOW: Duration = Duration::from_secs(3);
+/// The round-trip time to the member `far`. A request over a new TLS connection takes three.
+const ROUND_TRIP: Duration = Duration::from_millis(120);
 
-/// A network with members called `hung`, `hung-2`, `slow` and `fine`.
+/// A network with members called `hung`, `hung-2`, `slow`, `far` and `fine`.
 #[derive(Default)]
 struct Network {
     /// The members that received a request, except for probes.
@@ -45,7 +48,8 @@ impl Transport for Network {
             }
             match member {
                 "hung" | "hung-2" => std::future::pending().await,
-                "slow" if !is_probe => sleep(SLOW).await,
+                "slow" | "far" if !is_probe => sleep(SLOW).await,
+                "far" => sleep(3 * ROUND_TRIP).await,
                 _ => {}
             }
             let data = match path {
@@ -124,4 +128,14 @@ async fn the_client_can_prefer_the_first_endpoint_that_answers() {
     let (client, _) = client(&["hung", "hung-2", "fine"]);
     client.prefer_responsive().await.unwrap();
     assert_eq!(client.preferred().to_string(), "http://fine:5000");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_has_time_for_a_tls_handshake() {
+    let network = Arc::new(Network::default());
+    let builder =
+        Client::builder().endpoints(["hung:5000", "far:5000", "fine:5000"]).pins([Pin::of(b"a CA")]);
+    let client = builder.transport(Arc::<Network>::clone(&network)).build().unwrap();
+    client.heartbeat(&node()).await.unwrap();
+    assert_eq!(*network.requests.lock().unwrap(), ["hung", "far"]);
 }

@@ -42,6 +42,10 @@ pub mod variable {
 
 const PIN_BYTES: usize = 32;
 const SERVER_NAME_DIGITS: usize = 16;
+/// This many hexadecimal digits after [`TOKEN_PREFIX`] mark a token as pinned.
+const PINNED_DIGITS_MIN: usize = 16;
+/// So does the start of a secret that a cluster has issued.
+const ISSUED_SECRET_START: &str = ".kgt_";
 
 /// The SHA-256 of a CA certificate, as 64 hexadecimal digits. It is not secret.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
@@ -137,14 +141,22 @@ pub fn pin_file(path: impl AsRef<Path>) -> Result<Vec<Pin>, Invalid> {
 /// Splits a token into its pin, if it has one, and the secret that the client sends.
 ///
 /// # Errors
-/// The token starts like a pinned one but is malformed. Treating it as unpinned would send it in plaintext.
+/// The token is clearly a pinned one, but malformed. Treating it as unpinned would send it in plaintext.
 pub fn split_token(token: &str) -> Result<(Option<Pin>, &str), Invalid> {
-    let Some(rest) = token.strip_prefix(TOKEN_PREFIX) else { return Ok((None, token)) };
+    let Some(rest) = token.strip_prefix(TOKEN_PREFIX).filter(|rest| is_pinned(rest)) else {
+        return Ok((None, token));
+    };
     let invalid = |why: &str| Invalid(format!("a pinned token is {TOKEN_PREFIX}PIN.SECRET: {why}"));
 
     let parts = rest.split_once('.').filter(|(_, secret)| !secret.is_empty());
     let (pin, secret) = parts.ok_or_else(|| invalid("the secret is missing"))?;
     Ok((Some(pin.parse().map_err(|Invalid(why)| invalid(&why))?), secret))
+}
+
+/// The prefix alone does not tell: release 0.3 accepts tokens such as `kenger1.prod.abc`.
+fn is_pinned(after_prefix: &str) -> bool {
+    let digits = after_prefix.chars().filter(|c| *c != ':').take_while(char::is_ascii_hexdigit);
+    digits.count() >= PINNED_DIGITS_MIN || after_prefix.contains(ISSUED_SECRET_START)
 }
 
 /// Returns the part of a token that a member compares: the secret of a pinned token, or else all of it.
@@ -179,8 +191,20 @@ mod tests {
     }
 
     #[test]
+    fn a_token_of_release_0_3_may_have_the_prefix() {
+        for token in ["kenger1.prod.abc", "kenger1.abc", "kenger1."] {
+            assert_eq!(split_token(token), Ok((None, token)));
+        }
+    }
+
+    #[test]
     fn a_malformed_pinned_token_is_rejected_without_being_quoted() {
-        for rest in [format!("{}.hidden", &ABC[1..]), format!("{ABC}hidden"), format!("{ABC}.")] {
+        for rest in [
+            format!("{}.hidden", &ABC[1..]),
+            format!("{ABC}hidden"),
+            format!("{ABC}."),
+            "x.kgt_hidden".to_owned(),
+        ] {
             let token = format!("{TOKEN_PREFIX}{rest}");
             assert!(!split_token(&token).unwrap_err().0.contains("hidden"));
             assert_eq!(token_secret(&token), token);

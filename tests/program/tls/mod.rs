@@ -5,10 +5,12 @@ mod sdk;
 
 use std::fs;
 
+use kenger_sdk::{Client, WatchEvent, WatchOptions};
 use kenger_types::trust::{self, Pin};
 use tokio::process::Command;
+use tokio::time::timeout;
 
-use crate::support::{Cluster, TOKEN, eventually, free_address, kenger, text};
+use crate::support::{Cluster, PATIENCE, TOKEN, eventually, free_address, kenger, text};
 
 fn pin_of(cluster: &Cluster) -> Pin {
     trust::pin_file(cluster.data_dir(1).join("pin")).unwrap()[0]
@@ -40,6 +42,27 @@ async fn tokens_survive_a_rotation_with_the_new_pin() {
     for trust in [format!("--pin {old},{new}"), ca_file] {
         expect(format!("tls status {token} {trust}"), 0, new).await;
     }
+}
+
+#[tokio::test]
+async fn retire_ends_the_streams_of_the_old_pin_and_a_watch_retries_until_it_has_the_new_one() {
+    let cluster = Cluster::start(1).await;
+    let pin_file = cluster.directory().join("client.pin");
+    fs::write(&pin_file, pin_of(&cluster).to_string()).unwrap();
+    let builder = Client::builder().endpoints([cluster.api_address(1), free_address().to_string()]);
+    let client = builder.token(TOKEN).pin_file(&pin_file).build().unwrap();
+    let mut watch = client.watch(WatchOptions::default()).unwrap();
+    let mut until = async |is_expected: fn(WatchEvent) -> bool| {
+        timeout(PATIENCE, async { while !is_expected(watch.next().await) {} }).await.unwrap();
+    };
+    until(|event| matches!(event, WatchEvent::Connected(_))).await;
+
+    let new = client.tls_rotate(false).await.unwrap();
+    cluster.json("tls retire --force").await;
+    until(|event| format!("{event:?}").contains("does not match the pin")).await;
+
+    fs::write(&pin_file, new.to_string()).unwrap();
+    until(|event| matches!(event, WatchEvent::Connected(_))).await;
 }
 
 #[tokio::test]

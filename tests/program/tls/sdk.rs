@@ -13,7 +13,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use crate::support::{PATIENCE, eventually};
+use crate::support::{PATIENCE, eventually, free_address};
 
 const BAD_REQUEST: &str = "400 Bad Request";
 
@@ -91,6 +91,22 @@ async fn an_unverified_server_gets_no_token() {
             assert!(matches!(error, Error::Untrusted { .. }) && error.to_string().contains(cause), "{error}");
         }
         assert!(!server.has_received("geheim"), "{cause}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_verified_response_hides_a_wrong_pin() {
+    let [own, foreign] = [(); 2].map(|()| Authority::generate().unwrap());
+    let wrong = Server::start(foreign.issue_server(&[]).ok(), BAD_REQUEST).await.address;
+    let verified = Server::start(own.issue_server(&[]).ok(), BAD_REQUEST).await.address;
+    let down = free_address().to_string();
+
+    for (endpoints, is_untrusted) in
+        [([&wrong, &down], true), ([&down, &wrong], true), ([&wrong, &verified], false)]
+    {
+        let client = Client::builder().endpoints(endpoints).pins([own.pin()]).build().unwrap();
+        let error = client.tls_status().await.unwrap_err();
+        assert_eq!(matches!(error, Error::Untrusted { .. }), is_untrusted, "{error}");
     }
 }
 

@@ -12,6 +12,8 @@ pub(crate) struct Client {
     pub(crate) address: SocketAddr,
     /// True if only programs on this machine can reach the listener.
     pub(crate) is_local: bool,
+    /// True if the connection comes from the address that it goes to.
+    pub(crate) is_same_machine: bool,
     /// Records when the connection was last used. At the limit of connections, idle
     /// connections are closed, the least recently used first.
     pub(crate) activity: Arc<Activity>,
@@ -31,6 +33,7 @@ pub(super) mod tests {
         Client {
             address: SocketAddr::from(([127, 0, 0, 1], 1)),
             is_local: true,
+            is_same_machine: true,
             activity,
             security: Arc::default(),
         }

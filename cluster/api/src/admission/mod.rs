@@ -99,7 +99,8 @@ async fn handle(
     };
     let is_open_probe = needed.is_none() && *kind == RequestKind::Probe;
     if !is_open_probe {
-        plaintext::check(api, client, request.headers(), caller.as_ref().ok().and_then(Option::as_ref))?;
+        let caller = caller.as_ref().ok().and_then(Option::as_ref);
+        plaintext::check(api, client, path, request.headers(), caller)?;
     }
 
     let caller =

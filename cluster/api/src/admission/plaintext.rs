@@ -12,11 +12,16 @@ use crate::api::Api;
 use crate::error::HttpError;
 use crate::tls::{Channel, TlsMode};
 
+/// A member's own machine may use these paths in plaintext. They undo a lockout, and the member may not listen on
+/// loopback.
+const RECOVERY_PREFIX: &str = "/api/tls/";
+
 /// `caller` is `None` unless the request is authenticated. Only then is the client recorded, so that a stranger can
 /// neither fill the list nor hold up `tls require`. A rejection does not tell whether the token was valid.
 pub(super) fn check(
     api: &Api,
     client: &Client,
+    path: &str,
     headers: &HeaderMap,
     caller: Option<&Caller>,
 ) -> Result<(), HttpError> {
@@ -34,7 +39,7 @@ pub(super) fn check(
         }
     };
 
-    let Some(sender) = plaintext_sender(client, headers) else {
+    let Some(sender) = plaintext_sender(client, path, headers) else {
         if let Some(pin) = client.security.pin {
             record(Channel::Pinned(pin), client.address.ip().to_canonical());
         }
@@ -55,9 +60,10 @@ pub(super) fn check(
 }
 
 /// Returns the machine that has sent this request over a network in plaintext, to this member or to a gateway.
-fn plaintext_sender(client: &Client, headers: &HeaderMap) -> Option<IpAddr> {
+fn plaintext_sender(client: &Client, path: &str, headers: &HeaderMap) -> Option<IpAddr> {
     let peer = client.address.ip().to_canonical();
-    if !client.security.is_tls && !peer.is_loopback() {
+    let is_exempt = peer.is_loopback() || (client.is_same_machine && path.starts_with(RECOVERY_PREFIX));
+    if !client.security.is_tls && !is_exempt {
         return Some(peer);
     }
     let relayed = headers.get(PLAINTEXT_CLIENT)?;

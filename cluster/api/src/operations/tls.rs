@@ -51,8 +51,8 @@ pub(crate) async fn allow_plaintext(api: &Api, caller: &Admin, _: TlsChange) -> 
     set_mode(api, caller, TlsMode { required: false }).await
 }
 
-pub(crate) async fn rotate(api: &Api, caller: &Admin, _: TlsChange) -> Result<Pin> {
-    api.member().rotate_api_authority(caller.actor()).await.map_err(trust_error)
+pub(crate) async fn rotate(api: &Api, caller: &Admin, request: TlsChange) -> Result<Pin> {
+    api.member().rotate_api_authority(caller.actor(), request.force).await.map_err(trust_error)
 }
 
 pub(crate) async fn retire(api: &Api, caller: &Admin, request: TlsChange) -> Result<Pin> {

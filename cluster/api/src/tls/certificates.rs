@@ -62,10 +62,6 @@ impl Certificates {
         self.issued().leaves.iter().map(|leaf| leaf.pin).collect()
     }
 
-    pub(super) fn pin_of(&self, server_name: &str) -> Option<Pin> {
-        self.issued().named(server_name).map(|leaf| leaf.pin)
-    }
-
     pub(super) fn operator(&self) -> MutexGuard<'_, OperatorState> {
         self.operator.lock().unwrap_or_else(PoisonError::into_inner)
     }

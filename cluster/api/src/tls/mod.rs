@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use kenger_cluster::Member;
 use kenger_cluster::env::{BoxStream, Stream};
-use kenger_cluster::tls::{HANDSHAKE_RECORD, provider};
+use kenger_cluster::tls::{Authority, HANDSHAKE_RECORD, provider};
 use kenger_types::api::tls::MemberTls;
 use kenger_types::trust::Pin;
 use kenger_types::{Invalid, MemberId};
@@ -81,6 +81,8 @@ impl Tls {
             return Ok((Box::new(stream), Security::default()));
         }
 
+        // A CA may be added or retired during the handshake.
+        let mut pins = self.certificates.pins();
         let acceptor = TlsAcceptor::from(self.config.clone().map_err(io::Error::other)?);
         let accepted = timeout(HANDSHAKE_TIMEOUT, Box::pin(acceptor.accept(stream))).await;
         let stream = accepted.unwrap_or_else(|late| Err(late.into())).inspect_err(|_| {
@@ -88,12 +90,24 @@ impl Tls {
         })?;
         self.metrics.handshakes.inc();
 
-        let pin = stream.get_ref().1.server_name().and_then(|name| self.certificates.pin_of(name));
+        pins.extend(self.certificates.pins());
+        let name = stream.get_ref().1.server_name();
+        let pin = name.and_then(|name| pins.into_iter().find(|pin| pin.server_name() == name));
         Ok((Box::new(stream), Security { is_tls: true, pin, ..Security::default() }))
     }
 
-    /// Returns when `tls require` forbids a connection that was admitted earlier.
-    pub(crate) async fn forbids(&self, connection: &Security) {
+    /// Returns when `tls require` or `tls retire` forbids a connection that was admitted earlier.
+    pub(crate) async fn forbids(&self, connection: &Security, member: &Member) {
+        let mut authorities = member.api_authorities();
+        let is_retired = |all: &Vec<Arc<Authority>>| all.iter().all(|it| Some(it.pin()) != connection.pin);
+        let retired = async { authorities.wait_for(is_retired).await.is_ok() };
+        tokio::select! {
+            () = self.forbids_plaintext(connection) => {}
+            true = retired, if connection.pin.is_some() => {}
+        }
+    }
+
+    async fn forbids_plaintext(&self, connection: &Security) {
         connection.exposed.wait().await;
         // The sender outlives this call.
         let _ = self.is_required.subscribe().wait_for(|is_required| *is_required).await;

@@ -27,6 +27,9 @@ pub(crate) const ADMIN: &str = "admin-token";
 
 /// Members see connections from this loopback address as coming from 192.0.2.7.
 pub(crate) const REMOTE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 7));
+/// Members see connections from this loopback address as coming from the address that they listen on.
+pub(crate) const SAME_MACHINE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 9));
+const MEMBER_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 9));
 
 struct WithRemoteClient(TcpListener);
 
@@ -37,12 +40,18 @@ impl kenger_api::Listener for WithRemoteClient {
         let (stream, mut address) = kenger_api::Listener::accept(&mut self.0).await?;
         if address.ip() == REMOTE {
             address.set_ip([192, 0, 2, 7].into());
+        } else if address.ip() == SAME_MACHINE {
+            address.set_ip(MEMBER_IP);
         }
         Ok((stream, address))
     }
 
     fn is_local(&self) -> bool {
         self.0.is_local()
+    }
+
+    fn local_ip(&self, _: &TcpStream) -> Option<IpAddr> {
+        Some(MEMBER_IP)
     }
 }
 

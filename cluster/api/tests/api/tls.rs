@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::support::{ADMIN, Options, REMOTE, SOON, Server, answer, cluster, one};
+use crate::support::{ADMIN, Options, REMOTE, SAME_MACHINE, SOON, Server, answer, cluster, one};
 
 const NODES: &str = "/api/upstream/node/list";
 
@@ -118,4 +118,24 @@ async fn a_fragmented_handshake_succeeds_and_evicts_stalled_ones() {
         assert!(response.ends_with(&authority.pem()), "{response}");
     }
     assert!(!matches!(stalled[0].read(&mut [0]).await, Ok(1..)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_machine_of_a_member_undoes_a_lockout_without_loopback() {
+    const ALLOW: &str = "/api/tls/allow-plaintext";
+    let server = one(Options::default()).await;
+    server.post("/api/tls/require", json!({})).await.data();
+
+    let builder = reqwest::Client::builder().no_proxy().tls_certs_only([]);
+    let client = builder.local_address(SAME_MACHINE).build().unwrap();
+    let own = |method, path| client.request(method, format!("http://{}{path}", server.address));
+    for (request, status) in [
+        (remote(&server, "http", Method::POST, ALLOW), 403),
+        (own(Method::POST, ALLOW).header(PLAINTEXT_CLIENT, "192.0.2.8"), 403),
+        (own(Method::GET, NODES), 403),
+        (own(Method::POST, ALLOW), 200),
+        (own(Method::GET, NODES), 200),
+    ] {
+        assert_eq!(answer(request.bearer_auth(ADMIN).json(&json!({}))).await.status, status);
+    }
 }

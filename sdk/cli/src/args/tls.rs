@@ -19,7 +19,11 @@ pub(crate) enum TlsCommand {
     AllowPlaintext,
     /// Add a new CA; both pins work until `tls retire`
     #[command(after_help = "Example: kengerctl tls rotate")]
-    Rotate,
+    Rotate {
+        /// Replace a CA that cannot be unsealed even if a member does not respond
+        #[arg(long)]
+        force: bool,
+    },
     /// Remove the old CA after a rotation; this cannot be undone
     #[command(after_help = "Example: kengerctl tls retire")]
     Retire {

@@ -26,11 +26,12 @@ pub(super) async fn run(client: &Client, command: TlsCommand, output: Output) ->
             client.tls_allow_plaintext().await?;
             output.done(&json!({ "required": false }), || mode(false).to_owned())
         }
-        TlsCommand::Rotate => {
-            let pin = client.tls_rotate().await?;
+        TlsCommand::Rotate { force } => {
+            let pin = client.tls_rotate(force).await?;
             output.done(&json!({ "pin": pin }), || format!("the new pin is {pin}"))?;
             output.remark(
-                "give every client this pin, a new token or the new ca.pem; then run `kengerctl tls retire`",
+                "give every client this pin, a new token or the new ca.pem; then run `kengerctl tls retire` if \
+                 `tls status` shows an old pin",
             );
             Ok(())
         }

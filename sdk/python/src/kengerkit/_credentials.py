@@ -21,6 +21,8 @@ T = TypeVar("T")
 
 #: The start of a pinned token, `kenger1.PIN.SECRET`.
 TOKEN_PREFIX = "kenger1."
+#: A pinned token, even a corrupt one. The prefix alone does not tell: release 0.3 accepts `kenger1.prod.abc`.
+PINNED_TOKEN = re.compile(re.escape(TOKEN_PREFIX) + r"((:*[0-9a-fA-F]){16}|.*\.kgt_)")
 #: Maximum number of bytes in a token, pin or CA file.
 FILE_BYTES_MAX = 1 << 20
 #: Maximum number of pins in a list.
@@ -136,7 +138,7 @@ def _token(text: str) -> _Token:
     if not text.isprintable():
         # The error of `requests` would contain the token.
         raise ValueError("the token contains a line break or a control character; it must be a single line")
-    if not text.startswith(TOKEN_PREFIX):
+    if not PINNED_TOKEN.match(text):
         return _Token(None, text)
 
     # Treating a malformed token as unpinned would send it in plaintext.

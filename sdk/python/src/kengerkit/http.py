@@ -70,7 +70,9 @@ class HttpClient:
         ca_file: Optional[FilePath] = None,
     ) -> None:
         urls = base_url.split(",") if isinstance(base_url, str) else base_url
-        self.members = [_member_url(url) for url in urls if url.strip()] or [""]
+        self.members = _member_urls(urls) or [""]
+        #: The https members that have not responded since TLS failed with them.
+        self._unverified: set[str] = set()
         #: The member that gets the next request.
         self.base_url = self.members[0]
         self.timeout = timeout
@@ -112,10 +114,12 @@ class HttpClient:
         timeouts = (min(timeout, CONNECT_TIMEOUT), timeout) if isinstance(timeout, (int, float)) else timeout
         untrusted = None
         for is_last in [False] * (len(self.members) - 1) + [True]:
-            member = self.base_url
+            member = self._current_member()
             try:
                 response = self.session.request(method, member + path, timeout=timeouts, **body)
             except requests.RequestException as error:
+                if isinstance(error, requests.exceptions.SSLError) and _is_https(member):
+                    self._unverified.add(member)
                 self._leave(member)
                 if isinstance(error, TrustError):
                     untrusted = error
@@ -125,6 +129,7 @@ class HttpClient:
                 if is_last or not (repeatable or _was_not_sent(error)):
                     raise
                 continue
+            self._unverified.discard(member)
             status = response.status_code
             if status in NOTHING_DONE or (repeatable and status >= 500):
                 self._leave(member)
@@ -142,6 +147,14 @@ class HttpClient:
             self.session.headers["Authorization"] = f"Bearer {secret}"
             self.token = self._secret = secret
 
+    def _current_member(self) -> str:
+        """Skips plaintext members after a TLS failure, which must not expose the token."""
+        member = self.base_url
+        if self._unverified and not self.session.tls and not _is_https(member):
+            index = self.members.index(member) if member in self.members else 0
+            self.base_url = member = next(filter(_is_https, self.members[index:] + self.members), member)
+        return member
+
     def _leave(self, member: str) -> None:
         """Changes to the next member, unless another thread has done that already."""
         if self.base_url == member:
@@ -149,9 +162,14 @@ class HttpClient:
             self.base_url = self.members[(index + 1) % len(self.members)]
 
 
-def _member_url(text: str) -> str:
-    url = _settings.trim(text).rstrip("/")
-    return url if "://" in url else f"http://{url}"
+def _member_urls(texts: Sequence[str]) -> list[str]:
+    urls = [_settings.trim(text).rstrip("/") for text in texts if text.strip()]
+    scheme = "https" if any(map(_is_https, urls)) else "http"
+    return [url if "://" in url else f"{scheme}://{url}" for url in urls]
+
+
+def _is_https(url: str) -> bool:
+    return url.lower().startswith("https://")
 
 
 def _with_tls(url: str) -> str:

@@ -16,10 +16,18 @@ impl Failures {
         self.0.extend(other.0);
     }
 
-    /// The error is retryable, unless all endpoints have the same lasting problem.
+    /// The error is retryable, unless all endpoints have the same lasting problem. A member that is down does not
+    /// hide a wrong pin.
     pub(super) fn into_error(self) -> Error {
         let all = |is: fn(&AttemptError) -> bool| self.0.iter().all(|(_, error)| is(error));
-        let is_untrusted = all(|error| matches!(error, AttemptError::Untrusted(_)));
+        let is_unanswered = all(|error| {
+            matches!(
+                error,
+                AttemptError::Untrusted(_) | AttemptError::NotDone(None, _) | AttemptError::Unknown(None, _)
+            )
+        });
+        let is_untrusted =
+            is_unanswered && self.0.iter().any(|(_, error)| matches!(error, AttemptError::Untrusted(_)));
         let is_unexpected = all(|error| matches!(error, AttemptError::Unexpected(_)));
 
         let failures: Vec<_> = self.0.into_iter().map(describe).collect();

@@ -72,7 +72,9 @@ impl Client {
     /// Returns once the endpoint seems to hang. Never returns if it answers a probe.
     pub(super) async fn hangs(&self, endpoint: &Endpoint) {
         sleep(PROBE_AFTER).await;
-        if matches!(timeout(PROBE_TIMEOUT, self.probe(endpoint)).await, Ok(Ok(()))) {
+        // The probe may need a new connection: two round trips in plaintext, and up to two more for each handshake.
+        let limit = PROBE_TIMEOUT * (1 + self.transport().handshakes_max());
+        if matches!(timeout(limit, self.probe(endpoint)).await, Ok(Ok(()))) {
             std::future::pending::<()>().await;
         }
     }

@@ -34,12 +34,12 @@ impl Client {
         self.change_tls::<IgnoredAny>(path::TLS_ALLOW_PLAINTEXT, false).await.map(drop)
     }
 
-    /// Adds a second CA, and returns its pin.
+    /// Adds a second CA or replaces one that cannot be unsealed, and returns the new pin.
     ///
     /// # Errors
-    /// See [`Error`]. A conflict if there are two CAs already.
-    pub async fn tls_rotate(&self) -> Result<Pin, Error> {
-        self.change_tls(path::TLS_ROTATE, false).await
+    /// See [`Error`]. A conflict if there are two CAs already. Without `force`, a replacement needs all members.
+    pub async fn tls_rotate(&self, force: bool) -> Result<Pin, Error> {
+        self.change_tls(path::TLS_ROTATE, force).await
     }
 
     /// Removes the older of two CAs, and returns its pin.

@@ -202,7 +202,7 @@ impl<R: Registry> KeepAlive<R> {
                         tracing::info!(node = %self.address, %gateway, reason, "waiting for a gateway");
                     }
                 }
-                Err(error) if error.is_retryable() => {
+                Err(error) if self.is_transient(&error) => {
                     if !std::mem::replace(&mut is_reported, true) {
                         tracing::warn!(node = %self.address, %error, "could not drain the node, trying again");
                     }
@@ -276,7 +276,7 @@ impl<R: Registry> KeepAlive<R> {
 
     /// Records a failed attempt and returns the wait before the next one.
     fn failed(&mut self, error: Error) -> Duration {
-        let wait = if error.is_retryable() {
+        let wait = if self.is_transient(&error) {
             self.retry.set_max((self.interval() / RETRIES_PER_INTERVAL).max(INTERVAL_MIN));
             self.retry.next()
         } else {
@@ -289,6 +289,12 @@ impl<R: Registry> KeepAlive<R> {
             status.last_error = Some(error);
         });
         wait
+    }
+
+    /// Once a member has been verified, [`Error::Untrusted`] may only mean that it is down and another one is not
+    /// set up correctly.
+    fn is_transient(&self, error: &Error) -> bool {
+        error.is_retryable() || (self.registered && matches!(error, Error::Untrusted { .. }))
     }
 
     fn interval(&self) -> Duration {

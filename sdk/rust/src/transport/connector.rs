@@ -58,8 +58,8 @@ impl Connector {
         Self { tcp, connect_timeout, verifications: verifications.into() }
     }
 
-    pub(super) fn uses_tls(&self) -> bool {
-        !self.verifications.is_empty()
+    pub(super) fn handshakes_max(&self) -> u32 {
+        self.verifications.len() as u32
     }
 
     pub(super) async fn connect(&self, uri: &Uri) -> Result<Connection, SendError> {

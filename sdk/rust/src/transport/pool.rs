@@ -55,8 +55,8 @@ impl Pool {
         Ok(Self { credentials, resolver, connector, http })
     }
 
-    pub(super) fn uses_tls(&self) -> bool {
-        self.connector.uses_tls()
+    pub(super) fn handshakes_max(&self) -> u32 {
+        self.connector.handshakes_max()
     }
 
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Incoming>, SendError> {

@@ -18,7 +18,7 @@ pub(crate) mod paths {
     pub const TLS_REQUIRE: &str = "/api/tls/require";
     /// `POST`: accepts plaintext clients.
     pub const TLS_ALLOW_PLAINTEXT: &str = "/api/tls/allow-plaintext";
-    /// `POST`: adds a second CA, and returns its pin.
+    /// `POST` a [`TlsChange`](super::TlsChange): adds a second CA, and returns its pin.
     pub const TLS_ROTATE: &str = "/api/tls/rotate";
     /// `POST` a [`TlsChange`](super::TlsChange): removes the older CA, and returns its pin.
     pub const TLS_RETIRE: &str = "/api/tls/retire";
@@ -109,7 +109,7 @@ impl fmt::Display for RecentClient {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TlsChange {
-    /// Makes the change even if it may lock out clients, as `require` and `retire` can.
+    /// Makes the change even if it may lock out clients.
     pub force: bool,
 }
 

@@ -211,7 +211,8 @@ async fn an_interval_of_zero_does_not_flood_the_registry() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_heartbeat_is_retried_before_the_next_one_is_due() {
-    let fake = FakeRegistry::new(30, [Outcome::Fine, unavailable(), unavailable(), unavailable()]);
+    let untrusted = Outcome::Fails(Error::Untrusted { failures: Vec::new() });
+    let fake = FakeRegistry::new(30, [Outcome::Fine, unavailable(), untrusted, unavailable()]);
     let registration = Registration::start(fake.clone(), node(Some(30)), steady());
     tokio::time::sleep(Duration::from_millis(10_050)).await;
     assert_eq!(registration.status().borrow().failures, 1);
