@@ -275,10 +275,13 @@ async fn invalid_http_gets_an_error_status_and_ends_its_connection() {
         ("nonsense\r\n\r\n".to_owned(), "400"),
         ("GET / HTTP/1.1\r\nHost: a\r\nbad header\r\n\r\n".to_owned(), "400"),
         (format!("GET / HTTP/1.1\r\nHost: a\r\n{}\r\n", "x: y\r\n".repeat(101)), "431"),
-        (format!("GET /{long} HTTP/1.1\r\nHost: a\r\n\r\n"), "414"),
     ] {
         let answer = send_raw(&server, &request).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{status}: {answer}");
     }
+
+    // The target and the head both exceed their limits. Which one hyper reports depends on the sizes of its reads.
+    let response = send_raw(&server, &format!("GET /{long} HTTP/1.1\r\nHost: a\r\n\r\n")).await;
+    assert!(matches!(response.split(' ').nth(1), Some("414" | "431")), "{response}");
     server.stop().await;
 }
