@@ -12,7 +12,8 @@ use clap::Args;
 use futures_util::future::join_all;
 use kenger_cluster::backup::{self, BackupError, BackupFile, Survivor};
 use kenger_cluster::state::State;
-use kenger_cluster::{Env, Inheritance, Member, MemberConfig, StartError, doctor, inheritance};
+use kenger_cluster::{Env, Inheritance, Member, MemberConfig, PIN_FILE, StartError, doctor, inheritance};
+use kenger_types::trust::{self, Pin};
 use kenger_types::{MemberId, Timestamp};
 use nix::unistd::{geteuid, setegid, seteuid};
 use thiserror::Error;
@@ -140,6 +141,8 @@ fn restore_to(file: &Path, options: &Options, config: &MemberConfig) -> Result<(
     }
     act_as_owner(data_dir)?;
     print_inheritance(config, backup.state())?;
+    let tokens = "those issued after the backup are lost, and later revocations are undone: repeat them";
+    print(&[("tokens", tokens.to_owned())])?;
     let used_by = Member::joined_as(&env, data_dir);
     let used = !matches!(used_by, Ok(None));
     if used {
@@ -271,13 +274,28 @@ fn print(rows: &[(&str, String)]) -> Result<(), Problem> {
 fn print_inheritance(config: &MemberConfig, state: &State) -> Result<(), Problem> {
     let outcome = match inheritance(&Env::system(), config, state)? {
         Inheritance::None => return Ok(()),
-        Inheritance::Kept => "kept; clients keep their pin",
+        Inheritance::Kept(pins) => &kept_pins(&pins, &config.data_dir.join(PIN_FILE)),
         Inheritance::Replaced => {
             "sealed with another peer secret. The new cluster gets a new CA, and all clients need its pin (`kenger pin`). To \
              keep the CA, set `previous_peer_secret` to the old secret before the first start"
         }
     };
     print(&[("CA", outcome.to_owned())])
+}
+
+/// Compares the pins with those that the member has last published. A backup may bring back a retired CA.
+fn kept_pins(pins: &[Pin], pin_file: &Path) -> String {
+    let list = |pins: &[Pin]| pins.iter().map(Pin::to_string).collect::<Vec<_>>().join(" and ");
+    let advice = match trust::pin_file(pin_file) {
+        Ok(published) if published == pins => "clients keep their pin".to_owned(),
+        Ok(published) => format!(
+            "warning: {} has {} instead. Clients need a restored pin. If its CA was retired, rotate and retire it again",
+            pin_file.display(),
+            list(&published)
+        ),
+        Err(_) => "check that clients have this pin".to_owned(),
+    };
+    format!("restored with pin {}; {advice}", list(pins))
 }
 
 fn print_moved(folder: Option<&Path>) -> Result<(), Problem> {

@@ -6,7 +6,7 @@ use kenger_sdk::Credentials;
 use kenger_types::parse;
 use kenger_types::trust::{self, variable};
 
-use super::reader::source::{Content, Value};
+use super::reader::source::{Content, Source, Value};
 use super::reader::{Reader, non_empty};
 
 /// Reads the settings, whose variables start with `prefix`. Of a value and its file, the source with the higher
@@ -42,6 +42,10 @@ pub(super) fn read(r: &mut Reader, prefix: &str, token_help: &'static str) -> Cr
         .help("Use TLS and trust the CAs in this PEM file, instead of the pin in the token")
         .optional("FILE", path);
 
+    if r.source("token") == Source::Environment && r.source("token_file") == Source::Environment {
+        warn_of_ignored_file(r, prefix);
+    }
+
     let mut credentials = Credentials::default();
     match r.source("token_file") > r.source("token") {
         true => set(r, "token_file", &mut credentials, |it| it.token_file = token_file),
@@ -65,7 +69,10 @@ pub(super) fn fall_back_to_shared_token(r: &mut Reader, credentials: &mut Creden
     let mut changed = credentials.clone();
     let (key, shown, value) = match (r.take_variable(variable::TOKEN), r.take_variable(variable::TOKEN_FILE))
     {
-        (Some(ref value @ Value { content: Content::Text(ref token), .. }), _) => {
+        (Some(ref value @ Value { content: Content::Text(ref token), .. }), file) => {
+            if file.is_some() {
+                warn_of_ignored_file(r, "KENGER_");
+            }
             changed.token = Some(token.clone());
             ("token", "…".to_owned(), value.clone())
         }
@@ -83,6 +90,10 @@ pub(super) fn fall_back_to_shared_token(r: &mut Reader, credentials: &mut Creden
         }
         Err(error) => r.warnings.push(format!("the {} is ignored: {error}", value.place)),
     }
+}
+
+fn warn_of_ignored_file(r: &mut Reader, prefix: &str) {
+    r.warnings.push(format!("{prefix}TOKEN_FILE is ignored because {prefix}TOKEN is set"));
 }
 
 /// Applies one setting, or reports it as wrong.

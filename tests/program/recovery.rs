@@ -53,8 +53,12 @@ async fn gateways_and_services_follow_a_cluster_that_was_restored_from_a_backup(
     assert!(code == EXIT_USAGE && output.contains("restore the backup there"), "{code} {output}");
     let (code, output) = run(&cluster, 1, "restore", &[file]);
     assert!(code == EXIT_USAGE && output.contains("use --yes"), "{code} {output}");
+    assert!(output.contains("keep their pin") && output.contains("revocations are undone"), "{output}");
+    let later_pin = "ab".repeat(32);
+    fs::write(cluster.data_dir(1).join("pin"), &later_pin).unwrap();
     let (code, output) = run(&cluster, 1, "restore", &[file, "--yes"]);
     assert!(code == 0 && output.contains("configuration entries: 1"), "{code} {output}");
+    assert!(output.contains(&format!("has {later_pin} instead")), "{output}");
     for id in [2, 3] {
         fs::remove_dir_all(cluster.data_dir(id)).unwrap();
     }

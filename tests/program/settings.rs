@@ -231,6 +231,14 @@ fn all_commands_accept_a_token_with_a_trailing_newline() {
 }
 
 #[test]
+fn a_token_variable_that_hides_a_token_file_is_reported() {
+    for valid in [GATEWAY, RUN] {
+        let output = check(valid, &[], &[("KENGER_TOKEN", "geheim"), ("KENGER_TOKEN_FILE", "/nonexistent")]);
+        output.reports("KENGER_TOKEN_FILE is ignored because KENGER_TOKEN is set");
+    }
+}
+
+#[test]
 fn the_token_file_of_a_client_does_not_add_an_admin_token() {
     let file = File::new("geheim-client\n");
     let variables = [("KENGER_TOKEN_FILE", file.path())];

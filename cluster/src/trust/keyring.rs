@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use kenger_state::State;
 use kenger_tls::Authority;
+use kenger_types::trust::Pin;
 
 use super::record::AuthorityRecord;
 use crate::config::MemberConfig;
@@ -53,11 +54,12 @@ impl Keyring {
 }
 
 /// What becomes of the CA when a member founds a cluster with the state of another one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Inheritance {
     /// The state has no CA.
     None,
-    Kept,
+    /// The new cluster has these pins, the newest first.
+    Kept(Vec<Pin>),
     /// The member cannot unseal the CA, so the new cluster has another pin.
     Replaced,
 }
@@ -69,7 +71,8 @@ pub enum Inheritance {
 pub fn inheritance(env: &Env, config: &MemberConfig, state: &State) -> Result<Inheritance, StartError> {
     let Some(stored) = AuthorityRecord::read(state) else { return Ok(Inheritance::None) };
     let keyring = Keyring::new(config, read_generated(&*env.disk_io().disk, config)?);
-    Ok(if keyring.unseal(&stored.value).is_some() { Inheritance::Kept } else { Inheritance::Replaced })
+    let Some((authorities, _)) = keyring.unseal(&stored.value) else { return Ok(Inheritance::Replaced) };
+    Ok(Inheritance::Kept(authorities.iter().rev().map(|authority| authority.pin()).collect()))
 }
 
 fn read_generated(disk: &dyn Disk, config: &MemberConfig) -> Result<Option<PeerSecret>, StartError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kenger_state::{Command, ResourceWrite, State, Typed};
 use kenger_tls::{Authority, SealedAuthority, SecretKeys};
 use kenger_types::resource::{Descriptor, Kind, Quota, Scope, Visibility};
+use kenger_types::trust::Pin;
 use kenger_types::{Invalid, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,15 @@ const NAME: &str = "api";
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AuthorityRecord {
     authorities: Vec<SealedAuthority>,
+    #[serde(default)]
+    audited: Pins,
+}
+
+/// What the audit log shows of the CAs. It is not sealed, so nothing else may rely on it.
+#[derive(Default, Serialize, Deserialize)]
+struct Pins {
+    pin: Option<Pin>,
+    old_pin: Option<Pin>,
 }
 
 impl Kind for AuthorityRecord {
@@ -29,9 +39,12 @@ impl AuthorityRecord {
     }
 
     pub(super) fn seal(authorities: &[Arc<Authority>], keys: &SecretKeys) -> Result<Self, kenger_tls::Error> {
+        let mut pins = authorities.iter().rev().map(|authority| authority.pin());
+        let audited = Pins { pin: pins.next(), old_pin: pins.next() };
+
         let authorities =
             authorities.iter().map(|authority| authority.seal(keys)).collect::<Result<_, _>>()?;
-        Ok(Self { authorities })
+        Ok(Self { authorities, audited })
     }
 
     pub(super) fn unseal(&self, keys: &SecretKeys) -> Option<Vec<Arc<Authority>>> {

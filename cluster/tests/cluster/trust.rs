@@ -163,7 +163,7 @@ async fn a_generated_secret_keeps_the_pin_across_restarts_and_when_one_is_config
     restart(&mut cluster, 1, 1, None).await;
     let elsewhere = MemberConfig { data_dir: directory.join("empty"), ..cluster.config(1).clone() };
     eventually("the configured secret alone opens the CA", || {
-        inheritance(&Env::system(), &elsewhere, &cluster.member(1).state()).unwrap() == Inheritance::Kept
+        inheritance(&Env::system(), &elsewhere, &cluster.member(1).state()).unwrap() != Inheritance::Replaced
     })
     .await;
     assert_eq!(pin(&cluster).await, before);
@@ -179,8 +179,9 @@ async fn a_restore_keeps_the_pin_if_it_has_the_secret_and_the_data_in_any_case()
     cluster.member(1).backup().unwrap().write_to(&file).unwrap();
 
     let env = Env::system();
+    let kept = || Inheritance::Kept(vec![before]);
     for (current, previous, expected) in
-        [(1, None, Inheritance::Kept), (2, Some(1), Inheritance::Kept), (2, None, Inheritance::Replaced)]
+        [(1, None, kept()), (2, Some(1), kept()), (2, None, Inheritance::Replaced)]
     {
         cluster.stop(1).await;
         let config = cluster.config(1);
@@ -190,7 +191,7 @@ async fn a_restore_keeps_the_pin_if_it_has_the_secret_and_the_data_in_any_case()
         restore(&env, backup, &config.data_dir, config.store).await.unwrap();
 
         cluster.start(1).await.unwrap();
-        assert_eq!(pin(&cluster).await.unwrap() == before, expected == Inheritance::Kept);
+        assert_eq!(pin(&cluster).await.unwrap() == before, expected == kept());
         assert_eq!(ports(cluster.member(1)), [8_001].into());
     }
     cluster.stop_all().await;

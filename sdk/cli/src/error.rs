@@ -118,7 +118,9 @@ impl CommandError {
             (_, Error::Untrusted { .. }) => Some(
                 "trust comes from --pin, --pin-file, --ca-file or their variables, or else from the token",
             ),
-            (Exit::Permission, _) => Some("the token comes from --token or KENGER_TOKEN"),
+            (Exit::Permission, _) => Some(
+                "the token comes from the first of --token, --token-file, KENGER_TOKEN and KENGER_TOKEN_FILE",
+            ),
             (Exit::Unavailable, Error::Unavailable { failures })
                 if failures.iter().all(|failure| failure.code.is_none()) =>
             {

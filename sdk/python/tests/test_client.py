@@ -89,6 +89,15 @@ def test_tokens_are_trimmed(
         assert service(KengerClient.from_env()).register()
 
 
+def test_a_token_variable_that_hides_a_token_file_is_reported(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setenv("KENGER_TOKEN", TOKEN)
+    monkeypatch.setenv("KENGER_TOKEN_FILE", "/nonexistent")
+    KengerClient.from_env()
+    assert "KENGER_TOKEN_FILE is ignored" in caplog.text
+
+
 @pytest.mark.parametrize("content", [None, b"\n", b"hidden\nhidden", b"hidden\xff"], ids=range(4))
 def test_a_bad_token_file_is_rejected(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, content: Any) -> None:
     monkeypatch.delenv("KENGER_TOKEN", raising=False)

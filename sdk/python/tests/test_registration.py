@@ -117,6 +117,20 @@ def test_heartbeats_survive_any_answer(registry: FakeRegistry, start: Start, ans
     eventually("heartbeats continue", lambda: registry.count("heartbeat") >= good + 2)
 
 
+def test_each_cause_of_an_outage_and_its_end_are_logged_once(
+    registry: FakeRegistry, start: Start, caplog: pytest.LogCaptureFixture
+) -> None:
+    start(registry.url)
+    for status, name in (500, "internal"), (401, "unauthenticated"):
+        registry.answers["heartbeat"] = error(status, name)
+        registry.requests.clear()
+        eventually("heartbeats fail repeatedly", lambda: registry.count("heartbeat") >= 3)
+
+    registry.answers.clear()
+    eventually("the recovery is logged", lambda: "confirms" in caplog.text)
+    assert [caplog.text.count(text) for text in ("is internal", "is unauthenticated", "confirms")] == [1, 1, 1]
+
+
 def test_the_token_is_in_no_log(registry: FakeRegistry, start: Start, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     service = start(registry.url, "http://127.0.0.1:1")

@@ -42,7 +42,12 @@ async fn tokens_and_config_values_are_read_from_files_in_all_encodings() {
 
     let mut command = cluster.command("ns list");
     command.env("KENGER_TOKEN", format!("{TOKEN}\r\n")).env("KENGER_TOKEN_FILE", "/nonexistent");
-    assert_eq!(finish(command).await.code, 0, "KENGER_TOKEN takes precedence over KENGER_TOKEN_FILE");
+    command.env("KENGER_PIN", "");
+    let ran = finish(command).await;
+    assert_eq!(ran.code, 0, "KENGER_TOKEN takes precedence over KENGER_TOKEN_FILE");
+    for warning in ["KENGER_TOKEN_FILE is ignored", "KENGER_PIN is empty"] {
+        assert!(ran.err.contains(warning), "{}", ran.err);
+    }
 
     let mut command = cluster.command("ns list --token-file");
     command.arg(&token_file).env("KENGER_TOKEN", "wrong");

@@ -45,6 +45,22 @@ async fn tokens_survive_a_rotation_with_the_new_pin() {
 }
 
 #[tokio::test]
+async fn a_revoked_token_does_not_block_retire_and_the_history_shows_the_pins() {
+    let cluster = Cluster::start(1).await;
+    let old = pin_of(&cluster).to_string();
+    let token = cluster.ctl("token create shop --role read").await.1;
+    cluster.json(&format!("node list --token {}", token.trim())).await;
+
+    let rotated = cluster.json("tls rotate").await;
+    assert_eq!(cluster.ctl("tls retire").await.0, 73);
+    cluster.json("token revoke shop").await;
+    cluster.json("tls retire").await;
+
+    let history = cluster.ctl("history -o wide").await.1;
+    assert!(history.contains(&format!("pin {old:?} -> {}", rotated["pin"])), "{history}");
+}
+
+#[tokio::test]
 async fn retire_ends_the_streams_of_the_old_pin_and_a_watch_retries_until_it_has_the_new_one() {
     let cluster = Cluster::start(1).await;
     let pin_file = cluster.directory().join("client.pin");

@@ -8,7 +8,8 @@ use kenger_types::ErrorCode;
 use kenger_types::api::tls::{CLIENT_MEMORY_SECONDS, MemberTls, RecentClient, TlsChange, TlsStatus};
 use kenger_types::trust::Pin;
 
-use super::{At, Authorized, Consistency, Result, propose, read, role};
+use super::{At, Authorized, Consistency, Result, current_state, propose, read, role};
+use crate::access::issued::IssuedToken;
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::tls::TlsMode;
@@ -27,7 +28,7 @@ pub(crate) async fn status(api: &Api, _: &Admin, (): ()) -> Result<At<TlsStatus>
     let mut status = TlsStatus::default();
     status.required = TlsMode::of(&state.value).required;
     status.pins = member.api_authorities().borrow().iter().rev().map(|authority| authority.pin()).collect();
-    (status.members, status.warnings) = tokio::join!(member.tls_reports(), member.trust_warnings());
+    (status.members, status.warnings) = tokio::join!(reports(api), member.trust_warnings());
 
     if state.value.schema() < Schema::V4 {
         let warning = "a member still runs an earlier release: there is no CA yet, and only this member's clients are listed";
@@ -39,7 +40,7 @@ pub(crate) async fn status(api: &Api, _: &Admin, (): ()) -> Result<At<TlsStatus>
 }
 
 pub(crate) async fn require(api: &Api, caller: &Admin, request: TlsChange) -> Result<At<TlsMode>> {
-    let state = read(api, Consistency::Linearizable).await?.value;
+    let state = current_state(api, caller).await?;
     // Under an earlier schema, the proposal fails with the better message.
     if !request.force && !TlsMode::of(&state).required && api.member().supports(Schema::V4).await {
         check_lockout(api, "plaintext", |member| &member.plaintext_clients).await?;
@@ -48,15 +49,20 @@ pub(crate) async fn require(api: &Api, caller: &Admin, request: TlsChange) -> Re
 }
 
 pub(crate) async fn allow_plaintext(api: &Api, caller: &Admin, _: TlsChange) -> Result<At<TlsMode>> {
+    // Tokens of the settings must also work on a member that cannot catch up.
+    if caller.is_revocable() {
+        current_state(api, caller).await?;
+    }
     set_mode(api, caller, TlsMode { required: false }).await
 }
 
 pub(crate) async fn rotate(api: &Api, caller: &Admin, request: TlsChange) -> Result<Pin> {
+    current_state(api, caller).await?;
     api.member().rotate_api_authority(caller.actor(), request.force).await.map_err(trust_error)
 }
 
 pub(crate) async fn retire(api: &Api, caller: &Admin, request: TlsChange) -> Result<Pin> {
-    read(api, Consistency::Linearizable).await?;
+    current_state(api, caller).await?;
     let is_rotating = api.member().api_authorities().borrow().len() > 1;
     if !request.force && is_rotating {
         check_lockout(api, "the old pin", |member| &member.old_pin_clients).await?;
@@ -71,6 +77,24 @@ async fn set_mode(api: &Api, caller: &Admin, mode: TlsMode) -> Result<At<TlsMode
     Ok(At::new(committed.revision, mode))
 }
 
+/// Asks all members for their clients, and omits those that a revoked or expired token has locked out already.
+async fn reports(api: &Api) -> Vec<MemberTls> {
+    let mut reports = api.member().tls_reports().await;
+
+    let (state, now) = (api.member().state(), api.member().wall_clock());
+    let tokens = api.authenticator().tokens();
+    let has_ended = |name: &str| {
+        state.resource::<IssuedToken>(name).is_some_and(|token| token.value.end(now).is_some())
+            && tokens.configured().all(|token| token.name != name)
+    };
+    for report in &mut reports {
+        for clients in [&mut report.plaintext_clients, &mut report.old_pin_clients] {
+            clients.retain(|client| !client.token.as_deref().is_some_and(has_ended));
+        }
+    }
+    reports
+}
+
 /// Fails unless every member serves TLS and has no `affected` client. Admission has recorded the caller, too.
 async fn check_lockout(api: &Api, cause: &str, affected: fn(&MemberTls) -> &[RecentClient]) -> Result<()> {
     let conflict = |problem: String| {
@@ -79,7 +103,7 @@ async fn check_lockout(api: &Api, cause: &str, affected: fn(&MemberTls) -> &[Rec
             format!("{problem}; see `kengerctl tls status`, or use `force`"),
         ))
     };
-    let members = api.member().tls_reports().await;
+    let members = reports(api).await;
 
     let clients: BTreeSet<_> = members.iter().flat_map(affected).map(ToString::to_string).collect();
     if !clients.is_empty() {

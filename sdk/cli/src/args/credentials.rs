@@ -53,6 +53,22 @@ impl CredentialArgs {
         credentials.ca_file = self.ca_file.clone().or_else(|| file(name::CA_FILE));
         Ok(credentials)
     }
+
+    /// Names the variables that are set but have no effect.
+    pub(super) fn warnings(&self, uses_tls: bool) -> Vec<&'static str> {
+        let mut warnings = Vec::new();
+
+        let has_flag =
+            self.token.as_ref().is_some_and(|token| !token.is_empty()) || self.token_file.is_some();
+        if !has_flag && variable(name::TOKEN).is_some() && variable(name::TOKEN_FILE).is_some() {
+            warnings.push("KENGER_TOKEN_FILE is ignored because KENGER_TOKEN is set");
+        }
+        // A failed `KENGER_PIN=$(kenger pin)` leaves it empty.
+        if !uses_tls && std::env::var_os(name::PIN).is_some() {
+            warnings.push("KENGER_PIN is empty, so the connection is plaintext");
+        }
+        warnings
+    }
 }
 
 /// Reads an environment variable. An empty one counts as not set.

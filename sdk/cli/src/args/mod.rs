@@ -115,7 +115,12 @@ impl Global {
                 Client::builder().endpoints(parse::items(&listed))
             }
         };
-        Ok(builder.credentials(self.credentials()?).timeout(self.timeout).build()?)
+        let client = builder.credentials(self.credentials()?).timeout(self.timeout).build()?;
+
+        for warning in self.credentials.warnings(client.uses_tls()) {
+            self.output().remark(&format!("warning: {warning}"));
+        }
+        Ok(client)
     }
 
     pub(crate) fn credentials(&self) -> Result<Credentials, CommandError> {

@@ -54,6 +54,8 @@ class Credentials:
         if not token and token_file is None:
             token = variable("KENGER_TOKEN") or ""
             token_file = variable("KENGER_TOKEN_FILE")
+            if token and token_file:
+                log.warning("KENGER_TOKEN_FILE is ignored because KENGER_TOKEN is set")
         # A variable must not widen the trust that the program has chosen.
         if pin is None and pin_file is None and ca_file is None:
             pin, pin_file, ca_file = map(variable, ("KENGER_PIN", "KENGER_PIN_FILE", "KENGER_CA_FILE"))

@@ -17,7 +17,7 @@ from . import _signals
 from ._node import Node, is_temporary
 from ._ownership import Ownership
 from ._processes import Processes, State, is_gunicorn_worker
-from .exceptions import KengerKitError, NotFoundError
+from .exceptions import AuthenticationError, KengerKitError, NotFoundError
 
 log = logging.getLogger("kengerkit")
 
@@ -170,8 +170,10 @@ class KeepAlive(threading.Thread):
                 return WAIT_MIN
             self._call(self.hooks.heartbeat)
         except Exception as error:
-            self._last_error = error
             return self._wait_after(error)
+        if self._failures:
+            # A warning, so that every log that shows an outage also shows its end.
+            log.warning("the registry confirms %s again", self._address)
         self._failures = 0
         if ttl := self._node.ttl:
             self._wait_max = max(min(self._interval, ttl / HEARTBEATS_PER_TTL), WAIT_MIN)
@@ -201,10 +203,11 @@ class KeepAlive(threading.Thread):
 
     def _wait_after(self, error: Exception) -> float:
         self._failures += 1
-        if self._failures == 1:
-            if isinstance(error, NotFoundError):
-                log.warning("the registry does not know %s any more, registering it again", self._address)
-                return 0
+        previous, self._last_error = self._last_error, error
+        if self._failures == 1 and isinstance(error, NotFoundError):
+            log.warning("the registry does not know %s any more, registering it again", self._address)
+            return 0
+        if self._failures == 1 or _cause(error) != _cause(previous):
             log.warning("the registry did not confirm %s, trying again: %s", self._address, error)
         wait = WAIT_MIN * 2 ** min(self._failures, DOUBLINGS_MAX)
         return min(wait, self._wait_max) * random.uniform(0.5, 1)
@@ -267,3 +270,10 @@ class KeepAlive(threading.Thread):
             if self._is_first and now >= next_step:
                 next_step = now + self._step()
             time.sleep(STOP_INTERVAL)
+
+
+def _cause(error: Optional[Exception]) -> object:
+    """Classifies an error. Most messages vary with each attempt, but only they tell why a token is rejected."""
+    if isinstance(error, AuthenticationError):
+        return error.message
+    return (error.code, error.error) if isinstance(error, KengerKitError) else type(error)
