@@ -41,7 +41,7 @@ impl HealthCheckSource {
     }
 
     /// # Errors
-    /// The registry is unavailable.
+    /// The path is the namespace's, and the registry is unavailable.
     pub(super) async fn get(&mut self) -> Result<HealthCheck, String> {
         if let Some((check, read_at)) = &self.cached
             && read_at.elapsed() < CACHE_TIME
@@ -53,12 +53,21 @@ impl HealthCheckSource {
             Some(path) => path.clone(),
             None => or_default(self.namespace_path().await)?,
         };
-        let policy = self.client.raw_resource::<Policy>(self.namespace.as_str()).await;
-        let policy = or_default(policy.map(|policy| policy?.spec.decode_known::<Policy>().ok()))?.health;
+        // A program with an explicit path is probed during a registry outage, too.
+        let last_known = || self.cached.as_ref().map(|(check, _)| check.policy.clone());
+        let policy = self.policy().await.or_else(last_known).unwrap_or_default();
 
         let check = HealthCheck { path, policy };
         self.cached = Some((check.clone(), Instant::now()));
         Ok(check)
+    }
+
+    /// Returns `None` if the policy cannot be read, also from a release without policies.
+    async fn policy(&self) -> Option<HealthPolicy> {
+        match self.client.raw_resource::<Policy>(self.namespace.as_str()).await.ok()? {
+            Some(resource) => Some(resource.spec.decode_known::<Policy>().ok()?.health),
+            None => Some(HealthPolicy::default()),
+        }
     }
 
     async fn namespace_path(&self) -> Result<Option<HealthPath>, Error> {
@@ -72,9 +81,9 @@ fn or_default<T: Default>(read: Result<Option<T>, Error>) -> Result<T, String> {
     match read {
         Ok(value) => Ok(value.unwrap_or_default()),
         Err(error) if error.is_retryable() || matches!(error, Error::Untrusted { .. }) => {
-            Err(format!("cannot read the namespace's health check: {error}"))
+            Err(format!("cannot read the namespace's health path: {error}"))
         }
-        // A member of a release without policies, or a wrong token, which the registration reports.
+        // A wrong token, which the registration reports.
         Err(_) => Ok(T::default()),
     }
 }
