@@ -126,7 +126,7 @@ pub(super) fn python(root: &Path, target: &Path) -> Result<PathBuf, String> {
     make.args(["-m", "venv", "--clear"]).arg(&environment);
     process::run(&mut make, INSTALL_LIMIT).result?;
     let mut install = Command::new(&python);
-    install.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
+    install.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]);
     install.arg("--requirement").arg(root.join(PYTHON_REQUIREMENTS));
     process::run(&mut install, INSTALL_LIMIT).result?;
     std::fs::write(&stamp, wanted).map_err(|error| format!("{}: {error}", stamp.display()))?;
