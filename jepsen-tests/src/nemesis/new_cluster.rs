@@ -2,6 +2,7 @@
 //! operator does after the loss of most machines. That member has all acknowledged writes, so none may be lost.
 
 use std::fs;
+use std::process::Stdio;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -43,16 +44,15 @@ impl Nemesis for NewCluster {
             members::check_all_vote(testbed).await?;
             testbed.is_founding = true;
             members::kill(testbed, &all);
-            let (last, best) = all
-                .iter()
-                .filter_map(|id| {
-                    Some((last_entry(&kenger(testbed, *id, "recover", &["--dry-run"]).ok()?)?, *id))
-                })
-                .max()
-                .expect("a member has data");
+            let mut entries = Vec::new();
+            for id in &all {
+                let output = kenger(testbed, *id, "recover", &["--dry-run"]).await.unwrap_or_default();
+                entries.extend(last_entry(&output).map(|entry| (entry, *id)));
+            }
+            let (last, best) = entries.into_iter().max().expect("a member has data");
             // The other members are dead, so the run fails if there is no new cluster.
             let must = |done: Result<String, String>| drop(done.unwrap_or_else(|error| panic!("{error}")));
-            must(kenger(testbed, best, "recover", &["--yes"]));
+            must(kenger(testbed, best, "recover", &["--yes"]).await);
             // The others have lost their data.
             self.waiting = all.iter().copied().filter(|id| *id != best || self.way == Way::Restore).collect();
             let backup = testbed.cluster.directory().join("restored.backup");
@@ -66,7 +66,7 @@ impl Nemesis for NewCluster {
             if self.way == Way::Recover {
                 testbed.start(best);
             } else {
-                must(kenger(testbed, all[0], "restore", &[&backup.display().to_string(), "--yes"]));
+                must(kenger(testbed, all[0], "restore", &[&backup.display().to_string(), "--yes"]).await);
             }
             let evidence = format!("{:?} from member {best}, {last:?}", self.way);
             Ok(Injected { members: all, evidence: Some(evidence), detail: String::new() })
@@ -86,8 +86,10 @@ impl Nemesis for NewCluster {
 }
 
 /// Runs `kenger TASK` for a member. Returns its output, as an error if it fails.
-fn kenger(testbed: &Testbed, id: MemberId, task: &str, arguments: &[&str]) -> Result<String, String> {
-    let output = testbed.cluster.member_command(id, task).args(arguments).output();
+async fn kenger(testbed: &Testbed, id: MemberId, task: &str, arguments: &[&str]) -> Result<String, String> {
+    // Clients and nodes run on this thread, so it must not block.
+    let mut command = tokio::process::Command::from(testbed.cluster.member_command(id, task));
+    let output = command.args(arguments).stdin(Stdio::null()).output().await;
     let output = output.unwrap_or_else(|error| panic!("kenger {task}: {error}"));
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if output.status.success() { Ok(text) } else { Err(format!("kenger {task} of member {id}: {text}")) }
