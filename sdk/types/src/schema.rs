@@ -1,11 +1,11 @@
 //! JSON Schemas of validated types, whose bounds a derived schema would not have.
 //!
 //! A schema describes the canonical spelling. Parsers accept more, such as `"2m"` for 120 seconds. `maxLength`
-//! counts characters and the limits count bytes, so a text outside ASCII can match its schema and be too long.
+//! counts characters and the limits count bytes, so a string outside ASCII can match its schema and be too long.
 
 use schemars::{Schema, json_schema};
 
-/// Matches a text without control characters (Unicode category Cc).
+/// Matches a string without control characters (Unicode category Cc).
 pub(crate) const PRINTABLE: &str = r"^[^\x00-\x1f\x7f-\x9f]*$";
 
 /// Implements `JsonSchema` with a description, and either JSON keywords or a closure that takes the generator.
@@ -34,7 +34,7 @@ pub(crate) fn with_description(mut schema: Schema, description: &str) -> Schema 
     schema
 }
 
-/// Returns the schema of a text with `min` to `max` characters.
+/// Returns the schema of a string with `min` to `max` characters.
 pub(crate) fn string(min: usize, max: usize, pattern: &str) -> Schema {
     json_schema!({ "type": "string", "minLength": min, "maxLength": max, "pattern": pattern })
 }
