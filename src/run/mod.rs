@@ -1,7 +1,7 @@
 //! `kenger run`: runs any program as a node. The program needs no code for the registry.
 //!
 //! [`service`] keeps the node registered while the program serves, which [`probe`] and [`listeners`] find out, at an
-//! [`address`] and a [`health_path`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`] stops the
+//! [`address`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`] stops the
 //! rest of its process [`tree`].
 
 mod address;
