@@ -3,7 +3,7 @@
 //! 1. The caller sends two proofs: of its current secret, and of its previous one or else random bytes.
 //! 2. If one matches a secret of the callee, the callee proves that secret. Otherwise it closes the connection.
 //!
-//! The caller proves first, so whoever connects to the port receives nothing to test guesses against. Proofs cover
+//! The caller proves first, so an unauthenticated caller receives nothing to test guesses against. Proofs cover
 //! the [`ChannelBinding`], so they cannot be replayed or relayed.
 //!
 //! Mutual TLS with a CA would exclude nobody more: a member with an empty data directory has only the secret, so

@@ -21,7 +21,7 @@ use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
 
-/// The list waits this long for the gateways that have not reported the present revision.
+/// The list waits this long for the gateways that have not reported the current revision.
 const LIST_WAIT: Duration = Duration::from_millis(300);
 
 pub(crate) struct Report {
@@ -166,7 +166,7 @@ pub(crate) struct WaitQuery {
     pub(crate) wait: Option<Wait>,
 }
 
-/// Waits until all gateways route by a revision, by default the present one.
+/// Waits until all gateways route by a revision, by default the current one.
 pub(crate) async fn wait(
     api: &Api,
     caller: &Authorized<role::Read>,

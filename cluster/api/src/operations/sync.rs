@@ -95,7 +95,7 @@ fn waiting(query: &SyncQuery) -> Result<Option<(Revision, Duration)>> {
     Ok(Some((since, wait.get())))
 }
 
-/// Waits until a change after `since` matches the filter. Returns false after `wait`. Returns true at once if the
+/// Waits until a change after `since` matches the filter. Returns false after `wait`. Returns true immediately if the
 /// feed does not have `since`.
 async fn changed_since(api: &Api, since: Revision, filter: &FeedFilter, wait: Duration) -> bool {
     let mut subscription = api.member().subscribe(Some(since), filter.clone());
