@@ -11,7 +11,9 @@ use crate::config::ATTEMPTS_MAX;
 use crate::proxy::error::{ProxyError, RetryReason};
 use crate::proxy::message::Request;
 use crate::proxy::upstream::UpstreamConnection;
-use crate::routing::{Choice, Endpoint, EndpointId, InFlight, Mark, Route, Serving, Side, Table, VersionPin};
+use crate::routing::{
+    Backend, Choice, Endpoint, EndpointId, InFlight, Mark, Serving, Side, Table, VersionPin,
+};
 
 /// The node for the next attempt.
 pub(super) struct Picked<'a> {
@@ -86,8 +88,8 @@ impl<'a> Attempts<'a> {
             context.counters().split_ignored.increment();
         }
 
-        let route = attempts.pick(&table).ok_or(ProxyError::ConnectFailed)?;
-        let picked = attempts.add(&table, route, request, true);
+        let backend = attempts.pick(&table).ok_or(ProxyError::ConnectFailed)?;
+        let picked = attempts.add(&table, backend, request, true);
         Ok((attempts, picked))
     }
 
@@ -114,16 +116,16 @@ impl<'a> Attempts<'a> {
     }
 
     fn retry_on_next(&mut self, table: &Table, request: &Request, reason: RetryReason) -> Option<Picked<'a>> {
-        let route = self.pick(table)?;
-        self.may_retry(reason, &route.endpoint).then(|| self.add(table, route, request, false))
+        let backend = self.pick(table)?;
+        self.may_retry(reason, &backend.endpoint).then(|| self.add(table, backend, request, false))
     }
 
     fn retry_on_stable(&mut self, table: &Table, request: &Request) -> Option<Picked<'a>> {
-        let route = self.pick_stable(table)?;
+        let backend = self.pick_stable(table)?;
         self.shield = Shield::Retrying;
         self.free += 1;
         self.context.counters().retries[RetryReason::CanaryFailed as usize].increment();
-        Some(self.add(table, route, request, true))
+        Some(self.add(table, backend, request, true))
     }
 
     /// Decides whether the request may be sent to this node. Takes the retry from the budget unless it is free.
@@ -144,7 +146,7 @@ impl<'a> Attempts<'a> {
     }
 
     /// Picks a node that was not tried yet, by weight.
-    fn pick<'t>(&self, table: &'t Table) -> Option<&'t Route> {
+    fn pick<'t>(&self, table: &'t Table) -> Option<&'t Backend> {
         if self.shield == Shield::Retrying {
             return self.pick_stable(table);
         }
@@ -153,7 +155,7 @@ impl<'a> Attempts<'a> {
         })
     }
 
-    fn pick_stable<'t>(&self, table: &'t Table) -> Option<&'t Route> {
+    fn pick_stable<'t>(&self, table: &'t Table) -> Option<&'t Backend> {
         table.pick_side(&mut self.context.worker.random.borrow_mut(), Side::Old, |endpoint| {
             self.has_tried(endpoint)
         })
@@ -164,9 +166,9 @@ impl<'a> Attempts<'a> {
     }
 
     /// Begins an attempt. It counts as in flight while `table` is still held, see `ServedNamespace::has_settled`.
-    fn add(&mut self, table: &Table, route: &Route, request: &Request, uses_pool: bool) -> Picked<'a> {
+    fn add(&mut self, table: &Table, backend: &Backend, request: &Request, uses_pool: bool) -> Picked<'a> {
         let ClientContext { worker, listener, timer, .. } = self.context;
-        let Route { endpoint, version, side, .. } = route;
+        let Backend { endpoint, version, side, .. } = backend;
         let is_drawn = self.count == 0 && !table.ignores_split && self.choice.is_drawn();
         if let Some(slot) = self.endpoints.get_mut(self.count) {
             *slot = Some(endpoint.id);
@@ -189,7 +191,7 @@ impl<'a> Attempts<'a> {
         Picked {
             connection,
             outcome: AttemptOutcome::begin(timer.last_progress(), counters, user, metered),
-            mark: table.mark(route, place),
+            mark: table.mark(backend, place),
             side: side.unwrap_or(Side::New),
             is_shielded: self.shield == Shield::Armed && *side == Some(Side::New),
         }
