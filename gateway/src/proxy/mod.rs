@@ -20,6 +20,7 @@ mod exchange;
 #[cfg(any(test, fuzzing))]
 #[cfg_attr(test, allow(unreachable_pub, reason = "fuzz targets use it"))]
 pub mod fuzzing;
+mod http2;
 mod message;
 mod stall_timer;
 mod stream;
