@@ -15,8 +15,10 @@
 
 mod client;
 mod counters;
+mod dispatch;
 mod error;
 mod exchange;
+mod frame;
 #[cfg(any(test, fuzzing))]
 #[cfg_attr(test, allow(unreachable_pub, reason = "fuzz targets use it"))]
 pub mod fuzzing;

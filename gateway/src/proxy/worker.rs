@@ -14,7 +14,8 @@ use tokio_util::task::TaskTracker;
 
 use super::client::{Acceptor, OpenConnections};
 use super::counters::WorkerCounters;
-use super::exchange::{Listener, WorkerContext};
+use super::dispatch::Listener;
+use super::exchange::WorkerContext;
 use super::upstream::SWEEP_INTERVAL;
 use crate::config::ProxyConfig;
 use crate::dial::Dialer;
@@ -76,7 +77,7 @@ async fn run(setup: WorkerSetup) {
             sockets.first().and_then(|socket| socket.local_addr().ok()).map_or(0, |address| address.port());
         let acceptor = Acceptor {
             worker: Rc::clone(&worker),
-            listener: Rc::new(Listener { index, port, table }),
+            listener: Rc::new(Listener::new(index, port, table)),
             permits: Arc::clone(&permits),
             connections: Rc::clone(&connections),
             tasks: tasks.clone(),

@@ -60,4 +60,4 @@ pub(crate) use selection::{NoNodeReason, Serving};
 pub(crate) use skew::VersionPin;
 pub(crate) use table::{Backend, SharedTable, Table};
 pub(crate) use target::NodeHealth;
-pub(crate) use version_traffic::{SharedBadUsers, TrafficCounters};
+pub(crate) use version_traffic::{TrafficCounters, VersionSlot};

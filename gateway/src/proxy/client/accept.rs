@@ -17,7 +17,8 @@ use tokio_util::task::TaskTracker;
 
 use super::connection;
 use super::open_connections::OpenConnections;
-use crate::proxy::exchange::{ClientContext, Listener, WorkerContext};
+use crate::proxy::dispatch::Listener;
+use crate::proxy::exchange::{ClientContext, WorkerContext};
 use crate::proxy::message::Forwarded;
 use crate::proxy::stall_timer::StallTimer;
 use crate::sockets::BACKLOG;

@@ -1,4 +1,4 @@
-//! The state that the requests of a worker, a listener or a client connection share.
+//! The state that the requests of a worker or a client connection share.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -12,11 +12,11 @@ use super::retry_budget::RetryBudget;
 use crate::config::{ProxyConfig, Timeouts};
 use crate::dial::Dialer;
 use crate::proxy::counters::{ListenerCounters, WorkerCounters};
+use crate::proxy::dispatch::Listener;
 use crate::proxy::message::Forwarded;
 use crate::proxy::stall_timer::StallTimer;
 use crate::proxy::stream::Buffers;
 use crate::proxy::upstream::Pool;
-use crate::routing::SharedTable;
 
 pub(crate) struct WorkerContext {
     pub(crate) index: usize,
@@ -28,14 +28,6 @@ pub(crate) struct WorkerContext {
     pub(crate) counters: Arc<WorkerCounters>,
     /// The gateway stops: each connection is closed after its next response.
     pub(crate) is_stopping: Cell<bool>,
-}
-
-#[derive(Debug)]
-pub(crate) struct Listener {
-    /// The position in the configuration, and of the listener's counters.
-    pub(crate) index: usize,
-    pub(crate) port: u16,
-    pub(crate) table: SharedTable,
 }
 
 pub(crate) struct ClientContext {
@@ -68,7 +60,7 @@ impl WorkerContext {
 }
 
 impl ClientContext {
-    /// Returns the timeouts of the current request.
+    /// Returns the timeouts of the namespace of the latest request.
     pub(crate) fn timeouts(&self) -> Timeouts {
         self.worker.config.timeouts(self.timeout_policy.get())
     }

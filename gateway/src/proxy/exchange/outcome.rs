@@ -1,22 +1,48 @@
 //! Counts the one final [`Outcome`] of an attempt: in the stats of the node's version, and in the meter of an active rollout.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
 
 use kenger_judge::Attempt;
 use kenger_types::outcome::Outcome;
 use tokio::time::Instant;
 
-use crate::routing::{Endpoint, SharedBadUsers, TrafficCounters, final_outcome};
+use crate::proxy::dispatch::Destination;
+use crate::routing::{Endpoint, TrafficCounters, VersionSlot, final_outcome};
 
 /// A shorter silence is recorded only when it ends, so that fast requests set no timer.
 pub(super) const SILENCE_TIMER_MIN: Duration = Duration::from_millis(250);
 
-pub(super) struct AttemptOutcome<'a> {
+/// Identifies the stats in which an attempt counts.
+pub(super) struct Account {
+    pub(super) destination: Rc<Destination>,
+    pub(super) version: VersionSlot,
+    pub(super) worker: usize,
+    /// The shares of the split have chosen the version.
+    pub(super) is_drawn: bool,
+    /// The place of a sticky user. Only leaders of release 0.3 read it.
+    pub(super) place: Option<u16>,
+}
+
+impl Account {
+    fn counters(&self) -> Option<&TrafficCounters> {
+        self.destination.table.traffic.of(self.version, self.worker, self.is_drawn)
+    }
+
+    fn count_bad(&self, outcome: Outcome) {
+        self.counters().inspect(|counters| counters.count(outcome));
+        if let Some(place) = self.place
+            && let Some(users) = self.destination.table.traffic.bad_users(self.version)
+        {
+            users.insert(place, outcome);
+        }
+    }
+}
+
+pub(super) struct AttemptOutcome {
     pub(super) began: Instant,
-    counters: Option<&'a TrafficCounters>,
-    /// The place of a sticky user, and the users with bad responses. Only leaders of release 0.3 read them.
-    user: Option<(u16, &'a SharedBadUsers)>,
+    account: Account,
     status: Cell<Option<u16>>,
     is_finished: Cell<bool>,
     /// Boxed, so that idle connections need no memory for it.
@@ -30,20 +56,14 @@ struct Metered {
     silent_since: Option<Instant>,
 }
 
-impl<'a> AttemptOutcome<'a> {
+impl AttemptOutcome {
     /// Counts the attempt.
-    pub(super) fn begin(
-        began: Instant,
-        counters: Option<&'a TrafficCounters>,
-        user: Option<(u16, &'a SharedBadUsers)>,
-        attempt: Option<Attempt>,
-    ) -> Self {
-        counters.inspect(|counters| counters.requests.increment());
+    pub(super) fn begin(began: Instant, account: Account, attempt: Option<Attempt>) -> Self {
+        account.counters().inspect(|counters| counters.requests.increment());
         let metered = attempt.map(|attempt| Box::new(Metered { attempt, silent_since: None }));
         Self {
             began,
-            counters,
-            user,
+            account,
             status: Cell::new(None),
             is_finished: Cell::new(false),
             metered: RefCell::new(metered),
@@ -68,9 +88,12 @@ impl<'a> AttemptOutcome<'a> {
         }
     }
 
-    pub(super) fn record_head(&self, status: u16, now: Instant) {
+    pub(super) fn record_head(&self, now: Instant) {
+        self.account.counters().inspect(|counters| counters.heads.record(now - self.began));
+    }
+
+    pub(super) fn record_status(&self, status: u16) {
         self.status.set(Some(status));
-        self.counters.inspect(|counters| counters.heads.record(now - self.began));
         if let Some(metered) = &mut *self.metered.borrow_mut() {
             metered.attempt.record_head(status);
         }
@@ -90,8 +113,9 @@ impl<'a> AttemptOutcome<'a> {
         }
 
         let outcome = final_outcome(self.status.get(), transfer);
-        self.counters.inspect(|counters| counters.count(outcome));
-        self.user.inspect(|(place, users)| users.insert(*place, outcome));
+        if outcome != Outcome::Success {
+            self.account.count_bad(outcome);
+        }
         if let Some(metered) = self.metered.take() {
             metered.attempt.finish(outcome, &endpoint.authority);
         }
@@ -99,7 +123,7 @@ impl<'a> AttemptOutcome<'a> {
 }
 
 /// The task of an evicted client connection is dropped. Its request must not look like one that hangs forever.
-impl Drop for AttemptOutcome<'_> {
+impl Drop for AttemptOutcome {
     fn drop(&mut self) {
         if let Some(metered) = self.metered.get_mut().take() {
             metered.attempt.finish(final_outcome(self.status.get(), Outcome::Abandoned), "an unknown node");

@@ -3,19 +3,21 @@
 
 mod body;
 mod cdn_loop;
-mod error_response;
 mod field;
 mod forwarded;
 mod head_end;
+mod local_response;
 mod request;
 mod response;
 mod target;
+mod trailers;
 
-pub(crate) use body::{Body, BrokenBody};
+pub(crate) use body::{Body, BodyWriter, BrokenBody};
 #[cfg(any(test, fuzzing))]
 pub(super) use body::{Encoding, Framing};
-pub(super) use error_response::write_error;
 pub(super) use forwarded::Forwarded;
 pub(super) use head_end::should_parse;
+pub(crate) use local_response::LocalResponse;
 pub(crate) use request::{Request, ResponseRules, read_request};
-pub(crate) use response::{BadResponse, ResponseHead, read_response};
+pub(crate) use response::{BadResponse, ResponseHead, ResponseReader, read_response, response_from_parts};
+pub(super) use trailers::filter_trailers;
