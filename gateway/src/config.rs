@@ -157,6 +157,7 @@ impl HealthConfig {
 pub struct ProxyConfig {
     pub client: ClientConfig,
     pub upstream: UpstreamConfig,
+    pub buffer: BufferConfig,
     /// Longest time for unfinished requests when the gateway stops.
     pub shutdown_grace: Duration,
 }
@@ -166,6 +167,7 @@ impl Default for ProxyConfig {
         Self {
             client: ClientConfig::default(),
             upstream: UpstreamConfig::default(),
+            buffer: BufferConfig::default(),
             shutdown_grace: Duration::from_secs(30),
         }
     }
@@ -219,6 +221,30 @@ impl Default for ClientConfig {
             header_lines_max: HEADER_LINES_MAX,
             connections_per_worker_max: usize::MAX,
             forwarded: ForwardedTrust::Append,
+        }
+    }
+}
+
+/// Buffering of request and response bodies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BufferConfig {
+    /// Buffers on listeners with a fixed namespace. Routes have their own option.
+    pub on_listen: bool,
+    /// For the files of large bodies.
+    pub directory: PathBuf,
+    /// The quota of all workers together.
+    pub memory_bytes_max: u64,
+    /// The quota of all workers together. Zero: no files are written.
+    pub disk_bytes_max: u64,
+}
+
+impl Default for BufferConfig {
+    fn default() -> Self {
+        Self {
+            on_listen: false,
+            directory: std::env::temp_dir(),
+            memory_bytes_max: 64 << 20,
+            disk_bytes_max: 1 << 30,
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::discovery::{self, FeedStatus, cache};
 use crate::error::RunError;
 use crate::health::{self, HealthCounters, SyntheticChecks};
 use crate::open_files;
-use crate::proxy::{WorkerCounters, WorkerSetup};
+use crate::proxy::{Storage, WorkerCounters, WorkerSetup};
 use crate::report::Reporter;
 use crate::request_rate::RequestRates;
 use crate::routing::Router;
@@ -325,6 +325,7 @@ fn sources(config: &Config, listeners: &[SocketAddr]) -> Sources {
         router,
         feed,
         health: Arc::new(HealthCounters::default()),
+        storage: Arc::new(Storage::new(&config.proxy.buffer)),
     }
 }
 
@@ -363,6 +364,7 @@ fn setups(
         index,
         config: Arc::clone(&proxy),
         dialer: Arc::clone(dialer),
+        storage: Arc::clone(&sources.storage),
         listeners,
         endpoint_removed: sources.router.endpoint_removed(),
         counters: Arc::clone(counters),

@@ -34,6 +34,7 @@ impl Collector for Sources {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.requests(&mut encoder)?;
         self.connections(&mut encoder)?;
+        self.buffers(&mut encoder)?;
         self.tables(&mut encoder)?;
         self.versions(&mut encoder)?;
         self.feed(&mut encoder)?;
@@ -139,6 +140,18 @@ impl Sources {
             }
         }
         Ok(())
+    }
+
+    fn buffers(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let mut metric = gauge(encoder, "buffered_bytes", "Used part of the quotas for buffered bodies")?;
+        set(&mut metric, &[("medium", "memory")], self.storage.memory.used_bytes())?;
+        set(&mut metric, &[("medium", "disk")], self.storage.disk.used_bytes())?;
+
+        let mut metric = counter(encoder, "buffer_failures", "Failures to buffer a body on disk, by reason")?;
+        self.storage
+            .failures()
+            .into_iter()
+            .try_for_each(|(reason, count)| add(&mut metric, &[("reason", reason)], count))
     }
 
     fn tables(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

@@ -33,11 +33,15 @@ pub(crate) enum ProxyError {
     /// The response of the node is not valid HTTP.
     BadResponse,
     ResponseTimeout,
+    /// The body exceeds the limit of its route.
+    BodyTooLarge,
+    /// A body that must be buffered finds no room.
+    BufferFull,
 }
 
 impl ProxyError {
     /// All errors, by [`ProxyError::index`].
-    pub(crate) const ALL: [Self; 19] = [
+    pub(crate) const ALL: [Self; 21] = [
         ProxyError::BadRequest(""),
         ProxyError::MethodNotAllowed,
         ProxyError::ClientBodyTimeout,
@@ -57,6 +61,8 @@ impl ProxyError {
         ProxyError::Loop,
         ProxyError::AddressBarred,
         ProxyError::HeadTooLarge,
+        ProxyError::BodyTooLarge,
+        ProxyError::BufferFull,
     ];
 
     /// Returns the index of the error's counter, a constant text by which programs can identify the error, and its status.
@@ -89,6 +95,8 @@ impl ProxyError {
             ProxyError::Loop => (16, "loop_detected", StatusCode::LOOP_DETECTED),
             ProxyError::AddressBarred => (17, "address_barred", StatusCode::BAD_GATEWAY),
             ProxyError::HeadTooLarge => (18, "head_too_large", StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
+            ProxyError::BodyTooLarge => (19, "body_too_large", StatusCode::PAYLOAD_TOO_LARGE),
+            ProxyError::BufferFull => (20, "buffer_full", StatusCode::SERVICE_UNAVAILABLE),
         }
     }
 
@@ -112,6 +120,10 @@ impl ProxyError {
             ProxyError::ClientBodyTimeout => "timeout: the body of the request did not arrive completely",
             ProxyError::ClientBodyBroken => "the body of the request is incomplete or malformed",
             ProxyError::UnsupportedCoding => "the only supported transfer coding is chunked",
+            ProxyError::BodyTooLarge => "the request body exceeds the limit of this route",
+            ProxyError::BufferFull => {
+                "the request body cannot be buffered; retry later, or send Content-Length"
+            }
             ProxyError::Loop => "the request runs in a loop: a node sends it back to this gateway",
             ProxyError::NoNode(NoNodeReason::NothingKnown) => {
                 "no member has sent the nodes yet; the log of the gateway says why"

@@ -16,6 +16,7 @@ use super::client::{Acceptor, OpenConnections};
 use super::counters::WorkerCounters;
 use super::dispatch::Listener;
 use super::exchange::WorkerContext;
+use super::spool::Storage;
 use super::upstream::SWEEP_INTERVAL;
 use crate::config::ProxyConfig;
 use crate::dial::Dialer;
@@ -29,6 +30,7 @@ pub(crate) struct WorkerSetup {
     pub(crate) index: usize,
     pub(crate) config: Arc<ProxyConfig>,
     pub(crate) dialer: Arc<Dialer>,
+    pub(crate) storage: Arc<Storage>,
     /// For each listener, its table and the sockets that this worker accepts from.
     pub(crate) listeners: Vec<(SharedTable, Vec<std::net::TcpListener>)>,
     /// Notified when an endpoint is in no table any more.
@@ -65,8 +67,9 @@ impl WorkerSetup {
 }
 
 async fn run(setup: WorkerSetup) {
-    let WorkerSetup { index, config, dialer, listeners, endpoint_removed, counters, stop, close } = setup;
-    let worker = Rc::new(WorkerContext::new(index, config, dialer, counters));
+    let WorkerSetup { index, config, dialer, storage, listeners, endpoint_removed, counters, stop, close } =
+        setup;
+    let worker = Rc::new(WorkerContext::new(index, config, dialer, storage, counters));
     let (connections, tasks) = (Rc::new(OpenConnections::default()), TaskTracker::new());
     let stopping =
         tokio::task::spawn_local(stop_connections(stop.clone(), Rc::clone(&worker), Rc::clone(&connections)));
@@ -77,7 +80,7 @@ async fn run(setup: WorkerSetup) {
             sockets.first().and_then(|socket| socket.local_addr().ok()).map_or(0, |address| address.port());
         let acceptor = Acceptor {
             worker: Rc::clone(&worker),
-            listener: Rc::new(Listener::new(index, port, table)),
+            listener: Rc::new(Listener::new(index, port, table, worker.config.buffer.on_listen)),
             permits: Arc::clone(&permits),
             connections: Rc::clone(&connections),
             tasks: tasks.clone(),

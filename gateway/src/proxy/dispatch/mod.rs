@@ -35,9 +35,9 @@ pub(crate) enum ResponseTimeout {
 }
 
 impl Listener {
-    pub(crate) fn new(index: usize, port: u16, table: SharedTable) -> Self {
+    pub(crate) fn new(index: usize, port: u16, table: SharedTable, buffer: bool) -> Self {
         let timeout = ResponseTimeout::Inherit;
-        let destination = Destination { table, buffer: false, compress: false, body_max: None, timeout };
+        let destination = Destination { table, buffer, compress: false, body_max: None, timeout };
         Self { index, port, destination: Rc::new(destination) }
     }
 

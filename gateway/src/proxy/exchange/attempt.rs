@@ -23,6 +23,9 @@ pub(super) const READS_PER_TURN: usize = 4;
 /// How often the gateway asks the kernel whether a silent node is still reading the request.
 const READ_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Servers skip an unread request body up to about this size, instead of closing the connection.
+const SKIPPED_BODY_BYTES_MAX: u64 = 16 << 10;
+
 /// The reason why there is no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NoResponse {
@@ -163,6 +166,13 @@ impl<'a> Attempt<'a> {
     pub(super) fn record_status(&self, endpoint: &Endpoint, status: u16) {
         endpoint.count_response(self.context.client.worker.index, status);
         self.outcome.record_status(status);
+    }
+
+    /// Returns whether the node's connection stays open. A node that rejects a large body may close it without notice, and the next
+    /// request would race with that.
+    pub(super) fn node_keeps_connection(&self, head: &ResponseHead) -> bool {
+        let is_small = || self.request.body_bytes.is_some_and(|bytes| bytes <= SKIPPED_BODY_BYTES_MAX);
+        head.node_keeps_connection && (head.status < 400 || is_small())
     }
 
     pub(super) fn withholds(&self, status: u16) -> bool {

@@ -13,7 +13,9 @@ use crate::config::{ProxyConfig, Timeouts};
 use crate::dial::Dialer;
 use crate::proxy::counters::{ListenerCounters, WorkerCounters};
 use crate::proxy::dispatch::Listener;
+use crate::proxy::gzip::Compressors;
 use crate::proxy::message::Forwarded;
+use crate::proxy::spool::Storage;
 use crate::proxy::stall_timer::StallTimer;
 use crate::proxy::stream::Buffers;
 use crate::proxy::upstream::Pool;
@@ -23,6 +25,8 @@ pub(crate) struct WorkerContext {
     pub(crate) config: Arc<ProxyConfig>,
     pub(crate) pool: Pool,
     pub(crate) buffers: Buffers,
+    pub(super) storage: Arc<Storage>,
+    pub(super) compressors: Compressors,
     pub(crate) retry_budget: RefCell<RetryBudget>,
     pub(crate) random: RefCell<fastrand::Rng>,
     pub(crate) counters: Arc<WorkerCounters>,
@@ -44,12 +48,15 @@ impl WorkerContext {
         index: usize,
         config: Arc<ProxyConfig>,
         dialer: Arc<Dialer>,
+        storage: Arc<Storage>,
         counters: Arc<WorkerCounters>,
     ) -> Self {
         Self {
             index,
             pool: Pool::new(config.upstream.clone(), dialer),
             buffers: Buffers::new(),
+            storage,
+            compressors: Compressors::default(),
             retry_budget: RefCell::new(RetryBudget::new(Instant::now())),
             random: RefCell::new(fastrand::Rng::new()),
             counters,

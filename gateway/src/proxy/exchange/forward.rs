@@ -190,6 +190,9 @@ async fn send_to(
 
 /// Records an error before the response head. If the client has caused it, the gateway responds with 4xx.
 fn record_error(error: ProxyError, is_stale: bool, usage: &InFlight, outcome: &AttemptOutcome) {
+    if matches!(error, ProxyError::BodyTooLarge | ProxyError::BufferFull) {
+        return outcome.dismiss();
+    }
     if !error.is_node_error() {
         return outcome.finish(Outcome::ClientError, &usage.endpoint);
     }

@@ -9,13 +9,16 @@ use tokio::time::Instant;
 
 use super::attempt::{Attempt, Failed, FailedAttempt, Failure, NoResponse, READS_PER_TURN};
 use super::client::After;
-use super::download::Download;
+use super::download::{Download, ReadAhead};
+use super::grpc_call::GrpcCall;
 use super::node::{self, Node};
 use super::upload::Upload;
-use crate::proxy::error::ProxyError;
 use crate::proxy::frame::{ClientEnd, Closed, Frame};
 use crate::proxy::message::{BrokenBody, ResponseHead, filter_trailers};
 use crate::proxy::stall_timer::Awaited;
+
+/// The part of a response body that arrives together with its head.
+type First = Result<Frame, BrokenBody>;
 
 pub(super) struct FrameRelay<'a> {
     attempt: Attempt<'a>,
@@ -23,6 +26,8 @@ pub(super) struct FrameRelay<'a> {
     download: Download<'a>,
     node: Node,
     sending: Sending,
+    /// Present until the status of a gRPC call is known.
+    grpc: Option<GrpcCall>,
 }
 
 /// The progress of the request body.
@@ -45,7 +50,7 @@ impl<'a> FrameRelay<'a> {
         node: Node,
     ) -> Self {
         let download = Download::new(attempt.context, client);
-        Self { attempt, upload, download, node, sending: Sending::Flushing }
+        Self { attempt, upload, download, node, sending: Sending::Flushing, grpc: None }
     }
 
     /// Forwards both messages.
@@ -70,10 +75,16 @@ impl<'a> FrameRelay<'a> {
         self.respond(head, text, Ok(first)).await
     }
 
+    /// Takes over from the byte relay, after the whole request and within the response body.
+    pub(super) async fn resume_in_body(mut self, head: &ResponseHead, read_ahead: ReadAhead) -> After {
+        self.download.read_ahead = Some(read_ahead);
+        self.forward_rest(head, Ok(())).await
+    }
+
     /// Sends the request head, and the part of the body that has arrived.
     fn send_head(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
         let first = match self.upload.poll_frame(cx, self.attempt.context, self.download.client) {
-            Poll::Ready(frame) => frame.map_err(|error| self.upload_failure(cx, error))?,
+            Poll::Ready(frame) => frame.map_err(Failure::NoResponse)?,
             Poll::Pending => Frame::default(),
         };
         self.sending = if first.is_last { Sending::Flushing } else { Sending::AwaitsNode };
@@ -83,14 +94,8 @@ impl<'a> FrameRelay<'a> {
         Ok(())
     }
 
-    /// A client that resets its stream breaks its body, too, but wants no response.
-    fn upload_failure(&mut self, cx: &mut Context<'_>, error: ProxyError) -> Failure {
-        let is_gone = self.download.client.poll_gone(cx).is_ready();
-        Failure::NoResponse(if is_gone { NoResponse::ClientGone } else { NoResponse::Error(error) })
-    }
-
     /// Sends as much of the request body as possible, and updates `sending`.
-    fn advance_upload(&mut self, cx: &mut Context<'_>) -> Result<(), ProxyError> {
+    fn advance_upload(&mut self, cx: &mut Context<'_>) -> Result<(), NoResponse> {
         let context = self.attempt.context;
         let node = self.node.end();
         for _ in 0..READS_PER_TURN {
@@ -127,7 +132,7 @@ impl<'a> FrameRelay<'a> {
         self.attempt.outcome.record_silence();
         // `100 Continue`. If the client is gone, reading from it returns the error.
         let _ = self.download.poll_flush(cx);
-        self.advance_upload(cx).map_err(|error| self.upload_failure(cx, error))?;
+        self.advance_upload(cx).map_err(Failure::NoResponse)?;
 
         let client = &mut *self.download.client;
         let node = self.node.end();
@@ -154,8 +159,14 @@ impl<'a> FrameRelay<'a> {
     ) -> Result<(ResponseHead, First), Failure> {
         let node = self.node.end();
         let endpoint = &node.usage().endpoint;
-        self.attempt.record_head(endpoint, &head, Instant::now());
-        self.attempt.record_status(endpoint, head.status);
+        let now = Instant::now();
+        self.attempt.record_head(endpoint, &head, now);
+        self.grpc = GrpcCall::begin(&self.attempt, &head, text, now);
+        match self.grpc {
+            // The status ends the call, even if the client is still streaming.
+            Some(_) => head.wants_rest = false,
+            None => self.attempt.record_status(endpoint, head.status),
+        }
 
         // While the node reads the rest of a request, the next one would have to wait.
         head.node_keeps_connection &= self.sending == Sending::Complete;
@@ -184,7 +195,7 @@ impl<'a> FrameRelay<'a> {
 
         let is_broken = first.is_err();
         let first = self.inspect(first.unwrap_or_default());
-        let sent = self.download.send_head(&mut head, &mut text, first);
+        let sent = self.download.send_head(&self.attempt, &mut head, &mut text, first);
         context.client.worker.buffers.return_head(text);
 
         let begun = if is_broken { Err(Failed::Sender) } else { sent.map_err(|Closed| Failed::Receiver) };
@@ -196,7 +207,10 @@ impl<'a> FrameRelay<'a> {
         if frame.is_last {
             filter_trailers(&mut frame.trailers);
             let usage = self.node.end().usage();
-            self.attempt.finish(usage, Ok(()));
+            match self.grpc.take() {
+                Some(call) => call.finish(&self.attempt, &usage.endpoint, &frame),
+                None => self.attempt.finish(usage, Ok(())),
+            }
             if self.sending == Sending::Complete {
                 usage.end();
             }
@@ -210,16 +224,29 @@ impl<'a> FrameRelay<'a> {
             failed => failed,
         };
 
-        let Self { attempt, download, mut node, sending, .. } = self;
-        attempt.finish(node.end().usage(), transferred);
-        if transferred.is_err() {
-            return After::Abort;
+        let mut download = self.release_node(head, transferred);
+        // The client also gets what has arrived before a failure of the node.
+        let is_delivered = transferred != Err(Failed::Receiver) && download.drain().await.is_ok();
+        if is_delivered && transferred.is_ok() {
+            After::complete(head.client_keeps_connection && download.client.is_complete())
+        } else {
+            After::Abort
         }
-        if let Node::Http1(node) = node {
-            let is_reusable = head.node_keeps_connection && sending == Sending::Complete;
+    }
+
+    fn release_node(self, head: &ResponseHead, transferred: Result<(), Failed>) -> Download<'a> {
+        let Self { attempt, upload, download, mut node, sending, grpc } = self;
+        upload.discard();
+        if grpc.is_some() {
+            attempt.outcome.record_status(head.status);
+        }
+        attempt.finish(node.end().usage(), transferred);
+
+        if let (Node::Http1(node), Ok(())) = (node, transferred) {
+            let is_reusable = attempt.node_keeps_connection(head) && sending == Sending::Complete;
             node::release(attempt.context, attempt.request, node.upstream, is_reusable);
         }
-        After::complete(head.client_keeps_connection && download.client.is_complete())
+        download
     }
 
     /// Ready when the node is no longer needed. `wants_rest` if it may read the request after its complete response.
@@ -240,6 +267,9 @@ impl<'a> FrameRelay<'a> {
             return end(Failed::Receiver);
         }
 
+        if let Some(call) = &mut self.grpc {
+            call.await_end(cx, &self.attempt);
+        }
         let (limit, failed) = if self.download.is_behind {
             (context.client_timeout(), Failed::Receiver)
         } else if is_complete || self.sending == Sending::AwaitsClient {
@@ -259,9 +289,14 @@ impl<'a> FrameRelay<'a> {
             if self.node.end().is_complete() {
                 return Poll::Ready(Ok(()));
             }
-            ready!(self.download.poll_flush(cx)).map_err(|Closed| Failed::Receiver)?;
+            ready!(self.download.poll_room(cx)).map_err(|Closed| Failed::Receiver)?;
 
-            let frame = ready!(self.node.end().poll_frame(cx));
+            let Poll::Ready(frame) = self.node.end().poll_frame(cx) else {
+                if self.download.pause().map_err(|Closed| Failed::Receiver)? {
+                    continue;
+                }
+                return Poll::Pending;
+            };
             let frame = self.inspect(frame.map_err(|BrokenBody| Failed::Sender)?);
             self.attempt.context.timer.record_progress();
             self.download.push(frame).map_err(|Closed| Failed::Receiver)?;
@@ -271,5 +306,3 @@ impl<'a> FrameRelay<'a> {
         Poll::Pending
     }
 }
-
-type First = Result<Frame, BrokenBody>;

@@ -10,10 +10,11 @@ use super::attempt::NoResponse;
 use super::client::{After, Client, Http1Client};
 use super::context::ClientContext;
 use super::forward::send_with_retries;
+use super::request_buffer::Buffering;
 use super::request_context::RequestContext;
 use super::response_head;
 use super::upload::Upload;
-use crate::proxy::dispatch::dispatch;
+use crate::proxy::dispatch::{dispatch, refresh};
 use crate::proxy::error::ProxyError;
 use crate::proxy::frame::{ClientEnd, Frame};
 use crate::proxy::message::{Body, LocalResponse, Request, ResponseRules};
@@ -84,10 +85,19 @@ async fn forward(
     client: &mut Client<'_>,
     request: &mut Request,
 ) -> Result<After, LocalResponse> {
-    let destination = dispatch(&context.client.listener, request)?;
+    let mut destination = dispatch(&context.client.listener, request)?;
     context.set_destination(&destination);
 
     let mut upload = Upload::new(request);
+    upload.limit(request, destination.body_max)?;
+    if let Some(buffering) = Buffering::of(request, client, &destination) {
+        if let Err(why) = Box::pin(buffering.receive(context, client.end(), request, &mut upload)).await {
+            return without_response(why);
+        }
+        destination = refresh(&context.client.listener, request, &destination)?;
+        context.set_destination(&destination);
+        upload.limit(request, destination.body_max)?;
+    }
 
     send_with_retries(context, client, request, &mut upload, destination).await.or_else(without_response)
 }

@@ -5,8 +5,8 @@
 //! * [`handle`], [`tcp`]: the entry points, and the steps of a request;
 //! * [`forward`]: tries one node after another;
 //! * [`relay`] moves unfiltered bytes between HTTP/1 connections, [`frame_relay`] serves all other combinations;
-//! * [`upload`], [`download`]: the two bodies and their filters;
-//! * [`attempt`], [`attempts`], [`shield`], [`outcome`]: selection, retries and counting, for all protocols;
+//! * [`request_buffer`], [`upload`], [`download`]: the two bodies and their filters;
+//! * [`grpc_call`], [`attempt`], [`attempts`], [`shield`], [`outcome`]: selection, retries and counting, for all protocols;
 //! * [`response_head`]: the edits of response heads;
 //! * [`client`], [`node`], [`http1`]: the two sides;
 //! * [`request_context`], [`context`]: shared state.
@@ -18,11 +18,13 @@ mod context;
 mod download;
 mod forward;
 mod frame_relay;
+mod grpc_call;
 mod handle;
 mod http1;
 mod node;
 mod outcome;
 mod relay;
+mod request_buffer;
 mod request_context;
 mod response_head;
 mod retry_budget;

@@ -8,7 +8,7 @@ use kenger_judge::Attempt;
 use kenger_types::outcome::Outcome;
 use tokio::time::Instant;
 
-use crate::proxy::dispatch::Destination;
+use crate::proxy::dispatch::{Destination, ResponseTimeout};
 use crate::routing::{Endpoint, TrafficCounters, VersionSlot, final_outcome};
 
 /// A shorter silence is recorded only when it ends, so that fast requests set no timer.
@@ -28,6 +28,11 @@ pub(super) struct Account {
 impl Account {
     fn counters(&self) -> Option<&TrafficCounters> {
         self.destination.table.traffic.of(self.version, self.worker, self.is_drawn)
+    }
+
+    /// Returns whether the route expects silence, so that its requests are never late.
+    fn is_untimed(&self) -> bool {
+        self.destination.timeout == ResponseTimeout::Off
     }
 
     fn count_bad(&self, outcome: Outcome) {
@@ -70,11 +75,16 @@ impl AttemptOutcome {
         }
     }
 
+    /// Returns whether a rollout counts the attempt.
+    pub(super) fn is_metered(&self) -> bool {
+        self.metered.borrow().is_some()
+    }
+
     /// Notes that the gateway waits for the node, which has been silent since this time. Returns the length of the silence at
     /// which [`AttemptOutcome::record_silence`] is due, if ever.
     pub(super) fn await_node(&self, since: Instant) -> Option<Duration> {
         let mut metered = self.metered.borrow_mut();
-        let metered = metered.as_mut()?;
+        let metered = metered.as_mut().filter(|_| !self.account.is_untimed())?;
         metered.silent_since = Some(since);
         metered.attempt.next_bound().map(|bound| bound.max(SILENCE_TIMER_MIN))
     }
@@ -89,7 +99,9 @@ impl AttemptOutcome {
     }
 
     pub(super) fn record_head(&self, now: Instant) {
-        self.account.counters().inspect(|counters| counters.heads.record(now - self.began));
+        if !self.account.is_untimed() {
+            self.account.counters().inspect(|counters| counters.heads.record(now - self.began));
+        }
     }
 
     pub(super) fn record_status(&self, status: u16) {
@@ -112,7 +124,7 @@ impl AttemptOutcome {
             return;
         }
 
-        let outcome = final_outcome(self.status.get(), transfer);
+        let Some(outcome) = self.judge(transfer) else { return self.dismiss() };
         if outcome != Outcome::Success {
             self.account.count_bad(outcome);
         }
@@ -120,13 +132,26 @@ impl AttemptOutcome {
             metered.attempt.finish(outcome, &endpoint.authority);
         }
     }
+
+    /// Ends an attempt that says nothing about its version. It has no outcome, so it is evidence neither of failure nor of success.
+    pub(super) fn dismiss(&self) {
+        self.is_finished.set(true);
+        self.metered.take();
+    }
+
+    fn judge(&self, transfer: Outcome) -> Option<Outcome> {
+        let outcome = final_outcome(self.status.get(), transfer);
+        (outcome != Outcome::Abandoned || !self.account.is_untimed()).then_some(outcome)
+    }
 }
 
 /// The task of an evicted client connection is dropped. Its request must not look like one that hangs forever.
 impl Drop for AttemptOutcome {
     fn drop(&mut self) {
-        if let Some(metered) = self.metered.get_mut().take() {
-            metered.attempt.finish(final_outcome(self.status.get(), Outcome::Abandoned), "an unknown node");
+        if let Some(metered) = self.metered.get_mut().take()
+            && let Some(outcome) = self.judge(Outcome::Abandoned)
+        {
+            metered.attempt.finish(outcome, "an unknown node");
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Forwards a request and its response between two HTTP/1 connections, without filters, copies or allocations. Both bodies are
-//! forwarded at the same time.
+//! forwarded at the same time. If the client of a buffered response falls behind, the [`FrameRelay`] takes over.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
@@ -8,6 +8,8 @@ use tokio::time::Instant;
 
 use super::attempt::{Attempt, Failed, FailedAttempt, Failure, NoResponse, READS_PER_TURN};
 use super::client::{After, Http1Client};
+use super::download::ReadAhead;
+use super::frame_relay::FrameRelay;
 use super::node::{self, Node};
 use super::request_context::RequestContext;
 use super::upload::Upload;
@@ -24,8 +26,14 @@ pub(super) struct Relay<'a, 'c> {
     upload: &'a mut Upload,
     upstream: Box<UpstreamConnection>,
     reader: ResponseReader,
+    read_ahead: Option<ReadAhead>,
     /// False if the node has closed its connection. It may have responded before that.
     node_reads: bool,
+}
+
+enum Stop {
+    Ended(Result<(), Failed>),
+    ClientBehind(ReadAhead),
 }
 
 impl<'a, 'c> Relay<'a, 'c> {
@@ -42,7 +50,15 @@ impl<'a, 'c> Relay<'a, 'c> {
         upload: &'a mut Upload,
         upstream: Box<UpstreamConnection>,
     ) -> Self {
-        Self { attempt, client, upload, upstream, reader: ResponseReader::default(), node_reads: true }
+        Self {
+            attempt,
+            client,
+            upload,
+            upstream,
+            reader: ResponseReader::default(),
+            read_ahead: None,
+            node_reads: true,
+        }
     }
 
     /// Forwards both messages. The client may not have accepted the end of the response yet.
@@ -80,11 +96,37 @@ impl<'a, 'c> Relay<'a, 'c> {
         let context = self.attempt.context;
         // The node may have taken long for the head, and now has time for the body.
         context.timer.record_progress();
-        let transferred = poll_fn(|cx| self.poll_bodies(cx, &mut head)).await;
+        self.upload.discard();
+        let stop = poll_fn(|cx| match self.poll_bodies(cx, &mut head) {
+            Poll::Ready(transferred) => Poll::Ready(Stop::Ended(transferred)),
+            Poll::Pending => self.poll_client_behind(cx).map(Stop::ClientBehind),
+        });
+        let stop = stop.await;
         context.record.response_bytes.set(head.body.data_bytes());
 
-        self.attempt.finish(&self.upstream.usage, transferred);
-        if transferred.is_ok() { self.end(&head) } else { After::Abort }
+        match stop {
+            Stop::Ended(transferred) => {
+                self.attempt.finish(&self.upstream.usage, transferred);
+                if transferred.is_ok() { self.end(&head) } else { After::Abort }
+            }
+            Stop::ClientBehind(read_ahead) => {
+                self.client.writer = head.body.writer();
+                head.node_keeps_connection &= self.node_reads;
+                let node = Node::http1(&context.client.worker, self.upstream, head.body.clone());
+                let relay = FrameRelay::new(self.attempt, self.client, self.upload, node);
+                Box::pin(relay.resume_in_body(&head, read_ahead)).await
+            }
+        }
+    }
+
+    /// Ready when the rest of the response should be spooled.
+    fn poll_client_behind(&self, cx: &mut Context<'_>) -> Poll<ReadAhead> {
+        match self.read_ahead {
+            Some(read_ahead) if self.client.stream.has_unsent() && self.client.is_complete() => {
+                self.attempt.context.poll_deadline(read_ahead.from, cx).map(|()| read_ahead)
+            }
+            _ => Poll::Pending,
+        }
     }
 
     /// Releases the node after a complete response.
@@ -94,7 +136,7 @@ impl<'a, 'c> Relay<'a, 'c> {
         }
 
         let has_whole_request = self.client.is_complete();
-        let is_reusable = head.node_keeps_connection && has_whole_request && self.node_reads;
+        let is_reusable = self.attempt.node_keeps_connection(head) && has_whole_request && self.node_reads;
         node::release(self.attempt.context, self.attempt.request, self.upstream, is_reusable);
         After::complete(head.client_keeps_connection && has_whole_request)
     }
@@ -151,7 +193,7 @@ impl<'a, 'c> Relay<'a, 'c> {
 
     /// Reads from the node once. If the head is complete, sends it to the client, with the part of the body that has arrived.
     fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<ResponseHead>, Failure>> {
-        let Self { attempt, client, upstream, reader, .. } = self;
+        let Self { attempt, client, upstream, reader, read_ahead, .. } = self;
         let UpstreamConnection { stream: node, usage, .. } = &mut **upstream;
         let worker = &attempt.context.client.worker;
 
@@ -172,6 +214,7 @@ impl<'a, 'c> Relay<'a, 'c> {
             }
 
             attempt.edit_head(head.status, out);
+            let head_bytes = out.len();
             let (more, unchanged) =
                 head.body.forward(&bytes[used..], out).map_err(|BrokenBody| BadResponse)?;
             record(&head);
@@ -182,6 +225,8 @@ impl<'a, 'c> Relay<'a, 'c> {
                 if client.is_complete() && !head.is_upgrade() {
                     usage.end();
                 }
+            } else {
+                *read_ahead = ReadAhead::of(attempt, &head, &out[..head_bytes]);
             }
 
             head.client_keeps_connection &= client.stream.send(out, unchanged).is_ok();

@@ -147,6 +147,8 @@ impl Body {
                     consume(data);
                 }
                 Some(Part::End(trailers)) => {
+                    // A body with malformed trailers never counts as complete.
+                    trailers::parse(&trailers).ok_or(BrokenBody)?;
                     self.rest = Rest::Length(0);
                     return Ok((bytes.len() - rest.len(), trailers));
                 }
