@@ -22,14 +22,14 @@ pub(crate) fn chunk(data: &[u8]) -> Vec<u8> {
 }
 
 /// The period is a prime, so that misplaced blocks show.
-fn pattern(bytes: usize) -> Vec<u8> {
+pub(crate) fn pattern(bytes: usize) -> Vec<u8> {
     let mut data = (0..251).collect::<Vec<u8>>().repeat(bytes / 251 + 1);
     data.truncate(bytes);
     data
 }
 
 /// Returns each body, and its `Content-Length` as `x-length`.
-async fn echo() -> Service {
+pub(crate) async fn echo() -> Service {
     Service::answering(|request| async move {
         let length = request.headers().get("content-length").cloned();
         let body = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
@@ -50,7 +50,7 @@ async fn buffered(service: &Service, change: impl FnOnce(&mut Config)) -> TestGa
     .await
 }
 
-async fn post(rig: &TestGateway, body: &[u8], is_chunked: bool) -> RawClient {
+pub(crate) async fn post(rig: &TestGateway, body: &[u8], is_chunked: bool) -> RawClient {
     let length = format!("Content-Length: {}\r\n", body.len());
     let mut client = begin(rig, "POST /", if is_chunked { CHUNKED } else { &length }).await;
     client.send(if is_chunked { [chunk(body), chunk(b"")].concat() } else { body.to_vec() }).await;

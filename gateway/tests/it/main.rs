@@ -15,6 +15,7 @@ mod differential;
 mod discovery;
 mod draining;
 mod errors;
+mod grpc_outcomes;
 mod gunicorn;
 mod handover;
 mod health;

@@ -84,13 +84,13 @@ pub(crate) async fn misbehaving() -> Service {
     .await
 }
 
-async fn canary_counts(rig: &TestGateway) -> Counts {
+pub(crate) async fn canary_counts(rig: &TestGateway) -> Counts {
     let mut sum = Counts::ZERO;
     step_report(rig).await.cohorts.iter().for_each(|cohort| sum.add(&cohort.canary));
     sum
 }
 
-async fn wait_for_count(rig: &TestGateway, counter: Counter, count: u64) {
+pub(crate) async fn wait_for_count(rig: &TestGateway, counter: Counter, count: u64) {
     let what = format!("{counter:?} is {count}");
     eventually(&what, async || canary_counts(rig).await.get(counter) == count).await;
 }
