@@ -4,11 +4,10 @@ use std::future::poll_fn;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::tunnel;
+use super::tunnel::Tunnel;
 use crate::proxy::error::ProxyError;
 use crate::proxy::exchange::{After, ClientContext, handle, refuse};
 use crate::proxy::message::{Request, ResponseRules, read_request, should_parse};
@@ -63,7 +62,7 @@ pub(super) async fn serve(tcp: TcpStream, context: &ClientContext) {
             After::Abort => {
                 // A client that reads until the end of the connection notices only by a reset that the response is incomplete. An error
                 // means that the connection is already closed.
-                let _ = if rules.is_http_1_0 { client.tcp.set_zero_linger() } else { Ok(()) };
+                let _ = if rules.is_http_1_0 { client.socket().set_zero_linger() } else { Ok(()) };
                 return;
             }
             After::Tunnel(upstream) => return Box::pin(run_tunnel(context, client, *upstream)).await,
@@ -120,13 +119,18 @@ async fn send_rest(context: &ClientContext, client: &mut Stream) -> bool {
 
 async fn run_tunnel(context: &ClientContext, mut client: Stream, mut upstream: UpstreamConnection) {
     upstream.prepare_for_tunnel();
-    let (client_tcp, from_client, to_client) = client.parts();
-    let (node_tcp, from_node, to_node) = upstream.stream.parts();
-    let client_end = tunnel::End { tcp: client_tcp, read_before: [to_node, from_client].concat() };
-    let node_end = tunnel::End { tcp: node_tcp, read_before: [to_client, from_node].concat() };
     let counters = context.counters();
     counters.tunnels_opened.increment();
-    if let Err(error) = tunnel::run(client_end, node_end, context.timeouts().tunnel_idle).await {
+    if let Err(error) = Tunnel::default()
+        .run(
+            &mut client,
+            &mut upstream.stream,
+            &context.worker.buffers,
+            &context.timer,
+            context.timeouts().tunnel_idle,
+        )
+        .await
+    {
         tracing::debug!(%error, "a tunnel ended");
     }
     counters.tunnels_closed.increment();
@@ -136,7 +140,7 @@ async fn run_tunnel(context: &ClientContext, mut client: Stream, mut upstream: U
 /// then lose a response that it has not read yet: many clients read it only when they have sent everything. So this first reads for a
 /// while.
 async fn linger(context: &ClientContext, mut client: Stream) {
-    if client.tcp.shutdown().await.is_err() {
+    if !poll_fn(|cx| client.poll_end(cx, || ())).await {
         return;
     }
     let (timer, buffers) = (&context.timer, &context.worker.buffers);

@@ -105,7 +105,7 @@ pub(super) fn release(
         context.client.worker.pool.put(upstream, now);
     } else if request.client.is_head {
         // Otherwise the local port would be in use for another minute. The response has no more parts that could be lost.
-        let _ = stream.tcp.set_zero_linger();
+        let _ = stream.socket().set_zero_linger();
     } else if stream.has_unsent() {
         tokio::task::spawn_local(send_rest(upstream, context.client.timeouts().response));
     }

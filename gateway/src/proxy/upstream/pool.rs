@@ -54,7 +54,7 @@ impl Pool {
         let pool = endpoints.get_mut(&endpoint)?;
         loop {
             let mut upstream = pool.idle.pop_back()?;
-            if upstream.is_known_to_be_closed() || (!is_repeatable && upstream.is_closed()) {
+            if upstream.stream.is_known_to_be_closed() || (!is_repeatable && upstream.stream.is_closed()) {
                 pool.keep_alive.record_closed(upstream.idle_until_closed(Instant::now()));
                 continue;
             }
@@ -171,8 +171,8 @@ impl EndpointPool {
     /// Updates the estimate of the keep-alive timeout, and drops the connections that are no longer usable.
     fn sweep(&mut self, idle_timeout: Duration, now: Instant) {
         let mut connections = std::mem::take(&mut self.idle);
-        connections.retain(|upstream| {
-            if upstream.is_known_to_be_closed() {
+        connections.retain_mut(|upstream| {
+            if upstream.stream.is_known_to_be_closed() {
                 self.keep_alive.record_closed(upstream.idle_until_closed(now));
                 return false;
             }
