@@ -322,7 +322,7 @@ fn estimated_sum(all: &Latencies) -> Duration {
 }
 
 fn base(labels: &ListenerLabels) -> [(&str, &str); 2] {
-    [("listener", &labels.address), ("namespace", labels.namespace.as_str())]
+    [("listener", &labels.address), ("namespace", labels.namespace.as_ref().map_or("", |name| name.as_str()))]
 }
 
 fn labelled<'a>(labels: &'a ListenerLabels, name: &'a str, value: &'a str) -> [(&'a str, &'a str); 3] {

@@ -51,5 +51,6 @@ pub(crate) struct Sources {
 #[derive(Debug, Clone)]
 pub(crate) struct ListenerLabels {
     pub(crate) address: String,
-    pub(crate) namespace: NamespaceName,
+    /// `None` if routes select it.
+    pub(crate) namespace: Option<NamespaceName>,
 }

@@ -18,7 +18,7 @@ use super::dispatch::Listener;
 use super::exchange::WorkerContext;
 use super::spool::Storage;
 use super::upstream::SWEEP_INTERVAL;
-use crate::config::ProxyConfig;
+use crate::config::{ListenerConfig, ProxyConfig};
 use crate::dial::Dialer;
 use crate::routing::SharedTable;
 
@@ -32,7 +32,7 @@ pub(crate) struct WorkerSetup {
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) storage: Arc<Storage>,
     /// For each listener, its table and the sockets that this worker accepts from.
-    pub(crate) listeners: Vec<(SharedTable, Vec<std::net::TcpListener>)>,
+    pub(crate) listeners: Vec<(ListenerConfig, Option<SharedTable>, Vec<std::net::TcpListener>)>,
     /// Notified when an endpoint is in no table any more.
     pub(crate) endpoint_removed: watch::Receiver<()>,
     pub(crate) counters: Arc<WorkerCounters>,
@@ -75,12 +75,12 @@ async fn run(setup: WorkerSetup) {
         tokio::task::spawn_local(stop_connections(stop.clone(), Rc::clone(&worker), Rc::clone(&connections)));
     let permits = Arc::new(Semaphore::new(worker.config.client.connections_per_worker_max));
     let mut accepting = Vec::new();
-    for (index, (table, sockets)) in listeners.into_iter().enumerate() {
+    for (index, (config, table, sockets)) in listeners.into_iter().enumerate() {
         let port =
             sockets.first().and_then(|socket| socket.local_addr().ok()).map_or(0, |address| address.port());
         let acceptor = Acceptor {
             worker: Rc::clone(&worker),
-            listener: Rc::new(Listener::new(index, port, table, worker.config.buffer.on_listen)),
+            listener: Rc::new(Listener::new(index, port, config, table, worker.config.buffer.on_listen)),
             permits: Arc::clone(&permits),
             connections: Rc::clone(&connections),
             tasks: tasks.clone(),

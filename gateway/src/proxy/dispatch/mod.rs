@@ -3,8 +3,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::error::ProxyError;
 use super::message::{LocalResponse, Request};
-use crate::routing::SharedTable;
+use crate::config::{ListenerConfig, ListenerKind};
+use crate::routing::{NoNodeReason, SharedTable};
 
 /// A listener, as one worker sees it.
 #[derive(Debug)]
@@ -12,7 +14,9 @@ pub(crate) struct Listener {
     /// The position in the configuration, and of the listener's counters.
     pub(crate) index: usize,
     pub(crate) port: u16,
-    destination: Rc<Destination>,
+    pub(crate) kind: ListenerKind,
+    pub(crate) proxy_protocol: bool,
+    destination: Option<Rc<Destination>>,
 }
 
 /// The nodes for a request, and the options of its route.
@@ -35,21 +39,28 @@ pub(crate) enum ResponseTimeout {
 }
 
 impl Listener {
-    pub(crate) fn new(index: usize, port: u16, table: SharedTable, buffer: bool) -> Self {
+    pub(crate) fn new(
+        index: usize,
+        port: u16,
+        config: ListenerConfig,
+        table: Option<SharedTable>,
+        buffer: bool,
+    ) -> Self {
         let timeout = ResponseTimeout::Inherit;
-        let destination = Destination { table, buffer, compress: false, body_max: None, timeout };
-        Self { index, port, destination: Rc::new(destination) }
+        let destination = table
+            .map(|table| Rc::new(Destination { table, buffer, compress: false, body_max: None, timeout }));
+        Self { index, port, kind: config.kind, proxy_protocol: config.proxy_protocol, destination }
     }
 
     /// Returns the destination of a listener without routes.
     pub(crate) fn destination(&self) -> Option<&Rc<Destination>> {
-        Some(&self.destination)
+        self.destination.as_ref()
     }
 }
 
 /// Returns the destination of a new request.
 pub(crate) fn dispatch(listener: &Listener, _: &mut Request) -> Result<Rc<Destination>, LocalResponse> {
-    Ok(Rc::clone(&listener.destination))
+    listener.destination.clone().ok_or_else(|| ProxyError::NoNode(NoNodeReason::NothingKnown).into())
 }
 
 /// Looks the destination up again, after buffering and before retries (invariant 25).
