@@ -80,7 +80,7 @@ impl Sources {
     }
 
     fn connections(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let counters: [(&str, &str, ListenerSum); 9] = [
+        let counters: [(&str, &str, ListenerSum); 11] = [
             ("connections", "Connections of clients", |counters| &counters.connections_opened),
             (
                 "evicted_connections",
@@ -93,6 +93,14 @@ impl Sources {
                 |counters| &counters.abandoned,
             ),
             ("accept_errors", "Connections that could not be accepted", |counters| &counters.accept_errors),
+            ("http2_refused_streams", "HTTP/2 streams beyond the limit of a worker", |counters| {
+                &counters.http2_streams_refused
+            }),
+            (
+                "http2_floods",
+                "HTTP/2 connections closed for too many resets, headers or empty frames",
+                |counters| &counters.http2_floods,
+            ),
             ("upstream_connections", "Connections to nodes", |counters| {
                 &counters.upstream_connections_opened
             }),

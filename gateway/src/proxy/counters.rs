@@ -11,6 +11,10 @@ pub(crate) struct ListenerCounters {
     /// Idle connections that were closed to make room for new ones.
     pub(crate) connections_evicted: Counter,
     pub(crate) accept_errors: Counter,
+    /// Streams beyond the limit of the worker.
+    pub(crate) http2_streams_refused: Counter,
+    /// Connections that were closed for too many resets, headers or empty frames.
+    pub(crate) http2_floods: Counter,
     /// By the first digit of the status, 1 to 5.
     pub(crate) responses_by_class: [Counter; 5],
     /// By [`ProxyError::index`].

@@ -28,6 +28,8 @@ pub(crate) enum ProxyError {
     AddressBarred,
     ConnectFailed,
     ConnectTimeout,
+    /// The node has not completed the HTTP/2 handshake.
+    Http2Failed,
     /// The connection was closed after the request was sent and before a response arrived.
     Disconnected,
     /// The response of the node is not valid HTTP.
@@ -41,7 +43,7 @@ pub(crate) enum ProxyError {
 
 impl ProxyError {
     /// All errors, by [`ProxyError::index`].
-    pub(crate) const ALL: [Self; 21] = [
+    pub(crate) const ALL: [Self; 22] = [
         ProxyError::BadRequest(""),
         ProxyError::MethodNotAllowed,
         ProxyError::ClientBodyTimeout,
@@ -63,6 +65,7 @@ impl ProxyError {
         ProxyError::HeadTooLarge,
         ProxyError::BodyTooLarge,
         ProxyError::BufferFull,
+        ProxyError::Http2Failed,
     ];
 
     /// Returns the index of the error's counter, a constant text by which programs can identify the error, and its status.
@@ -97,6 +100,7 @@ impl ProxyError {
             ProxyError::HeadTooLarge => (18, "head_too_large", StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
             ProxyError::BodyTooLarge => (19, "body_too_large", StatusCode::PAYLOAD_TOO_LARGE),
             ProxyError::BufferFull => (20, "buffer_full", StatusCode::SERVICE_UNAVAILABLE),
+            ProxyError::Http2Failed => (21, "upstream_http2_failed", StatusCode::BAD_GATEWAY),
         }
     }
 
@@ -137,6 +141,9 @@ impl ProxyError {
             ProxyError::ResolveFailed => "the host name of the node has no address",
             ProxyError::AddressBarred => "this gateway may not connect to the address of the node",
             ProxyError::ConnectFailed => "no connection to a node",
+            ProxyError::Http2Failed => {
+                "the HTTP/2 handshake with a node failed; check the protocol in the namespace's policy"
+            }
             ProxyError::ConnectTimeout => "timeout while connecting to a node",
             ProxyError::Disconnected => {
                 "the node closed the connection without a response; it may have processed the request"

@@ -2,9 +2,12 @@
 
 mod filters;
 
+mod http2;
+
 use std::fmt;
 
 pub use self::filters::check_filters;
+pub use self::http2::check_http2_request;
 use super::message::{
     Body, Encoding, Forwarded, Framing, Request, ResponseRules, read_request, read_response,
 };
@@ -215,6 +218,11 @@ mod tests {
     #[test]
     fn filters_keep_a_response_unambiguous() {
         check_corpus("filters", check_filters);
+    }
+
+    #[test]
+    fn http2_requests_can_be_read_in_only_one_way() {
+        check_corpus("http2_requests", check_http2_request);
     }
 
     #[test]

@@ -137,6 +137,7 @@ async fn stop_connections(
 ) {
     stop.cancelled().await;
     worker.is_stopping.set(true);
+    worker.client_streams.stopping.notify_waiters();
     let mut ticks = tokio::time::interval(STOP_INTERVAL);
     loop {
         ticks.tick().await;

@@ -14,6 +14,7 @@ use crate::dial::Dialer;
 use crate::proxy::counters::{ListenerCounters, WorkerCounters};
 use crate::proxy::dispatch::Listener;
 use crate::proxy::gzip::Compressors;
+use crate::proxy::http2::ClientStreams;
 use crate::proxy::message::Forwarded;
 use crate::proxy::spool::Storage;
 use crate::proxy::stall_timer::StallTimer;
@@ -25,6 +26,7 @@ pub(crate) struct WorkerContext {
     pub(crate) config: Arc<ProxyConfig>,
     pub(crate) pool: Pool,
     pub(crate) buffers: Buffers,
+    pub(crate) client_streams: ClientStreams,
     pub(super) storage: Arc<Storage>,
     pub(super) compressors: Compressors,
     pub(crate) retry_budget: RefCell<RetryBudget>,
@@ -55,6 +57,7 @@ impl WorkerContext {
             index,
             pool: Pool::new(config.upstream.clone(), dialer),
             buffers: Buffers::new(),
+            client_streams: ClientStreams::new(config.client.http2.buffered_bytes_per_worker_max),
             storage,
             compressors: Compressors::default(),
             retry_budget: RefCell::new(RetryBudget::new(Instant::now())),

@@ -86,6 +86,11 @@ impl Field {
     }
 }
 
+/// Returns whether a name that h2 has accepted is a token (RFC 9110, section 5.6.2). The `http` crate also allows quotes.
+pub(super) fn is_http1_name(name: &str) -> bool {
+    !name.contains('"')
+}
+
 /// Returns the elements of a list such as `keep-alive, Upgrade`.
 pub(crate) fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii).filter(|element| !element.is_empty())

@@ -12,7 +12,7 @@ use crate::head::push_line;
 use crate::proxy::error::ProxyError;
 
 /// Contains [`ProxyError::code`]. Responses of a service do not have this header.
-const ERROR_HEADER: &str = "x-kenger-gateway-error";
+pub(crate) const ERROR_HEADER: &str = "x-kenger-gateway-error";
 
 /// Boxed, so that results which may contain one stay small.
 #[derive(Debug)]

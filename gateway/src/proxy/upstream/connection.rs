@@ -92,7 +92,7 @@ impl UpstreamConnection {
 }
 
 /// Closes the connection when sent data was not acknowledged for this long (`TCP_USER_TIMEOUT`).
-fn limit_unacknowledged(tcp: &TcpStream, limit: Option<Duration>) -> io::Result<()> {
+pub(super) fn limit_unacknowledged(tcp: &TcpStream, limit: Option<Duration>) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     SockRef::from(tcp).set_tcp_user_timeout(limit)?;
     #[cfg(not(target_os = "linux"))]

@@ -10,19 +10,23 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_types::log::THROTTLED;
 use tokio::time::Instant;
 
 use super::connection::UpstreamConnection;
+use super::http2::{self, Http2Pool, Http2Stream};
 use super::keep_alive::KeepAlive;
 use crate::config::UpstreamConfig;
 use crate::dial::{DialError, Dialer};
 use crate::proxy::error::ProxyError;
-use crate::routing::{Endpoint, EndpointId, InFlight};
+use crate::proxy::stream::Stream;
+use crate::routing::{Endpoint, EndpointId, FAILURES_MAX, InFlight};
 
 /// The pause between two calls of [`Pool::sweep`].
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Pool {
+    pub(crate) http2: Http2Pool,
     config: UpstreamConfig,
     dialer: Arc<Dialer>,
     endpoints: RefCell<HashMap<EndpointId, EndpointPool>>,
@@ -42,7 +46,13 @@ struct EndpointPool {
 
 impl Pool {
     pub(crate) fn new(config: UpstreamConfig, dialer: Arc<Dialer>) -> Self {
-        Self { config, dialer, endpoints: RefCell::default(), open: Rc::default() }
+        Self {
+            config,
+            dialer,
+            http2: Http2Pool::default(),
+            endpoints: RefCell::default(),
+            open: Rc::default(),
+        }
     }
 
     /// Returns the idle connection to this endpoint that was used last.
@@ -109,6 +119,7 @@ impl Pool {
     /// Closes connections that have been idle for too long, that the node has closed, or to addresses that a name no longer has.
     pub(crate) fn sweep(&self) {
         let now = Instant::now();
+        self.http2.sweep(&self.dialer, self.config.idle_timeout, now);
         self.endpoints.borrow_mut().retain(|_, pool| {
             let is_name = pool.endpoint.address.is_none();
             if is_name {
@@ -133,6 +144,31 @@ impl Pool {
         if let Some(pool) = endpoints.values_mut().max_by_key(idle_for) {
             pool.idle.pop_front();
         }
+    }
+
+    /// Reserves an HTTP/2 stream. Returns whether a connection was opened for it.
+    pub(crate) async fn connect_http2(
+        &self,
+        usage: InFlight,
+        timeout: Duration,
+    ) -> Result<(Http2Stream, bool), ProxyError> {
+        let open = async |usage: &InFlight| {
+            let endpoint = &usage.endpoint;
+            let tcp = endpoint
+                .connect(&self.dialer, timeout)
+                .await
+                .map_err(|error| connect_error(usage, &error))?;
+
+            let handshake =
+                tokio::time::timeout(timeout, http2::Connection::handshake(Stream::new(tcp), &self.config));
+            handshake.await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
+usage.fail();
+endpoint.record_failure(FAILURES_MAX);
+tracing::warn!(target: THROTTLED, node = endpoint.authority, %error, "HTTP/2 handshake failed");
+ProxyError::Http2Failed
+})
+        };
+        self.http2.connect(usage, open).await
     }
 
     /// Connects to an endpoint, even if there are idle connections. At the limit of open connections, closes an idle
