@@ -31,7 +31,7 @@ mod stream;
 mod upstream;
 mod worker;
 
-pub(crate) use counters::{ListenerCounters, WorkerCounters};
+pub(crate) use counters::{HandshakeFailure, ListenerCounters, WorkerCounters};
 pub(crate) use error::{ProxyError, RetryReason};
 pub(crate) use message::{Body, ResponseHead, ResponseRules, read_response};
 pub(crate) use spool::Storage;

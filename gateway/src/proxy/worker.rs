@@ -81,6 +81,7 @@ async fn run(setup: WorkerSetup) {
         let acceptor = Acceptor {
             worker: Rc::clone(&worker),
             listener: Rc::new(Listener::new(index, port, config, table, worker.config.buffer.on_listen)),
+            tls: None,
             permits: Arc::clone(&permits),
             connections: Rc::clone(&connections),
             tasks: tasks.clone(),

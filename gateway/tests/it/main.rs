@@ -32,4 +32,5 @@ mod routing;
 mod silent_nodes;
 mod skew;
 mod smuggling;
+mod tcp;
 mod tunnels;

@@ -5,23 +5,25 @@
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
+use crate::proxy::exchange::ClientContext;
 use crate::proxy::stall_timer::{Awaited, StallTimer};
 use crate::proxy::stream::{Buffers, Stream};
+use crate::proxy::upstream::UpstreamConnection;
 
 /// After this many reads in one direction, other connections of the worker have their turn.
 const READS_PER_TURN: usize = 4;
 
+/// What a tunnel has forwarded.
 #[derive(Default)]
-pub(super) struct Tunnel {
-    pub(super) to_node: Direction,
-    pub(super) to_client: Direction,
+pub(super) struct Transferred {
+    pub(super) to_node_bytes: u64,
+    pub(super) to_client_bytes: u64,
 }
 
 #[derive(Default)]
-pub(super) struct Direction {
-    pub(super) bytes: u64,
+struct Direction {
+    bytes: u64,
     state: State,
 }
 
@@ -34,29 +36,35 @@ enum State {
     Ended,
 }
 
-impl Tunnel {
-    /// Forwards bytes until both sides have closed their direction, one of them fails, or nothing moves for `idle_timeout`.
-    pub(super) async fn run(
-        &mut self,
-        client: &mut Stream,
-        node: &mut Stream,
-        buffers: &Buffers,
-        timer: &StallTimer,
-        idle_timeout: Duration,
-    ) -> io::Result<()> {
-        timer.set_awaited(Awaited::Other);
-        timer.record_progress();
+/// Forwards bytes until both sides have closed their direction, one of them fails, or the idle timeout expires.
+pub(super) async fn run(
+    context: &ClientContext,
+    client: &mut Stream,
+    upstream: &mut UpstreamConnection,
+) -> Transferred {
+    let ClientContext { worker, timer, .. } = context;
+    let idle_timeout = context.timeouts().tunnel_idle;
+    upstream.prepare_for_tunnel();
+    timer.set_awaited(Awaited::Other);
+    timer.record_progress();
+    context.counters().tunnels_opened.increment();
 
-        poll_fn(|cx| {
-            let to_node = self.to_node.poll(cx, client, node, buffers, timer);
-            let to_client = self.to_client.poll(cx, node, client, buffers, timer);
-            match (to_node?, to_client?) {
-                (Poll::Ready(()), Poll::Ready(())) => Poll::Ready(Ok(())),
-                _ => timer.poll_stalled(idle_timeout, cx).map(|()| Err(ErrorKind::TimedOut.into())),
-            }
-        })
-        .await
+    let mut to_node = Direction::default();
+    let mut to_client = Direction::default();
+    let ended = poll_fn(|cx| {
+        let uploaded = to_node.poll(cx, client, &mut upstream.stream, &worker.buffers, timer);
+        let downloaded = to_client.poll(cx, &mut upstream.stream, client, &worker.buffers, timer);
+        match (uploaded?, downloaded?) {
+            (Poll::Ready(()), Poll::Ready(())) => Poll::Ready(Ok(())),
+            _ => timer.poll_stalled(idle_timeout, cx).map(|()| Err(io::Error::from(ErrorKind::TimedOut))),
+        }
+    });
+    if let Err(error) = ended.await {
+        tracing::debug!(%error, "a tunnel ended");
     }
+
+    context.counters().tunnels_closed.increment();
+    Transferred { to_node_bytes: to_node.bytes, to_client_bytes: to_client.bytes }
 }
 
 impl Direction {

@@ -125,7 +125,7 @@ impl Stream {
     }
 
     /// Reads once, and adds the bytes to the unused ones. Returns `false` at the end of the stream.
-    fn poll_continue(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+    pub(crate) fn poll_continue(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if let Some(tls) = &mut self.tls {
             let mut keep = |bytes: &[u8]| self.unused.extend_from_slice(bytes);
             return tls.poll_read(cx, &mut self.socket, CONTINUED_READ_BYTES, &mut keep);

@@ -4,6 +4,7 @@ pub(crate) mod client;
 pub(crate) mod load;
 pub(crate) mod registry;
 pub(crate) mod service;
+pub(crate) mod tls;
 
 use std::future::Future;
 use std::net::SocketAddr;
