@@ -30,6 +30,8 @@ pub(crate) enum ProxyError {
     ConnectTimeout,
     /// The node has not completed the HTTP/2 handshake.
     Http2Failed,
+    /// The TLS handshake with the node has failed, for example because of its certificate.
+    TlsFailed,
     /// The connection was closed after the request was sent and before a response arrived.
     Disconnected,
     /// The response of the node is not valid HTTP.
@@ -43,7 +45,7 @@ pub(crate) enum ProxyError {
 
 impl ProxyError {
     /// All errors, by [`ProxyError::index`].
-    pub(crate) const ALL: [Self; 22] = [
+    pub(crate) const ALL: [Self; 23] = [
         ProxyError::BadRequest(""),
         ProxyError::MethodNotAllowed,
         ProxyError::ClientBodyTimeout,
@@ -66,6 +68,7 @@ impl ProxyError {
         ProxyError::BodyTooLarge,
         ProxyError::BufferFull,
         ProxyError::Http2Failed,
+        ProxyError::TlsFailed,
     ];
 
     /// Returns the index of the error's counter, a constant text by which programs can identify the error, and its status.
@@ -101,6 +104,7 @@ impl ProxyError {
             ProxyError::BodyTooLarge => (19, "body_too_large", StatusCode::PAYLOAD_TOO_LARGE),
             ProxyError::BufferFull => (20, "buffer_full", StatusCode::SERVICE_UNAVAILABLE),
             ProxyError::Http2Failed => (21, "upstream_http2_failed", StatusCode::BAD_GATEWAY),
+            ProxyError::TlsFailed => (22, "upstream_tls_failed", StatusCode::BAD_GATEWAY),
         }
     }
 
@@ -144,6 +148,7 @@ impl ProxyError {
             ProxyError::Http2Failed => {
                 "the HTTP/2 handshake with a node failed; check the protocol in the namespace's policy"
             }
+            ProxyError::TlsFailed => "the TLS handshake with a node failed; the gateway's log has the cause",
             ProxyError::ConnectTimeout => "timeout while connecting to a node",
             ProxyError::Disconnected => {
                 "the node closed the connection without a response; it may have processed the request"

@@ -45,7 +45,10 @@ async fn connect_with_retries(
     let mut picked = attempts.begin(head, false, claim)?;
     loop {
         let Picked { connection: usage, outcome, .. } = picked;
-        match attempts.connect(usage, &outcome, |usage, timeout| worker.pool.connect(usage, timeout)).await {
+        match attempts
+            .connect(usage, &outcome, |usage, timeout| worker.pool.connect_raw(usage, timeout))
+            .await
+        {
             Ok(upstream) => {
                 upstream.usage.endpoint.record_success(true);
                 outcome.record_head(Instant::now());

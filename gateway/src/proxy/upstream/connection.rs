@@ -38,20 +38,12 @@ pub(crate) struct UpstreamConnection {
 impl UpstreamConnection {
     /// Sets the options of a new connection, and returns the address of the other end.
     pub(super) fn prepare(tcp: &TcpStream) -> io::Result<IpAddr> {
-        tcp.set_nodelay(true)?;
         limit_unacknowledged(tcp, Some(UNACKNOWLEDGED_MAX))?;
         Ok(tcp.peer_addr()?.ip())
     }
 
-    pub(super) fn new(usage: InFlight, tcp: TcpStream, ip: IpAddr, open: Rc<()>) -> Self {
-        Self {
-            usage,
-            stream: Stream::new(tcp),
-            ip,
-            idle_since: None,
-            has_unacknowledged_limit: true,
-            _open: open,
-        }
+    pub(super) fn new(usage: InFlight, stream: Stream, ip: IpAddr, open: Rc<()>) -> Self {
+        Self { usage, stream, ip, idle_since: None, has_unacknowledged_limit: true, _open: open }
     }
 
     /// Must be called before a request is sent. `body_bytes` is `None` if the length of the body is not known.

@@ -10,17 +10,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_types::log::THROTTLED;
 use tokio::time::Instant;
 
+use super::connect::{connect, connect_error, http2_error};
 use super::connection::UpstreamConnection;
 use super::http2::{self, Http2Pool, Http2Stream};
 use super::keep_alive::KeepAlive;
 use crate::config::UpstreamConfig;
-use crate::dial::{DialError, Dialer};
+use crate::dial::{Dialer, HttpVersion};
 use crate::proxy::error::ProxyError;
-use crate::proxy::stream::Stream;
-use crate::routing::{Endpoint, EndpointId, FAILURES_MAX, InFlight};
+use crate::routing::{Endpoint, EndpointId, InFlight};
 
 /// The pause between two calls of [`Pool::sweep`].
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -153,39 +152,50 @@ impl Pool {
         timeout: Duration,
     ) -> Result<(Http2Stream, bool), ProxyError> {
         let open = async |usage: &InFlight| {
-            let endpoint = &usage.endpoint;
-            let tcp = endpoint
-                .connect(&self.dialer, timeout)
+            let stream =
+                connect(&self.dialer, &self.config, usage, Some(HttpVersion::Http2), timeout).await?;
+            let handshake = tokio::time::timeout(timeout, http2::Connection::handshake(stream, &self.config));
+            handshake
                 .await
-                .map_err(|error| connect_error(usage, &error))?;
-
-            let handshake =
-                tokio::time::timeout(timeout, http2::Connection::handshake(Stream::new(tcp), &self.config));
-            handshake.await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
-usage.fail();
-endpoint.record_failure(FAILURES_MAX);
-tracing::warn!(target: THROTTLED, node = endpoint.authority, %error, "HTTP/2 handshake failed");
-ProxyError::Http2Failed
-})
+                .unwrap_or_else(|elapsed| Err(elapsed.into()))
+                .map_err(|error| http2_error(usage, &error))
         };
         self.http2.connect(usage, open).await
     }
 
-    /// Connects to an endpoint, even if there are idle connections. At the limit of open connections, closes an idle
-    /// one first; if none is idle, exceeds the limit.
+    /// Opens an HTTP/1.1 connection, even if there are idle ones.
     pub(crate) async fn connect(
         &self,
         usage: InFlight,
         timeout: Duration,
     ) -> Result<Box<UpstreamConnection>, ProxyError> {
+        self.open(usage, Some(HttpVersion::Http1), timeout).await
+    }
+
+    /// Opens a connection for a TCP listener. It must not enter the pool.
+    pub(crate) async fn connect_raw(
+        &self,
+        usage: InFlight,
+        timeout: Duration,
+    ) -> Result<Box<UpstreamConnection>, ProxyError> {
+        self.open(usage, None, timeout).await
+    }
+
+    /// At the limit of open connections, closes an idle one first; if none is idle, exceeds the limit.
+    async fn open(
+        &self,
+        usage: InFlight,
+        version: Option<HttpVersion>,
+        timeout: Duration,
+    ) -> Result<Box<UpstreamConnection>, ProxyError> {
         if Rc::strong_count(&self.open) > self.config.connections_per_worker_max {
             self.make_room();
         }
-        let connected = usage.endpoint.connect(&self.dialer, timeout).await;
-        match connected.and_then(|tcp| Ok((UpstreamConnection::prepare(&tcp)?, tcp))) {
-            Ok((ip, tcp)) => Ok(Box::new(UpstreamConnection::new(usage, tcp, ip, Rc::clone(&self.open)))),
-            Err(error) => Err(connect_error(&usage, &error)),
-        }
+
+        let stream = connect(&self.dialer, &self.config, &usage, version, timeout).await?;
+        let ip = UpstreamConnection::prepare(stream.socket())
+            .map_err(|error| connect_error(&usage, &error.into()))?;
+        Ok(Box::new(UpstreamConnection::new(usage, stream, ip, Rc::clone(&self.open))))
     }
 }
 
@@ -226,19 +236,5 @@ impl EndpointPool {
     /// Returns whether connections to this address may be kept.
     fn has_address(&self, ip: IpAddr) -> bool {
         self.addresses.as_ref().is_none_or(|addresses| addresses.contains(&ip))
-    }
-}
-
-/// Records a failed connection at the endpoint, and returns the error for the client.
-fn connect_error(usage: &InFlight, error: &DialError) -> ProxyError {
-    let endpoint = &usage.endpoint;
-    usage.fail();
-    endpoint.record_connect_error(error.kind());
-    tracing::debug!(host = %endpoint.host, port = %endpoint.port, %error, "no connection to a node");
-    match error {
-        DialError::Unresolved => ProxyError::ResolveFailed,
-        DialError::Barred(..) => ProxyError::AddressBarred,
-        DialError::Timeout => ProxyError::ConnectTimeout,
-        DialError::Io(_) => ProxyError::ConnectFailed,
     }
 }

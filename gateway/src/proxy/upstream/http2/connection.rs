@@ -56,7 +56,6 @@ impl Connection {
         let socket = stream.socket();
         let ip = socket.peer_addr()?.ip();
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
-        socket.set_nodelay(true)?;
         SockRef::from(socket).set_tcp_keepalive(&keepalive)?;
         limit_unacknowledged(socket, Some(UNACKNOWLEDGED_MAX))?;
 
