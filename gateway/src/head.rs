@@ -1,5 +1,7 @@
 //! The head of a request, as bytes that a node can read.
 
+use std::io::Write;
+use std::net::IpAddr;
 use std::ops::Range;
 
 /// Appends a header line.
@@ -7,6 +9,20 @@ pub(crate) fn push_line(head: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     for part in [name, b": ", value, b"\r\n"] {
         head.extend_from_slice(part);
     }
+}
+
+/// Appends an address as text. IPv4, the common case, avoids the cost of `fmt`.
+pub(crate) fn push_address(text: &mut Vec<u8>, address: IpAddr) {
+    let IpAddr::V4(address) = address else {
+        // Writing to a `Vec` cannot fail.
+        let _ = write!(text, "{address}");
+        return;
+    };
+    for octet in address.octets() {
+        text.extend_from_slice(itoa::Buffer::new().format(octet).as_bytes());
+        text.push(b'.');
+    }
+    text.pop();
 }
 
 /// Returns the names and values of the header lines in a request or response head that the gateway has written.
@@ -72,6 +88,14 @@ impl RequestHead {
     /// Appends a header line.
     pub(crate) fn push_line(&mut self, name: &[u8], value: &[u8]) {
         push_line(&mut self.0, name, value);
+    }
+
+    /// Appends a header line whose value is an address.
+    pub(crate) fn push_address(&mut self, name: &str, address: IpAddr) {
+        self.push(name.as_bytes());
+        self.push(b": ");
+        push_address(&mut self.0, address);
+        self.push(b"\r\n");
     }
 
     /// Returns the values of all header lines with this name, which must be in lower case.

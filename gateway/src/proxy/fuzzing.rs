@@ -11,7 +11,7 @@ pub use self::http2::check_http2_request;
 use super::message::{
     Body, Encoding, Forwarded, Framing, Request, ResponseRules, read_request, read_response,
 };
-use crate::config::{ClientConfig, ForwardedTrust, UpstreamConfig};
+use crate::config::{ClientConfig, UpstreamConfig};
 
 /// Largest head in these checks; the next gateway accepts heads that have grown on their way.
 const HEAD_BYTES_MAX: usize = 4_096;
@@ -73,7 +73,7 @@ pub fn check_requests(bytes: &[u8]) {
 /// Reads all requests, in pieces of `step` bytes, up to the first refused request.
 fn forward_requests(bytes: &[u8], step: usize, header_bytes_max: usize) -> Vec<Forwarding> {
     let config = ClientConfig { header_bytes_max, ..ClientConfig::default() };
-    let forwarded = Forwarded::new(ForwardedTrust::Append, "192.0.2.1".to_owned(), 80);
+    let forwarded = Forwarded::example(&config);
     let (mut requests, mut begin, mut end) = (Vec::new(), 0, 0);
     while end < bytes.len() {
         end = end.saturating_add(step).min(bytes.len());

@@ -16,7 +16,7 @@ mod trailers;
 pub(crate) use body::{Body, BodyWriter, BrokenBody};
 pub(super) use body::{Encoding, Framing};
 pub(super) use field::{content_length, elements};
-pub(super) use forwarded::Forwarded;
+pub(super) use forwarded::{Forwarded, Peer};
 pub(super) use head_end::should_parse;
 pub(crate) use local_response::{ERROR_HEADER, LocalResponse};
 pub(super) use media_type::MediaType;
