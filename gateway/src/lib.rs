@@ -2,7 +2,7 @@
 //!
 //! The modules form a strict order; each uses only modules above it:
 //!
-//! * [`config`], `error`, `clock`, `counters`, `head`, `open_files`: the settings, and small types and functions;
+//! * [`config`], `error`, `clock`, `counters`, `grpc_health`, `head`, `open_files`: the settings, and small types and functions;
 //! * `sockets`: binds listening sockets, or takes them over from a running gateway;
 //! * `dial`: connects to nodes;
 //! * `routing`: builds the routing table of each namespace from the registry, the health checks and the
@@ -27,6 +27,7 @@ mod dial;
 mod discovery;
 mod error;
 mod gateway;
+mod grpc_health;
 mod head;
 mod health;
 mod open_files;
@@ -41,5 +42,6 @@ mod testing;
 pub use config::Config;
 pub use error::RunError;
 pub use gateway::{Gateway, Outcome, run};
+pub use health::check_readiness;
 #[cfg(fuzzing)]
 pub use proxy::fuzzing;

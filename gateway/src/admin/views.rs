@@ -125,6 +125,7 @@ fn health_checks(health: &HealthConfig) -> Value {
         "expected_status": health.expected_status,
         "statuses": health.statuses,
         "host": health.host,
+        "grpc": health.grpc,
         "panic_percent": health.panic_percent,
         "rise": health.rise,
         "fall": health.fall,

@@ -2,11 +2,13 @@
 
 mod filters;
 
+mod grpc_health;
 mod http2;
 
 use std::fmt;
 
 pub use self::filters::check_filters;
+pub use self::grpc_health::check_grpc_health;
 pub use self::http2::check_http2_request;
 use super::message::{
     Body, Encoding, Forwarded, Framing, Request, ResponseRules, read_request, read_response,

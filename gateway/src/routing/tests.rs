@@ -63,7 +63,8 @@ impl Sim {
             tokio::time::advance(next.saturating_duration_since(Instant::now())).await;
             let checks = self.router.take_due_checks(100);
             checked.extend(checks.iter().map(|check| check.endpoint.port.get()));
-            let result = |check: &DueCheck| *self.results.get(&check.endpoint.port.get()).unwrap_or(&GOOD);
+            let result =
+                |check: &DueCheck| self.results.get(&check.endpoint.port.get()).cloned().unwrap_or(GOOD);
             self.router.record_checks(checks.iter().map(|check| (check.id, result(check))));
             self.router.update_reachability();
         }

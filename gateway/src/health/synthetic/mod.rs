@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::outcome::Outcome;
-use kenger_types::policy::HostHeader;
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::rollout_plan::CHECKS_PER_SECOND;
 use kenger_types::{HealthPath, Revision};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::request::{Check, CheckReport, HostChoice};
+use self::request::{Check, CheckReport, HostChoice, grpc_call};
+use super::client::{Request, host_header};
 use crate::config::ProxyConfig;
 use crate::dial::Dialer;
 use crate::routing::{SharedTable, Side};
@@ -97,14 +97,16 @@ impl SyntheticChecks {
         let check = |side| {
             let node_index = turn.checked_rem(table.side_backends(side).count())?;
             let backend = table.side_backends(side).nth(node_index)?;
+            let endpoint = &backend.endpoint;
             let health_host =
-                table.policy.health.host.as_ref().map_or(&*backend.endpoint.authority, HostHeader::as_str);
+                host_header(table.policy.health.host.as_ref(), &endpoint.transport, &endpoint.authority);
             let mut head = host.request_head(path, health_host, origin);
             if let Some(mark) = table.mark(backend, None) {
                 mark.write(&mut head);
             }
             let attempt = active.begin_check(side, &head);
-            Some(Check::new(Arc::clone(&backend.endpoint), head, attempt, timeouts))
+            let call = grpc_call(path, table.policy.health.grpc.as_ref());
+            Some(Check::new(Arc::clone(endpoint), Request { head, call }, attempt, timeouts))
         };
 
         let allows_latency = active.options.allow.contains(&AllowedChange::Latency);

@@ -241,6 +241,7 @@ impl ServedNamespace {
     fn put(&mut self, known: &NodeRecord, path: &HealthPath, address: &Address, shared: &mut SharedState) {
         let SharedState { endpoints, schedule, .. } = shared;
         let config = &self.health;
+        let path = config.path(path);
         if let Some(target) = self.targets.get_mut(address) {
             let before = target.node.metadata.clone();
             let is_changed = target.update(known, path, config);
