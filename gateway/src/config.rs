@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use kenger_sdk::Credentials;
 use kenger_types::policy::{HealthPolicy, HostHeader, Period, StatusSet, TimeoutPolicy};
+use kenger_types::route::GroupName;
 use kenger_types::{GatewayName, Network};
 
 pub use self::listener::{ListenerConfig, ListenerKind};
@@ -23,6 +24,8 @@ pub struct Config {
     pub registry: RegistryConfig,
     /// At least one.
     pub listeners: Vec<ListenerConfig>,
+    /// Routed listeners serve the routes of this group.
+    pub group: GroupName,
     /// The address of the admin API.
     pub admin: SocketAddr,
     /// The name under which the registry lists this gateway. Default: the host name and the port of the admin API.
@@ -50,7 +53,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             registry: RegistryConfig::default(),
-            listeners: Vec::new(),
+            listeners: Vec::new(), group: GroupName::default(),
             admin: SocketAddr::from((Ipv4Addr::LOCALHOST, 8081)),
             name: None,
             cache_file: None,
@@ -63,6 +66,13 @@ impl Default for Config {
             workers: thread::available_parallelism().map_or(1, usize::from),
             is_successor: false,
         }
+    }
+}
+
+impl Config {
+    /// Returns whether a listener serves routes.
+    pub fn has_routes(&self) -> bool {
+        self.listeners.iter().any(|listener| listener.kind.is_routed())
     }
 }
 

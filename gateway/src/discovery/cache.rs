@@ -41,6 +41,9 @@ pub(crate) struct Cached {
     /// 0.1 and 0.2: they may have no splits, but weights that express them, so that the gateway needs a new snapshot.
     #[serde(default, rename = "followed_with_splits")]
     pub(crate) followed: BTreeSet<NamespaceName>,
+    /// The gateway followed routes, and therefore all namespaces. Since release 0.4.
+    #[serde(default)]
+    pub(crate) has_routes: bool,
     pub(crate) snapshot: Extended<SnapshotEvent, FeedExtension>,
     /// The release that wrote the snapshot; empty before 0.4. Another release may have dropped extensions that it does not know.
     #[serde(default)]
@@ -173,12 +176,12 @@ async fn write(path: &Path, router: &Arc<Router>, status: &FeedStatus) {
         let local_stops = router.local_stops();
         match router.copy() {
             Some(copy) => {
-                let followed = router.namespaces().cloned().collect();
+                let followed = router.fixed_namespaces();
                 store(
                     &target,
                     &Cached {
                         saved_at: wall_clock_now(),
-                        followed,
+followed, has_routes: router.routes().is_some(),
                         snapshot: copy.into_snapshot(),
                         release: RELEASE.to_owned(),
                         local_stops,
@@ -211,8 +214,7 @@ mod tests {
         Cached {
             saved_at: Timestamp::from_unix_ms(1_234),
             release: String::new(),
-            followed,
-            snapshot,
+followed, has_routes: false, snapshot,
             local_stops: vec![LocalStop {
                 rollout: kenger_types::Revision(9),
                 reason: "v2 fails".to_owned(),
@@ -249,7 +251,8 @@ mod tests {
         body.as_object_mut().unwrap().remove("followed_with_splits").unwrap();
         body.as_object_mut().unwrap().remove("local_stops").unwrap();
         body.as_object_mut().unwrap().remove("release").unwrap();
-        let read: Cached = serde_json::from_value(body).unwrap();
+body.as_object_mut().unwrap().remove("has_routes").unwrap();
+let read: Cached = serde_json::from_value(body).unwrap();
         assert_eq!(read, Cached { followed: BTreeSet::new(), local_stops: Vec::new(), ..cached() });
     }
 

@@ -14,7 +14,7 @@ use crate::counters::Counter;
 use crate::dial::Dialer;
 use crate::routing::{CheckId, CheckResult, DueCheck, Router};
 use probe::probe;
-pub(crate) use synthetic::SyntheticChecks;
+pub(crate) use synthetic::run_synthetic_checks;
 
 /// Most checks at the same time. The router limits each namespace to half of them.
 const CONCURRENT_CHECKS_MAX: usize = 256;

@@ -4,6 +4,7 @@
 //! least as long as the round took, so that even a service with a single slow worker remains available to its clients.
 
 mod request;
+mod supervisor;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use kenger_types::policy::HostHeader;
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::rollout_plan::CHECKS_PER_SECOND;
 use kenger_types::{HealthPath, Revision};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::request::{Check, CheckReport, HostChoice};
+pub(crate) use self::supervisor::run_synthetic_checks;
 use crate::config::ProxyConfig;
 use crate::dial::Dialer;
-use crate::routing::{SharedTable, Side};
+use crate::routing::{SharedTable, Side, Table};
 
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(1_000 / CHECKS_PER_SECOND as u64);
 /// Once one version has succeeded, the other hangs if it takes this many times as long as the path's slowest success so far.
@@ -30,7 +31,7 @@ const HANG_SLACK: Duration = Duration::from_secs(2);
 
 /// Sends the checks of one namespace.
 #[derive(Debug)]
-pub(crate) struct SyntheticChecks {
+struct SyntheticChecks {
     table: SharedTable,
     dialer: Arc<Dialer>,
     config: ProxyConfig,
@@ -56,19 +57,13 @@ struct Round {
 }
 
 impl SyntheticChecks {
-    pub(crate) fn new(table: SharedTable, dialer: Arc<Dialer>, config: ProxyConfig) -> Self {
+    fn new(table: SharedTable, dialer: Arc<Dialer>, config: ProxyConfig) -> Self {
         Self { table, dialer, config, rollout: None, paths: Vec::new(), rounds: 0 }
     }
 
-    /// Runs as long as the router exists.
-    pub(crate) async fn run(mut self, mut registry_changed: watch::Receiver<()>) {
-        loop {
-            while self.table.load().rollout.as_ref().is_none_or(|active| active.options.checks.is_empty()) {
-                if registry_changed.changed().await.is_err() {
-                    return;
-                }
-            }
-
+    /// Runs as long as the namespace has a rollout with checks.
+ async fn run(mut self) {
+while has_checks(&self.table.load()) {
             let began = Instant::now();
             if let Some(round) = self.next_round() {
                 self.send(round).await;
@@ -143,6 +138,8 @@ impl SyntheticChecks {
         path.learn(canary.finish(), stable.finish());
     }
 }
+
+fn has_checks(table: &Table) -> bool { table.rollout.as_ref().is_some_and(|active| !active.options.checks.is_empty()) }
 
 impl CheckedPath {
     fn new(path: &HealthPath) -> Self {
