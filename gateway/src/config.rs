@@ -1,6 +1,8 @@
 //! The configuration of a gateway. The program `kenger` reads and checks it; `Default` has the defaults
 //! that it documents.
 
+mod listener;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::thread;
@@ -8,7 +10,9 @@ use std::time::Duration;
 
 use kenger_sdk::Credentials;
 use kenger_types::policy::{HealthPolicy, HostHeader, Period, StatusSet, TimeoutPolicy};
-use kenger_types::{GatewayName, NamespaceName, Network};
+use kenger_types::{GatewayName, Network};
+
+pub use self::listener::{ListenerConfig, ListenerKind};
 
 /// The most nodes that one request is tried on, refused connections included.
 pub const ATTEMPTS_MAX: usize = 8;
@@ -34,6 +38,7 @@ pub struct Config {
     /// Most connections of clients, of all workers together. The limit of open files may allow fewer.
     pub connections_max: usize,
     pub proxy: ProxyConfig,
+    pub access_log: Option<AccessLogConfig>,
     /// Threads that serve requests.
     pub workers: usize,
     /// A running gateway has started this process to replace itself, even if the listeners differ.
@@ -54,6 +59,7 @@ impl Default for Config {
             health: HealthConfig::default(),
             connections_max: 100_000,
             proxy: ProxyConfig::default(),
+            access_log: None,
             workers: thread::available_parallelism().map_or(1, usize::from),
             is_successor: false,
         }
@@ -74,12 +80,28 @@ impl Default for RegistryConfig {
     }
 }
 
-/// A listening address, and the namespace whose nodes serve its requests.
+/// The access log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListenerConfig {
-    /// Port 0 takes any free port.
-    pub address: SocketAddr,
-    pub namespace: NamespaceName,
+pub struct AccessLogConfig {
+    pub target: AccessLogTarget,
+    pub format: AccessLogFormat,
+    /// Includes query strings, which often contain secrets.
+    pub query: bool,
+}
+
+/// Where the access log is written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AccessLogTarget {
+    Stdout,
+    File(PathBuf),
+}
+
+/// The format of a line of the access log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AccessLogFormat {
+    Json,
+    /// The default format of nginx.
+    Combined,
 }
 
 /// The active health checks.
@@ -157,6 +179,7 @@ impl HealthConfig {
 pub struct ProxyConfig {
     pub client: ClientConfig,
     pub upstream: UpstreamConfig,
+    pub buffer: BufferConfig,
     /// Longest time for unfinished requests when the gateway stops.
     pub shutdown_grace: Duration,
 }
@@ -166,6 +189,7 @@ impl Default for ProxyConfig {
         Self {
             client: ClientConfig::default(),
             upstream: UpstreamConfig::default(),
+            buffer: BufferConfig::default(),
             shutdown_grace: Duration::from_secs(30),
         }
     }
@@ -207,6 +231,11 @@ pub struct ClientConfig {
     /// Set at the start from [`Config::connections_max`]. Further clients wait in the kernel's queue.
     pub connections_per_worker_max: usize,
     pub forwarded: ForwardedTrust,
+    /// Peers in these networks may name the client's address and scheme.
+    pub trusted_proxies: Vec<Network>,
+    /// Adds a request id on listeners with a fixed namespace. Routed listeners always do.
+    pub request_id: bool,
+    pub http2: Http2Config,
 }
 
 impl Default for ClientConfig {
@@ -219,7 +248,51 @@ impl Default for ClientConfig {
             header_lines_max: HEADER_LINES_MAX,
             connections_per_worker_max: usize::MAX,
             forwarded: ForwardedTrust::Append,
+            trusted_proxies: Vec::new(),
+            request_id: false,
+            http2: Http2Config::default(),
         }
+    }
+}
+
+/// Buffering of request and response bodies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BufferConfig {
+    /// Buffers on listeners with a fixed namespace. Routes have their own option.
+    pub on_listen: bool,
+    /// For the files of large bodies.
+    pub directory: PathBuf,
+    /// The quota of all workers together.
+    pub memory_bytes_max: u64,
+    /// The quota of all workers together. Zero: no files are written.
+    pub disk_bytes_max: u64,
+}
+
+impl Default for BufferConfig {
+    fn default() -> Self {
+        Self {
+            on_listen: false,
+            directory: std::env::temp_dir(),
+            memory_bytes_max: 64 << 20,
+            disk_bytes_max: 1 << 30,
+        }
+    }
+}
+
+/// Limits for HTTP/2 clients.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Http2Config {
+    /// Concurrent streams of one connection.
+    pub streams_max: u32,
+    /// Each connection may have one stream even beyond this.
+    pub streams_per_worker_max: usize,
+    /// Request data that waits for nodes. Each stream may hold 64 KiB even beyond this.
+    pub buffered_bytes_per_worker_max: usize,
+}
+
+impl Default for Http2Config {
+    fn default() -> Self {
+        Self { streams_max: 128, streams_per_worker_max: 10_000, buffered_bytes_per_worker_max: 64 << 20 }
     }
 }
 

@@ -21,7 +21,7 @@ use crate::discovery::{self, FeedStatus, cache};
 use crate::error::RunError;
 use crate::health::{self, HealthCounters, SyntheticChecks};
 use crate::open_files;
-use crate::proxy::{WorkerCounters, WorkerSetup};
+use crate::proxy::{Storage, WorkerCounters, WorkerSetup};
 use crate::report::Reporter;
 use crate::request_rate::RequestRates;
 use crate::routing::Router;
@@ -307,7 +307,7 @@ async fn offer(admin: SocketAddr, sockets: Sockets) {
 
 /// Creates the router, with the state from the cache if there is one, and the counters.
 fn sources(config: &Config, listeners: &[SocketAddr]) -> Sources {
-    let namespaces = config.listeners.iter().map(|listener| listener.namespace.clone());
+    let namespaces = config.listeners.iter().filter_map(|listener| listener.kind.namespace().cloned());
     let router = Arc::new(Router::new(namespaces, config.workers, config.health.clone()));
     let feed = Arc::new(FeedStatus::default());
     if let Some(file) = &config.cache_file {
@@ -317,7 +317,7 @@ fn sources(config: &Config, listeners: &[SocketAddr]) -> Sources {
     }
     let labels = listeners.iter().zip(&config.listeners).map(|(address, listener)| ListenerLabels {
         address: address.to_string(),
-        namespace: listener.namespace.clone(),
+        namespace: listener.kind.namespace().cloned(),
     });
     Sources {
         listeners: labels.collect(),
@@ -325,6 +325,7 @@ fn sources(config: &Config, listeners: &[SocketAddr]) -> Sources {
         router,
         feed,
         health: Arc::new(HealthCounters::default()),
+        storage: Arc::new(Storage::new(&config.proxy.buffer)),
     }
 }
 
@@ -353,16 +354,17 @@ fn setups(
     let proxy = Arc::new(config.proxy.clone());
     let mut by_worker: Vec<Vec<_>> = sources.workers.iter().map(|_| Vec::new()).collect();
     for (listener, sockets) in config.listeners.iter().zip(&sockets.listeners) {
-        let table = sources.router.table(&listener.namespace);
+        let table = listener.kind.namespace().and_then(|namespace| sources.router.table(namespace));
         let sockets = distribute(sockets, config.workers).map_err(RunError::Worker)?;
         for (of_worker, sockets) in by_worker.iter_mut().zip(sockets) {
-            of_worker.extend(table.map(|table| (Arc::clone(table), sockets)));
+            of_worker.push((listener.clone(), table.cloned(), sockets));
         }
     }
     let setup = |(index, (listeners, counters)): (usize, (_, &Arc<WorkerCounters>))| WorkerSetup {
         index,
         config: Arc::clone(&proxy),
         dialer: Arc::clone(dialer),
+        storage: Arc::clone(&sources.storage),
         listeners,
         endpoint_removed: sources.router.endpoint_removed(),
         counters: Arc::clone(counters),

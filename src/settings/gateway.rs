@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use kenger_gateway::Config;
-use kenger_gateway::config::{ATTEMPTS_MAX, ForwardedTrust, HealthConfig, ListenerConfig, ProxyConfig};
+use kenger_gateway::config::{
+    ATTEMPTS_MAX, ForwardedTrust, HealthConfig, ListenerConfig, ListenerKind, ProxyConfig,
+};
 use kenger_sdk::Endpoint;
 use kenger_types::NamespaceName;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
@@ -102,7 +104,7 @@ fn listeners(r: &mut Reader) -> Vec<ListenerConfig> {
             .ok_or_else(|| format!("{text:?} is not IP:PORT=NAMESPACE, such as 0.0.0.0:18080=web"))?;
         let namespace = namespace.trim().parse::<NamespaceName>();
         let namespace = namespace.map_err(|error| format!("{text:?}: {error}"))?;
-        Ok(ListenerConfig { address: socket_address(address_text)?, namespace })
+        Ok(ListenerConfig::new(socket_address(address_text)?, ListenerKind::Namespace(namespace)))
     };
     let listeners = r
         .setting("listen")

@@ -34,6 +34,7 @@ impl Collector for Sources {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.requests(&mut encoder)?;
         self.connections(&mut encoder)?;
+        self.buffers(&mut encoder)?;
         self.tables(&mut encoder)?;
         self.versions(&mut encoder)?;
         self.feed(&mut encoder)?;
@@ -79,7 +80,7 @@ impl Sources {
     }
 
     fn connections(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let counters: [(&str, &str, ListenerSum); 9] = [
+        let counters: [(&str, &str, ListenerSum); 11] = [
             ("connections", "Connections of clients", |counters| &counters.connections_opened),
             (
                 "evicted_connections",
@@ -92,6 +93,14 @@ impl Sources {
                 |counters| &counters.abandoned,
             ),
             ("accept_errors", "Connections that could not be accepted", |counters| &counters.accept_errors),
+            ("http2_refused_streams", "HTTP/2 streams beyond the limit of a worker", |counters| {
+                &counters.http2_streams_refused
+            }),
+            (
+                "http2_floods",
+                "HTTP/2 connections closed for too many resets, headers or empty frames",
+                |counters| &counters.http2_floods,
+            ),
             ("upstream_connections", "Connections to nodes", |counters| {
                 &counters.upstream_connections_opened
             }),
@@ -139,6 +148,18 @@ impl Sources {
             }
         }
         Ok(())
+    }
+
+    fn buffers(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let mut metric = gauge(encoder, "buffered_bytes", "Used part of the quotas for buffered bodies")?;
+        set(&mut metric, &[("medium", "memory")], self.storage.memory.used_bytes())?;
+        set(&mut metric, &[("medium", "disk")], self.storage.disk.used_bytes())?;
+
+        let mut metric = counter(encoder, "buffer_failures", "Failures to buffer a body on disk, by reason")?;
+        self.storage
+            .failures()
+            .into_iter()
+            .try_for_each(|(reason, count)| add(&mut metric, &[("reason", reason)], count))
     }
 
     fn tables(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -309,7 +330,7 @@ fn estimated_sum(all: &Latencies) -> Duration {
 }
 
 fn base(labels: &ListenerLabels) -> [(&str, &str); 2] {
-    [("listener", &labels.address), ("namespace", labels.namespace.as_str())]
+    [("listener", &labels.address), ("namespace", labels.namespace.as_ref().map_or("", |name| name.as_str()))]
 }
 
 fn labelled<'a>(labels: &'a ListenerLabels, name: &'a str, value: &'a str) -> [(&'a str, &'a str); 3] {

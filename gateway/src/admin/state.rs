@@ -9,7 +9,7 @@ use super::registry_api::RegistryApi;
 use crate::config::Config;
 use crate::discovery::FeedStatus;
 use crate::health::HealthCounters;
-use crate::proxy::WorkerCounters;
+use crate::proxy::{Storage, WorkerCounters};
 use crate::routing::Router;
 
 #[derive(Debug)]
@@ -44,11 +44,13 @@ pub(crate) struct Sources {
     pub(crate) router: Arc<Router>,
     pub(crate) feed: Arc<FeedStatus>,
     pub(crate) health: Arc<HealthCounters>,
+    pub(crate) storage: Arc<Storage>,
 }
 
 /// The labels of a listener in the metrics.
 #[derive(Debug, Clone)]
 pub(crate) struct ListenerLabels {
     pub(crate) address: String,
-    pub(crate) namespace: NamespaceName,
+    /// `None` if routes select it.
+    pub(crate) namespace: Option<NamespaceName>,
 }

@@ -1,10 +1,12 @@
 //! Connects to nodes, for requests and for health checks.
 //!
 //! Host names are resolved in the background. Each address is checked before each connection, because a name
-//! can resolve to any address.
+//! can resolve to any address. The [`Transport`] of a namespace says what runs over the connection.
 
 mod address_filter;
 mod resolver;
+mod transport;
+mod verifier;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -19,6 +21,7 @@ use tokio::time::Instant;
 use address_filter::AddressFilter;
 pub(crate) use address_filter::BarredAddress;
 use resolver::Resolver;
+pub(crate) use transport::{HttpVersion, Transport, explain_tls_error};
 
 /// Minimum number of addresses of a name that are tried within the timeout, however short it is.
 const ATTEMPTS_MIN: u32 = 4;
@@ -80,7 +83,9 @@ impl Dialer {
     ) -> Result<TcpStream, DialError> {
         self.filter.check(address).map_err(|why| DialError::Barred(address.ip(), why))?;
         let connected = tokio::time::timeout(timeout, TcpStream::connect(address)).await;
-        Ok(connected.map_err(|_| DialError::Timeout)??)
+        let tcp = connected.map_err(|_| DialError::Timeout)??;
+        tcp.set_nodelay(true)?;
+        Ok(tcp)
     }
 
     /// Connects to one of the addresses of a name; `timeout` includes all attempts. Begins at another address

@@ -11,6 +11,16 @@ pub(crate) struct ListenerCounters {
     /// Idle connections that were closed to make room for new ones.
     pub(crate) connections_evicted: Counter,
     pub(crate) accept_errors: Counter,
+    /// Streams beyond the limit of the worker.
+    pub(crate) http2_streams_refused: Counter,
+    /// Connections that were closed for too many resets, headers or empty frames.
+    pub(crate) http2_floods: Counter,
+    /// Connections without a valid PROXY header from a trusted proxy.
+    pub(crate) proxy_protocol_errors: Counter,
+    /// By version (TLS 1.2, 1.3), then by kind (full, resumed).
+    pub(crate) handshakes: [[Counter; 2]; 2],
+    /// By [`HandshakeFailure`].
+    pub(crate) handshake_failures: [Counter; HandshakeFailure::NAMES.len()],
     /// By the first digit of the status, 1 to 5.
     pub(crate) responses_by_class: [Counter; 5],
     /// By [`ProxyError::index`].
@@ -28,6 +38,39 @@ pub(crate) struct ListenerCounters {
     pub(crate) tunnels_closed: Counter,
     /// From the head of a request to the head of its response.
     pub(crate) time_to_head: Latency,
+}
+
+/// Why a TLS handshake with a client has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HandshakeFailure {
+    /// The client has left, as TCP health checks do.
+    Closed,
+    Timeout,
+    PlainHttp,
+    NoCertificate,
+    /// The client supports neither TLS 1.2 nor 1.3.
+    Version,
+    /// No cipher suite, key exchange or application protocol in common.
+    Incompatible,
+    /// The client has sent an alert, usually because it does not trust the certificate.
+    RejectedByClient,
+    TooLarge,
+    Malformed,
+}
+
+impl HandshakeFailure {
+    /// The names in the metrics, in the order of the variants.
+    pub(crate) const NAMES: [&'static str; 9] = [
+        "closed",
+        "timeout",
+        "plain_http",
+        "no_certificate",
+        "version",
+        "incompatible",
+        "rejected_by_client",
+        "too_large",
+        "malformed",
+    ];
 }
 
 /// Counts the traffic of one worker, by listener.

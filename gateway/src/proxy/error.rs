@@ -28,16 +28,24 @@ pub(crate) enum ProxyError {
     AddressBarred,
     ConnectFailed,
     ConnectTimeout,
+    /// The node has not completed the HTTP/2 handshake.
+    Http2Failed,
+    /// The TLS handshake with the node has failed, for example because of its certificate.
+    TlsFailed,
     /// The connection was closed after the request was sent and before a response arrived.
     Disconnected,
     /// The response of the node is not valid HTTP.
     BadResponse,
     ResponseTimeout,
+    /// The body exceeds the limit of its route.
+    BodyTooLarge,
+    /// A body that must be buffered finds no room.
+    BufferFull,
 }
 
 impl ProxyError {
     /// All errors, by [`ProxyError::index`].
-    pub(crate) const ALL: [Self; 19] = [
+    pub(crate) const ALL: [Self; 23] = [
         ProxyError::BadRequest(""),
         ProxyError::MethodNotAllowed,
         ProxyError::ClientBodyTimeout,
@@ -57,6 +65,10 @@ impl ProxyError {
         ProxyError::Loop,
         ProxyError::AddressBarred,
         ProxyError::HeadTooLarge,
+        ProxyError::BodyTooLarge,
+        ProxyError::BufferFull,
+        ProxyError::Http2Failed,
+        ProxyError::TlsFailed,
     ];
 
     /// Returns the index of the error's counter, a constant text by which programs can identify the error, and its status.
@@ -89,6 +101,10 @@ impl ProxyError {
             ProxyError::Loop => (16, "loop_detected", StatusCode::LOOP_DETECTED),
             ProxyError::AddressBarred => (17, "address_barred", StatusCode::BAD_GATEWAY),
             ProxyError::HeadTooLarge => (18, "head_too_large", StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
+            ProxyError::BodyTooLarge => (19, "body_too_large", StatusCode::PAYLOAD_TOO_LARGE),
+            ProxyError::BufferFull => (20, "buffer_full", StatusCode::SERVICE_UNAVAILABLE),
+            ProxyError::Http2Failed => (21, "upstream_http2_failed", StatusCode::BAD_GATEWAY),
+            ProxyError::TlsFailed => (22, "upstream_tls_failed", StatusCode::BAD_GATEWAY),
         }
     }
 
@@ -112,6 +128,10 @@ impl ProxyError {
             ProxyError::ClientBodyTimeout => "timeout: the body of the request did not arrive completely",
             ProxyError::ClientBodyBroken => "the body of the request is incomplete or malformed",
             ProxyError::UnsupportedCoding => "the only supported transfer coding is chunked",
+            ProxyError::BodyTooLarge => "the request body exceeds the limit of this route",
+            ProxyError::BufferFull => {
+                "the request body cannot be buffered; retry later, or send Content-Length"
+            }
             ProxyError::Loop => "the request runs in a loop: a node sends it back to this gateway",
             ProxyError::NoNode(NoNodeReason::NothingKnown) => {
                 "no member has sent the nodes yet; the log of the gateway says why"
@@ -125,6 +145,10 @@ impl ProxyError {
             ProxyError::ResolveFailed => "the host name of the node has no address",
             ProxyError::AddressBarred => "this gateway may not connect to the address of the node",
             ProxyError::ConnectFailed => "no connection to a node",
+            ProxyError::Http2Failed => {
+                "the HTTP/2 handshake with a node failed; check the protocol in the namespace's policy"
+            }
+            ProxyError::TlsFailed => "the TLS handshake with a node failed; the gateway's log has the cause",
             ProxyError::ConnectTimeout => "timeout while connecting to a node",
             ProxyError::Disconnected => {
                 "the node closed the connection without a response; it may have processed the request"

@@ -1,7 +1,13 @@
 //! Checks for fuzzers: whatever arrives on a connection, the other side gets messages that can be read in only one way.
 
+mod filters;
+
+mod http2;
+
 use std::fmt;
 
+pub use self::filters::check_filters;
+pub use self::http2::check_http2_request;
 use super::message::{
     Body, Encoding, Forwarded, Framing, Request, ResponseRules, read_request, read_response,
 };
@@ -207,6 +213,16 @@ mod tests {
     #[test]
     fn requests_can_be_read_in_only_one_way() {
         check_corpus("requests", check_requests);
+    }
+
+    #[test]
+    fn filters_keep_a_response_unambiguous() {
+        check_corpus("filters", check_filters);
+    }
+
+    #[test]
+    fn http2_requests_can_be_read_in_only_one_way() {
+        check_corpus("http2_requests", check_http2_request);
     }
 
     #[test]

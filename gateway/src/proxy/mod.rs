@@ -15,18 +15,24 @@
 
 mod client;
 mod counters;
+mod dispatch;
 mod error;
 mod exchange;
+mod frame;
 #[cfg(any(test, fuzzing))]
 #[cfg_attr(test, allow(unreachable_pub, reason = "fuzz targets use it"))]
 pub mod fuzzing;
+mod gzip;
+mod http2;
 mod message;
+mod spool;
 mod stall_timer;
 mod stream;
 mod upstream;
 mod worker;
 
-pub(crate) use counters::{ListenerCounters, WorkerCounters};
+pub(crate) use counters::{HandshakeFailure, ListenerCounters, WorkerCounters};
 pub(crate) use error::{ProxyError, RetryReason};
 pub(crate) use message::{Body, ResponseHead, ResponseRules, read_response};
+pub(crate) use spool::Storage;
 pub(crate) use worker::WorkerSetup;

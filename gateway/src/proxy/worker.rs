@@ -14,9 +14,11 @@ use tokio_util::task::TaskTracker;
 
 use super::client::{Acceptor, OpenConnections};
 use super::counters::WorkerCounters;
-use super::exchange::{Listener, WorkerContext};
+use super::dispatch::Listener;
+use super::exchange::WorkerContext;
+use super::spool::Storage;
 use super::upstream::SWEEP_INTERVAL;
-use crate::config::ProxyConfig;
+use crate::config::{ListenerConfig, ProxyConfig};
 use crate::dial::Dialer;
 use crate::routing::SharedTable;
 
@@ -28,8 +30,9 @@ pub(crate) struct WorkerSetup {
     pub(crate) index: usize,
     pub(crate) config: Arc<ProxyConfig>,
     pub(crate) dialer: Arc<Dialer>,
+    pub(crate) storage: Arc<Storage>,
     /// For each listener, its table and the sockets that this worker accepts from.
-    pub(crate) listeners: Vec<(SharedTable, Vec<std::net::TcpListener>)>,
+    pub(crate) listeners: Vec<(ListenerConfig, Option<SharedTable>, Vec<std::net::TcpListener>)>,
     /// Notified when an endpoint is in no table any more.
     pub(crate) endpoint_removed: watch::Receiver<()>,
     pub(crate) counters: Arc<WorkerCounters>,
@@ -64,19 +67,21 @@ impl WorkerSetup {
 }
 
 async fn run(setup: WorkerSetup) {
-    let WorkerSetup { index, config, dialer, listeners, endpoint_removed, counters, stop, close } = setup;
-    let worker = Rc::new(WorkerContext::new(index, config, dialer, counters));
+    let WorkerSetup { index, config, dialer, storage, listeners, endpoint_removed, counters, stop, close } =
+        setup;
+    let worker = Rc::new(WorkerContext::new(index, config, dialer, storage, counters));
     let (connections, tasks) = (Rc::new(OpenConnections::default()), TaskTracker::new());
     let stopping =
         tokio::task::spawn_local(stop_connections(stop.clone(), Rc::clone(&worker), Rc::clone(&connections)));
     let permits = Arc::new(Semaphore::new(worker.config.client.connections_per_worker_max));
     let mut accepting = Vec::new();
-    for (index, (table, sockets)) in listeners.into_iter().enumerate() {
+    for (index, (config, table, sockets)) in listeners.into_iter().enumerate() {
         let port =
             sockets.first().and_then(|socket| socket.local_addr().ok()).map_or(0, |address| address.port());
         let acceptor = Acceptor {
             worker: Rc::clone(&worker),
-            listener: Rc::new(Listener { index, port, table }),
+            listener: Rc::new(Listener::new(index, port, config, table, worker.config.buffer.on_listen)),
+            tls: None,
             permits: Arc::clone(&permits),
             connections: Rc::clone(&connections),
             tasks: tasks.clone(),
@@ -133,6 +138,7 @@ async fn stop_connections(
 ) {
     stop.cancelled().await;
     worker.is_stopping.set(true);
+    worker.client_streams.stopping.notify_waiters();
     let mut ticks = tokio::time::interval(STOP_INTERVAL);
     loop {
         ticks.tick().await;

@@ -1,5 +1,6 @@
 //! An endpoint is an address that requests are sent to. All tables and workers share one value for each
-//! address, so that all stop using it as soon as one of them finds it unreachable.
+//! address and transport, so that all stop using it as soon as one of them finds it unreachable. The counters
+//! belong to the address, so requests in flight remain counted when the transport changes.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -16,7 +17,7 @@ use tokio::sync::Notify;
 
 use super::public_origin::PublicOrigin;
 use crate::counters::{Counter, Padded};
-use crate::dial::{DialError, Dialer};
+use crate::dial::{DialError, Dialer, Transport};
 use crate::head::RequestHead;
 
 /// The host and port of a node.
@@ -144,6 +145,7 @@ pub(crate) struct Endpoint {
     pub(crate) id: EndpointId,
     pub(crate) host: Host,
     pub(crate) port: Port,
+    pub(crate) transport: Arc<Transport>,
     /// `None` if the host is a name, which is resolved for each connection.
     pub(crate) address: Option<SocketAddr>,
     /// `host:port`, used as the `Host` header if the client has sent none.
@@ -151,7 +153,7 @@ pub(crate) struct Endpoint {
     /// That of the first successful request with a host name.
     pub(crate) public_origin: OnceLock<PublicOrigin>,
     /// By worker, because a counter has only one writer.
-    pub(crate) counters: Box<[Padded<EndpointCounters>]>,
+    pub(crate) counters: Arc<[Padded<EndpointCounters>]>,
     /// The number of current tables that contain this endpoint.
     tables: AtomicU32,
     /// Counts the requests without a response and the checks without a connection since the last success.
@@ -313,8 +315,8 @@ pub(super) fn is_remote_error(why: ErrorKind) -> bool {
 /// The endpoints of all nodes that the served namespaces have.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
-    /// With the number of nodes at each address: several namespaces may have a node there.
-    by_address: HashMap<Address, (Arc<Endpoint>, usize)>,
+    /// One endpoint for each transport, with its number of nodes: several namespaces may have a node at an address.
+    by_address: HashMap<Address, Vec<(Arc<Endpoint>, usize)>>,
     next_id: u64,
     workers: usize,
     reachability_changed: Arc<Notify>,
@@ -342,48 +344,57 @@ impl Endpoints {
         Arc::clone(&self.error_counted)
     }
 
-    /// Returns the endpoint of a new node. All nodes at one address share it.
-    pub(crate) fn acquire(&mut self, host: &Host, port: Port) -> Arc<Endpoint> {
-        match self.by_address.entry((host.clone(), port)) {
-            Entry::Occupied(mut known) => {
-                let (endpoint, nodes) = known.get_mut();
-                *nodes += 1;
-                Arc::clone(endpoint)
-            }
-            Entry::Vacant(new) => {
-                let endpoint = Arc::new(Endpoint {
-                    id: EndpointId(self.next_id),
-                    host: host.clone(),
-                    port,
-                    address: host.as_str().parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port.get())),
-                    authority: host.authority(port),
-                    public_origin: OnceLock::new(),
-                    counters: (0..self.workers).map(|_| Padded::default()).collect(),
-                    tables: AtomicU32::new(0),
-                    failures: AtomicU32::new(0),
-                    reachability_changed: Arc::clone(&self.reachability_changed),
-                    error_counted: Arc::clone(&self.error_counted),
-                });
-                self.next_id += 1;
-                new.insert((Arc::clone(&endpoint), 1));
-                endpoint
-            }
+    /// Returns the endpoint of a new node. All nodes with the same address and transport share it.
+    pub(crate) fn acquire(&mut self, host: &Host, port: Port, transport: &Arc<Transport>) -> Arc<Endpoint> {
+        let known = self.by_address.entry((host.clone(), port)).or_default();
+        if let Some((endpoint, nodes)) =
+            known.iter_mut().find(|(endpoint, _)| endpoint.transport == *transport)
+        {
+            *nodes += 1;
+            return Arc::clone(endpoint);
         }
+
+        let counters = match known.first() {
+            Some((other, _)) => Arc::clone(&other.counters),
+            None => (0..self.workers).map(|_| Padded::default()).collect(),
+        };
+        let endpoint = Arc::new(Endpoint {
+            id: EndpointId(self.next_id),
+            host: host.clone(),
+            port,
+            transport: Arc::clone(transport),
+            address: host.as_str().parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port.get())),
+            authority: host.authority(port),
+            public_origin: OnceLock::new(),
+            counters,
+            tables: AtomicU32::new(0),
+            failures: AtomicU32::new(0),
+            reachability_changed: Arc::clone(&self.reachability_changed),
+            error_counted: Arc::clone(&self.error_counted),
+        });
+        self.next_id += 1;
+        known.push((Arc::clone(&endpoint), 1));
+        endpoint
     }
 
-    /// Must be called when a node of this endpoint was removed.
+    /// Must be called when a node no longer uses this endpoint.
     pub(crate) fn release(&mut self, endpoint: &Endpoint) {
         if let Entry::Occupied(mut known) = self.by_address.entry((endpoint.host.clone(), endpoint.port)) {
-            known.get_mut().1 -= 1;
-            if known.get().1 == 0 {
+            known.get_mut().retain_mut(|(other, nodes)| {
+                *nodes -= usize::from(other.id == endpoint.id);
+                *nodes > 0
+            });
+            if known.get().is_empty() {
                 known.remove();
             }
         }
     }
 
-    /// Returns the endpoints that a current table contains, in no particular order.
+    /// Returns one endpoint for each address that a current table contains, in no particular order.
     pub(crate) fn live(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
-        self.by_address.values().map(|(endpoint, _)| endpoint).filter(|endpoint| endpoint.is_live())
+        self.by_address.values().filter_map(|known| {
+            known.iter().map(|(endpoint, _)| endpoint).find(|endpoint| endpoint.is_live())
+        })
     }
 }
 
@@ -394,7 +405,7 @@ mod tests {
 
     fn endpoint() -> Arc<Endpoint> {
         let node = node("demo", 1, 1);
-        Endpoints::new(1).acquire(&node.host, node.port)
+        Endpoints::new(1).acquire(&node.host, node.port, &Arc::default())
     }
 
     #[test]

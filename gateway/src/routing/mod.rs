@@ -58,6 +58,6 @@ pub(crate) use release::{Mark, Side};
 pub(crate) use router::{FeedUpdate, Router};
 pub(crate) use selection::{NoNodeReason, Serving};
 pub(crate) use skew::VersionPin;
-pub(crate) use table::{Route, SharedTable, Table};
+pub(crate) use table::{Backend, SharedTable, Table};
 pub(crate) use target::NodeHealth;
-pub(crate) use version_traffic::{SharedBadUsers, TrafficCounters};
+pub(crate) use version_traffic::{TrafficCounters, VersionSlot};

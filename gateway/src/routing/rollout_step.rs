@@ -83,7 +83,11 @@ impl RolloutStep {
     ) -> StepTraffic {
         let of = |version: &ServiceVersion| {
             let now = now.get(version.as_str()).cloned().unwrap_or_default();
-            self.before.get(version.as_str()).map_or_else(|| now.clone(), |before| now.since(before))
+            let mut step =
+                self.before.get(version.as_str()).map_or_else(|| now.clone(), |before| now.since(before));
+            // A stream may have begun in an earlier step and failed in this one.
+            step.requests = step.requests.max(step.failed().saturating_add(step.refusals));
+            step
         };
         StepTraffic {
             rollout: self.rollout.id,

@@ -48,7 +48,7 @@ impl Deref for CurrentTable {
 
 /// An endpoint in a table.
 #[derive(Debug)]
-pub(crate) struct Route {
+pub(crate) struct Backend {
     pub(crate) endpoint: Arc<Endpoint>,
     /// The counters for the version of the node.
     pub(crate) version: VersionSlot,
@@ -60,7 +60,7 @@ pub(crate) struct Route {
 /// Endpoints that get requests by their weights.
 #[derive(Debug)]
 struct Group {
-    routes: Box<[Route]>,
+    backends: Box<[Backend]>,
     by_weight: WeightedIndex,
     /// False if the group was built from unreachable endpoints only.
     skips_unreachable: bool,
@@ -77,34 +77,34 @@ impl Group {
         let weight = |candidate: &&Candidate<'_>| u32::from(candidate.weight) * candidate.share_percent;
         let weights: Vec<u32> = candidates.iter().map(weight).collect();
         Some(Self {
-            routes: routes(candidates.iter().copied()),
+            backends: backends(candidates.iter().copied()),
             by_weight: WeightedIndex::new(&weights)?,
             skips_unreachable: candidates.iter().any(|candidate| candidate.health != Health::Unreachable),
         })
     }
 
     fn is_of(&self, side: Side) -> bool {
-        self.routes.first().is_some_and(|route| route.side == Some(side))
+        self.backends.first().is_some_and(|backend| backend.side == Some(side))
     }
 
     /// Returns `None` if a few random picks have found no usable endpoint.
-    fn pick(&self, random: &mut fastrand::Rng, tried: impl Fn(&Endpoint) -> bool) -> Option<&Route> {
-        (0..PICKS_BEFORE_SEARCH).map(|_| &self.routes[self.by_weight.pick(random)]).find(
-            |Route { endpoint, .. }| {
+    fn pick(&self, random: &mut fastrand::Rng, tried: impl Fn(&Endpoint) -> bool) -> Option<&Backend> {
+        (0..PICKS_BEFORE_SEARCH).map(|_| &self.backends[self.by_weight.pick(random)]).find(
+            |Backend { endpoint, .. }| {
                 !(self.skips_unreachable && endpoint.is_unreachable() || tried(endpoint))
             },
         )
     }
 }
 
-fn routes<'a>(candidates: impl Iterator<Item = &'a Candidate<'a>>) -> Box<[Route]> {
-    let route = |it: &Candidate<'_>| Route {
+fn backends<'a>(candidates: impl Iterator<Item = &'a Candidate<'a>>) -> Box<[Backend]> {
+    let backend = |it: &Candidate<'_>| Backend {
         endpoint: Arc::clone(it.endpoint),
         version: it.version_slot,
         side: it.side,
         role: it.role,
     };
-    candidates.map(route).collect()
+    candidates.map(backend).collect()
 }
 
 /// The nodes of a version that a rule of the split names.
@@ -138,9 +138,9 @@ pub(crate) struct Table {
     sides: Box<[Group]>,
     /// Draining and ejected nodes, and nodes with a worse health. A request that failed on all endpoints is sent to them: a node may have
     /// recovered a moment ago, and a draining node may still serve.
-    reserve: Box<[Route]>,
+    reserve: Box<[Backend]>,
     /// Held nodes. They get a request if all others refuse connections.
-    held: Box<[Route]>,
+    held: Box<[Backend]>,
 }
 
 impl Table {
@@ -194,7 +194,7 @@ impl Table {
         let mut groups: Vec<_> = by_position.iter().map(|candidates| Group::new(candidates)).collect();
         let places = places(&shares, &groups.iter().map(Option::is_some).collect::<Vec<_>>());
         let spare = |is_held: bool| {
-            routes(candidates.iter().filter(|candidate| {
+            backends(candidates.iter().filter(|candidate| {
                 let is_usable = candidate.weight > 0 && candidate.presence != Presence::Lost;
                 is_usable
                     && (candidate.is_held() && candidate.role != Role::Stable) == is_held
@@ -224,14 +224,14 @@ impl Table {
 
     /// Returns the endpoints that serve by weight, without those that only rules demand.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
-        self.groups.iter().flat_map(|group| &group.routes).map(|route| &route.endpoint)
+        self.groups.iter().flat_map(|group| &group.backends).map(|backend| &backend.endpoint)
     }
 
     /// Returns all endpoints that regularly get requests. An endpoint may occur several times.
     pub(super) fn connected_endpoints(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
-        let demanded = self.demanded.iter().flat_map(|demanded| &demanded.group.routes);
-        let sides = self.sides.iter().flat_map(|group| &group.routes);
-        self.endpoints().chain(demanded.chain(sides).map(|route| &route.endpoint))
+        let demanded = self.demanded.iter().flat_map(|demanded| &demanded.group.backends);
+        let sides = self.sides.iter().flat_map(|group| &group.backends);
+        self.endpoints().chain(demanded.chain(sides).map(|backend| &backend.endpoint))
     }
 
     /// Returns whether this node serves, or would if it were not ejected.
@@ -253,10 +253,10 @@ impl Table {
             .map_or((Choice::Random, None), |chooser| chooser.choose(head, self.skew.as_ref(), random))
     }
 
-    /// Returns the mark of a request to this route, for gateways of other services that are released together with this one.
+    /// Returns the mark of a request to this backend, for gateways of other services that are released together with this one.
     /// `place` is present if the request was [drawn](Choice::is_drawn).
-    pub(crate) fn mark(&self, route: &Route, place: Option<u16>) -> Option<Mark> {
-        Some(self.chooser.as_ref()?.release.as_ref()?.mark(route.side?, place))
+    pub(crate) fn mark(&self, backend: &Backend, place: Option<u16>) -> Option<Mark> {
+        Some(self.chooser.as_ref()?.release.as_ref()?.mark(backend.side?, place))
     }
 
     /// Picks an endpoint by weight. Skips endpoints for which `tried` is true, and unreachable endpoints if
@@ -266,25 +266,27 @@ impl Table {
         random: &mut fastrand::Rng,
         choice: &Choice,
         tried: impl Fn(&Endpoint) -> bool,
-    ) -> Option<&Route> {
+    ) -> Option<&Backend> {
         let is_demanded = |demanded: &&DemandedVersion| matches!(choice, Choice::Version(version) if *version == demanded.version);
         if let Some(DemandedVersion { group, .. }) = self.demanded.iter().find(is_demanded) {
             let picked = group.pick(random, &tried);
-            return picked.or_else(|| find_other(&group.routes, &iter::empty(), random, &tried));
+            return picked.or_else(|| find_other(&group.backends, &iter::empty(), random, &tried));
         }
         // Without a share, the old version still serves its open pages, and the retries of a release.
         if choice.side() == Some(Side::Old)
             && self.chooser.as_ref().is_some_and(|chooser| chooser.is_fully_promoted())
-            && let Some(route) = self.pick_side(random, Side::Old, &tried)
+            && let Some(backend) = self.pick_side(random, Side::Old, &tried)
         {
-            return Some(route);
+            return Some(backend);
         }
 
         let group = self.group(random, choice)?;
         let others = self.groups.iter().filter(|other| !std::ptr::eq(*other, group));
         group
             .pick(random, &tried)
-            .or_else(|| find_other(&group.routes, &others.flat_map(|group| &group.routes), random, &tried))
+            .or_else(|| {
+                find_other(&group.backends, &others.flat_map(|group| &group.backends), random, &tried)
+            })
             .or_else(|| find_other(&self.reserve, &iter::empty(), random, &tried))
             .or_else(|| self.pick_held(&tried))
     }
@@ -296,29 +298,31 @@ impl Table {
         random: &mut fastrand::Rng,
         side: Side,
         tried: impl Fn(&Endpoint) -> bool,
-    ) -> Option<&Route> {
+    ) -> Option<&Backend> {
         let group = self.sides.iter().find(|group| group.is_of(side))?;
-        let picked =
-            group.pick(random, &tried).or_else(|| find_other(&group.routes, &iter::empty(), random, &tried));
-        picked.filter(|route| !route.endpoint.is_unreachable())
+        let picked = group
+            .pick(random, &tried)
+            .or_else(|| find_other(&group.backends, &iter::empty(), random, &tried));
+        picked.filter(|backend| !backend.endpoint.is_unreachable())
     }
 
     /// Returns the nodes that [`Table::pick_side`] picks from.
-    pub(crate) fn side_routes(&self, side: Side) -> impl Iterator<Item = &Route> {
-        let routes = self.sides.iter().filter(move |group| group.is_of(side)).flat_map(|group| &group.routes);
-        routes.filter(|route| !route.endpoint.is_unreachable())
+    pub(crate) fn side_backends(&self, side: Side) -> impl Iterator<Item = &Backend> {
+        let backends =
+            self.sides.iter().filter(move |group| group.is_of(side)).flat_map(|group| &group.backends);
+        backends.filter(|backend| !backend.endpoint.is_unreachable())
     }
 
     /// Bridges the time from the death of the last node with a share to the next table.
-    fn pick_held(&self, tried: impl Fn(&Endpoint) -> bool) -> Option<&Route> {
+    fn pick_held(&self, tried: impl Fn(&Endpoint) -> bool) -> Option<&Backend> {
         let is_down = self.endpoints().all(|endpoint| endpoint.reachability() == Reachability::Refusing)
-            && self.reserve.iter().all(|route| route.endpoint.is_unreachable());
+            && self.reserve.iter().all(|backend| backend.endpoint.is_unreachable());
         if !is_down {
             return None;
         }
 
-        let untried = self.held.iter().filter(|route| !tried(&route.endpoint));
-        untried.min_by_key(|route| (route.endpoint.is_unreachable(), route.role))
+        let untried = self.held.iter().filter(|backend| !tried(&backend.endpoint));
+        untried.min_by_key(|backend| (backend.endpoint.is_unreachable(), backend.role))
     }
 
     /// Returns the group of a request. `None` if there are no groups.
@@ -400,17 +404,18 @@ fn demanded(
     split.demanded_versions().filter_map(of).collect()
 }
 
-/// Returns a route that was not tried: one of the `first`, beginning the search at a random one, or else one of the `others`.
+/// Returns a backend that was not tried: one of the `first`, beginning the search at a random one, or else one of the `others`.
 /// Returns an unreachable endpoint only if there is no other.
 fn find_other<'a>(
-    first: &'a [Route],
-    others: &(impl Iterator<Item = &'a Route> + Clone),
+    first: &'a [Backend],
+    others: &(impl Iterator<Item = &'a Backend> + Clone),
     random: &mut fastrand::Rng,
     tried: impl Fn(&Endpoint) -> bool,
-) -> Option<&'a Route> {
+) -> Option<&'a Backend> {
     let (before, from) = first.split_at(random.usize(..first.len().max(1)));
-    let untried = || from.iter().chain(before).chain(others.clone()).filter(|route| !tried(&route.endpoint));
-    untried().find(|route| !route.endpoint.is_unreachable()).or_else(|| untried().next())
+    let untried =
+        || from.iter().chain(before).chain(others.clone()).filter(|backend| !tried(&backend.endpoint));
+    untried().find(|backend| !backend.endpoint.is_unreachable()).or_else(|| untried().next())
 }
 
 #[cfg(test)]

@@ -204,6 +204,13 @@ impl Target {
         }
     }
 
+    /// Must be called when the transport changes. Failures with the old one no longer make the node unreachable.
+    pub(super) fn set_endpoint(&mut self, endpoint: Arc<Endpoint>, config: &HealthConfig) {
+        self.endpoint = endpoint;
+        self.misses = 0;
+        self.update_reachability(config);
+    }
+
     /// Must be called when the request or the accepted statuses of checks change.
     pub(super) fn restart_checks(&mut self, strict: &StrictVersions) {
         self.history.restart(strict.contains(&self.version));

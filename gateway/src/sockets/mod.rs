@@ -55,7 +55,10 @@ impl Sockets {
         for listener in &config.listeners {
             let address = listener.address;
             let sockets = take_or_bind(&mut inherited, address, config.workers);
-            let purpose = || format!("the namespace {}", listener.namespace);
+            let purpose = || match listener.kind.namespace() {
+                Some(namespace) => format!("the namespace {namespace}"),
+                None => format!("`--{}`", listener.kind.setting()),
+            };
             listeners.push(sockets.map_err(|source| RunError::Bind {
                 address,
                 purpose: purpose(),

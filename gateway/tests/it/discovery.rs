@@ -1,6 +1,7 @@
 //! Following the feed of the registry, and routing without it.
 
 use kenger_gateway::Gateway;
+use kenger_gateway::config::ListenerKind;
 use kenger_types::feed::{Change, NodeCause};
 use kenger_types::{ClusterId, Revision};
 
@@ -195,7 +196,7 @@ fn a_cache_does_not_show_whether_other_namespaces_exist() {
         let registry_address = registry.address();
         let mut config = config(registry_address);
         config.cache_file = Some(path.clone());
-        config.listeners[0].namespace = "other".parse().unwrap();
+        config.listeners[0].kind = ListenerKind::Namespace("other".parse().unwrap());
         let first = Gateway::start(config.clone()).await.unwrap();
         let admin = first.admin();
         eventually("it is ready", async || get(admin, "/readyz").await.status == 200).await;
@@ -207,7 +208,7 @@ fn a_cache_does_not_show_whether_other_namespaces_exist() {
         assert!(written.contains("\"followed_with_splits\":[\"other\"]"), "{written}");
         let mut both = config.clone();
         both.listeners.push(both.listeners[0].clone());
-        both.listeners[1].namespace = "new".parse().unwrap();
+        both.listeners[1].kind = ListenerKind::Namespace("new".parse().unwrap());
         let second = Gateway::start(both).await.unwrap();
         let code = async |listener: usize| {
             get(second.listeners()[listener], "/").await.error_code().map(str::to_owned)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::Response;
 use http_body::Frame;
+use kenger_gateway::config::ListenerKind;
 use kenger_gateway::{Gateway, RunError};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +36,7 @@ fn several_listeners_serve_their_own_namespaces() {
         let v1 = Service::named("v1").await;
         let rig = TestGateway::with(vec![node(v1.address, 1)], |config| {
             let mut other = config.listeners[0].clone();
-            other.namespace = "other".parse().unwrap();
+            other.kind = ListenerKind::Namespace("other".parse().unwrap());
             config.listeners.push(config.listeners[0].clone());
             config.listeners.push(other);
         })

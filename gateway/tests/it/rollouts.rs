@@ -84,13 +84,13 @@ pub(crate) async fn misbehaving() -> Service {
     .await
 }
 
-async fn canary_counts(rig: &TestGateway) -> Counts {
+pub(crate) async fn canary_counts(rig: &TestGateway) -> Counts {
     let mut sum = Counts::ZERO;
     step_report(rig).await.cohorts.iter().for_each(|cohort| sum.add(&cohort.canary));
     sum
 }
 
-async fn wait_for_count(rig: &TestGateway, counter: Counter, count: u64) {
+pub(crate) async fn wait_for_count(rig: &TestGateway, counter: Counter, count: u64) {
     let what = format!("{counter:?} is {count}");
     eventually(&what, async || canary_counts(rig).await.get(counter) == count).await;
 }
@@ -336,5 +336,25 @@ fn a_release_is_retried_as_a_whole_even_after_its_rollback() {
         open.send_replace(true);
         assert_eq!(in_flight.await.unwrap().text(), "v1");
         assert!(mark(&stable).ends_with("=old\r\n"));
+    });
+}
+
+#[test]
+fn a_stream_that_outlives_its_step_leaves_no_step_with_more_errors_than_requests() {
+    run(async {
+        let stable = Service::named("v1").await;
+        let canary = misbehaving().await;
+        let rig = TestGateway::start(nodes(&stable, &canary)).await;
+        roll_out(&rig, 100, json!({})).await;
+        let mut client = begin(&rig, "GET /hang/200", "").await;
+        client.head().await.unwrap();
+
+        roll_out(&rig, 100, json!({"step": 2})).await;
+        canary.kill().await;
+        assert_eq!(client.take(9).await, b"v2");
+
+        assert_eq!(canary_counts(&rig).await, Counts::ZERO);
+        let step = rig.registry.report().await.namespaces.pop_first().unwrap().1.step.unwrap();
+        assert_eq!((step.step, step.canary.requests, step.canary.failures), (2, 1, 1));
     });
 }

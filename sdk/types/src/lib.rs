@@ -51,8 +51,10 @@ pub mod resource;
 pub mod rollout;
 pub mod rollout_options;
 pub mod rollout_plan;
+pub mod route;
 mod schema;
 pub mod silence;
+pub mod size;
 pub mod split;
 pub mod step_report;
 pub mod text;
@@ -76,6 +78,7 @@ pub use name::{
     ServiceVersion, Zone,
 };
 pub use number::{Port, TtlSeconds, Weight};
+pub use size::ByteSize;
 pub use split::{Share, Shares, Split};
 pub use time::{Timestamp, Wait};
 pub use view::{Namespace, Node, NodeStatus};

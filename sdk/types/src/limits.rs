@@ -65,10 +65,12 @@ pub const CONFIG_MAX_BYTES: u64 = 16 << 20;
 pub const RESOURCE_NAME_MAX_BYTES: usize = 512;
 /// Size of a resource's spec in bytes, as compact JSON.
 pub const RESOURCE_SPEC_MAX_BYTES: usize = 64 << 10;
-/// Number of writes in one batch of resources.
-pub const RESOURCE_BATCH_MAX_WRITES: usize = 10_000;
-/// Size of the normalized specs of one batch in bytes. A batch must fit into one entry of the Raft log.
-pub const RESOURCE_BATCH_MAX_BYTES: usize = 2 << 20;
+/// Number of writes in one batch of resources: enough to replace all routes by others.
+pub const RESOURCE_BATCH_MAX_WRITES: usize = 20_000;
+/// Size of the names and normalized specs of one batch in bytes. A batch must fit into one entry of the Raft log.
+pub const RESOURCE_BATCH_MAX_BYTES: usize = 5 << 20;
+/// Size of the body of `resource/batch` in bytes, instead of [`BODY_MAX_BYTES`].
+pub const RESOURCE_BATCH_BODY_MAX_BYTES: usize = 8 << 20;
 /// Number of resource kinds that one watch follows.
 pub const FILTER_MAX_KINDS: usize = 32;
 /// Health path of a namespace that is created without one, as in the first Kenger, which was written in Python.

@@ -1,6 +1,6 @@
 //! Text values: names, hosts, health paths and descriptions.
 
-use std::borrow::{Borrow, Cow};
+use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -8,23 +8,23 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::de::{self, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::{
     CONFIG_KEY_MAX_BYTES, DESCRIPTION_MAX_BYTES, FIELD_NAME_MAX_BYTES, GATEWAY_NAME_MAX_BYTES,
     HEALTH_PATH_DEFAULT, HEALTH_PATH_MAX_BYTES, HOST_MAX_BYTES, METADATA_VALUE_MAX_BYTES, NAME_MAX_BYTES,
     RESOURCE_NAME_MAX_BYTES,
 };
-use crate::schema::{PRINTABLE, describe, string};
+use crate::schema::{PRINTABLE, string};
 use crate::{Invalid, parse};
 
+/// Defines a string type whose values have passed `$read`, which also normalizes them.
 macro_rules! text {
     ($(#[doc = $doc:literal])* $name:ident, $read:path, $schema:expr) => {
         $(#[doc = $doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(Arc<str>);
+        pub struct $name(std::sync::Arc<str>);
 
-        describe!($name, concat!($($doc, "\n"),*), |_| $schema);
+        $crate::schema::describe!($name, concat!($($doc, "\n"),*), |_| $schema);
 
         impl $name {
             /// Returns the value as text.
@@ -33,18 +33,18 @@ macro_rules! text {
             }
         }
 
-        impl FromStr for $name {
-            type Err = Invalid;
+        impl std::str::FromStr for $name {
+            type Err = $crate::Invalid;
 
-            fn from_str(text: &str) -> Result<Self, Invalid> {
+            fn from_str(text: &str) -> Result<Self, $crate::Invalid> {
                 Ok(Self($read(text)?.into()))
             }
         }
 
         impl TryFrom<String> for $name {
-            type Error = Invalid;
+            type Error = $crate::Invalid;
 
-            fn try_from(text: String) -> Result<Self, Invalid> {
+            fn try_from(text: String) -> Result<Self, $crate::Invalid> {
                 text.parse()
             }
         }
@@ -61,37 +61,38 @@ macro_rules! text {
             }
         }
 
-        impl Borrow<str> for $name {
+        impl std::borrow::Borrow<str> for $name {
             fn borrow(&self) -> &str {
                 &self.0
             }
         }
 
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.serialize_str(&self.0)
             }
         }
 
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                deserializer.deserialize_str(Parsed::new())
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                deserializer.deserialize_str($crate::name::Parsed::new())
             }
         }
 
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.pad(&self.0)
             }
         }
 
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Debug::fmt(&*self.0, f)
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::fmt::Debug::fmt(&*self.0, f)
             }
         }
     };
 }
+pub(crate) use text;
 
 text!(
     /// The name of a namespace: 1 to 64 of the characters `A-Z a-z 0-9 . _ -`.
@@ -215,10 +216,10 @@ impl From<&NamespaceName> for ResourceName {
 }
 
 /// Parses a string without copying it first.
-struct Parsed<T>(PhantomData<T>);
+pub(crate) struct Parsed<T>(PhantomData<T>);
 
 impl<T> Parsed<T> {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(PhantomData)
     }
 }
@@ -277,7 +278,7 @@ fn check_length(text: &str, what: &str, max: usize) -> Result<(), Invalid> {
     }
 }
 
-fn read_name(text: &str) -> Result<Cow<'_, str>, Invalid> {
+pub(crate) fn read_name(text: &str) -> Result<Cow<'_, str>, Invalid> {
     check_length(text, "name", NAME_MAX_BYTES)?;
     match text.chars().find(|c| !matches!(c, 'A'..='Z' | 'a'..='z' | '0'..='9' | '.' | '_' | '-')) {
         Some(bad) => Err(Invalid(format!("a name consists of A-Z a-z 0-9 . _ -, this one has {bad:?}"))),
@@ -307,7 +308,7 @@ fn read_host(text: &str) -> Result<Cow<'_, str>, Invalid> {
 
 /// RFC 1123 section 2.1: letters, digits and hyphens, no hyphen at either end, at most 63 bytes.
 /// Underscores are allowed in addition, because container platforms use them in host names.
-fn is_host_label(label: &str) -> bool {
+pub(crate) fn is_host_label(label: &str) -> bool {
     (1..=63).contains(&label.len())
         && !label.starts_with('-')
         && !label.ends_with('-')

@@ -92,19 +92,19 @@ impl SyntheticChecks {
         let turn = self.rounds.checked_div(self.paths.len())?;
         let path_index = self.rounds % self.paths.len();
         let CheckedPath { path, host, .. } = &self.paths[path_index];
-        let origin = table.side_routes(Side::Old).find_map(|route| route.endpoint.public_origin.get());
+        let origin = table.side_backends(Side::Old).find_map(|backend| backend.endpoint.public_origin.get());
         let timeouts = self.config.timeouts(table.policy.timeouts);
         let check = |side| {
-            let node_index = turn.checked_rem(table.side_routes(side).count())?;
-            let route = table.side_routes(side).nth(node_index)?;
+            let node_index = turn.checked_rem(table.side_backends(side).count())?;
+            let backend = table.side_backends(side).nth(node_index)?;
             let health_host =
-                table.policy.health.host.as_ref().map_or(&*route.endpoint.authority, HostHeader::as_str);
+                table.policy.health.host.as_ref().map_or(&*backend.endpoint.authority, HostHeader::as_str);
             let mut head = host.request_head(path, health_host, origin);
-            if let Some(mark) = table.mark(route, None) {
+            if let Some(mark) = table.mark(backend, None) {
                 mark.write(&mut head);
             }
             let attempt = active.begin_check(side, &head);
-            Some(Check::new(Arc::clone(&route.endpoint), head, attempt, timeouts))
+            Some(Check::new(Arc::clone(&backend.endpoint), head, attempt, timeouts))
         };
 
         let allows_latency = active.options.allow.contains(&AllowedChange::Latency);

@@ -15,9 +15,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::connection;
+use super::handshake::TlsAcceptor;
 use super::open_connections::OpenConnections;
-use crate::proxy::exchange::{ClientContext, Listener, WorkerContext};
+use super::preamble;
+use crate::proxy::dispatch::Listener;
+use crate::proxy::exchange::{ClientContext, WorkerContext};
 use crate::proxy::message::Forwarded;
 use crate::proxy::stall_timer::StallTimer;
 use crate::sockets::BACKLOG;
@@ -30,6 +32,8 @@ const RETRY_WAIT: Duration = Duration::from_millis(20);
 pub(crate) struct Acceptor {
     pub(crate) worker: Rc<WorkerContext>,
     pub(crate) listener: Rc<Listener>,
+    /// Present for an HTTPS listener.
+    pub(crate) tls: Option<Rc<TlsAcceptor>>,
     /// Has one permit for each connection that the worker may have.
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) connections: Rc<OpenConnections>,
@@ -96,18 +100,19 @@ impl Acceptor {
 
     fn spawn(&self, stream: TcpStream, peer: SocketAddr, permit: Option<OwnedSemaphorePermit>) {
         let config = &self.worker.config.client;
-        let peer = peer.ip().to_canonical().to_string();
+        let peer = peer.ip().to_canonical();
         let timer = Rc::new(StallTimer::new(config.header_timeout));
-        let context = ClientContext {
+        let context = Box::new(ClientContext {
             worker: Rc::clone(&self.worker),
             listener: Rc::clone(&self.listener),
-            forwarded: Forwarded::new(config.forwarded, peer, self.listener.port),
+            forwarded: Forwarded::new(config.forwarded, peer.to_string(), self.listener.port),
             timer: Rc::clone(&timer),
             timeout_policy: Cell::default(),
-        };
+        });
+        let tls = self.tls.clone();
         self.connections.add(timer, |registration| {
             let task = self.tasks.spawn_local(async move {
-                connection::serve(stream, &context).await;
+                preamble::serve(stream, peer, context, tls).await;
                 drop((registration, permit));
             });
             task.abort_handle()

@@ -1,11 +1,9 @@
-//! One connection of a client: reads its requests one after another, and passes them on.
+//! An HTTP/1 client connection: reads its requests one after another, and forwards them.
 
 use std::future::poll_fn;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::tunnel;
@@ -14,60 +12,79 @@ use crate::proxy::exchange::{After, ClientContext, handle, refuse};
 use crate::proxy::message::{Request, ResponseRules, read_request, should_parse};
 use crate::proxy::stall_timer::Awaited;
 use crate::proxy::stream::Stream;
-use crate::proxy::upstream::UpstreamConnection;
 
 /// After the last response, the gateway reads from a client that still sends for this time.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The client may pause for this long.
 const LINGER_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Counts an open connection until it is dropped.
-struct Counted<'a>(&'a ClientContext);
+/// The start of the HTTP/2 preface (RFC 9113, section 3.4), up to the byte at which the HTTP/1 parser gives up.
+const HTTP2_PREFACE_START: &[u8] = b"PRI * HTTP/2";
 
-impl<'a> Counted<'a> {
-    fn new(context: &'a ClientContext) -> Self {
-        context.counters().connections_opened.increment();
-        Self(context)
-    }
-}
+/// The client speaks HTTP/2 with prior knowledge. None of its bytes have been used.
+#[derive(PartialEq, Eq)]
+pub(super) struct Http2Preface;
 
-impl Drop for Counted<'_> {
+/// Sends `close_notify` if the connection ends between requests, also when its task is aborted.
+struct NotifyIfIdle<'a>(&'a mut Stream, &'a ClientContext);
+
+impl Drop for NotifyIfIdle<'_> {
     fn drop(&mut self) {
-        self.0.counters().connections_closed.increment();
+        let Self(client, context) = self;
+        if context.timer.awaits_since(Awaited::Request).is_some() {
+            client.send_close_notify();
+        }
     }
 }
 
 /// Serves a connection until the client closes it, an error occurs, or the gateway stops.
-pub(super) async fn serve(tcp: TcpStream, context: &ClientContext) {
-    // Otherwise the kernel may delay a response until the client has acknowledged the previous one.
-    let Ok(()) = tcp.set_nodelay(true) else { return };
-    let _counted = Counted::new(context);
-    let mut client = Stream::new(tcp);
+pub(super) async fn serve(client: &mut Stream, context: &ClientContext) -> Option<Http2Preface> {
+    let NotifyIfIdle(client, _) = &mut NotifyIfIdle(client, context);
+    // With TLS, only ALPN selects HTTP/2 (RFC 9113, section 3.3).
+    let mut may_be_http2 = client.tls().is_none();
     loop {
         // Requests that arrive together and can be answered at once would keep the other connections waiting.
         tokio::task::coop::consume_budget().await;
-        let (after, rules) = match next_request(context, &mut client).await {
-            Ok(Some(mut request)) => (handle(context, &mut client, &mut request).await, request.client),
-            Ok(None) => return,
+        let (after, rules) = match next_request(context, client).await {
+            Ok(Some(mut request)) => (handle(context, client, &mut request).await, request.client),
+            Ok(None) => return None,
+            Err(_) if may_be_http2 && client.unused().starts_with(HTTP2_PREFACE_START) => {
+                return Some(Http2Preface);
+            }
             Err(error) => {
-                let rules = ResponseRules::OF_UNREADABLE;
-                let after = refuse(context, &mut client, error, rules, Instant::now());
-                (after.or_linger(true), rules)
+                Box::pin(reject(context, client, error)).await;
+                return None;
             }
         };
-        let is_sent = !client.has_unsent() || Box::pin(send_rest(context, &mut client)).await;
+        may_be_http2 = false;
+
+        if matches!(after, After::Close | After::Linger) {
+            client.send_close_notify();
+        }
+        let is_sent = !client.has_unsent() || Box::pin(send_rest(context, client)).await;
         match if is_sent { after } else { After::Abort } {
-            After::Continue => {}
-            After::Close => return,
-            After::Linger => return Box::pin(linger(context, client)).await,
+            After::Continue => continue,
+            After::Close => {}
+            After::Linger => Box::pin(linger(context, client)).await,
             After::Abort => {
                 // A client that reads until the end of the connection notices only by a reset that the response is incomplete. An error
                 // means that the connection is already closed.
-                let _ = if rules.is_http_1_0 { client.tcp.set_zero_linger() } else { Ok(()) };
-                return;
+                let _ = if rules.is_http_1_0 { client.socket().set_zero_linger() } else { Ok(()) };
             }
-            After::Tunnel(upstream) => return Box::pin(run_tunnel(context, client, *upstream)).await,
+            After::Tunnel(mut upstream) => {
+                Box::pin(tunnel::run(context, client, &mut upstream)).await;
+            }
         }
+        return None;
+    }
+}
+
+/// Responds to a request that cannot be read. The connection must then be closed.
+pub(super) async fn reject(context: &ClientContext, client: &mut Stream, error: ProxyError) {
+    let after = refuse(context, client, error, ResponseRules::OF_UNREADABLE, Instant::now());
+    client.send_close_notify();
+    if !matches!(after, After::Abort) && send_rest(context, client).await {
+        linger(context, client).await;
     }
 }
 
@@ -118,28 +135,15 @@ async fn send_rest(context: &ClientContext, client: &mut Stream) -> bool {
     sent.await
 }
 
-async fn run_tunnel(context: &ClientContext, mut client: Stream, mut upstream: UpstreamConnection) {
-    upstream.prepare_for_tunnel();
-    let (client_tcp, from_client, to_client) = client.parts();
-    let (node_tcp, from_node, to_node) = upstream.stream.parts();
-    let client_end = tunnel::End { tcp: client_tcp, read_before: [to_node, from_client].concat() };
-    let node_end = tunnel::End { tcp: node_tcp, read_before: [to_client, from_node].concat() };
-    let counters = context.counters();
-    counters.tunnels_opened.increment();
-    if let Err(error) = tunnel::run(client_end, node_end, context.timeouts().tunnel_idle).await {
-        tracing::debug!(%error, "a tunnel ended");
-    }
-    counters.tunnels_closed.increment();
-}
-
 /// Closes a connection whose client may still be sending. Closing a socket with unread bytes resets the connection, and the client may
 /// then lose a response that it has not read yet: many clients read it only when they have sent everything. So this first reads for a
 /// while.
-async fn linger(context: &ClientContext, mut client: Stream) {
-    if client.tcp.shutdown().await.is_err() {
+async fn linger(context: &ClientContext, client: &mut Stream) {
+    if !poll_fn(|cx| client.poll_end(cx, || ())).await {
         return;
     }
     let (timer, buffers) = (&context.timer, &context.worker.buffers);
+    client.use_bytes(|bytes| (bytes.len(), ()));
     timer.set_awaited(Awaited::Request);
     timer.record_progress();
     let ended = poll_fn(|cx| {

@@ -1,61 +1,108 @@
-//! Forwards bytes in both directions after a change of protocol, such as to WebSocket.
+//! Forwards bytes in both directions: for TCP listeners, and after a change of protocol, such as to WebSocket.
 //!
-//! A tunnel does not depend on the routing table: changes of weights or nodes do not close it.
+//! A tunnel does not depend on the routing table: changes of weights or nodes do not close it. An idle one owns no buffers.
 
 use std::future::poll_fn;
-use std::io;
-use std::time::Duration;
+use std::io::{self, ErrorKind};
+use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use crate::proxy::exchange::ClientContext;
+use crate::proxy::stall_timer::{Awaited, StallTimer};
+use crate::proxy::stream::{Buffers, Stream};
+use crate::proxy::upstream::UpstreamConnection;
 
-use crate::proxy::stall_timer::StallTimer;
+/// After this many reads in one direction, other connections of the worker have their turn.
+const READS_PER_TURN: usize = 4;
 
-/// The size of the buffer for each direction.
-const BUFFER_BYTES: usize = 16 << 10;
-
-/// One end of a tunnel.
-pub(crate) struct End<'a> {
-    pub(crate) tcp: &'a mut TcpStream,
-    /// Bytes for the other end that were read before the tunnel began.
-    pub(crate) read_before: Vec<u8>,
+/// What a tunnel has forwarded.
+#[derive(Default)]
+pub(super) struct Transferred {
+    pub(super) to_node_bytes: u64,
+    pub(super) to_client_bytes: u64,
 }
 
-/// Forwards bytes until both sides have closed their direction, one of them fails, or no bytes arrive for
-/// `idle_timeout`.
-pub(crate) async fn run(client: End<'_>, node: End<'_>, idle_timeout: Duration) -> io::Result<()> {
-    let timer = StallTimer::new(idle_timeout);
-    let (from_client, to_client) = client.tcp.split();
-    let (from_node, to_node) = node.tcp.split();
-    let both = async {
-        tokio::try_join!(
-            forward(client.read_before, from_client, to_node, &timer),
-            forward(node.read_before, from_node, to_client, &timer),
-        )
-    };
-    tokio::select! {
-        ended = both => ended.map(|_| ()),
-        () = poll_fn(|cx| timer.poll_stalled(idle_timeout, cx)) => Err(io::ErrorKind::TimedOut.into()),
-    }
+#[derive(Default)]
+struct Direction {
+    bytes: u64,
+    state: State,
 }
 
-async fn forward(
-    read_before: Vec<u8>,
-    mut from: ReadHalf<'_>,
-    mut to: WriteHalf<'_>,
-    timer: &StallTimer,
-) -> io::Result<()> {
-    to.write_all(&read_before).await?;
-    drop(read_before);
-    let mut buffer = vec![0; BUFFER_BYTES];
-    loop {
-        let count = from.read(&mut buffer).await?;
-        timer.record_progress();
-        if count == 0 {
-            return to.shutdown().await;
+#[derive(Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Open,
+    /// The sender has closed its direction.
+    Ending,
+    Ended,
+}
+
+/// Forwards bytes until both sides have closed their direction, one of them fails, or the idle timeout expires.
+pub(super) async fn run(
+    context: &ClientContext,
+    client: &mut Stream,
+    upstream: &mut UpstreamConnection,
+) -> Transferred {
+    let ClientContext { worker, timer, .. } = context;
+    let idle_timeout = context.timeouts().tunnel_idle;
+    upstream.prepare_for_tunnel();
+    timer.set_awaited(Awaited::Other);
+    timer.record_progress();
+    context.counters().tunnels_opened.increment();
+
+    let mut to_node = Direction::default();
+    let mut to_client = Direction::default();
+    let ended = poll_fn(|cx| {
+        let uploaded = to_node.poll(cx, client, &mut upstream.stream, &worker.buffers, timer);
+        let downloaded = to_client.poll(cx, &mut upstream.stream, client, &worker.buffers, timer);
+        match (uploaded?, downloaded?) {
+            (Poll::Ready(()), Poll::Ready(())) => Poll::Ready(Ok(())),
+            _ => timer.poll_stalled(idle_timeout, cx).map(|()| Err(io::Error::from(ErrorKind::TimedOut))),
         }
-        to.write_all(&buffer[..count]).await?;
-        timer.record_progress();
+    });
+    if let Err(error) = ended.await {
+        tracing::debug!(%error, "a tunnel ended");
+    }
+
+    context.counters().tunnels_closed.increment();
+    Transferred { to_node_bytes: to_node.bytes, to_client_bytes: to_client.bytes }
+}
+
+impl Direction {
+    /// Only a failed read is an error. After a failed write, the receiver's last words, such as its reason for closing, may
+    /// still be unread; the opposite direction forwards them, and then ends.
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut Stream,
+        to: &mut Stream,
+        buffers: &Buffers,
+        timer: &StallTimer,
+    ) -> Poll<io::Result<()>> {
+        for _ in 0..READS_PER_TURN {
+            if self.state == State::Ending {
+                ready!(to.poll_end(cx, || timer.record_progress()));
+                self.state = State::Ended;
+            }
+            if self.state == State::Ended || ready!(to.poll_sent(cx, || timer.record_progress())).is_err() {
+                self.state = State::Ended;
+                return Poll::Ready(Ok(()));
+            }
+
+            let forward = |bytes: &[u8]| (bytes.len(), to.send(&mut Vec::new(), bytes).map(|()| bytes.len()));
+            let forwarded = if from.unused().is_empty() {
+                ready!(from.poll_receive(cx, buffers, forward))?
+            } else {
+                Some(from.use_bytes(forward))
+            };
+            timer.record_progress();
+            match forwarded {
+                Some(Ok(count)) => self.bytes += count as u64,
+                Some(Err(_)) => self.state = State::Ended,
+                None => self.state = State::Ending,
+            }
+        }
+
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 }

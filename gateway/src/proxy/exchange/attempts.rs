@@ -1,22 +1,33 @@
 //! The attempts of one request: picks the node for each, and decides whether there is another one.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
+use kenger_types::outcome::Outcome;
 use tokio::time::Instant;
 
-use super::context::ClientContext;
-use super::outcome::AttemptOutcome;
+use super::outcome::{Account, AttemptOutcome};
+use super::request_context::RequestContext;
 use super::shield::{Shield, WithheldResponse};
 use crate::config::ATTEMPTS_MAX;
+use crate::head::RequestHead;
+use crate::proxy::dispatch::Destination;
 use crate::proxy::error::{ProxyError, RetryReason};
-use crate::proxy::message::Request;
-use crate::proxy::upstream::UpstreamConnection;
-use crate::routing::{Choice, Endpoint, EndpointId, InFlight, Mark, Route, Serving, Side, Table, VersionPin};
+use crate::routing::{
+    Backend, Choice, Endpoint, EndpointId, InFlight, Mark, Serving, Side, Table, VersionPin,
+};
+
+/// Longest wait for a connection while there are nodes that were not tried. It limits the delay of the first
+/// requests to a machine that has just failed.
+const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The node for the next attempt.
-pub(super) struct Picked<'a> {
-    pub(super) connection: PickedConnection,
-    pub(super) outcome: AttemptOutcome<'a>,
+pub(super) struct Picked<C> {
+    /// The result of the caller's `claim`, see [`Attempts::begin`].
+    pub(super) connection: C,
+    pub(super) outcome: AttemptOutcome,
     /// For gateways of other services that are released together with this one.
     pub(super) mark: Option<Mark>,
     /// The node's version in the last rollout. Any further version counts as new.
@@ -25,110 +36,150 @@ pub(super) struct Picked<'a> {
     pub(super) is_shielded: bool,
 }
 
-pub(super) enum PickedConnection {
-    /// Over an idle connection.
-    Idle(Box<UpstreamConnection>),
-    /// Over a new connection.
-    New(InFlight),
-}
-
-impl Picked<'_> {
-    pub(super) fn endpoint(&self) -> &Endpoint {
-        match &self.connection {
-            PickedConnection::Idle(upstream) => &upstream.usage.endpoint,
-            PickedConnection::New(in_flight) => &in_flight.endpoint,
-        }
-    }
-}
-
 pub(super) struct Attempts<'a> {
-    context: &'a ClientContext,
+    pub(super) context: &'a RequestContext<'a>,
+    pub(super) destination: Rc<Destination>,
     choice: Choice,
     pub(super) pin: Option<VersionPin>,
     endpoints: [Option<EndpointId>; ATTEMPTS_MAX],
-    pub(super) count: usize,
+    count: usize,
     /// Retries that do not count against `attempts_max`.
     free: usize,
     shield: Shield,
-    pub(super) withheld: Option<Box<WithheldResponse<'a>>>,
+    pub(super) withheld: Cell<Option<Box<WithheldResponse>>>,
 }
 
 impl<'a> Attempts<'a> {
-    /// Chooses the version of a request, and picks its first node.
-    pub(super) fn begin(
-        context: &'a ClientContext,
-        request: &Request,
-    ) -> Result<(Self, Picked<'a>), ProxyError> {
-        let table = context.listener.table.load();
-        context.timeout_policy.set(table.policy.timeouts);
-
-        let (choice, pin) = table.choose(&request.head, &mut context.worker.random.borrow_mut());
-        let is_shielded = request.is_repeatable
-            && table.rollout.as_ref().is_some_and(|rollout| rollout.shields(&choice, &request.head));
-        let shield = if is_shielded { Shield::Armed } else { Shield::Off };
-        let mut attempts = Self {
+    pub(super) fn new(context: &'a RequestContext<'a>, destination: Rc<Destination>) -> Self {
+        Self {
             context,
-            choice,
-            pin,
+            destination,
+            choice: Choice::Random,
+            pin: None,
             endpoints: [None; ATTEMPTS_MAX],
             count: 0,
             free: 0,
-            shield,
-            withheld: None,
-        };
+            shield: Shield::Off,
+            withheld: Cell::new(None),
+        }
+    }
+
+    /// Chooses the version of a request, and picks its first node. `claim` must count the attempt as in flight; its flag
+    /// allows an idle connection.
+    pub(super) fn begin<C>(
+        &mut self,
+        head: &RequestHead,
+        is_repeatable: bool,
+        claim: impl Fn(&Arc<Endpoint>, bool) -> C,
+    ) -> Result<Picked<C>, ProxyError> {
+        let client = self.context.client;
+        client.worker.retry_budget.borrow_mut().deposit();
+
+        let table = self.destination.table.load();
+        self.choose(&table, head);
+        if is_repeatable && table.rollout.as_ref().is_some_and(|rollout| rollout.shields(&self.choice, head))
+        {
+            self.shield = Shield::Armed;
+        }
 
         match table.serving {
             Serving::Unavailable(why) => return Err(ProxyError::NoNode(why)),
-            Serving::Panic => context.counters().panic_picks.increment(),
+            Serving::Panic => client.counters().panic_picks.increment(),
             Serving::Normal => {}
         }
         if table.ignores_split {
-            context.counters().split_ignored.increment();
+            client.counters().split_ignored.increment();
         }
 
-        let route = attempts.pick(&table).ok_or(ProxyError::ConnectFailed)?;
-        let picked = attempts.add(&table, route, request, true);
-        Ok((attempts, picked))
+        let backend = self.pick(&table).ok_or(ProxyError::ConnectFailed)?;
+        Ok(self.add(&table, backend, head, claim(&backend.endpoint, true)))
+    }
+
+    /// Makes the decisions that hold for all attempts in one namespace.
+    fn choose(&mut self, table: &Table, head: &RequestHead) {
+        self.context.set_timeouts(table.policy.timeouts, self.destination.timeout);
+        (self.choice, self.pin) = table.choose(head, &mut self.context.client.worker.random.borrow_mut());
+    }
+
+    /// Sends further attempts to the route's current destination. Returns whether its namespace is still the same.
+    pub(super) fn follow(&mut self, destination: Rc<Destination>, head: &RequestHead) -> bool {
+        let is_same = Arc::ptr_eq(&destination.table, &self.destination.table);
+        self.context.set_destination(&destination);
+        self.destination = destination;
+
+        if !is_same {
+            self.shield = Shield::Off;
+            self.choose(&self.destination.table.load(), head);
+        }
+        is_same
     }
 
     /// Picks the node for a retry, if there may be one. `reason` is present if the failure allows an ordinary retry.
-    pub(super) fn retry(
+    pub(super) fn retry<C>(
         &mut self,
-        request: &Request,
+        head: &RequestHead,
         reason: Option<RetryReason>,
         was_shielded: bool,
-    ) -> Option<Picked<'a>> {
+        claim: impl Fn(&Arc<Endpoint>, bool) -> C,
+    ) -> Option<Picked<C>> {
         self.context.timer.record_progress();
-        let table = self.context.listener.table.load();
-        if !was_shielded {
-            return self.retry_on_next(&table, request, reason?);
-        }
+        let table = self.destination.table.load();
+        let backend = if !was_shielded {
+            self.retry_on_next(&table, reason?)
+        } else if reason == Some(RetryReason::Connect) {
+            // One dead node is no reason to change the client's version.
+            self.retry_on_next(&table, RetryReason::Connect).or_else(|| self.retry_on_stable(&table))
+        } else {
+            self.retry_on_stable(&table).or_else(|| self.retry_on_next(&table, reason?))
+        }?;
 
-        // One dead node is no reason to change the client's version.
-        if reason == Some(RetryReason::Connect) {
-            return self
-                .retry_on_next(&table, request, RetryReason::Connect)
-                .or_else(|| self.retry_on_stable(&table, request));
-        }
-        self.retry_on_stable(&table, request).or_else(|| self.retry_on_next(&table, request, reason?))
+        let uses_idle = was_shielded && self.shield == Shield::Retrying;
+        Some(self.add(&table, backend, head, claim(&backend.endpoint, uses_idle)))
     }
 
-    fn retry_on_next(&mut self, table: &Table, request: &Request, reason: RetryReason) -> Option<Picked<'a>> {
-        let route = self.pick(table)?;
-        self.may_retry(reason, &route.endpoint).then(|| self.add(table, route, request, false))
+    /// Connects to the picked node by `open`. Gives up early if there are nodes that were not tried.
+    pub(super) async fn connect<C, F: Future<Output = Result<C, ProxyError>>>(
+        &self,
+        usage: InFlight,
+        outcome: &AttemptOutcome,
+        open: impl FnOnce(InFlight, Duration) -> F,
+    ) -> Result<C, ProxyError> {
+        let RequestContext { client, timer, .. } = self.context;
+        // Passed to the dialer, which divides it among the addresses of a name.
+        let timeout = {
+            let table = self.destination.table.load();
+            let timeout = client.worker.config.timeouts(table.policy.timeouts).connect;
+            let has_others = table.endpoints().take(ATTEMPTS_MAX).count() > self.count;
+            if has_others { timeout.min(CONNECT_PATIENCE) } else { timeout }
+        };
+
+        // Connecting does not count as silence: a canary with little traffic has fewer pooled connections.
+        let endpoint = Arc::clone(&usage.endpoint);
+        let connected = open(usage, timeout).await;
+        timer.record_progress();
+
+        match connected {
+            Ok(_) => client.counters().upstream_connections_opened.increment(),
+            Err(_) => outcome.finish(Outcome::NoResponse, &endpoint),
+        }
+        connected
     }
 
-    fn retry_on_stable(&mut self, table: &Table, request: &Request) -> Option<Picked<'a>> {
-        let route = self.pick_stable(table)?;
+    fn retry_on_next<'t>(&mut self, table: &'t Table, reason: RetryReason) -> Option<&'t Backend> {
+        self.pick(table).filter(|backend| self.may_retry(reason, &backend.endpoint))
+    }
+
+    fn retry_on_stable<'t>(&mut self, table: &'t Table) -> Option<&'t Backend> {
+        let backend = self.pick_stable(table)?;
         self.shield = Shield::Retrying;
         self.free += 1;
-        self.context.counters().retries[RetryReason::CanaryFailed as usize].increment();
-        Some(self.add(table, route, request, true))
+        self.context.client.counters().retries[RetryReason::CanaryFailed as usize].increment();
+        Some(backend)
     }
 
     /// Decides whether the request may be sent to this node. Takes the retry from the budget unless it is free.
     fn may_retry(&mut self, reason: RetryReason, next: &Endpoint) -> bool {
-        let worker = &self.context.worker;
+        let worker = &self.context.client.worker;
         let is_free = reason == RetryReason::Connect && !next.is_unreachable();
         let free = self.free + usize::from(is_free);
         if self.count >= ATTEMPTS_MAX || self.count - free >= worker.config.upstream.attempts_max {
@@ -136,7 +187,7 @@ impl<'a> Attempts<'a> {
         }
         self.free = free;
 
-        let counters = self.context.counters();
+        let counters = self.context.client.counters();
         let is_granted = is_free || worker.retry_budget.borrow_mut().withdraw(Instant::now());
         if is_granted { &counters.retries[reason as usize] } else { &counters.retries_over_budget }
             .increment();
@@ -144,17 +195,17 @@ impl<'a> Attempts<'a> {
     }
 
     /// Picks a node that was not tried yet, by weight.
-    fn pick<'t>(&self, table: &'t Table) -> Option<&'t Route> {
+    fn pick<'t>(&self, table: &'t Table) -> Option<&'t Backend> {
         if self.shield == Shield::Retrying {
             return self.pick_stable(table);
         }
-        table.pick(&mut self.context.worker.random.borrow_mut(), &self.choice, |endpoint| {
+        table.pick(&mut self.context.client.worker.random.borrow_mut(), &self.choice, |endpoint| {
             self.has_tried(endpoint)
         })
     }
 
-    fn pick_stable<'t>(&self, table: &'t Table) -> Option<&'t Route> {
-        table.pick_side(&mut self.context.worker.random.borrow_mut(), Side::Old, |endpoint| {
+    fn pick_stable<'t>(&self, table: &'t Table) -> Option<&'t Backend> {
+        table.pick_side(&mut self.context.client.worker.random.borrow_mut(), Side::Old, |endpoint| {
             self.has_tried(endpoint)
         })
     }
@@ -164,32 +215,28 @@ impl<'a> Attempts<'a> {
     }
 
     /// Begins an attempt. It counts as in flight while `table` is still held, see `ServedNamespace::has_settled`.
-    fn add(&mut self, table: &Table, route: &Route, request: &Request, uses_pool: bool) -> Picked<'a> {
-        let ClientContext { worker, listener, timer, .. } = self.context;
-        let Route { endpoint, version, side, .. } = route;
+    fn add<C>(&mut self, table: &Table, backend: &Backend, head: &RequestHead, connection: C) -> Picked<C> {
+        let RequestContext { client, timer, record, .. } = self.context;
+        let worker = client.worker.index;
+        let Backend { endpoint, version, side, .. } = backend;
         let is_drawn = self.count == 0 && !table.ignores_split && self.choice.is_drawn();
         if let Some(slot) = self.endpoints.get_mut(self.count) {
             *slot = Some(endpoint.id);
         }
         self.count += 1;
+        record.attempts.update(|attempts| attempts + 1);
+        endpoint.counters[worker].requests.increment();
 
-        let idle = if uses_pool { worker.pool.take(endpoint.id, request.is_repeatable) } else { None };
-        let new = || PickedConnection::New(InFlight::new(Arc::clone(endpoint), worker.index));
-        let connection = idle.map_or_else(new, PickedConnection::Idle);
-        endpoint.counters[worker.index].requests.increment();
-
-        let traffic = &listener.table.traffic;
-        let counters = traffic.of(*version, worker.index, is_drawn);
         let place = self.choice.place().filter(|_| is_drawn);
-        let user = place.and_then(|place| Some((place, traffic.bad_users(*version)?)));
+        let account =
+            Account { destination: Rc::clone(&self.destination), version: *version, worker, is_drawn, place };
         let rollout = table.rollout.as_ref().filter(|_| is_drawn);
-        let metered =
-            rollout.and_then(|rollout| rollout.begin(worker.index, &self.choice, (*side)?, &request.head));
+        let metered = rollout.and_then(|rollout| rollout.begin(worker, &self.choice, (*side)?, head));
 
         Picked {
             connection,
-            outcome: AttemptOutcome::begin(timer.last_progress(), counters, user, metered),
-            mark: table.mark(route, place),
+            outcome: AttemptOutcome::begin(timer.last_progress(), account, metered),
+            mark: table.mark(backend, place),
             side: side.unwrap_or(Side::New),
             is_shielded: self.shield == Shield::Armed && *side == Some(Side::New),
         }

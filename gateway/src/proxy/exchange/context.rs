@@ -1,4 +1,4 @@
-//! The state that the requests of a worker, a listener or a client connection share.
+//! The state that the requests of a worker or a client connection share.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -12,30 +12,28 @@ use super::retry_budget::RetryBudget;
 use crate::config::{ProxyConfig, Timeouts};
 use crate::dial::Dialer;
 use crate::proxy::counters::{ListenerCounters, WorkerCounters};
+use crate::proxy::dispatch::Listener;
+use crate::proxy::gzip::Compressors;
+use crate::proxy::http2::ClientStreams;
 use crate::proxy::message::Forwarded;
+use crate::proxy::spool::Storage;
 use crate::proxy::stall_timer::StallTimer;
 use crate::proxy::stream::Buffers;
 use crate::proxy::upstream::Pool;
-use crate::routing::SharedTable;
 
 pub(crate) struct WorkerContext {
     pub(crate) index: usize,
     pub(crate) config: Arc<ProxyConfig>,
     pub(crate) pool: Pool,
     pub(crate) buffers: Buffers,
+    pub(crate) client_streams: ClientStreams,
+    pub(super) storage: Arc<Storage>,
+    pub(super) compressors: Compressors,
     pub(crate) retry_budget: RefCell<RetryBudget>,
     pub(crate) random: RefCell<fastrand::Rng>,
     pub(crate) counters: Arc<WorkerCounters>,
     /// The gateway stops: each connection is closed after its next response.
     pub(crate) is_stopping: Cell<bool>,
-}
-
-#[derive(Debug)]
-pub(crate) struct Listener {
-    /// The position in the configuration, and of the listener's counters.
-    pub(crate) index: usize,
-    pub(crate) port: u16,
-    pub(crate) table: SharedTable,
 }
 
 pub(crate) struct ClientContext {
@@ -52,12 +50,16 @@ impl WorkerContext {
         index: usize,
         config: Arc<ProxyConfig>,
         dialer: Arc<Dialer>,
+        storage: Arc<Storage>,
         counters: Arc<WorkerCounters>,
     ) -> Self {
         Self {
             index,
             pool: Pool::new(config.upstream.clone(), dialer),
             buffers: Buffers::new(),
+            client_streams: ClientStreams::new(config.client.http2.buffered_bytes_per_worker_max),
+            storage,
+            compressors: Compressors::default(),
             retry_budget: RefCell::new(RetryBudget::new(Instant::now())),
             random: RefCell::new(fastrand::Rng::new()),
             counters,
@@ -68,7 +70,7 @@ impl WorkerContext {
 }
 
 impl ClientContext {
-    /// Returns the timeouts of the current request.
+    /// Returns the timeouts of the namespace of the latest request.
     pub(crate) fn timeouts(&self) -> Timeouts {
         self.worker.config.timeouts(self.timeout_policy.get())
     }

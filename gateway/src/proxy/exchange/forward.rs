@@ -11,162 +11,54 @@
 //! Each result is recorded at the endpoint. All workers share it, and send no further requests to a node that
 //! refuses or breaks connections.
 
-use std::future::poll_fn;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kenger_types::outcome::Outcome;
 use tokio::time::Instant;
 
-use super::attempts::{Attempts, Picked, PickedConnection};
-use super::context::ClientContext;
+use super::attempt::{Attempt, FailedAttempt, Failure, NoResponse};
+use super::attempts::{Attempts, Picked};
+use super::client::{After, Client};
+use super::frame_relay::FrameRelay;
+use super::node::{Connection, Node};
 use super::outcome::AttemptOutcome;
-use super::relay::{NoResponse, Relay};
+use super::relay::Relay;
+use super::request_context::RequestContext;
 use super::shield::WithheldResponse;
-use crate::config::ATTEMPTS_MAX;
+use super::upload::Upload;
+use crate::proxy::dispatch::{Destination, refresh};
 use crate::proxy::error::{ProxyError, RetryReason};
-use crate::proxy::message::{BrokenBody, Request, ResponseHead, ResponseRules, write_error};
-use crate::proxy::stall_timer::Awaited;
-use crate::proxy::stream::Stream;
-use crate::proxy::upstream::UpstreamConnection;
-use crate::routing::{FAILURES_MAX, InFlight};
+use crate::proxy::message::Request;
+use crate::routing::{Endpoint, FAILURES_MAX, InFlight};
 
-/// Longest wait for a connection while there are nodes that were not tried. It limits the delay of the first
-/// requests to a machine that has just failed.
-const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
+/// The result of [`Connection::take`].
+type Claimed = Result<Connection, InFlight>;
 
-/// The next use of a client's connection after a response.
-pub(crate) enum After {
-    /// The client may send another request.
-    Continue,
-    /// The response was complete, and the client sends nothing more.
-    Close,
-    /// The response was complete, but the client may still be sending.
-    Linger,
-    /// The response is incomplete.
-    Abort,
-    /// The client and this node have changed to another protocol.
-    Tunnel(Box<UpstreamConnection>),
-}
-
-impl After {
-    pub(crate) fn or_linger(self, may_send: bool) -> Self {
-        if may_send && matches!(self, After::Close) { After::Linger } else { self }
-    }
-}
-
-/// A failed attempt on one node.
-struct FailedAttempt {
+/// A node has not served the request.
+struct Unserved {
     /// The result for the client, unless there is a withheld response or a retry.
     why: NoResponse,
     /// Present if the request may be sent to another node.
     retry: Option<RetryReason>,
 }
 
-/// Forwards a request and sends the response to the client, which may not have accepted all of it yet.
-pub(crate) async fn handle(context: &ClientContext, client: &mut Stream, request: &mut Request) -> After {
-    let began = Instant::now();
-    let (worker, timer) = (&context.worker, &context.timer);
-    worker.retry_budget.borrow_mut().deposit();
-    timer.set_awaited(Awaited::Other);
-    timer.record_progress_at(began);
-    let after = match begin_body(client, request) {
-        Ok(()) => send_with_retries(context, client, request, began).await,
-        Err(error) => Err(NoResponse::Error(error)),
-    };
-    let after = match after {
-        Ok(after) => after,
-        Err(NoResponse::ClientGone) => {
-            context.counters().abandoned.increment();
-            After::Close
-        }
-        Err(NoResponse::Error(error)) => {
-            let mut rules = request.client;
-            rules.keeps_connection &= request.body.is_complete();
-            refuse(context, client, error, rules, began)
-        }
-    };
-    let may_send = !request.body.is_complete() || !client.unused().is_empty();
-    worker.buffers.return_head(std::mem::take(&mut request.head).into_buffer());
-    after.or_linger(may_send)
-}
-
-/// Sends the response for an error.
-pub(crate) fn refuse(
-    context: &ClientContext,
-    client: &mut Stream,
-    error: ProxyError,
-    mut rules: ResponseRules,
-    began: Instant,
-) -> After {
-    let now = Instant::now();
-    context.timer.record_progress_at(now);
-    context.counters().errors[error.index()].increment();
-    context.count_response(error.status().as_u16(), now - began);
-    rules.keeps_connection &= !error.is_client_error() && !context.worker.is_stopping.get();
-    let sent = context.worker.buffers.prepare(|out| {
-        write_error(error, rules, out);
-        client.send(out, &[])
-    });
-    match sent {
-        Ok(()) if rules.keeps_connection => After::Continue,
-        Ok(()) => After::Close,
-        Err(_) => After::Abort,
-    }
-}
-
-/// Reads the part of the request's body that has arrived together with the head, so that both can be sent together.
-fn begin_body(client: &mut Stream, request: &mut Request) -> Result<(), ProxyError> {
-    if client.unused().is_empty() || request.body.is_complete() {
-        return Ok(());
-    }
-    let Request { body, body_start, .. } = request;
-    let begun = client.use_bytes(|bytes| match body.forward(bytes, body_start) {
-        Ok((used, unchanged)) => {
-            body_start.extend_from_slice(unchanged);
-            (used, Ok(()))
-        }
-        Err(broken) => (0, Err(broken)),
-    });
-    begun.map_err(|BrokenBody| ProxyError::ClientBodyBroken)
-}
-
-/// Returns the connection to the pool after a complete response, if it can be used again.
-fn end(context: &ClientContext, relay: Relay<'_>, head: &ResponseHead) -> After {
-    if head.is_upgrade() {
-        return After::Tunnel(relay.upstream);
-    }
-    let now = Instant::now();
-    context.timer.record_progress_at(now);
-    let keeps_connection = head.client_keeps_connection && relay.has_whole_request();
-    if head.node_keeps_connection && relay.is_finished() {
-        context.worker.pool.put(relay.upstream, now);
-    } else if relay.request.client.is_head {
-        // Otherwise the local port would be in use for another minute. The response has no more parts that could be lost.
-        let _ = relay.upstream.stream.tcp.set_zero_linger();
-    } else if relay.has_unsent() {
-        tokio::task::spawn_local(send_rest(relay.upstream, context.timeouts().response));
-    }
-    if keeps_connection { After::Continue } else { After::Close }
-}
-
-/// Sends the end of a request to a node that has responded before it has read everything.
-async fn send_rest(mut upstream: Box<UpstreamConnection>, limit: Duration) {
-    // An error means that the node does not want it.
-    let _ = tokio::time::timeout(limit, poll_fn(|cx| upstream.stream.poll_sent(cx, || ()))).await;
-}
-
 /// Sends the request to one node after another until one responds.
-async fn send_with_retries(
-    context: &ClientContext,
-    client: &mut Stream,
+pub(super) async fn send_with_retries(
+    context: &RequestContext<'_>,
+    client: &mut Client<'_>,
     request: &mut Request,
-    began: Instant,
+    upload: &mut Upload,
+    destination: Rc<Destination>,
 ) -> Result<After, NoResponse> {
-    let (mut attempts, mut picked) = Attempts::begin(context, request).map_err(NoResponse::Error)?;
+    let mut attempts = Attempts::new(context, destination);
+    let mut picked = attempts
+        .begin(&request.head, request.is_repeatable, claim(context, request))
+        .map_err(NoResponse::Error)?;
     let why = loop {
         if !request.has_host {
-            request.head.replace("host", picked.endpoint().authority.as_bytes());
+            let usage = picked.connection.as_mut().map_or_else(|usage| usage, Connection::usage);
+            request.head.replace("host", usage.endpoint.authority.as_bytes());
         }
         let mark = picked.mark.take().inspect(|mark| mark.write(&mut request.head));
         if let Some(pin) = &attempts.pin {
@@ -174,99 +66,133 @@ async fn send_with_retries(
         }
         let is_shielded = picked.is_shielded;
 
-        let failed = match send_to(context, client, &mut attempts, picked, request, began).await {
+        let Unserved { why, retry } = match send_to(&attempts, picked, client, request, upload).await {
             Ok(after) => return Ok(after),
-            Err(FailedAttempt { why: why @ NoResponse::ClientGone, .. }) => break why,
-            Err(failed) => failed,
+            Err(Unserved { why: why @ NoResponse::ClientGone, .. }) => break why,
+            Err(unserved) => unserved,
         };
-        let Some(next) = attempts.retry(request, failed.retry, is_shielded) else { break failed.why };
+
+        let Ok(destination) = refresh(&context.client.listener, request, &attempts.destination) else {
+            break why;
+        };
+        let is_shielded = attempts.follow(destination, &request.head) && is_shielded;
+        let Some(next) = attempts.retry(&request.head, retry, is_shielded, claim(context, request)) else {
+            break why;
+        };
         picked = next;
         // After a rollback this gateway marks no requests, but the next one may still follow the earlier mark.
         picked.mark = picked.mark.or_else(|| Some(mark?.into_old()));
     };
 
-    let Some(withheld) = attempts.withheld else { return Err(why) };
+    let Some(withheld) = attempts.withheld.take() else { return Err(why) };
     match why {
         NoResponse::ClientGone => {
-            withheld.discard(&context.worker);
+            withheld.discard(&context.client.worker);
             Err(why)
         }
-        NoResponse::Error(_) => Ok(Box::pin(send_withheld(context, client, request, withheld, began)).await),
+        NoResponse::Error(_) => {
+            Ok(Box::pin(send_withheld(&attempts, withheld, client, request, upload)).await)
+        }
     }
 }
 
+fn claim(context: &RequestContext<'_>, request: &Request) -> impl Fn(&Arc<Endpoint>, bool) -> Claimed {
+    |endpoint, uses_idle| Connection::take(&context.client.worker, endpoint, request, uses_idle)
+}
+
 /// Sends the request to this node. If an idle connection turns out to be closed, tries again over a new one.
-async fn send_to<'a>(
-    context: &ClientContext,
-    client: &mut Stream,
-    attempts: &mut Attempts<'a>,
-    picked: Picked<'a>,
-    request: &mut Request,
-    began: Instant,
-) -> Result<After, FailedAttempt> {
-    let Picked { outcome, mut connection, side, is_shielded, .. } = picked;
+async fn send_to(
+    attempts: &Attempts<'_>,
+    picked: Picked<Claimed>,
+    client: &mut Client<'_>,
+    request: &Request,
+    upload: &mut Upload,
+) -> Result<After, Unserved> {
+    let context = attempts.context.client;
+    let Picked { outcome, connection: mut claimed, side, is_shielded, .. } = picked;
     loop {
-        let was_idle = matches!(connection, PickedConnection::Idle(_));
-        let upstream = match connection {
-            PickedConnection::Idle(upstream) => {
+        let was_idle = claimed.is_ok();
+        let connection = match claimed {
+            Ok(connection) => {
                 context.counters().upstream_connections_reused.increment();
-                upstream
+                connection
             }
-            PickedConnection::New(usage) => {
-                Box::pin(connect(context, attempts.count, usage, &outcome)).await?
+            Err(usage) => {
+                let open = |usage, timeout| Connection::open(&context.worker, usage, request, timeout);
+                Box::pin(attempts.connect(usage, &outcome, open)).await.map_err(|error| Unserved {
+                    why: NoResponse::Error(error),
+                    retry: Some(RetryReason::Connect),
+                })?
             }
         };
 
-        let mut relay = Relay::new(context, client, upstream, request, &outcome, !was_idle, began);
-        relay.pin = attempts.pin.as_ref().map(|pin| (pin, side));
-        let error = match relay.respond(is_shielded).await {
-            Ok((head, Some(bytes))) => {
-                let Relay { upstream, .. } = relay;
+        let mut attempt = Attempt::new(attempts, request, &outcome, side);
+        attempt.is_shielded = is_shielded;
+        attempt.is_new_connection = !was_idle;
+        let relayed = match (&mut *client, connection) {
+            (Client::Http1(client), Connection::Http1(upstream)) if Relay::serves(&attempt, upload) => {
+                Relay::new(attempt, client, upload, upstream).run().await
+            }
+            (client, connection) => {
+                let relayed = Box::pin(
+                    FrameRelay::new(attempt, client.end(), upload, Node::new(&context.worker, connection))
+                        .run(),
+                );
+                relayed.await
+            }
+        };
+        let FailedAttempt { failure, mut node } = match relayed {
+            Ok(after) => return Ok(after),
+            Err(failed) => *failed,
+        };
+
+        let (error, may_have_arrived) = match failure {
+            Failure::Unprocessed => (ProxyError::Disconnected, false),
+            Failure::NoResponse(NoResponse::Error(error)) => (error, true),
+            Failure::NoResponse(why @ NoResponse::ClientGone) => {
+                outcome.finish(Outcome::Abandoned, &node.end().usage().endpoint);
+                return Err(Unserved { why, retry: None });
+            }
+            Failure::Withheld(response) => {
+                let (head, text) = *response;
                 let withheld =
-                    WithheldResponse { head, bytes, upstream, outcome, received_at: Instant::now() };
-                attempts.withheld = Some(Box::new(withheld));
-                return Err(FailedAttempt { why: NoResponse::Error(ProxyError::BadResponse), retry: None });
-            }
-            Ok((head, None)) => {
-                if let Some(withheld) = attempts.withheld.take() {
-                    withheld.outcome.record_retry(Outcome::of_status(head.status) == Outcome::ServerError);
-                    withheld.discard(&context.worker);
-                }
-                // Few connections have to wait for more, so that they allocate the memory for it only then.
-                if head.body.is_complete() && relay.has_whole_request() {
-                    return Ok(end(context, relay, &head));
-                }
-                return Ok(Box::pin(forward_rest(context, relay, head)).await);
-            }
-            Err(NoResponse::Error(error)) => error,
-            Err(why @ NoResponse::ClientGone) => {
-                outcome.finish(Outcome::Abandoned, &relay.upstream.usage.endpoint);
-                return Err(FailedAttempt { why, retry: None });
+                    WithheldResponse { head, text, node, outcome, side, received_at: Instant::now() };
+                attempts.withheld.set(Some(Box::new(withheld)));
+                return Err(Unserved { why: NoResponse::Error(ProxyError::BadResponse), retry: None });
             }
         };
 
-        let Relay { upstream, may_have_arrived, .. } = relay;
-        let may_repeat = !may_have_arrived || (request.is_repeatable && error == ProxyError::Disconnected);
+        let is_disconnected = error == ProxyError::Disconnected;
+        let may_repeat = (!may_have_arrived || (request.is_repeatable && is_disconnected)) && upload.rewind();
         // The node has closed the idle connection, perhaps at the moment when the request was sent.
-        let is_stale = was_idle && error == ProxyError::Disconnected;
-        if is_stale && may_have_arrived {
-            context.worker.pool.record_failed_reuse(&upstream, outcome.began);
+        let is_stale = was_idle && is_disconnected;
+        if is_stale
+            && may_have_arrived
+            && let Node::Http1(node) = &node
+        {
+            context.worker.pool.record_failed_reuse(&node.upstream, outcome.began);
         }
-        let UpstreamConnection { usage, .. } = *upstream;
+
+        let usage = node.end().usage();
         if is_stale && may_repeat {
             context.counters().retries[RetryReason::Stale as usize].increment();
-            connection = PickedConnection::New(usage);
+            claimed = Err(InFlight::new(Arc::clone(&usage.endpoint), context.worker.index));
             continue;
         }
 
-        record_error(error, is_stale, &usage, &outcome);
-        let retry = may_repeat.then_some(RetryReason::Disconnected);
-        return Err(FailedAttempt { why: NoResponse::Error(error), retry });
+        record_error(error, is_stale, usage, &outcome);
+        return Err(Unserved {
+            why: NoResponse::Error(error),
+            retry: may_repeat.then_some(RetryReason::Disconnected),
+        });
     }
 }
 
 /// Records an error before the response head. If the client has caused it, the gateway responds with 4xx.
-fn record_error(error: ProxyError, is_stale: bool, usage: &InFlight, outcome: &AttemptOutcome<'_>) {
+fn record_error(error: ProxyError, is_stale: bool, usage: &InFlight, outcome: &AttemptOutcome) {
+    if matches!(error, ProxyError::BodyTooLarge | ProxyError::BufferFull) {
+        return outcome.dismiss();
+    }
     if !error.is_node_error() {
         return outcome.finish(Outcome::ClientError, &usage.endpoint);
     }
@@ -278,53 +204,15 @@ fn record_error(error: ProxyError, is_stale: bool, usage: &InFlight, outcome: &A
     }
 }
 
-/// Forwards what remains of both bodies after the response head.
-async fn forward_rest(context: &ClientContext, mut relay: Relay<'_>, mut head: ResponseHead) -> After {
-    if relay.finish(&mut head).await.is_ok() { end(context, relay, &head) } else { After::Abort }
-}
-
 /// Sends the canary's response after all, because the stable version has none.
 async fn send_withheld(
-    context: &ClientContext,
-    client: &mut Stream,
-    request: &mut Request,
-    withheld: Box<WithheldResponse<'_>>,
-    began: Instant,
+    attempts: &Attempts<'_>,
+    withheld: Box<WithheldResponse>,
+    client: &mut Client<'_>,
+    request: &Request,
+    upload: &mut Upload,
 ) -> After {
-    let WithheldResponse { mut head, mut bytes, upstream, outcome, .. } = *withheld;
-    outcome.finish(Outcome::ServerError, &upstream.usage.endpoint);
-    context.count_response(head.status, began.elapsed());
-    head.client_keeps_connection &= client.send(&mut bytes, &[]).is_ok();
-
-    let relay = Relay::new(context, client, upstream, request, &outcome, false, began);
-    forward_rest(context, relay, head).await
-}
-
-/// Connects to a node. Gives up early if there are more nodes than the `tried` ones.
-async fn connect(
-    context: &ClientContext,
-    tried: usize,
-    usage: InFlight,
-    outcome: &AttemptOutcome<'_>,
-) -> Result<Box<UpstreamConnection>, FailedAttempt> {
-    let worker = &context.worker;
-    let has_others = context.listener.table.load().endpoints().take(ATTEMPTS_MAX).count() > tried;
-    let timeout = context.timeouts().connect;
-    // Passed to the dialer, which divides it among the addresses of a name.
-    let timeout = if has_others { timeout.min(CONNECT_PATIENCE) } else { timeout };
-
-    // Connecting does not count as silence: a canary with little traffic has fewer pooled connections.
-    let endpoint = Arc::clone(&usage.endpoint);
-    let connected = worker.pool.connect(usage, timeout).await;
-    context.timer.record_progress();
-    match connected {
-        Ok(upstream) => {
-            context.counters().upstream_connections_opened.increment();
-            Ok(upstream)
-        }
-        Err(error) => {
-            outcome.finish(Outcome::NoResponse, &endpoint);
-            Err(FailedAttempt { why: NoResponse::Error(error), retry: Some(RetryReason::Connect) })
-        }
-    }
+    let WithheldResponse { head, text, node, outcome, side, .. } = *withheld;
+    let attempt = Attempt::new(attempts, request, &outcome, side);
+    FrameRelay::new(attempt, client.end(), upload, node).resume_at_head(head, text).await
 }

@@ -1,22 +1,53 @@
 //! Counts the one final [`Outcome`] of an attempt: in the stats of the node's version, and in the meter of an active rollout.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
 
 use kenger_judge::Attempt;
 use kenger_types::outcome::Outcome;
 use tokio::time::Instant;
 
-use crate::routing::{Endpoint, SharedBadUsers, TrafficCounters, final_outcome};
+use crate::proxy::dispatch::{Destination, ResponseTimeout};
+use crate::routing::{Endpoint, TrafficCounters, VersionSlot, final_outcome};
 
 /// A shorter silence is recorded only when it ends, so that fast requests set no timer.
 pub(super) const SILENCE_TIMER_MIN: Duration = Duration::from_millis(250);
 
-pub(super) struct AttemptOutcome<'a> {
+/// Identifies the stats in which an attempt counts.
+pub(super) struct Account {
+    pub(super) destination: Rc<Destination>,
+    pub(super) version: VersionSlot,
+    pub(super) worker: usize,
+    /// The shares of the split have chosen the version.
+    pub(super) is_drawn: bool,
+    /// The place of a sticky user. Only leaders of release 0.3 read it.
+    pub(super) place: Option<u16>,
+}
+
+impl Account {
+    fn counters(&self) -> Option<&TrafficCounters> {
+        self.destination.table.traffic.of(self.version, self.worker, self.is_drawn)
+    }
+
+    /// Returns whether the route expects silence, so that its requests are never late.
+    fn is_untimed(&self) -> bool {
+        self.destination.timeout == ResponseTimeout::Off
+    }
+
+    fn count_bad(&self, outcome: Outcome) {
+        self.counters().inspect(|counters| counters.count(outcome));
+        if let Some(place) = self.place
+            && let Some(users) = self.destination.table.traffic.bad_users(self.version)
+        {
+            users.insert(place, outcome);
+        }
+    }
+}
+
+pub(super) struct AttemptOutcome {
     pub(super) began: Instant,
-    counters: Option<&'a TrafficCounters>,
-    /// The place of a sticky user, and the users with bad responses. Only leaders of release 0.3 read them.
-    user: Option<(u16, &'a SharedBadUsers)>,
+    account: Account,
     status: Cell<Option<u16>>,
     is_finished: Cell<bool>,
     /// Boxed, so that idle connections need no memory for it.
@@ -30,31 +61,30 @@ struct Metered {
     silent_since: Option<Instant>,
 }
 
-impl<'a> AttemptOutcome<'a> {
+impl AttemptOutcome {
     /// Counts the attempt.
-    pub(super) fn begin(
-        began: Instant,
-        counters: Option<&'a TrafficCounters>,
-        user: Option<(u16, &'a SharedBadUsers)>,
-        attempt: Option<Attempt>,
-    ) -> Self {
-        counters.inspect(|counters| counters.requests.increment());
+    pub(super) fn begin(began: Instant, account: Account, attempt: Option<Attempt>) -> Self {
+        account.counters().inspect(|counters| counters.requests.increment());
         let metered = attempt.map(|attempt| Box::new(Metered { attempt, silent_since: None }));
         Self {
             began,
-            counters,
-            user,
+            account,
             status: Cell::new(None),
             is_finished: Cell::new(false),
             metered: RefCell::new(metered),
         }
     }
 
+    /// Returns whether a rollout counts the attempt.
+    pub(super) fn is_metered(&self) -> bool {
+        self.metered.borrow().is_some()
+    }
+
     /// Notes that the gateway waits for the node, which has been silent since this time. Returns the length of the silence at
     /// which [`AttemptOutcome::record_silence`] is due, if ever.
     pub(super) fn await_node(&self, since: Instant) -> Option<Duration> {
         let mut metered = self.metered.borrow_mut();
-        let metered = metered.as_mut()?;
+        let metered = metered.as_mut().filter(|_| !self.account.is_untimed())?;
         metered.silent_since = Some(since);
         metered.attempt.next_bound().map(|bound| bound.max(SILENCE_TIMER_MIN))
     }
@@ -68,9 +98,14 @@ impl<'a> AttemptOutcome<'a> {
         }
     }
 
-    pub(super) fn record_head(&self, status: u16, now: Instant) {
+    pub(super) fn record_head(&self, now: Instant) {
+        if !self.account.is_untimed() {
+            self.account.counters().inspect(|counters| counters.heads.record(now - self.began));
+        }
+    }
+
+    pub(super) fn record_status(&self, status: u16) {
         self.status.set(Some(status));
-        self.counters.inspect(|counters| counters.heads.record(now - self.began));
         if let Some(metered) = &mut *self.metered.borrow_mut() {
             metered.attempt.record_head(status);
         }
@@ -89,20 +124,34 @@ impl<'a> AttemptOutcome<'a> {
             return;
         }
 
-        let outcome = final_outcome(self.status.get(), transfer);
-        self.counters.inspect(|counters| counters.count(outcome));
-        self.user.inspect(|(place, users)| users.insert(*place, outcome));
+        let Some(outcome) = self.judge(transfer) else { return self.dismiss() };
+        if outcome != Outcome::Success {
+            self.account.count_bad(outcome);
+        }
         if let Some(metered) = self.metered.take() {
             metered.attempt.finish(outcome, &endpoint.authority);
         }
     }
+
+    /// Ends an attempt that says nothing about its version. It has no outcome, so it is evidence neither of failure nor of success.
+    pub(super) fn dismiss(&self) {
+        self.is_finished.set(true);
+        self.metered.take();
+    }
+
+    fn judge(&self, transfer: Outcome) -> Option<Outcome> {
+        let outcome = final_outcome(self.status.get(), transfer);
+        (outcome != Outcome::Abandoned || !self.account.is_untimed()).then_some(outcome)
+    }
 }
 
 /// The task of an evicted client connection is dropped. Its request must not look like one that hangs forever.
-impl Drop for AttemptOutcome<'_> {
+impl Drop for AttemptOutcome {
     fn drop(&mut self) {
-        if let Some(metered) = self.metered.get_mut().take() {
-            metered.attempt.finish(final_outcome(self.status.get(), Outcome::Abandoned), "an unknown node");
+        if let Some(metered) = self.metered.get_mut().take()
+            && let Some(outcome) = self.judge(Outcome::Abandoned)
+        {
+            metered.attempt.finish(outcome, "an unknown node");
         }
     }
 }

@@ -1,375 +1,314 @@
-//! A request and its response on their way between a client and a node. Both bodies are forwarded at the same time.
+//! Forwards a request and its response between two HTTP/1 connections, without filters, copies or allocations. Both bodies are
+//! forwarded at the same time. If the client of a buffered response falls behind, the [`FrameRelay`] takes over.
 
 use std::future::poll_fn;
-use std::io;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
-use kenger_types::outcome::Outcome;
 use tokio::time::Instant;
 
-use super::context::ClientContext;
-use super::outcome::{AttemptOutcome, SILENCE_TIMER_MIN};
-use crate::clock::unix_now;
+use super::attempt::{Attempt, Failed, FailedAttempt, Failure, NoResponse, READS_PER_TURN};
+use super::client::{After, Http1Client};
+use super::download::ReadAhead;
+use super::frame_relay::FrameRelay;
+use super::node::{self, Node};
+use super::request_context::RequestContext;
+use super::upload::Upload;
 use crate::proxy::error::ProxyError;
-use crate::proxy::message::{
-    BadResponse, Body, BrokenBody, Request, ResponseHead, read_response, should_parse,
-};
+use crate::proxy::frame::{BodySource, ClientEnd};
+use crate::proxy::message::{BadResponse, Body, BrokenBody, ResponseHead, ResponseReader};
 use crate::proxy::stall_timer::Awaited;
 use crate::proxy::stream::Stream;
 use crate::proxy::upstream::UpstreamConnection;
-use crate::routing::{Endpoint, Side, VersionPin};
 
-/// Most bytes of the interim responses (1xx) to one request.
-const INTERIM_BYTES_MAX: usize = 64 << 10;
-/// After this many reads, other connections of the worker have their turn. One read may have 128 KiB.
-const READS_PER_TURN: usize = 4;
-/// How often the gateway asks the kernel whether a silent node is still reading the request.
-const READ_PROBE_INTERVAL: Duration = Duration::from_secs(5);
-const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
-
-/// The head of a response, and its bytes for the client if they are withheld.
-type Responded = (ResponseHead, Option<Vec<u8>>);
-
-pub(super) struct Relay<'a> {
-    context: &'a ClientContext,
-    client: &'a mut Stream,
-    pub(super) upstream: Box<UpstreamConnection>,
-    pub(super) request: &'a mut Request,
-    outcome: &'a AttemptOutcome<'a>,
-    /// Skew protection of the request, and the version of the node.
-    pub(super) pin: Option<(&'a VersionPin, Side)>,
-    is_new_connection: bool,
-    /// The time when the head of the request was read.
-    began: Instant,
-    /// The kernel has accepted part of the request, so the node may process it. Nothing that happens later
-    /// proves otherwise: a node that has sent a FIN may still be reading (RFC 9293, section 3.6.1).
-    pub(super) may_have_arrived: bool,
+pub(super) struct Relay<'a, 'c> {
+    attempt: Attempt<'a>,
+    client: &'a mut Http1Client<'c>,
+    upload: &'a mut Upload,
+    upstream: Box<UpstreamConnection>,
+    reader: ResponseReader,
+    read_ahead: Option<ReadAhead>,
     /// False if the node has closed its connection. It may have responded before that.
     node_reads: bool,
-    /// The node has read nothing for a [`READ_PROBE_INTERVAL`].
-    has_stopped_reading: bool,
-    interim_bytes: usize,
 }
 
-/// The reason why there is no response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NoResponse {
-    ClientGone,
-    Error(ProxyError),
+enum Stop {
+    Ended(Result<(), Failed>),
+    ClientBehind(ReadAhead),
 }
 
-/// The side that has failed while a body was forwarded. A malformed body is a failure of its sender.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Failed {
-    Sender,
-    Receiver,
-    /// The node has sent nothing for a long time. An event stream may have no events.
-    Silent,
-}
+impl<'a, 'c> Relay<'a, 'c> {
+    /// Returns whether a request needs no filter.
+    pub(super) fn serves(attempt: &Attempt<'_>, upload: &Upload) -> bool {
+        let Attempt { request, attempts, .. } = attempt;
+        request.asks_upgrade
+            || (request.body_bytes.is_some() && upload.is_contiguous() && !attempts.destination.compress)
+    }
 
-impl<'a> Relay<'a> {
     pub(super) fn new(
-        context: &'a ClientContext,
-        client: &'a mut Stream,
+        attempt: Attempt<'a>,
+        client: &'a mut Http1Client<'c>,
+        upload: &'a mut Upload,
         upstream: Box<UpstreamConnection>,
-        request: &'a mut Request,
-        outcome: &'a AttemptOutcome<'a>,
-        is_new_connection: bool,
-        began: Instant,
     ) -> Self {
         Self {
-            context,
+            attempt,
             client,
+            upload,
             upstream,
-            request,
-            outcome,
-            pin: None,
-            is_new_connection,
-            began,
-            may_have_arrived: false,
+            reader: ResponseReader::default(),
+            read_ahead: None,
             node_reads: true,
-            has_stopped_reading: false,
-            interim_bytes: 0,
         }
     }
 
-    /// Sends the request, and waits for the head of the response. Sends it to the client, with the part of the body that has arrived,
-    /// too. If the request `is_shielded`, a 5xx response is withheld instead.
-    pub(super) async fn respond(&mut self, is_shielded: bool) -> Result<Responded, NoResponse> {
-        self.begin().map_err(|_| NoResponse::Error(ProxyError::Disconnected))?;
-        self.may_have_arrived = true;
-        let responded = poll_fn(|cx| self.poll_head(cx, is_shielded)).await;
-        self.context.timer.set_awaited(Awaited::Other);
-        responded
-    }
+    /// Forwards both messages. The client may not have accepted the end of the response yet.
+    pub(super) async fn run(mut self) -> Result<After, Box<FailedAttempt>> {
+        if !self.send_head() {
+            return Err(self.fail(Failure::Unprocessed));
+        }
 
-    /// Forwards the rest of both bodies. The client may not have accepted the end of the response yet. An error says which side of the
-    /// response has failed.
-    pub(super) async fn finish(&mut self, response: &mut ResponseHead) -> Result<(), Failed> {
-        // The node may have taken long for the head, and now has time for the body.
-        self.context.timer.record_progress();
-        let finished = poll_fn(|cx| self.poll_bodies(cx, response)).await;
-
-        let transfer = match finished {
-            Ok(()) => Outcome::Success,
-            Err(Failed::Receiver) => Outcome::Abandoned,
-            Err(Failed::Silent) => Outcome::StalledBody,
-            Err(Failed::Sender) => {
-                self.upstream.usage.fail();
-                Outcome::BrokenBody
-            }
+        let responded = poll_fn(|cx| self.poll_head(cx)).await;
+        self.attempt.context.timer.set_awaited(Awaited::Other);
+        let rest = match responded {
+            Ok(head) if head.body.is_complete() && self.client.is_complete() => return Ok(self.end(&head)),
+            // Few connections have to wait for more, so that they allocate the memory for it only then.
+            Ok(head) => Box::pin(self.forward_rest(head)),
+            Err(failure) => return Err(self.fail(failure)),
         };
-        self.outcome.finish(transfer, &self.upstream.usage.endpoint);
-        finished
+        Ok(rest.await)
     }
 
-    /// Returns whether the client has sent the whole request.
-    pub(super) fn has_whole_request(&self) -> bool {
-        self.request.body.is_complete()
+    #[cold]
+    fn fail(self, failure: Failure) -> Box<FailedAttempt> {
+        let body = if let Failure::Withheld(response) = &failure {
+            response.0.body.clone()
+        } else {
+            Body::default()
+        };
+        Box::new(FailedAttempt {
+            failure,
+            node: Node::http1(&self.attempt.context.client.worker, self.upstream, body),
+        })
     }
 
-    /// Returns whether the node has got the whole request, and has sent nothing after its response.
-    pub(super) fn is_finished(&self) -> bool {
-        let node = &self.upstream.stream;
-        self.request.body.is_complete() && self.node_reads && !node.has_unsent() && node.unused().is_empty()
+    /// Forwards what remains of both bodies after the response head.
+    async fn forward_rest(mut self, mut head: ResponseHead) -> After {
+        let context = self.attempt.context;
+        // The node may have taken long for the head, and now has time for the body.
+        context.timer.record_progress();
+        self.upload.discard();
+        let stop = poll_fn(|cx| match self.poll_bodies(cx, &mut head) {
+            Poll::Ready(transferred) => Poll::Ready(Stop::Ended(transferred)),
+            Poll::Pending => self.poll_client_behind(cx).map(Stop::ClientBehind),
+        });
+        let stop = stop.await;
+        context.record.response_bytes.set(head.body.data_bytes());
+
+        match stop {
+            Stop::Ended(transferred) => {
+                self.attempt.finish(&self.upstream.usage, transferred);
+                if transferred.is_ok() { self.end(&head) } else { After::Abort }
+            }
+            Stop::ClientBehind(read_ahead) => {
+                self.client.writer = head.body.writer();
+                head.node_keeps_connection &= self.node_reads;
+                let node = Node::http1(&context.client.worker, self.upstream, head.body.clone());
+                let relay = FrameRelay::new(self.attempt, self.client, self.upload, node);
+                Box::pin(relay.resume_in_body(&head, read_ahead)).await
+            }
+        }
     }
 
-    /// Returns whether the node has not accepted the end of the request yet.
-    pub(super) fn has_unsent(&self) -> bool {
-        self.node_reads && self.upstream.stream.has_unsent()
+    /// Ready when the rest of the response should be spooled.
+    fn poll_client_behind(&self, cx: &mut Context<'_>) -> Poll<ReadAhead> {
+        match self.read_ahead {
+            Some(read_ahead) if self.client.stream.has_unsent() && self.client.is_complete() => {
+                self.attempt.context.poll_deadline(read_ahead.from, cx).map(|()| read_ahead)
+            }
+            _ => Poll::Pending,
+        }
     }
 
-    /// Sends the head of the request and the beginning of its body.
-    fn begin(&mut self) -> io::Result<()> {
-        let Self { context, client, upstream, request, .. } = self;
+    /// Releases the node after a complete response.
+    fn end(self, head: &ResponseHead) -> After {
+        if head.is_upgrade() {
+            return After::Tunnel(self.upstream);
+        }
+
+        let has_whole_request = self.client.is_complete();
+        let is_reusable = self.attempt.node_keeps_connection(head) && has_whole_request && self.node_reads;
+        node::release(self.attempt.context, self.attempt.request, self.upstream, is_reusable);
+        After::complete(head.client_keeps_connection && has_whole_request)
+    }
+
+    /// Sends the request head, and the part of the body that has arrived. If that fails, both are kept for a retry.
+    fn send_head(&mut self) -> bool {
+        let Self { attempt: Attempt { context, request, .. }, client, upload, upstream, .. } = self;
         upstream.prepare_for_body(request.body_bytes);
-        context.worker.buffers.prepare(|out| {
-            out.extend_from_slice(request.head.as_bytes());
-            out.extend_from_slice(b"\r\n");
-            upstream.stream.send(out, &request.body_start)
-        })?;
-        // From here on, a request with a body is never retried.
-        request.body_start = Vec::new();
-
-        if std::mem::take(&mut request.awaits_continue) && !request.body.is_complete() {
-            // If the client is gone, reading from it returns the error.
-            let _ = client.send(&mut CONTINUE.to_vec(), &[]);
+        let mut send = |body: &[u8]| {
+            context.client.worker.buffers.prepare(|out| {
+                out.extend_from_slice(request.head.as_bytes());
+                out.extend_from_slice(b"\r\n");
+                upstream.stream.send(out, body).is_ok()
+            })
+        };
+        if client.is_complete() {
+            return send(upload.received());
         }
-        Ok(())
+
+        let mut rest = client.body.clone();
+        let is_sent = client.stream.use_bytes(|bytes| match rest.forward(bytes, &mut Vec::new()) {
+            Ok((used, data)) if send(data) => (used, true),
+            _ => (0, false),
+        });
+        if is_sent {
+            client.body = rest;
+            upload.invite(*client);
+        }
+        is_sent
     }
 
-    fn poll_head(&mut self, cx: &mut Context<'_>, is_shielded: bool) -> Poll<Result<Responded, NoResponse>> {
-        self.outcome.record_silence();
-        let error = |error| Poll::Ready(Err(NoResponse::Error(error)));
+    fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<ResponseHead, Failure>> {
+        self.attempt.outcome.record_silence();
         // `100 Continue`. If the client is gone, reading from it returns the error.
-        let _ = self.client.poll_sent(cx, || ());
-        let uploaded = self.poll_upload(cx);
-        if uploaded == Poll::Ready(Err(BrokenBody)) {
-            return error(ProxyError::ClientBodyBroken);
-        }
-        while let Poll::Ready(received) = self.poll_response(cx, is_shielded) {
-            if let Some(head) = received.map_err(NoResponse::Error)? {
+        let _ = self.client.stream.poll_sent(cx, || ());
+        let uploaded = self.poll_upload(cx).map_err(|BrokenBody| ProxyError::ClientBodyBroken)?;
+        while let Poll::Ready(received) = self.poll_response(cx)? {
+            if let Some(head) = received {
                 return Poll::Ready(Ok(head));
             }
         }
-        let awaits_client = uploaded.is_pending() && !self.upstream.stream.has_unsent();
-        let timer = &self.context.timer;
-        timer.set_awaited(if awaits_client { Awaited::RequestBody } else { Awaited::Other });
-        if !awaits_client {
-            if self.poll_client_gone(cx).is_ready() {
-                return Poll::Ready(Err(NoResponse::ClientGone));
-            }
-            if !self.has_stopped_reading {
-                self.has_stopped_reading = self.poll_node_stalled(READ_PROBE_INTERVAL, cx).is_ready();
-            }
-            self.await_node(cx);
+
+        if self.client.poll_gone(cx).is_ready() {
+            return Poll::Ready(Err(Failure::NoResponse(NoResponse::ClientGone)));
         }
-        ready!(self.poll_node_stalled(self.context.timeouts().response, cx));
-        error(if awaits_client { ProxyError::ClientBodyTimeout } else { ProxyError::ResponseTimeout })
+        let UpstreamConnection { stream: node, usage, .. } = &mut *self.upstream;
+        let awaits_client = uploaded.is_pending() && !node.has_unsent();
+        let timeout = self.attempt.poll_head_timeout(cx, awaits_client, || node.is_being_read());
+        if !awaits_client {
+            self.attempt.await_node(cx, self.client, &usage.endpoint);
+        }
+        timeout.map(|error| Err(error.into()))
     }
 
-    /// Reads from the node once. Returns `None` while the head is incomplete.
-    fn poll_response(
-        &mut self,
-        cx: &mut Context<'_>,
-        is_shielded: bool,
-    ) -> Poll<Result<Option<Responded>, ProxyError>> {
-        let Self { context, client, upstream, request, interim_bytes, .. } = self;
+    /// Reads from the node once. If the head is complete, sends it to the client, with the part of the body that has arrived.
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<ResponseHead>, Failure>> {
+        let Self { attempt, client, upstream, reader, read_ahead, .. } = self;
         let UpstreamConnection { stream: node, usage, .. } = &mut **upstream;
-        let worker = &context.worker;
-        let mut rules = request.client;
-        rules.is_sending = !request.body.is_complete();
-        rules.keeps_connection &= !worker.is_stopping.get();
-        let seen_bytes = node.unused().len();
-        let mut begin = |bytes: &[u8], out: &mut Vec<u8>| {
-            let config = &worker.config.upstream;
-            if !should_parse(bytes, seen_bytes, config.header_bytes_max) {
-                return Ok((0, None));
-            }
-            let (used, head) = read_response(bytes, config, rules, request.asks_upgrade, out)?;
-            let Some(mut head) = head else {
-                *interim_bytes += used;
-                return if *interim_bytes > INTERIM_BYTES_MAX { Err(BadResponse) } else { Ok((used, None)) };
-            };
-            if let Some((pin, side)) = self.pin {
-                pin.respond(side, head.status, unix_now, out);
-            }
-            let (more, unchanged) =
-                head.body.forward(&bytes[used..], out).map_err(|BrokenBody| BadResponse)?;
+        let worker = &attempt.context.client.worker;
+
+        let mut respond = |bytes: &[u8], out: &mut Vec<u8>| {
+            let rules = attempt.rules(client.is_complete());
+            let (used, head) =
+                reader.read(bytes, &worker.config.upstream, rules, attempt.request.asks_upgrade, out)?;
+            let Some(mut head) = head else { return Ok((used, Ok(None))) };
 
             let now = Instant::now();
-            record_at_endpoint(context, &usage.endpoint, &head, self.is_new_connection);
-            self.outcome.record_head(head.status, now);
-            if head.body.is_complete() && request.body.is_complete() && !head.is_upgrade() {
-                usage.end();
-            }
-            let class = Outcome::of_status(head.status);
-            if class == Outcome::Success {
-                usage.endpoint.learn_public_origin(&request.head);
-            }
-            if is_shielded && class == Outcome::ServerError {
-                return Ok((used + more, Some((head, Some([out, unchanged].concat())))));
+            let record = |head: &ResponseHead| {
+                attempt.record_head(&usage.endpoint, head, now);
+                attempt.record_status(&usage.endpoint, head.status);
+            };
+            if attempt.withholds(head.status) {
+                record(&head);
+                return Ok((used, Err(Failure::Withheld(Box::new((head, out.clone()))))));
             }
 
-            // A client that has the response finds its request counted.
-            context.count_response(head.status, now - self.began);
-            if head.body.is_complete() || matches!(class, Outcome::ClientError | Outcome::ServerError) {
-                self.outcome.finish(class, &usage.endpoint);
+            attempt.edit_head(head.status, out);
+            let head_bytes = out.len();
+            let (more, unchanged) =
+                head.body.forward(&bytes[used..], out).map_err(|BrokenBody| BadResponse)?;
+            record(&head);
+            attempt.commit(&usage.endpoint, head.status, now);
+            if head.body.is_complete() {
+                attempt.context.record.response_bytes.set(head.body.data_bytes());
+                attempt.finish(usage, Ok(()));
+                if client.is_complete() && !head.is_upgrade() {
+                    usage.end();
+                }
+            } else {
+                *read_ahead = ReadAhead::of(attempt, &head, &out[..head_bytes]);
             }
-            head.client_keeps_connection &= client.send(out, unchanged).is_ok();
-            Ok((used + more, Some((head, None))))
+
+            head.client_keeps_connection &= client.stream.send(out, unchanged).is_ok();
+            Ok((used + more, Ok(Some(head))))
         };
         let received = ready!(node.poll_receive(cx, &worker.buffers, |bytes| {
-            match worker.buffers.prepare(|out| begin(bytes, out)) {
-                Ok((used, head)) => (used, Ok(head)),
-                Err(BadResponse) => (0, Err(ProxyError::BadResponse)),
-            }
+            let responded = worker.buffers.prepare(|out| respond(bytes, out));
+            responded.unwrap_or_else(|BadResponse| (0, Err(ProxyError::BadResponse.into())))
         }));
-        Poll::Ready(received.ok().flatten().unwrap_or(Err(ProxyError::Disconnected)))
+        Poll::Ready(received.ok().flatten().unwrap_or_else(|| Err(ProxyError::Disconnected.into())))
     }
 
     fn poll_bodies(&mut self, cx: &mut Context<'_>, response: &mut ResponseHead) -> Poll<Result<(), Failed>> {
-        self.outcome.record_silence();
+        let context = self.attempt.context;
+        self.attempt.outcome.record_silence();
         let uploaded = self.poll_upload(cx);
         let is_broken = uploaded == Poll::Ready(Err(BrokenBody));
         if !response.body.is_complete() {
             if is_broken {
                 return Poll::Ready(Err(Failed::Receiver));
             }
-            let node = &mut self.upstream.stream;
-            let forwarded = poll_forward(cx, self.context, &mut response.body, node, self.client);
-            if let failed @ Poll::Ready(Err(_)) = forwarded {
-                return failed;
-            }
+            let _ =
+                poll_forward(cx, context, &mut response.body, &mut self.upstream.stream, self.client.stream)?;
         }
-        let timer = &self.context.timer;
+
         if response.body.is_complete() {
-            if is_broken || !self.node_reads || self.request.body.is_complete() {
+            if is_broken || !self.node_reads || self.client.is_complete() {
                 return Poll::Ready(Ok(()));
             }
-            let progressed = || timer.record_progress();
+            let progressed = || context.timer.record_progress();
             let sent = match response.wants_rest {
-                true => self.client.poll_sent(cx, progressed).map(|sent| sent.is_ok()),
-                false => self.client.poll_end(cx, progressed),
+                true => self.client.stream.poll_sent(cx, progressed).map(|sent| sent.is_ok()),
+                false => self.client.stream.poll_end(cx, progressed),
             };
             if sent == Poll::Ready(false) {
                 return Poll::Ready(Ok(()));
             }
-        } else if self.poll_client_gone(cx).is_ready() {
+        } else if self.client.poll_gone(cx).is_ready() {
             return Poll::Ready(Err(Failed::Receiver));
         }
-        let (limit, failed) = if self.client.has_unsent() {
-            (self.context.worker.config.client.io_timeout, Failed::Receiver)
+
+        let (limit, failed) = if self.client.stream.has_unsent() {
+            (context.client_timeout(), Failed::Receiver)
         } else if response.body.is_complete() || (uploaded.is_pending() && !self.upstream.stream.has_unsent())
         {
             // The node may be waiting for the rest of the request.
-            (self.context.timeouts().response, Failed::Receiver)
+            (context.response_timeout.get(), Failed::Receiver)
         } else {
-            self.await_node(cx);
-            (self.context.timeouts().response, Failed::Silent)
+            self.attempt.await_node(cx, self.client, &self.upstream.usage.endpoint);
+            (context.response_timeout.get(), Failed::Silent)
         };
-        timer.poll_stalled(limit, cx).map(|()| if response.body.is_complete() { Ok(()) } else { Err(failed) })
-    }
-
-    /// Charges the time until the next poll to the node. During a rollout, schedules a poll for when its silence must be reported.
-    fn await_node(&self, cx: &mut Context<'_>) {
-        let timer = &self.context.timer;
-        let Some(silence) = self.outcome.await_node(timer.last_progress()) else { return };
-        if timer.poll_stalled(silence, cx).is_ready() {
-            cx.waker().wake_by_ref();
-        }
-
-        // Unread bytes hide a close from `poll_client_gone`. They are still forwarded, but nobody waits for the response.
-        let has_unread = !self.has_whole_request() || !self.client.unused().is_empty();
-        if has_unread
-            && timer.last_progress().elapsed() >= SILENCE_TIMER_MIN
-            && self.client.is_read_closed(cx)
-        {
-            self.outcome.finish(Outcome::Abandoned, &self.upstream.usage.endpoint);
-        }
+        ready!(context.timer.poll_stalled(limit, cx));
+        Poll::Ready(if response.body.is_complete() { Ok(()) } else { Err(failed) })
     }
 
     /// Sends more of the request. Ready when the node has got everything, or wants no more.
     fn poll_upload(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BrokenBody>> {
-        if !self.node_reads {
+        let Self { attempt: Attempt { context, .. }, client, upstream, .. } = self;
+        if !self.node_reads || (client.is_complete() && !upstream.stream.has_unsent()) {
             return Poll::Ready(Ok(()));
         }
-        let Self { context, client, upstream, request, .. } = self;
-        match ready!(poll_forward(cx, context, &mut request.body, client, &mut upstream.stream)) {
+
+        match ready!(poll_forward(cx, context, &mut client.body, client.stream, &mut upstream.stream)) {
             Ok(()) => {}
             Err(Failed::Sender) => return Poll::Ready(Err(BrokenBody)),
             Err(_) => self.node_reads = false,
         }
-        self.node_reads &=
-            ready!(self.upstream.stream.poll_sent(cx, || self.context.timer.record_progress())).is_ok();
+        self.node_reads &= ready!(upstream.stream.poll_sent(cx, || context.timer.record_progress())).is_ok();
         Poll::Ready(Ok(()))
-    }
-
-    /// Ready when there was no progress for this time, and the node has not read on, either.
-    fn poll_node_stalled(&mut self, limit: Duration, cx: &mut Context<'_>) -> Poll<()> {
-        let timer = &self.context.timer;
-        loop {
-            ready!(timer.poll_stalled(limit, cx));
-            if !self.upstream.stream.is_being_read() {
-                return Poll::Ready(());
-            }
-            timer.record_progress();
-        }
-    }
-
-    /// Ready when the client has closed its connection, after it has sent the whole request.
-    fn poll_client_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.request.body.is_complete() {
-            return self.client.poll_closed(cx);
-        }
-        Poll::Pending
-    }
-}
-
-fn record_at_endpoint(
-    context: &ClientContext,
-    endpoint: &Arc<Endpoint>,
-    head: &ResponseHead,
-    is_new_connection: bool,
-) {
-    endpoint.record_success(is_new_connection);
-    endpoint.count_response(context.worker.index, head.status);
-    if is_new_connection {
-        context.worker.pool.record_first_response(endpoint, head.keep_alive);
     }
 }
 
 /// Forwards a body. Ready when the sender has sent everything; the receiver may not have accepted it yet.
 fn poll_forward(
     cx: &mut Context<'_>,
-    context: &ClientContext,
+    context: &RequestContext<'_>,
     body: &mut Body,
     from: &mut Stream,
     to: &mut Stream,
 ) -> Poll<Result<(), Failed>> {
-    let (buffers, timer) = (&context.worker.buffers, &context.timer);
+    let buffers = &context.client.worker.buffers;
+    let timer = context.timer;
     for _ in 0..READS_PER_TURN {
         if body.is_complete() {
             return Poll::Ready(Ok(()));

@@ -11,9 +11,11 @@ use kenger_types::outcome::Outcome;
 use tokio::time::Instant;
 
 use super::context::WorkerContext;
+use super::node::{Http1Node, Node};
 use super::outcome::AttemptOutcome;
-use crate::proxy::message::{Body, BrokenBody, ResponseHead};
-use crate::proxy::upstream::UpstreamConnection;
+use crate::proxy::frame::BodySource;
+use crate::proxy::message::ResponseHead;
+use crate::routing::Side;
 
 /// The rest of a discarded response is read within these bounds, so that its connection can be reused.
 const DRAIN_BYTES_MAX: usize = 256 << 10;
@@ -30,49 +32,41 @@ pub(super) enum Shield {
 }
 
 /// A 5xx response of the canary of which the client has received nothing.
-pub(super) struct WithheldResponse<'a> {
+pub(super) struct WithheldResponse {
     pub(super) head: ResponseHead,
-    /// The head for the client, and the part of the body that arrived in the same read.
-    pub(super) bytes: Vec<u8>,
-    pub(super) upstream: Box<UpstreamConnection>,
-    pub(super) outcome: AttemptOutcome<'a>,
+    /// The head for the client, before any edits.
+    pub(super) text: Vec<u8>,
+    pub(super) node: Node,
+    pub(super) outcome: AttemptOutcome,
+    pub(super) side: Side,
     pub(super) received_at: Instant,
 }
 
-impl WithheldResponse<'_> {
+impl WithheldResponse {
     /// Counts the response against the canary, and releases its connection.
     pub(super) fn discard(self, worker: &Rc<WorkerContext>) {
-        let Self { mut head, mut upstream, outcome, received_at, .. } = self;
-        outcome.finish(Outcome::ServerError, &upstream.usage.endpoint);
-        if !head.node_keeps_connection || upstream.stream.has_unsent() {
+        let Self { head, mut node, outcome, received_at, .. } = self;
+        outcome.finish(Outcome::ServerError, &node.end().usage().endpoint);
+        let Node::Http1(mut node) = node else { return };
+        if !head.node_keeps_connection || node.upstream.stream.has_unsent() {
             return;
         }
 
         let worker = Rc::clone(worker);
         tokio::task::spawn_local(async move {
-            let drained = tokio::time::timeout(DRAIN_TIMEOUT, drain(&worker, &mut upstream, &mut head.body));
-            if drained.await == Ok(true) {
-                worker.pool.put(upstream, received_at);
+            if tokio::time::timeout(DRAIN_TIMEOUT, drain(&mut node)).await == Ok(true) {
+                worker.pool.put(node.upstream, received_at);
             }
         });
     }
 }
 
 /// Reads and drops the rest of a body. Returns true if the connection can be reused.
-async fn drain(worker: &WorkerContext, upstream: &mut UpstreamConnection, body: &mut Body) -> bool {
+async fn drain(node: &mut Http1Node) -> bool {
     let mut drained_bytes = 0;
-    while !body.is_complete() {
-        let mut skip = |bytes: &[u8]| match worker.buffers.prepare(|out| body.forward(bytes, out)) {
-            Ok((used, _)) => {
-                drained_bytes += used;
-                (used, drained_bytes <= DRAIN_BYTES_MAX)
-            }
-            Err(BrokenBody) => (0, false),
-        };
-        let received = poll_fn(|cx| upstream.stream.poll_receive(cx, &worker.buffers, &mut skip)).await;
-        if !matches!(received, Ok(Some(true))) {
-            return false;
-        }
+    while !node.is_complete() && drained_bytes <= DRAIN_BYTES_MAX {
+        let Ok(frame) = poll_fn(|cx| node.poll_frame(cx)).await else { return false };
+        drained_bytes += frame.data.len();
     }
-    upstream.stream.unused().is_empty()
+    node.is_complete() && node.upstream.stream.unused().is_empty()
 }

@@ -5,12 +5,13 @@
 
 use std::io::Write;
 
-use super::field::Field;
+use http::HeaderMap;
+
+use super::trailers;
 use crate::head::push_line;
 
 /// Most bytes of the trailers of one body.
 const TRAILER_BYTES_MAX: usize = 16 << 10;
-const TRAILER_LINES_MAX: usize = 100;
 /// Most bytes of the chunk extensions of one body. They are ignored, and only an attacker sends many.
 const EXTENSION_BYTES_MAX: usize = 16 << 10;
 /// More digits could exceed 64 bits.
@@ -40,13 +41,21 @@ pub(crate) enum Encoding {
 }
 
 /// The part of a body that has not been forwarded yet.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Body {
     rest: Rest,
     encoding: Encoding,
+    data_bytes: u64,
 }
 
-#[derive(Debug)]
+/// No body.
+impl Default for Body {
+    fn default() -> Self {
+        Self::new(Framing::Length(0), Encoding::Plain)
+    }
+}
+
+#[derive(Debug, Clone)]
 enum Rest {
     Length(u64),
     Chunks(ChunkReader),
@@ -60,11 +69,26 @@ impl Body {
             Framing::Chunked => Rest::Chunks(ChunkReader::default()),
             Framing::UntilClose => Rest::UntilClose,
         };
-        Self { rest, encoding }
+        Self { rest, encoding, data_bytes: 0 }
     }
 
     pub(crate) fn is_complete(&self) -> bool {
         matches!(self.rest, Rest::Length(0))
+    }
+
+    /// Returns `None` if the length is unknown.
+    pub(crate) fn remaining_bytes(&self) -> Option<u64> {
+        if let Rest::Length(bytes) = self.rest { Some(bytes) } else { None }
+    }
+
+    /// Returns the number of bytes so far, without chunk framing.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        self.data_bytes
+    }
+
+    /// Returns the writer for the rest of the body, once it is [decoded](Body::decode).
+    pub(crate) fn writer(&self) -> BodyWriter {
+        self.remaining_bytes().map_or(BodyWriter::Unknown(self.encoding), BodyWriter::Length)
     }
 
     /// Returns how many of these bytes belong to the body, and those to send as they are. If the body is framed again, appends the
@@ -74,33 +98,64 @@ impl Body {
         bytes: &'a [u8],
         buffer: &mut Vec<u8>,
     ) -> Result<(usize, &'a [u8]), BrokenBody> {
-        match &mut self.rest {
-            Rest::Length(left) => {
-                let count = usize::try_from(*left).unwrap_or(usize::MAX).min(bytes.len());
-                *left -= count as u64;
-                Ok((count, &bytes[..count]))
-            }
-            Rest::UntilClose if self.encoding == Encoding::Plain => Ok((bytes.len(), bytes)),
-            Rest::UntilClose => {
-                self.encoding.add_data(bytes, buffer);
-                Ok((bytes.len(), &[]))
-            }
-            Rest::Chunks(reader) => {
-                let mut rest = bytes;
-                while !rest.is_empty() {
-                    match reader.next(&mut rest)? {
-                        Some(Part::Data(data)) => self.encoding.add_data(data, buffer),
-                        Some(Part::End(trailers)) => {
-                            self.encoding.add_end(&trailers, buffer)?;
-                            self.rest = Rest::Length(0);
-                            break;
-                        }
-                        None => {}
-                    }
+        let encoding = self.encoding;
+        if let Rest::Length(left) = &mut self.rest {
+            let count = usize::try_from(*left).unwrap_or(usize::MAX).min(bytes.len());
+            *left -= count as u64;
+            self.data_bytes += count as u64;
+            return Ok((count, &bytes[..count]));
+        }
+
+        let (used, trailers) = self.read_unknown(bytes, |data| encoding.add_data(data, buffer))?;
+        if self.is_complete() {
+            encoding.add_end(trailers::parse(&trailers).ok_or(BrokenBody)?, buffer);
+        }
+        Ok((used, &[]))
+    }
+
+    /// Appends the content in these bytes to `data`. Returns how many of them belong to the body, and its trailers.
+    pub(crate) fn decode(
+        &mut self,
+        bytes: &[u8],
+        data: &mut Vec<u8>,
+    ) -> Result<(usize, Option<HeaderMap>), BrokenBody> {
+        if matches!(self.rest, Rest::Length(_)) {
+            let (used, unchanged) = self.forward(bytes, data)?;
+            data.extend_from_slice(unchanged);
+            return Ok((used, None));
+        }
+
+        let (used, trailers) = self.read_unknown(bytes, |part| data.extend_from_slice(part))?;
+        Ok((used, trailers::to_map(trailers::parse(&trailers).ok_or(BrokenBody)?)))
+    }
+
+    /// Reads from a body of unknown length. Returns the number of used bytes, and the trailers as in [`Part::End`].
+    fn read_unknown(
+        &mut self,
+        bytes: &[u8],
+        mut consume: impl FnMut(&[u8]),
+    ) -> Result<(usize, Vec<u8>), BrokenBody> {
+        let mut rest = bytes;
+        while !rest.is_empty() {
+            let part = match &mut self.rest {
+                Rest::Chunks(reader) => reader.next(&mut rest)?,
+                _ => Some(Part::Data(std::mem::take(&mut rest))),
+            };
+            match part {
+                Some(Part::Data(data)) => {
+                    self.data_bytes += data.len() as u64;
+                    consume(data);
                 }
-                Ok((bytes.len() - rest.len(), &[]))
+                Some(Part::End(trailers)) => {
+                    // A body with malformed trailers never counts as complete.
+                    trailers::parse(&trailers).ok_or(BrokenBody)?;
+                    self.rest = Rest::Length(0);
+                    return Ok((bytes.len() - rest.len(), trailers));
+                }
+                None => {}
             }
         }
+        Ok((bytes.len(), Vec::new()))
     }
 
     /// Must be called when the sender has closed the connection. Writes the bytes to send for that to `buffer`.
@@ -109,7 +164,8 @@ impl Body {
             return Err(BrokenBody);
         }
         self.rest = Rest::Length(0);
-        self.encoding.add_end(&[], buffer)
+        self.encoding.add_end([], buffer);
+        Ok(())
     }
 }
 
@@ -128,20 +184,53 @@ impl Encoding {
         buffer.extend_from_slice(b"\r\n");
     }
 
-    fn add_end(self, trailers: &[u8], buffer: &mut Vec<u8>) -> Result<(), BrokenBody> {
-        let Encoding::Chunked { sends_trailers } = self else { return Ok(()) };
+    fn add_end<'a>(self, trailers: impl IntoIterator<Item = (&'a str, &'a [u8])>, buffer: &mut Vec<u8>) {
+        let Encoding::Chunked { sends_trailers } = self else { return };
         buffer.extend_from_slice(b"0\r\n");
-        if !trailers.is_empty() {
-            let mut lines = [httparse::EMPTY_HEADER; TRAILER_LINES_MAX];
-            let parsed = httparse::parse_headers(trailers, &mut lines).map_err(|_| BrokenBody)?;
-            let httparse::Status::Complete((_, lines)) = parsed else { return Err(BrokenBody) };
-            // Some programs merge trailers into the headers, so that a client could forge the headers of the gateway.
-            let is_forwarded = |name: &str| sends_trailers && Field::of(name.as_bytes()) == Field::Other;
-            for line in lines.iter().filter(|line| is_forwarded(line.name)) {
-                push_line(buffer, line.name.as_bytes(), line.value);
-            }
+        if sends_trailers {
+            trailers.into_iter().for_each(|(name, value)| push_line(buffer, name.as_bytes(), value));
         }
         buffer.extend_from_slice(b"\r\n");
+    }
+}
+
+/// Frames decoded content for an HTTP/1 connection. It enforces the announced length, because the receiver would read surplus
+/// bytes as the next message (invariant 31).
+#[derive(Debug)]
+pub(crate) enum BodyWriter {
+    /// The remaining bytes.
+    Length(u64),
+    Unknown(Encoding),
+}
+
+impl BodyWriter {
+    pub(crate) fn of_request(length: Option<u64>) -> Self {
+        length.map_or(Self::Unknown(Encoding::Chunked { sends_trailers: true }), Self::Length)
+    }
+
+    /// Returns `data` if it is sent as it is. Otherwise appends a chunk to `buffer`.
+    pub(crate) fn write<'a>(&mut self, data: &'a [u8], buffer: &mut Vec<u8>) -> Result<&'a [u8], BrokenBody> {
+        match self {
+            Self::Length(left) => *left = left.checked_sub(data.len() as u64).ok_or(BrokenBody)?,
+            Self::Unknown(Encoding::Plain) => {}
+            Self::Unknown(chunked) => {
+                chunked.add_data(data, buffer);
+                return Ok(&[]);
+            }
+        }
+        Ok(data)
+    }
+
+    pub(crate) fn end(&self, trailers: Option<&HeaderMap>, buffer: &mut Vec<u8>) -> Result<(), BrokenBody> {
+        match self {
+            Self::Length(0) => {}
+            Self::Length(_) => return Err(BrokenBody),
+            Self::Unknown(encoding) => {
+                let fields =
+                    trailers.into_iter().flatten().map(|(name, value)| (name.as_str(), value.as_bytes()));
+                encoding.add_end(fields, buffer);
+            }
+        }
         Ok(())
     }
 }
@@ -184,7 +273,7 @@ enum Position {
 }
 
 /// Reads a chunked body. It is strict, because other programs may read a malformed body differently.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct ChunkReader {
     position: Position,
     extension_bytes: usize,

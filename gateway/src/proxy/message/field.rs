@@ -86,8 +86,13 @@ impl Field {
     }
 }
 
+/// Returns whether a name that h2 has accepted is a token (RFC 9110, section 5.6.2). The `http` crate also allows quotes.
+pub(super) fn is_http1_name(name: &str) -> bool {
+    !name.contains('"')
+}
+
 /// Returns the elements of a list such as `keep-alive, Upgrade`.
-pub(super) fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii).filter(|element| !element.is_empty())
 }
 
@@ -119,7 +124,7 @@ impl<'a> ConnectionOptions<'a> {
 }
 
 /// Returns the length in a `Content-Length` header; `None` if it is not a whole number.
-pub(super) fn content_length(value: &[u8]) -> Option<u64> {
+pub(crate) fn content_length(value: &[u8]) -> Option<u64> {
     let is_number = !value.is_empty() && value.iter().all(u8::is_ascii_digit);
     if is_number { str::from_utf8(value).ok()?.parse().ok() } else { None }
 }

@@ -3,6 +3,8 @@
 //! If two programs in a row can disagree about where a request ends, an attacker can hide a second request in the first (request
 //! smuggling). Such ambiguous requests are always refused.
 
+mod http2;
+
 use std::mem::MaybeUninit;
 use std::sync::LazyLock;
 
@@ -10,6 +12,7 @@ use httparse::{EMPTY_HEADER, Header, Status};
 use kenger_types::api::PAGE_TOKEN_COOKIE;
 use memchr::memmem::Finder;
 
+pub(crate) use self::http2::read_http2_request;
 use super::body::{Body, Encoding, Framing};
 use super::field::{ConnectionOptions, Field, content_length, elements};
 use super::forwarded::{Forwarded, Received};

@@ -3,10 +3,12 @@
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
+use http::StatusCode;
 use httparse::{EMPTY_HEADER, Header, ParserConfig, Status};
 
 use super::body::{Body, Encoding, Framing};
 use super::field::{ConnectionOptions, Field, content_length, elements};
+use super::head_end::should_parse;
 use super::request::{ResponseRules, USUAL_LINES_MAX};
 use crate::clock::http_date;
 use crate::config::UpstreamConfig;
@@ -17,6 +19,9 @@ const NO_CONTENT: u16 = 204;
 const NOT_MODIFIED: u16 = 304;
 const ERRORS_FROM: u16 = 400;
 const UPGRADE_REQUIRED: u16 = 426;
+
+/// Maximum size of the interim responses (1xx) to one request.
+const INTERIM_BYTES_MAX: usize = 64 << 10;
 
 /// The response of a node is not valid HTTP, or too large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +47,62 @@ impl ResponseHead {
     pub(crate) fn is_upgrade(&self) -> bool {
         self.status == SWITCHING_PROTOCOLS
     }
+}
+
+/// Reads a response head that may arrive in pieces, and after interim responses.
+#[derive(Debug, Default)]
+pub(crate) struct ResponseReader {
+    /// The unused bytes of the previous call.
+    seen_bytes: usize,
+    interim_bytes: usize,
+}
+
+impl ResponseReader {
+    /// As [`read_response`]. `bytes` must begin with those that the previous call has not used.
+    #[inline]
+    pub(crate) fn read(
+        &mut self,
+        bytes: &[u8],
+        config: &UpstreamConfig,
+        rules: ResponseRules,
+        asks_upgrade: bool,
+        out: &mut Vec<u8>,
+    ) -> Result<(usize, Option<ResponseHead>), BadResponse> {
+        let seen_bytes = std::mem::replace(&mut self.seen_bytes, bytes.len());
+        if !should_parse(bytes, seen_bytes, config.header_bytes_max) {
+            return Ok((0, None));
+        }
+
+        let read = read_response(bytes, config, rules, asks_upgrade, out);
+        if let Ok((used, None)) = read {
+            self.seen_bytes -= used;
+            self.interim_bytes += used;
+            if self.interim_bytes > INTERIM_BYTES_MAX {
+                return Err(BadResponse);
+            }
+        }
+        read
+    }
+}
+
+/// Checks the final head of an HTTP/2 response, and appends the head for the client to `text`.
+pub(crate) fn response_from_parts(
+    status: u16,
+    lines: &[Header<'_>],
+    is_end_stream: bool,
+    rules: ResponseRules,
+    text: &mut Vec<u8>,
+) -> Result<ResponseHead, BadResponse> {
+    let code =
+        StatusCode::from_u16(status).ok().filter(|code| !code.is_informational()).ok_or(BadResponse)?;
+    let facts = Facts::collect(lines, false, status, rules)?;
+    // RFC 9113, section 8.1.1.
+    if is_end_stream && matches!(facts.framing, Framing::Length(1..)) {
+        return Err(BadResponse);
+    }
+
+    write_head(text, status, code.canonical_reason().unwrap_or_default(), lines, &facts, rules);
+    Ok(facts.into_head(status))
 }
 
 /// Reads the head of the response at the beginning of `bytes`, and appends the head for the client to `out`. Skips interim

@@ -1,13 +1,11 @@
 //! One connection to a node.
 
-use std::io::{self, ErrorKind};
-use std::mem::MaybeUninit;
+use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use socket2::SockRef;
-use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -40,20 +38,12 @@ pub(crate) struct UpstreamConnection {
 impl UpstreamConnection {
     /// Sets the options of a new connection, and returns the address of the other end.
     pub(super) fn prepare(tcp: &TcpStream) -> io::Result<IpAddr> {
-        tcp.set_nodelay(true)?;
         limit_unacknowledged(tcp, Some(UNACKNOWLEDGED_MAX))?;
         Ok(tcp.peer_addr()?.ip())
     }
 
-    pub(super) fn new(usage: InFlight, tcp: TcpStream, ip: IpAddr, open: Rc<()>) -> Self {
-        Self {
-            usage,
-            stream: Stream::new(tcp),
-            ip,
-            idle_since: None,
-            has_unacknowledged_limit: true,
-            _open: open,
-        }
+    pub(super) fn new(usage: InFlight, stream: Stream, ip: IpAddr, open: Rc<()>) -> Self {
+        Self { usage, stream, ip, idle_since: None, has_unacknowledged_limit: true, _open: open }
     }
 
     /// Must be called before a request is sent. `body_bytes` is `None` if the length of the body is not known.
@@ -61,7 +51,7 @@ impl UpstreamConnection {
         let is_limited = body_bytes.is_some_and(|bytes| bytes <= LIMITED_BODY_BYTES_MAX);
         if self.has_unacknowledged_limit != is_limited {
             // If the connection has just been closed, sending the request returns the error.
-            let _ = limit_unacknowledged(&self.stream.tcp, is_limited.then_some(UNACKNOWLEDGED_MAX));
+            let _ = limit_unacknowledged(self.stream.socket(), is_limited.then_some(UNACKNOWLEDGED_MAX));
             self.has_unacknowledged_limit = is_limited;
         }
     }
@@ -78,7 +68,7 @@ impl UpstreamConnection {
 
     /// Returns how long the connection had been idle when the node closed it, or an upper bound of that time.
     pub(super) fn idle_until_closed(&self, now: Instant) -> Duration {
-        self.idle_for(now).saturating_sub(time_since_fin(&self.stream.tcp).unwrap_or_default())
+        self.idle_for(now).saturating_sub(time_since_fin(self.stream.socket()).unwrap_or_default())
     }
 
     /// Must be called when the connection goes into the pool.
@@ -91,26 +81,10 @@ impl UpstreamConnection {
     pub(super) fn set_in_use(&mut self) {
         self.usage.begin();
     }
-
-    /// Returns whether the node has closed an idle connection, or has sent something that no request asked for. Costs no system
-    /// call if the runtime has not been notified of anything.
-    pub(super) fn is_known_to_be_closed(&self) -> bool {
-        let peeked = self.stream.tcp.try_io(Interest::READABLE, || self.peek());
-        !matches!(peeked, Err(error) if error.kind() == ErrorKind::WouldBlock)
-    }
-
-    /// The same, even if the runtime has not been notified yet.
-    pub(super) fn is_closed(&self) -> bool {
-        !matches!(self.peek(), Err(error) if error.kind() == ErrorKind::WouldBlock)
-    }
-
-    fn peek(&self) -> io::Result<usize> {
-        SockRef::from(&self.stream.tcp).peek(&mut [MaybeUninit::uninit()])
-    }
 }
 
 /// Closes the connection when sent data was not acknowledged for this long (`TCP_USER_TIMEOUT`).
-fn limit_unacknowledged(tcp: &TcpStream, limit: Option<Duration>) -> io::Result<()> {
+pub(super) fn limit_unacknowledged(tcp: &TcpStream, limit: Option<Duration>) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     SockRef::from(tcp).set_tcp_user_timeout(limit)?;
     #[cfg(not(target_os = "linux"))]

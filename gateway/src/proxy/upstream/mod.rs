@@ -1,6 +1,8 @@
 //! The node side of the data plane: connections to nodes, and the pool that keeps them.
 
+mod connect;
 mod connection;
+mod http2;
 mod keep_alive;
 mod pool;
 

@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::connect::{connect, connect_error, http2_error};
 use super::connection::UpstreamConnection;
+use super::http2::{self, Http2Pool, Http2Stream};
 use super::keep_alive::KeepAlive;
 use crate::config::UpstreamConfig;
-use crate::dial::{DialError, Dialer};
+use crate::dial::{Dialer, HttpVersion};
 use crate::proxy::error::ProxyError;
 use crate::routing::{Endpoint, EndpointId, InFlight};
 
@@ -23,6 +25,7 @@ use crate::routing::{Endpoint, EndpointId, InFlight};
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Pool {
+    pub(crate) http2: Http2Pool,
     config: UpstreamConfig,
     dialer: Arc<Dialer>,
     endpoints: RefCell<HashMap<EndpointId, EndpointPool>>,
@@ -42,7 +45,13 @@ struct EndpointPool {
 
 impl Pool {
     pub(crate) fn new(config: UpstreamConfig, dialer: Arc<Dialer>) -> Self {
-        Self { config, dialer, endpoints: RefCell::default(), open: Rc::default() }
+        Self {
+            config,
+            dialer,
+            http2: Http2Pool::default(),
+            endpoints: RefCell::default(),
+            open: Rc::default(),
+        }
     }
 
     /// Returns the idle connection to this endpoint that was used last.
@@ -54,7 +63,7 @@ impl Pool {
         let pool = endpoints.get_mut(&endpoint)?;
         loop {
             let mut upstream = pool.idle.pop_back()?;
-            if upstream.is_known_to_be_closed() || (!is_repeatable && upstream.is_closed()) {
+            if upstream.stream.is_known_to_be_closed() || (!is_repeatable && upstream.stream.is_closed()) {
                 pool.keep_alive.record_closed(upstream.idle_until_closed(Instant::now()));
                 continue;
             }
@@ -109,6 +118,7 @@ impl Pool {
     /// Closes connections that have been idle for too long, that the node has closed, or to addresses that a name no longer has.
     pub(crate) fn sweep(&self) {
         let now = Instant::now();
+        self.http2.sweep(&self.dialer, self.config.idle_timeout, now);
         self.endpoints.borrow_mut().retain(|_, pool| {
             let is_name = pool.endpoint.address.is_none();
             if is_name {
@@ -135,21 +145,57 @@ impl Pool {
         }
     }
 
-    /// Connects to an endpoint, even if there are idle connections. At the limit of open connections, closes an idle
-    /// one first; if none is idle, exceeds the limit.
+    /// Reserves an HTTP/2 stream. Returns whether a connection was opened for it.
+    pub(crate) async fn connect_http2(
+        &self,
+        usage: InFlight,
+        timeout: Duration,
+    ) -> Result<(Http2Stream, bool), ProxyError> {
+        let open = async |usage: &InFlight| {
+            let stream =
+                connect(&self.dialer, &self.config, usage, Some(HttpVersion::Http2), timeout).await?;
+            let handshake = tokio::time::timeout(timeout, http2::Connection::handshake(stream, &self.config));
+            handshake
+                .await
+                .unwrap_or_else(|elapsed| Err(elapsed.into()))
+                .map_err(|error| http2_error(usage, &error))
+        };
+        self.http2.connect(usage, open).await
+    }
+
+    /// Opens an HTTP/1.1 connection, even if there are idle ones.
     pub(crate) async fn connect(
         &self,
         usage: InFlight,
         timeout: Duration,
     ) -> Result<Box<UpstreamConnection>, ProxyError> {
+        self.open(usage, Some(HttpVersion::Http1), timeout).await
+    }
+
+    /// Opens a connection for a TCP listener. It must not enter the pool.
+    pub(crate) async fn connect_raw(
+        &self,
+        usage: InFlight,
+        timeout: Duration,
+    ) -> Result<Box<UpstreamConnection>, ProxyError> {
+        self.open(usage, None, timeout).await
+    }
+
+    /// At the limit of open connections, closes an idle one first; if none is idle, exceeds the limit.
+    async fn open(
+        &self,
+        usage: InFlight,
+        version: Option<HttpVersion>,
+        timeout: Duration,
+    ) -> Result<Box<UpstreamConnection>, ProxyError> {
         if Rc::strong_count(&self.open) > self.config.connections_per_worker_max {
             self.make_room();
         }
-        let connected = usage.endpoint.connect(&self.dialer, timeout).await;
-        match connected.and_then(|tcp| Ok((UpstreamConnection::prepare(&tcp)?, tcp))) {
-            Ok((ip, tcp)) => Ok(Box::new(UpstreamConnection::new(usage, tcp, ip, Rc::clone(&self.open)))),
-            Err(error) => Err(connect_error(&usage, &error)),
-        }
+
+        let stream = connect(&self.dialer, &self.config, &usage, version, timeout).await?;
+        let ip = UpstreamConnection::prepare(stream.socket())
+            .map_err(|error| connect_error(&usage, &error.into()))?;
+        Ok(Box::new(UpstreamConnection::new(usage, stream, ip, Rc::clone(&self.open))))
     }
 }
 
@@ -171,8 +217,8 @@ impl EndpointPool {
     /// Updates the estimate of the keep-alive timeout, and drops the connections that are no longer usable.
     fn sweep(&mut self, idle_timeout: Duration, now: Instant) {
         let mut connections = std::mem::take(&mut self.idle);
-        connections.retain(|upstream| {
-            if upstream.is_known_to_be_closed() {
+        connections.retain_mut(|upstream| {
+            if upstream.stream.is_known_to_be_closed() {
                 self.keep_alive.record_closed(upstream.idle_until_closed(now));
                 return false;
             }
@@ -190,19 +236,5 @@ impl EndpointPool {
     /// Returns whether connections to this address may be kept.
     fn has_address(&self, ip: IpAddr) -> bool {
         self.addresses.as_ref().is_none_or(|addresses| addresses.contains(&ip))
-    }
-}
-
-/// Records a failed connection at the endpoint, and returns the error for the client.
-fn connect_error(usage: &InFlight, error: &DialError) -> ProxyError {
-    let endpoint = &usage.endpoint;
-    usage.fail();
-    endpoint.record_connect_error(error.kind());
-    tracing::debug!(host = %endpoint.host, port = %endpoint.port, %error, "no connection to a node");
-    match error {
-        DialError::Unresolved => ProxyError::ResolveFailed,
-        DialError::Barred(..) => ProxyError::AddressBarred,
-        DialError::Timeout => ProxyError::ConnectTimeout,
-        DialError::Io(_) => ProxyError::ConnectFailed,
     }
 }

@@ -9,14 +9,15 @@ use crate::routing::check_schedule::{CheckId, CheckPlace, DueCheck};
 use crate::routing::endpoint::Address;
 
 impl ServedNamespace {
-    /// Applies the policy to the health settings. If they change, all nodes are checked immediately.
-    pub(super) fn configure_checks(&mut self, shared: &mut SharedState) {
+    /// Applies the policy to the health settings. If they or the transport change, all nodes are checked immediately.
+    pub(super) fn configure_checks(&mut self, is_new_transport: bool, shared: &mut SharedState) {
         let health = shared.config.with_policy(&self.policy.health);
-        if health == *self.health {
+        if health == *self.health && !is_new_transport {
             return;
         }
 
-        let is_new_check = health.host != self.health.host || health.statuses != self.health.statuses;
+        let is_new_check =
+            is_new_transport || health.host != self.health.host || health.statuses != self.health.statuses;
         for (address, target) in &mut self.targets {
             if is_new_check {
                 target.restart_checks(&self.strict_versions);

@@ -7,6 +7,7 @@ mod checks;
 mod ejections;
 mod rebuild;
 mod reports;
+mod transport;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use super::target::{StrictVersions, TableInput, Target};
 use super::version_traffic::VersionSlots;
 use crate::clock::unix_now;
 use crate::config::HealthConfig;
+use crate::dial::Transport;
 
 /// When a gateway starts, it distributes the first checks of all nodes over this part of the check interval.
 const FIRST_CHECKS_PART: u32 = 4;
@@ -58,6 +60,7 @@ pub(super) struct ServedNamespace {
     /// The registry has a namespace with this name.
     exists: bool,
     policy: Arc<Policy>,
+    transport: Arc<Transport>,
     /// The gateway's settings with the policy applied.
     health: Arc<HealthConfig>,
     split: Option<RoutingSplit>,
@@ -94,6 +97,7 @@ impl ServedNamespace {
             table,
             exists: false,
             policy: Arc::default(),
+            transport: Arc::default(),
             health: Arc::new(health),
             split: None,
             targets: BTreeMap::new(),
@@ -164,7 +168,8 @@ impl ServedNamespace {
     fn set_policy(&mut self, resource: Option<&Resource>, shared: &mut SharedState) {
         if let Ok(policy) = resource.map(decode_policy).transpose() {
             self.policy = Arc::new(policy.unwrap_or_default());
-            self.configure_checks(shared);
+            let is_new_transport = self.configure_transport(shared);
+            self.configure_checks(is_new_transport, shared);
         }
     }
 
@@ -248,7 +253,7 @@ impl ServedNamespace {
             }
             return;
         }
-        let endpoint = endpoints.acquire(&address.0, address.1);
+        let endpoint = endpoints.acquire(&address.0, address.1, &self.transport);
         let check = schedule.add(&self.name, address);
         let version = known.node.metadata.version().unwrap_or_default();
         let version_slot = self.versions.acquire(version, &self.table.traffic);

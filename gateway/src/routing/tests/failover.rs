@@ -114,8 +114,8 @@ async fn a_rolled_back_version_is_the_last_resort() {
     let mut sim = Sim::decided(&[1, 10, 100], rollout_in(RolloutState::RolledBack, 0)).await;
     let table = sim.table("demo");
     let retried = || {
-        let route = table.pick(&mut fastrand::Rng::with_seed(1), &Choice::Random, |it| it.port.get() == 1);
-        route.map(|route| route.endpoint.port.get())
+        let backend = table.pick(&mut fastrand::Rng::with_seed(1), &Choice::Random, |it| it.port.get() == 1);
+        backend.map(|backend| backend.endpoint.port.get())
     };
 
     sim.endpoint(1).record_failure(1);

@@ -4,13 +4,14 @@ pub(crate) mod client;
 pub(crate) mod load;
 pub(crate) mod registry;
 pub(crate) mod service;
+pub(crate) mod tls;
 
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use kenger_gateway::config::{ListenerConfig, RegistryConfig};
+use kenger_gateway::config::{ListenerConfig, ListenerKind, RegistryConfig};
 use kenger_gateway::{Config, Gateway};
 use kenger_types::{Node, NodeId, Revision, Timestamp};
 
@@ -60,7 +61,7 @@ pub(crate) fn config(registry: SocketAddr) -> Config {
             endpoints: vec![format!("http://{registry}")],
             ..RegistryConfig::default()
         },
-        listeners: vec![ListenerConfig { address: any_port, namespace: "demo".parse().unwrap() }],
+        listeners: vec![ListenerConfig::new(any_port, ListenerKind::Namespace("demo".parse().unwrap()))],
         admin: any_port,
         workers: 2,
         ..Config::default()

@@ -1,13 +1,15 @@
 //! A fake registry: one leader that sends its feed over SSE. A test can also make it send events that a real
 //! member would never send.
 
+mod resources;
+
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use kenger_types::cluster::MemberAddress;
 use kenger_types::feed::{BookmarkEvent, Change, ChangeEvent, EventName, NodeCause, SnapshotEvent};
 use kenger_types::gateway::{GatewayReport, WithDiagnostics};
-use kenger_types::policy::Policy;
 use kenger_types::resource::{Resource, ResourceKey};
 use kenger_types::{ClusterId, FeedDigest, MemberId, Namespace, NamespaceId, Node, Revision, Timestamp};
 use serde_json::{Value, json};
@@ -27,7 +29,7 @@ struct State {
     namespaces: Vec<Namespace>,
     nodes: Vec<Node>,
     silent: Vec<Node>,
-    policy: Option<Resource>,
+    resources: BTreeMap<ResourceKey, Resource>,
     /// The raw text of each event after the first snapshot, with its revision.
     log: Vec<(Revision, String)>,
     /// If set, `/watch` redirects to this address.
@@ -69,7 +71,7 @@ impl Registry {
             namespaces: vec![namespace("demo")],
             nodes,
             silent: Vec::new(),
-            policy: None,
+            resources: BTreeMap::new(),
             log: Vec::new(),
             leader: None,
             watches: 0,
@@ -162,7 +164,7 @@ impl Registry {
         let mut state = self.state.lock().unwrap();
         let revision = state.revision.next();
         state.revision = revision;
-        state.namespaces = vec![namespace.clone()];
+        state.namespaces[0] = namespace.clone();
 
         let mut event = json!(ChangeEvent::new(revision, vec![Change::NamespacePut { namespace }]));
         event["namespace_extensions"]["demo"]["rollout_options"] = options.clone();
@@ -171,27 +173,13 @@ impl Registry {
         self.wake.send_modify(|_| ());
     }
 
-    /// Sets the policy of `demo`.
-    pub(crate) fn put_policy(&self, spec: Value) {
-        let policy = self.put_policy_silently(spec);
-        let mut event = json!(ChangeEvent::new(policy.mod_revision, Vec::new()));
-        event["resources"] = json!([policy]);
-        self.send_raw(encode(EventName::Change, policy.mod_revision, &event));
-    }
-
-    /// The same, but loses the event.
-    pub(crate) fn put_policy_silently(&self, spec: Value) -> Resource {
-        let mut state = self.state.lock().unwrap();
-        state.revision = state.revision.next();
-        let key = ResourceKey::of::<Policy>("demo").unwrap();
-        let policy = Resource::new(
-            key,
-            "demo".parse().ok(),
-            spec.try_into().unwrap(),
-            Timestamp::from_unix_ms(0),
-            state.revision,
-        );
-        state.policy.insert(policy).clone()
+    /// Creates another namespace. Set `Node::ns` to register a node in it.
+    pub(crate) fn add_namespace(&self, name: &str) {
+        self.change(|state| {
+            let namespace = Namespace { id: NamespaceId(state.revision.0), ..namespace(name) };
+            state.namespaces.push(namespace.clone());
+            vec![Change::NamespacePut { namespace }]
+        });
     }
 
     /// Registers a node, and loses the event.
@@ -366,8 +354,8 @@ fn bookmark(state: &State, own: SocketAddr) -> Value {
         wants_report: false,
         digest: Some(digest(state)),
     });
-    let policy = state.policy.as_ref().map(|it| FeedDigest::of_resource(&it.key(), it.mod_revision));
-    event["resource_digest"] = json!(policy.unwrap_or_default());
+    let resources = state.resources.iter().map(|(key, it)| FeedDigest::of_resource(key, it.mod_revision));
+    event["resource_digest"] = json!(resources.fold(FeedDigest::default(), FeedDigest::plus));
     event
 }
 
@@ -402,7 +390,7 @@ fn beginning(state: &State, own: SocketAddr, last_event_id: Option<&str>) -> (St
             );
             snapshot.silent.clone_from(&state.silent);
             let mut snapshot = json!(snapshot);
-            snapshot["resources"] = json!(state.policy.as_slice());
+            snapshot["resources"] = json!(state.resources.values().collect::<Vec<_>>());
             text += &encode(EventName::Snapshot, state.revision, &snapshot);
             (text + &bookmark, state.log.len())
         }

@@ -27,10 +27,18 @@ pub fn read_text(path: impl AsRef<Path>) -> Result<String, Invalid> {
 /// # Errors
 /// Reading fails, or there are more than [`FILE_MAX_BYTES`].
 pub fn read_bytes(source: impl Read) -> io::Result<Vec<u8>> {
+    read_bytes_up_to(source, FILE_MAX_BYTES)
+}
+
+/// As [`read_bytes`], with another limit.
+///
+/// # Errors
+/// Reading fails, or there are more than `max_bytes`.
+pub fn read_bytes_up_to(source: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    source.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_MAX_BYTES {
-        let message = format!("exceeds the maximum size of {FILE_MAX_BYTES} bytes");
+    source.take(max_bytes.saturating_add(1)).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > max_bytes {
+        let message = format!("exceeds the maximum size of {max_bytes} bytes");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
     Ok(bytes)

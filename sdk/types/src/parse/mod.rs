@@ -15,6 +15,7 @@
 mod address;
 mod duration;
 mod file;
+mod json;
 mod list;
 mod scalar;
 mod token;
@@ -22,7 +23,8 @@ mod token;
 pub use address::{host_port, socket_address, split_host_port};
 pub(crate) use duration::SecondsVisitor;
 pub use duration::{duration, seconds};
-pub use file::{FILE_MAX_BYTES, decode, line_at, pem, read_bytes, read_text, syntax_error};
+pub use file::{FILE_MAX_BYTES, decode, line_at, pem, read_bytes, read_bytes_up_to, read_text, syntax_error};
+pub(crate) use json::{json_scalar, unquoted};
 pub use list::{items, list, pairs};
 pub use scalar::{boolean, integer, is_keyword, keyword, size, trim};
 pub use token::{TOKEN_MAX_BYTES, token, token_file};

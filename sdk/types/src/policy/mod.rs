@@ -1,9 +1,10 @@
-//! The policy of a namespace: its health check, its timeouts and the defaults of its rollouts. Since release 0.4.
+//! The policy of a namespace: protocol, load balancing, health check, timeouts and rollout defaults. Since release 0.4.
 //!
 //! Every field is optional. A field of [`HealthPolicy`] or [`TimeoutPolicy`] overrides the corresponding setting of every
 //! gateway. A field of [`RolloutPolicy`] applies to rollouts that are started without it.
 
 mod release;
+mod upstream;
 mod values;
 
 use std::collections::BTreeSet;
@@ -13,6 +14,9 @@ use std::ops::RangeInclusive;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::upstream::{
+    Affinity, BalanceMethod, BalancePolicy, CaBundle, GrpcService, Protocol, UpstreamPolicy,
+};
 pub use self::values::{HostHeader, Period, StatusSet};
 use crate::api::rollout_request::{checks, seconds};
 use crate::resource::{Descriptor, Kind, Quota, Scope, Visibility};
@@ -32,6 +36,12 @@ const TIMEOUTS: RangeInclusive<Period> = Period::from_millis(1)..=Period::MAX;
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Policy {
+    /// How gateways connect to nodes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub upstream: UpstreamPolicy,
+    /// How gateways choose a node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub balance: BalancePolicy,
     /// How gateways determine the health of nodes.
     #[serde(skip_serializing_if = "is_default")]
     pub health: HealthPolicy,
@@ -54,6 +64,9 @@ pub struct HealthPolicy {
     /// The only statuses that pass a check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub statuses: Option<StatusSet>,
+    /// Checks call `grpc.health.v1.Health/Check` for this service instead of requesting a path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grpc: Option<GrpcService>,
     /// The interval between the checks of a node: at least 100 ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<Period>,
@@ -142,8 +155,26 @@ impl Kind for Policy {
         check_range("health.panic_percent", health.panic_percent, 0..=100)?;
         check_range("timeouts.connect", timeouts.connect, TIMEOUTS)?;
         check_range("timeouts.response", timeouts.response, TIMEOUTS)?;
-        check_range("timeouts.tunnel_idle", timeouts.tunnel_idle, TIMEOUTS)
+        check_range("timeouts.tunnel_idle", timeouts.tunnel_idle, TIMEOUTS)?;
+        check_protocol(self)
     }
+}
+
+/// Rejects fields that would silently have no effect with the protocol.
+fn check_protocol(Policy { upstream, balance, health, .. }: &Policy) -> Result<(), Invalid> {
+    let protocol = upstream.protocol.unwrap_or_default();
+    let (field, needed) = if upstream.ca.is_some() && !protocol.is_tls() {
+        ("upstream.ca", "https or h2")
+    } else if upstream.server_name.is_some() && !protocol.is_tls() {
+        ("upstream.server_name", "https or h2")
+    } else if health.grpc.is_some() && !protocol.is_http2() {
+        ("health.grpc", "h2c or h2")
+    } else if balance.affinity == Some(Affinity::Cookie) && protocol == Protocol::Tcp {
+        ("balance.affinity by cookie", "http, https, h2c or h2")
+    } else {
+        return Ok(());
+    };
+    Err(Invalid(format!("{field} needs the protocol {needed}, not {protocol}; change one of them")))
 }
 
 fn check_range<T: PartialOrd + Display>(
@@ -182,6 +213,8 @@ mod tests {
             ("health", "host", json!(" Shop.Example\r\n"), json!("shop.example")),
             ("health", "host", json!("shop.example:8443"), json!("shop.example:8443")),
             ("health", "host", json!("[::1]"), json!("[::1]")),
+            ("upstream", "protocol", json!("H2C"), json!("h2c")),
+            ("balance", "method", json!("least-requests"), json!("least_requests")),
             ("health", "statuses", json!(204), json!("204")),
             ("health", "statuses", json!([401, "2XX", 204]), json!("200-299,401")),
             ("health", "statuses", json!("302，200 - 204, 301,"), json!("200-204,301-302")),
@@ -210,6 +243,11 @@ mod tests {
             ("health", "statuses", json!("1xx"), "200 to 599"),
             ("health", "interval", json!("99ms"), "health.interval must be from 100ms"),
             ("health", "timeout", json!("61s"), "to 1m, not 1m1s"),
+            ("health", "grpc", json!(""), "needs the protocol h2c or h2, not http"),
+            ("upstream", "protocol", json!("grpc"), "not one of http, https, h2c"),
+            ("upstream", "server_name", json!("a.example"), "needs the protocol https or h2"),
+            ("upstream", "ca", json!("ca.pem"), "found no certificate"),
+            ("upstream", "ca", json!("-----BEGIN CERTIFICATE-----\nMII"), "certificate 1 is truncated"),
             ("health", "fall", json!(0), "from 1 to 100"),
             ("health", "intervall", json!("1s"), "unknown field"),
             ("timeouts", "response", json!(0), "from 1ms"),

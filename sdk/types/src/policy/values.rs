@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::parse::unquoted;
 use crate::schema::describe;
 use crate::{Host, Invalid, parse};
 
@@ -155,29 +156,10 @@ impl FromStr for Period {
     }
 }
 
-impl TryFrom<Value> for Period {
-    type Error = Invalid;
-
-    fn try_from(value: Value) -> Result<Self, Invalid> {
-        unquoted(value).parse()
-    }
-}
-
 impl fmt::Display for Period {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&humantime::format_duration(self.get()).to_string().replace(' ', ""))
     }
 }
 
-impl From<Period> for String {
-    fn from(period: Period) -> String {
-        period.to_string()
-    }
-}
-
-fn unquoted(value: Value) -> String {
-    match value {
-        Value::String(text) => text,
-        other => other.to_string(),
-    }
-}
+parse::json_scalar!(Period);

@@ -3,10 +3,12 @@
 use super::kind::{Descriptor, Kind};
 use super::spec::Spec;
 use crate::Invalid;
+use crate::name::ResourceName;
 use crate::policy::Policy;
+use crate::route::Route;
 
 /// All public kinds of this release.
-pub const PUBLIC_KINDS: &[PublicKind] = &[PublicKind::of::<Policy>()];
+pub const PUBLIC_KINDS: &[PublicKind] = &[PublicKind::of::<Policy>(), PublicKind::of::<Route>()];
 
 /// A public [`Kind`] without its type.
 #[derive(Debug, Clone, Copy)]
@@ -15,6 +17,7 @@ pub struct PublicKind {
     pub name: &'static str,
     /// [`Kind::DESCRIPTOR`]
     pub descriptor: Descriptor,
+    canonical_name: fn(&ResourceName) -> Result<ResourceName, Invalid>,
     normalize: fn(&Spec) -> Result<Spec, Invalid>,
 }
 
@@ -28,6 +31,7 @@ impl PublicKind {
         Self {
             name: K::NAME,
             descriptor: K::DESCRIPTOR,
+            canonical_name: K::canonical_name,
             normalize: |spec| Spec::encode(&spec.decode::<K>()?),
         }
     }
@@ -41,6 +45,14 @@ impl PublicKind {
             let names: Vec<_> = PUBLIC_KINDS.iter().map(|kind| kind.name).collect();
             Invalid(format!("unknown kind {name:?}; expected {}", names.join(" or ")))
         })
+    }
+
+    /// Calls [`Kind::canonical_name`].
+    ///
+    /// # Errors
+    /// No resource of this kind can have the name.
+    pub fn canonical_name(&self, name: &ResourceName) -> Result<ResourceName, Invalid> {
+        (self.canonical_name)(name)
     }
 
     /// Validates a spec and returns it as the kind writes it, so that different spellings of a value become equal.

@@ -4,6 +4,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::Invalid;
+use crate::name::ResourceName;
 
 /// A kind of resource. The type is the resource's spec and serializes to a JSON object.
 ///
@@ -14,6 +15,14 @@ pub trait Kind: Serialize + DeserializeOwned {
     const NAME: &'static str;
     /// How resources of this kind are stored and shown.
     const DESCRIPTOR: Descriptor;
+
+    /// Returns the spelling of a name under which the resource is stored.
+    ///
+    /// # Errors
+    /// No resource of this kind can have the name.
+    fn canonical_name(name: &ResourceName) -> Result<ResourceName, Invalid> {
+        Ok(name.clone())
+    }
 
     /// Checks the rules that the types of the fields cannot express. Runs before each write, never on stored specs.
     ///
@@ -54,6 +63,9 @@ pub enum Scope {
     Cluster,
     /// The namespace of the same name. The resource is renamed and deleted with it.
     Namespace,
+    /// The cluster, but the spec may refer to a namespace in its field `namespace`. The field follows a rename, and
+    /// the namespace cannot be deleted. Readers who do not see the namespace get the resource with an empty spec.
+    Reference,
 }
 
 /// Who sees a resource.

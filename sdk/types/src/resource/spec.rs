@@ -9,9 +9,12 @@ use serde_json::{Map, Value};
 use serde_path_to_error::{Path, Segment};
 
 use super::kind::Kind;
-use crate::Invalid;
 use crate::limits::RESOURCE_SPEC_MAX_BYTES;
 use crate::schema::describe;
+use crate::{Invalid, NamespaceName};
+
+/// The field with which a spec of [`Scope::Reference`](super::Scope::Reference) names a namespace.
+const REFERENCE_FIELD: &str = "namespace";
 
 /// A JSON object in canonical form: compact, with sorted keys. Equal specs have equal bytes.
 #[derive(Clone, PartialEq, Eq)]
@@ -59,6 +62,23 @@ impl Spec {
         self.value().get_mut("audited")?.take().try_into().ok()
     }
 
+    /// Returns the namespace that the spec [refers to](super::Scope::Reference).
+    ///
+    /// # Errors
+    /// The field is not the name of a namespace.
+    pub fn reference(&self) -> Result<Option<NamespaceName>, Invalid> {
+        Option::deserialize(&self.value()[REFERENCE_FIELD]).map_err(|error| Invalid(error.to_string()))
+    }
+
+    /// Returns the spec with a reference to another namespace.
+    #[must_use]
+    pub fn with_reference(&self, namespace: &NamespaceName) -> Self {
+        let mut value = self.value();
+        value[REFERENCE_FIELD] = namespace.as_str().into();
+        value.sort_all_objects();
+        Self(value.to_string().into())
+    }
+
     /// Returns the canonical text.
     pub fn json(&self) -> &str {
         &self.0
@@ -68,6 +88,13 @@ impl Spec {
     pub fn value(&self) -> Value {
         // Every constructor has checked the text.
         serde_json::from_str(&self.0).unwrap_or_default()
+    }
+}
+
+/// The empty object.
+impl Default for Spec {
+    fn default() -> Self {
+        Self("{}".into())
     }
 }
 

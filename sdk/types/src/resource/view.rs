@@ -43,7 +43,7 @@ pub struct Resource<S = Spec> {
     pub kind: KindName,
     /// Unique within the kind.
     pub name: ResourceName,
-    /// The namespace that the resource belongs to; absent if it belongs to the cluster.
+    /// The namespace that the resource belongs or refers to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ns: Option<NamespaceName>,
     /// The content.

@@ -27,7 +27,10 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("kenger-page", &["kenger-types"]),
     ("kenger-api", &["kenger-cluster", "kenger-page", "kenger-types"]),
     ("kenger-sdk", &["kenger-types"]),
-    ("kenger-gateway", &["kenger-sdk", "kenger-judge", "kenger-net", "kenger-types", "kenger-mutant"]),
+    (
+        "kenger-gateway",
+        &["kenger-sdk", "kenger-judge", "kenger-net", "kenger-tls", "kenger-types", "kenger-mutant"],
+    ),
     ("kengerctl", &["kenger-sdk", "kenger-types"]),
     ("jepsen-tests", &["kenger-types", "kenger-mutant"]),
     (

@@ -1,0 +1,5 @@
+//! Decodes bodies and negotiates gzip.
+
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| kenger_gateway::fuzzing::check_filters(bytes));

@@ -1,0 +1,214 @@
+//! One attempt on one node: the rules for waiting and counting that both relays follow.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use kenger_types::outcome::Outcome;
+use tokio::time::Instant;
+
+use super::attempts::Attempts;
+use super::node::Node;
+use super::outcome::{AttemptOutcome, SILENCE_TIMER_MIN};
+use super::request_context::RequestContext;
+use super::response_head::{self, Responder};
+use crate::proxy::error::ProxyError;
+use crate::proxy::frame::{ClientEnd, NodeError};
+use crate::proxy::message::{Request, ResponseHead, ResponseRules};
+use crate::proxy::stall_timer::Awaited;
+use crate::routing::{Endpoint, InFlight, Side};
+
+/// After this many reads, other connections of the worker have their turn. One read may have 128 KiB.
+pub(super) const READS_PER_TURN: usize = 4;
+/// How often the gateway asks the kernel whether a silent node is still reading the request.
+const READ_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Servers skip an unread request body up to about this size, instead of closing the connection.
+const SKIPPED_BODY_BYTES_MAX: u64 = 16 << 10;
+
+/// The reason why there is no response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NoResponse {
+    ClientGone,
+    Error(ProxyError),
+}
+
+/// The reason why an attempt has sent nothing to the client.
+pub(super) enum Failure {
+    /// See [`NodeError::Unprocessed`]. Once the kernel has accepted part of a request, nothing in HTTP/1 proves this: a node
+    /// that has sent a FIN may still be reading (RFC 9293, section 3.6.1).
+    Unprocessed,
+    NoResponse(NoResponse),
+    /// The [shield](super::shield) withholds the response with this head and its unedited text.
+    Withheld(Box<(ResponseHead, Vec<u8>)>),
+}
+
+impl From<ProxyError> for Failure {
+    fn from(error: ProxyError) -> Self {
+        Failure::NoResponse(NoResponse::Error(error))
+    }
+}
+
+impl From<NodeError> for Failure {
+    fn from(error: NodeError) -> Self {
+        match error {
+            NodeError::Unprocessed => Failure::Unprocessed,
+            NodeError::Disconnected => ProxyError::Disconnected.into(),
+            NodeError::BadResponse => ProxyError::BadResponse.into(),
+        }
+    }
+}
+
+pub(super) struct FailedAttempt {
+    pub(super) failure: Failure,
+    pub(super) node: Node,
+}
+
+/// The side that has failed while a body was forwarded. A malformed body is a failure of its sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Failed {
+    Sender,
+    Receiver,
+    /// The node has sent nothing for a long time. An event stream may have no events.
+    Silent,
+}
+
+pub(super) struct Attempt<'a> {
+    pub(super) context: &'a RequestContext<'a>,
+    pub(super) attempts: &'a Attempts<'a>,
+    pub(super) request: &'a Request,
+    pub(super) outcome: &'a AttemptOutcome,
+    side: Side,
+    pub(super) is_shielded: bool,
+    pub(super) is_new_connection: bool,
+    /// The node has read nothing for a [`READ_PROBE_INTERVAL`].
+    has_stopped_reading: bool,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(
+        attempts: &'a Attempts<'a>,
+        request: &'a Request,
+        outcome: &'a AttemptOutcome,
+        side: Side,
+    ) -> Self {
+        Self {
+            context: attempts.context,
+            attempts,
+            request,
+            outcome,
+            side,
+            is_shielded: false,
+            is_new_connection: false,
+            has_stopped_reading: false,
+        }
+    }
+
+    /// Returns the rules for a response that arrives now.
+    pub(super) fn rules(&self, has_whole_request: bool) -> ResponseRules {
+        let mut rules = self.request.client;
+        rules.is_sending = !has_whole_request;
+        rules.keeps_connection &= !self.context.client.worker.is_stopping.get();
+        rules
+    }
+
+    /// Ready when the wait for the response head is over. `is_reading` returns whether the node has read on since the last call.
+    pub(super) fn poll_head_timeout(
+        &mut self,
+        cx: &mut Context<'_>,
+        awaits_client: bool,
+        mut is_reading: impl FnMut() -> bool,
+    ) -> Poll<ProxyError> {
+        let timer = self.context.timer;
+        let mut poll_stalled = |limit| loop {
+            ready!(timer.poll_stalled(limit, cx));
+            if !is_reading() {
+                return Poll::Ready(());
+            }
+            timer.record_progress();
+        };
+
+        timer.set_awaited(if awaits_client { Awaited::RequestBody } else { Awaited::Other });
+        if !awaits_client && !self.has_stopped_reading {
+            self.has_stopped_reading = poll_stalled(READ_PROBE_INTERVAL).is_ready();
+        }
+        ready!(poll_stalled(self.context.response_timeout.get()));
+        Poll::Ready(if awaits_client { ProxyError::ClientBodyTimeout } else { ProxyError::ResponseTimeout })
+    }
+
+    /// Charges the time until the next poll to the node. During a rollout, schedules a poll for when its silence must be reported.
+    pub(super) fn await_node(&self, cx: &mut Context<'_>, client: &dyn ClientEnd, endpoint: &Endpoint) {
+        let timer = self.context.timer;
+        let Some(silence) = self.outcome.await_node(timer.last_progress()) else { return };
+        if timer.poll_stalled(silence, cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
+
+        // The client's last bytes are still forwarded, but nobody waits for the response.
+        if timer.last_progress().elapsed() >= SILENCE_TIMER_MIN && client.has_left(cx) {
+            self.outcome.finish(Outcome::Abandoned, endpoint);
+        }
+    }
+
+    /// Records the arrival of the response head.
+    pub(super) fn record_head(&self, endpoint: &Arc<Endpoint>, head: &ResponseHead, now: Instant) {
+        endpoint.record_success(self.is_new_connection);
+        if self.is_new_connection {
+            self.context.client.worker.pool.record_first_response(endpoint, head.keep_alive);
+        }
+        if Outcome::of_status(head.status) == Outcome::Success {
+            endpoint.learn_public_origin(&self.request.head);
+        }
+        self.outcome.record_head(now);
+    }
+
+    /// Counts the status of a response that is not gRPC.
+    pub(super) fn record_status(&self, endpoint: &Endpoint, status: u16) {
+        endpoint.count_response(self.context.client.worker.index, status);
+        self.outcome.record_status(status);
+    }
+
+    /// Returns whether the node's connection stays open. A node that rejects a large body may close it without notice, and the next
+    /// request would race with that.
+    pub(super) fn node_keeps_connection(&self, head: &ResponseHead) -> bool {
+        let is_small = || self.request.body_bytes.is_some_and(|bytes| bytes <= SKIPPED_BODY_BYTES_MAX);
+        head.node_keeps_connection && (head.status < 400 || is_small())
+    }
+
+    pub(super) fn withholds(&self, status: u16) -> bool {
+        self.is_shielded && Outcome::of_status(status) == Outcome::ServerError
+    }
+
+    pub(super) fn edit_head(&self, status: u16, text: &mut Vec<u8>) {
+        let responder = Responder { pin: self.attempts.pin.as_ref(), side: self.side };
+        response_head::edit(self.context, Some(self.request), Some(responder), status, text);
+    }
+
+    /// Makes this response the one that the client gets. No retry is possible afterwards.
+    pub(super) fn commit(&self, endpoint: &Endpoint, status: u16, now: Instant) {
+        let class = Outcome::of_status(status);
+        if let Some(withheld) = self.attempts.withheld.take() {
+            withheld.outcome.record_retry(class == Outcome::ServerError);
+            withheld.discard(&self.context.client.worker);
+        }
+
+        self.context.count_response(status, now);
+        if matches!(class, Outcome::ClientError | Outcome::ServerError) {
+            self.outcome.finish(class, endpoint);
+        }
+    }
+
+    /// Counts how the response body has ended.
+    pub(super) fn finish(&self, usage: &InFlight, transferred: Result<(), Failed>) {
+        let transfer = match transferred {
+            Ok(()) => Outcome::Success,
+            Err(Failed::Receiver) => Outcome::Abandoned,
+            Err(Failed::Silent) => Outcome::StalledBody,
+            Err(Failed::Sender) => {
+                usage.fail();
+                Outcome::BrokenBody
+            }
+        };
+        self.outcome.finish(transfer, &usage.endpoint);
+    }
+}

@@ -1,0 +1,171 @@
+//! The steps of an HTTP request: dispatch, buffering, forwarding or a local response, and its end.
+
+use std::future::poll_fn;
+use std::mem;
+use std::task::Poll;
+
+use tokio::time::Instant;
+
+use super::attempt::NoResponse;
+use super::client::{After, Client, Http1Client};
+use super::context::ClientContext;
+use super::forward::send_with_retries;
+use super::request_buffer::Buffering;
+use super::request_context::RequestContext;
+use super::response_head;
+use super::upload::Upload;
+use crate::proxy::dispatch::{dispatch, refresh};
+use crate::proxy::error::ProxyError;
+use crate::proxy::frame::{ClientEnd, Frame};
+use crate::proxy::message::{Body, LocalResponse, Request, ResponseRules};
+use crate::proxy::stall_timer::StallTimer;
+use crate::proxy::stream::Stream;
+
+/// Serves an HTTP/1 request. The client may not have accepted all of the response yet.
+pub(crate) async fn handle(context: &ClientContext, stream: &mut Stream, request: &mut Request) -> After {
+    let body = mem::take(&mut request.body);
+    let mut client = Client::Http1(Http1Client::new(stream, &context.worker.buffers, body));
+    let context = RequestContext::begin(context, &context.timer, Instant::now());
+
+    let forwarded = forward(&context, &mut client, request).await;
+    let after = conclude(&context, &mut client, request, forwarded);
+    let may_send = !client.end().is_complete() || !stream.unused().is_empty();
+    after.or_linger(may_send)
+}
+
+/// Serves an HTTP/2 request. Returns whether the client has accepted a complete response.
+pub(crate) async fn handle_stream(
+    context: &ClientContext,
+    timer: &StallTimer,
+    stream: &mut dyn ClientEnd,
+    request: &mut Request,
+) -> bool {
+    let mut client = Client::Http2(stream);
+    let context = RequestContext::begin(context, timer, Instant::now());
+
+    let forwarded = forward(&context, &mut client, request).await;
+    let after = conclude(&context, &mut client, request, forwarded);
+    !matches!(after, After::Abort) && flush(&context, client.end()).await
+}
+
+/// Responds to an HTTP/1 request whose head could not be read.
+pub(crate) fn refuse(
+    context: &ClientContext,
+    stream: &mut Stream,
+    error: ProxyError,
+    rules: ResponseRules,
+    began: Instant,
+) -> After {
+    let mut client = Http1Client::new(stream, &context.worker.buffers, Body::default());
+    let context = RequestContext::begin(context, &context.timer, began);
+
+    let after = respond(&context, &mut client, None, error.into(), rules);
+    context.finish(None);
+    after
+}
+
+/// The same for HTTP/2. Returns whether the client has accepted the response.
+pub(crate) async fn refuse_stream(
+    context: &ClientContext,
+    timer: &StallTimer,
+    stream: &mut dyn ClientEnd,
+    error: ProxyError,
+    rules: ResponseRules,
+) -> bool {
+    let context = RequestContext::begin(context, timer, Instant::now());
+
+    let after = respond(&context, stream, None, error.into(), rules);
+    context.finish(None);
+    !matches!(after, After::Abort) && flush(&context, stream).await
+}
+
+/// Forwards a request and its response. An error is the response that the client gets instead.
+async fn forward(
+    context: &RequestContext<'_>,
+    client: &mut Client<'_>,
+    request: &mut Request,
+) -> Result<After, LocalResponse> {
+    let mut destination = dispatch(&context.client.listener, request)?;
+    context.set_destination(&destination);
+
+    let mut upload = Upload::new(request);
+    upload.limit(request, destination.body_max)?;
+    if let Some(buffering) = Buffering::of(request, client, &destination) {
+        if let Err(why) = Box::pin(buffering.receive(context, client.end(), request, &mut upload)).await {
+            return without_response(why);
+        }
+        destination = refresh(&context.client.listener, request, &destination)?;
+        context.set_destination(&destination);
+        upload.limit(request, destination.body_max)?;
+    }
+
+    send_with_retries(context, client, request, &mut upload, destination).await.or_else(without_response)
+}
+
+fn without_response(why: NoResponse) -> Result<After, LocalResponse> {
+    match why {
+        NoResponse::ClientGone => Ok(After::Abort),
+        NoResponse::Error(error) => Err(error.into()),
+    }
+}
+
+/// Sends the local response, if there is one, and ends the request.
+fn conclude(
+    context: &RequestContext<'_>,
+    client: &mut Client<'_>,
+    request: &mut Request,
+    forwarded: Result<After, LocalResponse>,
+) -> After {
+    let after = forwarded.unwrap_or_else(|response| {
+        let mut rules = request.client;
+        rules.keeps_connection &= client.skip_body();
+        respond(context, client.end(), Some(request), response, rules)
+    });
+
+    if let Client::Http1(client) = client {
+        // The byte relay counts only here.
+        context.record.request_bytes.set(client.body.data_bytes());
+    }
+    context.finish(Some(request));
+    context.client.worker.buffers.return_head(mem::take(&mut request.head).into_buffer());
+    after
+}
+
+#[cold]
+fn respond(
+    context: &RequestContext<'_>,
+    client: &mut dyn ClientEnd,
+    request: Option<&Request>,
+    response: LocalResponse,
+    mut rules: ResponseRules,
+) -> After {
+    let worker = &context.client.worker;
+    rules.keeps_connection &= !worker.is_stopping.get();
+    if let Some(error) = response.error() {
+        context.client.counters().errors[error.index()].increment();
+        context.record.error.set(Some(error));
+        rules.keeps_connection &= !error.is_client_error();
+    }
+
+    let mut text = worker.buffers.take_head();
+    text.clear();
+    let (head, body) = response.write(rules, &mut text);
+    response_head::edit(context, request, None, head.status, &mut text);
+
+    let now = Instant::now();
+    context.timer.record_progress_at(now);
+    context.count_response(head.status, now);
+    context.record.response_bytes.set(body.len() as u64);
+
+    let sent = client.send_head(&head, &mut text, Frame::last(body));
+    worker.buffers.return_head(text);
+    if sent.is_ok() { After::complete(rules.keeps_connection) } else { After::Abort }
+}
+
+async fn flush(context: &RequestContext<'_>, client: &mut dyn ClientEnd) -> bool {
+    let flushed = poll_fn(|cx| match client.poll_flush(cx, context.timer) {
+        Poll::Ready(flushed) => Poll::Ready(flushed.is_ok()),
+        Poll::Pending => context.timer.poll_stalled(context.client_timeout(), cx).map(|()| false),
+    });
+    flushed.await
+}

@@ -1,0 +1,30 @@
+//! The gateway's edits of response heads, for all protocols and also for its own responses.
+
+use super::request_context::RequestContext;
+use crate::clock::unix_now;
+use crate::proxy::message::Request;
+use crate::routing::{Side, VersionPin};
+
+/// Describes the node that has sent a response.
+#[derive(Clone, Copy)]
+pub(super) struct Responder<'a> {
+    /// Skew protection of the request.
+    pub(super) pin: Option<&'a VersionPin>,
+    pub(super) side: Side,
+}
+
+/// Edits the `text` of a head, which ends with its empty line. A local response has no `responder`, and no `request` if that
+/// could not be read.
+#[inline]
+pub(super) fn edit(
+    _context: &RequestContext<'_>,
+    _request: Option<&Request>,
+    responder: Option<Responder<'_>>,
+    status: u16,
+    text: &mut Vec<u8>,
+) {
+    // Last, so that no other edit makes a response with a version cookie cacheable.
+    if let Some(Responder { pin: Some(pin), side }) = responder {
+        pin.respond(side, status, unix_now, text);
+    }
+}

@@ -1,0 +1,76 @@
+//! Opens connections to nodes for all protocols, and records failures at the endpoint.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use kenger_types::log::THROTTLED;
+
+use crate::config::UpstreamConfig;
+use crate::dial::{DialError, Dialer, HttpVersion, explain_tls_error};
+use crate::proxy::error::ProxyError;
+use crate::proxy::stream::Stream;
+use crate::routing::{Endpoint, FAILURES_MAX, InFlight};
+
+/// Connects, with TLS if the node's transport has it. Without a `version`, the connection carries the bytes of a TCP listener,
+/// whose client does any TLS itself.
+pub(super) async fn connect(
+    dialer: &Dialer,
+    config: &UpstreamConfig,
+    usage: &InFlight,
+    version: Option<HttpVersion>,
+    timeout: Duration,
+) -> Result<Stream, ProxyError> {
+    let endpoint = &usage.endpoint;
+    let tcp = endpoint.connect(dialer, timeout).await.map_err(|error| connect_error(usage, &error))?;
+    let mut stream = Stream::new(tcp);
+    let Some(version) = version.filter(|_| endpoint.transport.protocol.is_tls()) else { return Ok(stream) };
+
+    // `timeout` may be cut short to skip a dead machine. This one is alive, and a handshake waits for a busy process.
+    let timeout = timeout.max(config.connect_timeout);
+    let shaken = Box::pin(tokio::time::timeout(timeout, handshake(&mut stream, endpoint, version))).await;
+    shaken
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        .map_err(|error| tls_error(usage, version, &error))?;
+    Ok(stream)
+}
+
+async fn handshake(stream: &mut Stream, endpoint: &Endpoint, version: HttpVersion) -> io::Result<()> {
+    let (config, name) = endpoint.transport.tls_client(&endpoint.host, version).await?;
+    stream.connect_tls(config, name).await?;
+    version.check_negotiated(stream.alpn_protocol())
+}
+
+/// Records a failed connection, and returns the error for the client.
+pub(super) fn connect_error(usage: &InFlight, error: &DialError) -> ProxyError {
+    let endpoint = &usage.endpoint;
+    usage.fail();
+    endpoint.record_connect_error(error.kind());
+    tracing::debug!(host = %endpoint.host, port = %endpoint.port, %error, "no connection to a node");
+
+    match error {
+        DialError::Unresolved => ProxyError::ResolveFailed,
+        DialError::Barred(..) => ProxyError::AddressBarred,
+        DialError::Timeout => ProxyError::ConnectTimeout,
+        DialError::Io(_) => ProxyError::ConnectFailed,
+    }
+}
+
+fn tls_error(usage: &InFlight, version: HttpVersion, error: &io::Error) -> ProxyError {
+    let endpoint = &usage.endpoint;
+    usage.fail();
+    // A WebSocket request uses HTTP/1.1 with any node. If that failure counted, a client could take HTTP/2 nodes out of service.
+    if version == endpoint.transport.http_version() {
+        endpoint.record_failure(FAILURES_MAX);
+    }
+
+    let cause = explain_tls_error(error);
+    tracing::warn!(target: THROTTLED, node = endpoint.authority, cause, "TLS handshake with a node failed");
+    if error.kind() == ErrorKind::TimedOut { ProxyError::ConnectTimeout } else { ProxyError::TlsFailed }
+}
+
+pub(super) fn http2_error(usage: &InFlight, error: &io::Error) -> ProxyError {
+    usage.fail();
+    usage.endpoint.record_failure(FAILURES_MAX);
+    tracing::warn!(target: THROTTLED, node = usage.endpoint.authority, %error, "HTTP/2 handshake with a node failed");
+    ProxyError::Http2Failed
+}

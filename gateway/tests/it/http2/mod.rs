@@ -1,0 +1,11 @@
+//! HTTP/2 from clients and to nodes, and gRPC.
+
+mod clients;
+mod flow_control;
+mod frames;
+mod grpc;
+mod limits;
+mod nodes;
+mod peers;
+mod programs;
+mod shutdown;

@@ -1,0 +1,38 @@
+//! Routes: what gateways do with a request, by its host and path. Since release 0.4.
+//!
+//! A route is a [resource](crate::resource) whose name is a [`RouteKey`] and whose spec is a [`Route`]. Gateways and
+//! `kengerctl route explain` match requests with the same [`RouteTable`].
+//!
+//! ```
+//! use kenger_types::route::RouteTable;
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let table = RouteTable::from_iter([("shop.example".parse()?, "web"), ("shop.example/api".parse()?, "api")]);
+//!
+//! let found = table.find(b"Shop.Example:443", b"/api/cart?id=7")?;
+//! assert_eq!(*found.value, "api");
+//! assert_eq!(found.forwarded_target(true).concat(), b"/cart?id=7");
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Modules import each other in one direction: `host`, `path` ← `key`, `redirect` ← `table`, and `headers`, `values`,
+//! `redirect` ← `spec`.
+
+mod headers;
+mod host;
+mod key;
+mod path;
+mod redirect;
+mod spec;
+mod table;
+mod values;
+
+pub use headers::{HeaderEdits, HeaderName, HeaderValue};
+pub use host::HostPattern;
+pub use key::{GroupName, RouteKey};
+pub use path::RoutePath;
+pub use redirect::RedirectUrl;
+pub use spec::{Action, Route};
+pub use table::{Match, MatchError, RouteTable};
+pub use values::{Rate, Timeout};

@@ -1,0 +1,209 @@
+//! What a route does with its requests.
+
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+use super::headers::HeaderEdits;
+use super::key::RouteKey;
+use super::redirect::RedirectUrl;
+use super::values::{REQUESTS_MAX, Rate, Timeout};
+use crate::policy::HostHeader;
+use crate::resource::{Descriptor, Kind, Quota, ResourceName, Scope, Visibility};
+use crate::{ByteSize, Invalid, NamespaceName};
+
+/// RFC 9110, section 15.4.
+const REDIRECT_STATUSES: [u16; 5] = [301, 302, 303, 307, 308];
+/// Permanent, and keeps the method.
+const REDIRECT_STATUS_DEFAULT: u16 = 308;
+
+/// The spec of a route. It has either a namespace or a redirect. The resource's name is a [`RouteKey`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Route {
+    /// Requests are forwarded to the nodes of this namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<NamespaceName>,
+    /// Requests are redirected here, with their path and query appended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redirect: Option<RedirectUrl>,
+    /// The status of the redirect, instead of 308.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<u16>,
+    /// Removes the route's path from the path that is forwarded or appended.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub strip_prefix: bool,
+    /// Serves plain HTTP instead of redirecting it to HTTPS.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub allow_http: bool,
+    /// Changes to requests.
+    #[serde(skip_serializing_if = "HeaderEdits::is_empty")]
+    pub request_headers: HeaderEdits,
+    /// Changes to responses.
+    #[serde(skip_serializing_if = "HeaderEdits::is_empty")]
+    pub response_headers: HeaderEdits,
+    /// Buffers bodies, so that slow clients do not occupy nodes. On by default.
+    #[serde(skip_serializing_if = "is_true")]
+    pub buffer: bool,
+    /// Compresses responses with gzip.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub compress: bool,
+    /// Larger request bodies get 413.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub body_max: Option<ByteSize>,
+    /// The limit for each client at each gateway. Further requests get 429.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<Rate>,
+    /// Requests that an idle client may send without a pause. By default, those of one period of the rate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u32>,
+    /// Overrides the response timeout of the policy and the gateway.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<Timeout>,
+}
+
+/// What happens to the requests of a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action<'a> {
+    /// They are forwarded to a node of the namespace.
+    Forward(&'a NamespaceName),
+    /// They are redirected.
+    Redirect {
+        /// The base of the location.
+        url: &'a RedirectUrl,
+        /// The status of the response.
+        status: u16,
+    },
+    /// The reader may not see the route's namespace. The requests get 404 instead of matching a less specific route.
+    Hidden,
+}
+
+impl Route {
+    /// Returns a route to a namespace, with default options.
+    pub fn to_namespace(namespace: NamespaceName) -> Self {
+        Self { namespace: Some(namespace), ..Self::default() }
+    }
+
+    /// Returns what happens to requests.
+    pub fn action(&self) -> Action<'_> {
+        match (&self.namespace, &self.redirect) {
+            (Some(namespace), _) => Action::Forward(namespace),
+            (None, Some(url)) => {
+                Action::Redirect { url, status: self.status.unwrap_or(REDIRECT_STATUS_DEFAULT) }
+            }
+            (None, None) => Action::Hidden,
+        }
+    }
+
+    /// Returns the rate and the burst.
+    pub fn rate_limit(&self) -> Option<(Rate, u32)> {
+        self.rate.map(|rate| (rate, self.burst.unwrap_or(rate.requests())))
+    }
+
+    /// Describes the options that differ from their defaults, by the names of their flags. Omits the values of headers.
+    pub fn options(&self) -> Vec<String> {
+        let scalars = [
+            self.strip_prefix.then(|| "strip-prefix".to_owned()),
+            self.allow_http.then(|| "allow-http".to_owned()),
+            (!self.buffer).then(|| "buffer=off".to_owned()),
+            self.compress.then(|| "compress".to_owned()),
+            self.body_max.map(|size| format!("body-max={size}")),
+            self.rate.map(|rate| format!("rate={rate}")),
+            self.burst.map(|burst| format!("burst={burst}")),
+            self.timeout.map(|timeout| format!("timeout={timeout}")),
+        ];
+
+        let mut options: Vec<_> = scalars.into_iter().flatten().collect();
+        for (side, edits) in [("request", &self.request_headers), ("response", &self.response_headers)] {
+            options.extend(edits.set.keys().map(|name| format!("{side}-header={name}")));
+            options.extend(edits.remove.iter().map(|name| format!("remove-{side}-header={name}")));
+        }
+        options
+    }
+
+    fn validate_action(&self) -> Result<(), Invalid> {
+        let problem = match (&self.namespace, &self.redirect, self.status) {
+            (None, None, _) => "a route needs a namespace or a redirect".to_owned(),
+            (Some(_), Some(_), _) => "a route has either a namespace or a redirect, not both".to_owned(),
+            (Some(_), _, Some(status)) => format!("status {status} applies only to a redirect"),
+            (_, _, Some(status)) if !REDIRECT_STATUSES.contains(&status) => {
+                format!("status must be one of {REDIRECT_STATUSES:?}, not {status}")
+            }
+            _ => return Ok(()),
+        };
+        Err(Invalid(problem))
+    }
+
+    fn validate_limits(&self) -> Result<(), Invalid> {
+        // nginx reads 0 as unlimited, others as "no body".
+        if self.body_max.is_some_and(|size| size.get() == 0) {
+            return Err(Invalid("body_max must not be 0; without it, the size is unlimited".to_owned()));
+        }
+
+        match self.burst {
+            Some(burst) if self.rate.is_none() => {
+                Err(Invalid(format!("burst {burst} needs a rate, such as 50/s")))
+            }
+            None | Some(1..=REQUESTS_MAX) => Ok(()),
+            Some(burst) => Err(Invalid(format!("burst must be from 1 to {REQUESTS_MAX}, not {burst}"))),
+        }
+    }
+
+    fn validate_headers(&self) -> Result<(), Invalid> {
+        self.request_headers.validate("request_headers")?;
+        self.response_headers.validate("response_headers")?;
+
+        // RFC 9112, section 3.2.
+        if self.request_headers.remove.contains("host") {
+            return Err(Invalid("request_headers: \"host\" can be set, but not removed".to_owned()));
+        }
+        if let Some(host) = self.request_headers.set.get("host") {
+            host.as_str()
+                .parse::<HostHeader>()
+                .map_err(|error| Invalid(format!("request_headers: {error}")))?;
+        }
+        Ok(())
+    }
+}
+
+/// A [hidden](Action::Hidden) route.
+impl Default for Route {
+    fn default() -> Self {
+        Self {
+            namespace: None,
+            redirect: None,
+            status: None,
+            strip_prefix: false,
+            allow_http: false,
+            request_headers: HeaderEdits::default(),
+            response_headers: HeaderEdits::default(),
+            buffer: true,
+            compress: false,
+            body_max: None,
+            rate: None,
+            burst: None,
+            timeout: None,
+        }
+    }
+}
+
+impl Kind for Route {
+    const NAME: &str = "route";
+    const DESCRIPTOR: Descriptor =
+        Descriptor::new(Scope::Reference, Visibility::Public, Quota { count: 10_000, bytes: 4 << 20 });
+
+    fn canonical_name(name: &ResourceName) -> Result<ResourceName, Invalid> {
+        name.as_str().parse::<RouteKey>()?.to_string().parse()
+    }
+
+    fn validate(&self) -> Result<(), Invalid> {
+        self.validate_action()?;
+        self.validate_limits()?;
+        self.validate_headers()
+    }
+}
+
+fn is_true(value: &bool) -> bool {
+    *value
+}

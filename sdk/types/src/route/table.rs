@@ -1,0 +1,243 @@
+//! Finds the route of a request, without allocating: a hash lookup of the host, then a walk down a tree of segments.
+
+use std::collections::HashMap;
+use std::fmt;
+
+use super::host::{DOMAIN_MAX_BYTES, request_host};
+use super::key::RouteKey;
+use super::path::{Reading, is_dot_segment, scan};
+use super::redirect::RedirectUrl;
+
+/// The routes of one group, each with a value.
+///
+/// The best host is the exact one, then the longest wildcard, then `*`. Only its routes count. Among them, an exact path
+/// wins, then the longest prefix of whole segments.
+#[derive(Debug, Clone)]
+pub struct RouteTable<T> {
+    routes: Vec<(RouteKey, T)>,
+    hosts: Hosts,
+}
+
+/// Why a request has no route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MatchError {
+    /// No route matches: 404.
+    NoRoute,
+    /// A node could read the path differently than the gateway: 400, with this reason.
+    UnsafePath(&'static str),
+}
+
+/// The route of a request. It borrows from the table (`'t`) and from the request (`'r`).
+#[derive(Debug)]
+pub struct Match<'t, 'r, T> {
+    /// The key of the route.
+    pub key: &'t RouteKey,
+    /// Its value in the table.
+    pub value: &'t T,
+    target: &'r [u8],
+    /// The length of the route's path as the request spells it.
+    prefix_bytes: usize,
+}
+
+impl<T> RouteTable<T> {
+    /// Finds the route for the value of a `Host` header and a path with its query.
+    ///
+    /// # Errors
+    /// No route matches, or the path is unsafe.
+    pub fn find<'t, 'r>(&'t self, host: &[u8], target: &'r [u8]) -> Result<Match<'t, 'r, T>, MatchError> {
+        let (index, prefix_bytes) = self.hosts.best(host).ok_or(MatchError::NoRoute)?.find(target)?;
+        let (key, value) = &self.routes[index];
+        Ok(Match { key, value, target, prefix_bytes })
+    }
+
+    /// Returns the routes of the best host: those among which [`RouteTable::find`] chooses by path.
+    pub fn candidates(&self, host: &[u8]) -> Vec<(&RouteKey, &T)> {
+        let mut candidates = Vec::new();
+        let mut pending = Vec::from_iter(self.hosts.best(host));
+        while let Some(tree) = pending.pop() {
+            let routes = tree.prefix.into_iter().chain(tree.exact).map(|index| &self.routes[index]);
+            candidates.extend(routes.map(|(key, value)| (key, value)));
+            pending.extend(tree.children.iter().rev().map(|(_, child)| child));
+        }
+        candidates
+    }
+
+    /// Returns all routes, in the order of insertion.
+    pub fn iter(&self) -> impl Iterator<Item = (&RouteKey, &T)> {
+        self.routes.iter().map(|(key, value)| (key, value))
+    }
+
+    /// Returns the number of routes.
+    pub fn len(&self) -> usize {
+        self.routes.len()
+    }
+
+    /// Returns whether there are no routes.
+    pub fn is_empty(&self) -> bool {
+        self.routes.is_empty()
+    }
+}
+
+impl<T> Default for RouteTable<T> {
+    fn default() -> Self {
+        Self { routes: Vec::new(), hosts: Hosts::default() }
+    }
+}
+
+/// Ignores the groups. Of otherwise equal keys, the last one counts.
+impl<T> FromIterator<(RouteKey, T)> for RouteTable<T> {
+    fn from_iter<I: IntoIterator<Item = (RouteKey, T)>>(routes: I) -> Self {
+        let mut table = Self::default();
+        for route in routes {
+            let index = *table.hosts.slot(&route.0).get_or_insert(table.routes.len());
+            match table.routes.get_mut(index) {
+                Some(earlier) => *earlier = route,
+                None => table.routes.push(route),
+            }
+        }
+        table
+    }
+}
+
+impl<'r, T> Match<'_, 'r, T> {
+    /// Returns the target for the node in two parts: a slash if the rest lacks one, and the rest.
+    pub fn forwarded_target(&self, strip_prefix: bool) -> [&'r [u8]; 2] {
+        match self.rest(strip_prefix) {
+            rest @ ([] | [b'?', ..]) => [b"/", rest],
+            rest => [b"", rest],
+        }
+    }
+
+    /// Returns `url` with the path and query of the request appended.
+    pub fn redirect_location(&self, url: &RedirectUrl, strip_prefix: bool) -> String {
+        let rest = self.rest(strip_prefix);
+        let (path, query) = rest.split_at(scan(rest).0.len());
+        url.location(if path == b"*" { b"" } else { path }, query)
+    }
+
+    /// Returns the URL of the request with HTTPS; `None` if `host` is neither a domain nor an IP address.
+    pub fn https_location(&self, host: &[u8], https_port: u16) -> Option<String> {
+        Some(self.redirect_location(&RedirectUrl::https(host, https_port)?, false))
+    }
+
+    /// A fragment was not matched, so it is not forwarded either.
+    fn rest(&self, strip_prefix: bool) -> &'r [u8] {
+        let rest = if strip_prefix { &self.target[self.prefix_bytes..] } else { self.target };
+        rest.split(|byte| *byte == b'#').next().unwrap_or_default()
+    }
+}
+
+impl fmt::Display for MatchError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoRoute => "no route matches the host and path",
+            Self::UnsafePath(reason) => reason,
+        })
+    }
+}
+
+impl std::error::Error for MatchError {}
+
+#[derive(Debug, Clone, Default)]
+struct Hosts {
+    exact: HashMap<Box<[u8]>, PathTree>,
+    /// By suffix, such as `.example.com`.
+    wildcards: HashMap<Box<[u8]>, PathTree>,
+    any: Option<PathTree>,
+}
+
+impl Hosts {
+    fn slot(&mut self, key: &RouteKey) -> &mut Option<usize> {
+        let root = match key.host.wildcard_suffix() {
+            None => self.exact.entry(key.host.as_str().as_bytes().into()).or_default(),
+            Some("") => self.any.get_or_insert_default(),
+            Some(suffix) => self.wildcards.entry(suffix.as_bytes().into()).or_default(),
+        };
+
+        let segments = key.path.segments().filter(|segment| key.exact || !segment.is_empty());
+        let tree = segments.fold(root, PathTree::child_or_insert);
+        if key.exact { &mut tree.exact } else { &mut tree.prefix }
+    }
+
+    fn best(&self, authority: &[u8]) -> Option<&PathTree> {
+        // One byte more than any pattern, so the end of an overlong host can match only wildcards.
+        let mut buffer = [0; DOMAIN_MAX_BYTES + 1];
+        let sent = request_host(authority);
+        let sent = &sent[sent.len().saturating_sub(buffer.len())..];
+        let host = &mut buffer[..sent.len()];
+        host.copy_from_slice(sent);
+        host.make_ascii_lowercase();
+
+        let mut dots = (1..host.len()).filter(|index| host[*index] == b'.');
+        let wildcard = || dots.find_map(|dot| self.wildcards.get(&host[dot..]));
+        self.exact.get(&*host).or_else(wildcard).or(self.any.as_ref())
+    }
+}
+
+/// The routes at and below one path, as indexes into the table.
+#[derive(Debug, Clone, Default)]
+struct PathTree {
+    prefix: Option<usize>,
+    exact: Option<usize>,
+    /// Sorted by the decoded segment.
+    children: Vec<(Box<[u8]>, PathTree)>,
+}
+
+impl PathTree {
+    fn child_or_insert(&mut self, segment: Box<[u8]>) -> &mut Self {
+        let index = self.children.partition_point(|(name, _)| *name < segment);
+        if self.children.get(index).is_none_or(|(name, _)| *name != segment) {
+            self.children.insert(index, (segment, Self::default()));
+        }
+        &mut self.children[index].1
+    }
+
+    /// Returns the route and the length of the matched prefix.
+    fn find(&self, target: &[u8]) -> Result<(usize, usize), MatchError> {
+        let (path, is_plain) = scan(target);
+        let found = match path {
+            [] | [b'/', ..] => self.walk(path, Reading::Literal),
+            // `OPTIONS *` concerns the whole host (RFC 9112, section 3.2.4).
+            b"*" => self.prefix.map(|route| (route, 0)),
+            _ => return Err(MatchError::UnsafePath("the path does not start with a slash")),
+        };
+
+        if !is_plain {
+            self.check_readings(path, found.map(|(route, _)| route)).map_err(MatchError::UnsafePath)?;
+        }
+        found.ok_or(MatchError::NoRoute)
+    }
+
+    fn check_readings(&self, path: &[u8], literal: Option<usize>) -> Result<(), &'static str> {
+        if Reading::DecodeFirst.decode(path).any(|byte| byte == 0) {
+            return Err("the path contains a NUL byte");
+        }
+        if Reading::DecodeFirst.segments(path).any(is_dot_segment) {
+            return Err("the path contains a dot segment");
+        }
+
+        let differs = |reading| self.walk(path, reading).map(|(route, _)| route) != literal;
+        if differs(Reading::DecodeFirst) || differs(Reading::ParametersFirst) {
+            return Err("the path is ambiguous: decoded and normalized, it matches another route");
+        }
+        Ok(())
+    }
+
+    /// The returned length is meaningful only for the literal reading.
+    fn walk(&self, path: &[u8], reading: Reading) -> Option<(usize, usize)> {
+        let mut best = self.prefix.map(|route| (route, 0));
+        let mut tree = self;
+        let mut matched_bytes = 0;
+
+        for segment in reading.segments(path) {
+            let search =
+                tree.children.binary_search_by(|(name, _)| name.iter().copied().cmp(reading.decode(segment)));
+            let Ok(index) = search else { return best };
+
+            tree = &tree.children[index].1;
+            matched_bytes += 1 + segment.len();
+            best = tree.prefix.map(|route| (route, matched_bytes)).or(best);
+        }
+        tree.exact.map(|route| (route, path.len())).or(best)
+    }
+}
