@@ -373,6 +373,7 @@ impl Known {
         diagnostics.foreign_cluster = self.foreign_cluster();
         if let Source::Reports { last, .. } = &self.source {
             diagnostics.requests_per_minute.clone_from(&last.diagnostics.requests_per_minute);
+            diagnostics.ingress.clone_from(&last.diagnostics.ingress);
             diagnostics.ineffective_checks.clone_from(&last.diagnostics.ineffective_checks);
         }
         diagnostics

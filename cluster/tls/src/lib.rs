@@ -3,17 +3,22 @@
 //!
 //! - [`SecretKeys`]: the keys that are derived from a peer secret.
 //! - [`Authority`]: the CA that clients pin. It is replicated as a [`SealedAuthority`].
+//! - [`Identity`]: a server's chain and key, from PEM as people save it.
 //! - [`peer`]: TLS between members, which needs no CA.
 
 mod authority;
+mod identity;
 mod keys;
 pub mod peer;
+mod pem;
+mod x509;
 
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
 pub use authority::{Authority, SealedAuthority};
+pub use identity::{Identity, certified_key};
 pub use keys::{Proof, SecretId, SecretKeys, Side};
 
 /// The first byte of every TLS connection (RFC 8446, section 5.1). No plaintext protocol of Kenger begins with it.

@@ -13,8 +13,10 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::certificate::Fingerprint;
 use crate::latency::Latencies;
 use crate::places::Places;
+use crate::route::GroupName;
 use crate::step_report::StepReport;
 use crate::{ClusterId, Extended, GatewayName, HealthPath, NamespaceName, Node, NodeId, ProcessId, Revision};
 
@@ -323,6 +325,9 @@ pub struct Diagnostics {
     /// The current request rate of each namespace that has requests. `None`: the gateway does not measure it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests_per_minute: Option<BTreeMap<NamespaceName, u64>>,
+    /// Present if the gateway serves routes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ingress: Option<Ingress>,
 }
 
 impl Diagnostics {
@@ -337,6 +342,34 @@ impl Diagnostics {
              replaces {cluster}` after the services have registered, otherwise correct the gateway's --registry"
         ))
     }
+}
+
+/// The routing listeners of a gateway, and the keys that it holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Ingress {
+    /// The group whose routes it serves.
+    pub group: GroupName,
+    /// It has an `--http` listener.
+    pub http: bool,
+    /// It has an `--https` listener.
+    pub https: bool,
+    /// The number of certificates whose key it has.
+    pub keys_held: u64,
+    /// The number of certificates whose key it lacks.
+    pub keys_missing: u64,
+    /// The first [`Ingress::MISSING_MAX`] of those.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<Fingerprint>,
+    /// Why its last request for keys failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_error: Option<String>,
+}
+
+impl Ingress {
+    /// Maximum number of fingerprints in one report.
+    pub const MISSING_MAX: usize = 50;
 }
 
 /// A health check that cannot detect a broken node: no node of the version has ever returned the expected status, so the

@@ -5,6 +5,7 @@ mod audit;
 mod backup;
 mod builder;
 mod call;
+mod certificates;
 mod cluster;
 mod config;
 mod failures;

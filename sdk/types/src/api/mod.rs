@@ -40,6 +40,7 @@ pub mod path {
     pub use crate::api::sync::paths::*;
     pub use crate::api::tls::paths::*;
     pub use crate::audit::paths::*;
+    pub use crate::certificate::paths::*;
     pub use crate::cluster::paths::*;
     pub use crate::feed::paths::*;
     pub use crate::gateway::paths::*;

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use super::scalar::BYTE_ORDER_MARK;
 use crate::Invalid;
+use crate::text::shell_word;
 
 /// Maximum size of a file with settings, a token, a secret or a configuration value.
 pub const FILE_MAX_BYTES: u64 = 1 << 20;
@@ -20,6 +21,49 @@ pub fn read_text(path: impl AsRef<Path>) -> Result<String, Invalid> {
     let bytes = File::open(path).and_then(read_bytes).map_err(|error| Invalid(error.to_string()));
     let text = bytes.and_then(|bytes| decode(&bytes).map(Cow::into_owned));
     text.map_err(|error| Invalid(format!("{}: {error}", path.display())))
+}
+
+/// Reads a file with certificates or keys, and normalizes it with [`pem`].
+///
+/// # Errors
+/// The file is unreadable or has another format. The message starts with the path, and says how to convert the file.
+pub fn read_pem(path: impl AsRef<Path>) -> Result<String, Invalid> {
+    let name = path.as_ref().display().to_string();
+    let invalid = |why: &str| Invalid(format!("{name}: {why}"));
+    let bytes = File::open(path).and_then(read_bytes).map_err(|error| invalid(&error.to_string()))?;
+
+    // PEM is ASCII, but the text around it may be in any code page.
+    let text = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+    if text.contains("-----BEGIN ") && !text.trim_end_matches('\0').contains('\0') {
+        return Ok(pem(&text));
+    }
+    Err(invalid(&match binary_format(&bytes) {
+        Some((format, command)) => {
+            format!(
+                "{format}, not PEM; convert it with `openssl {command} -in {} -out NEW.pem`",
+                shell_word(&name)
+            )
+        }
+        None if bytes.starts_with(b"PK") => "a ZIP archive; unpack it".to_owned(),
+        None => "not a PEM file; expected UTF-8 text with a line that starts with -----BEGIN".to_owned(),
+    }))
+}
+
+/// Recognizes an ASN.1 file by the first field of its outer SEQUENCE. Returns its name and the OpenSSL command that reads it.
+fn binary_format(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
+    const INTEGER: u8 = 0x02;
+    const OBJECT_IDENTIFIER: u8 = 0x06;
+    const SEQUENCE: u8 = 0x30;
+
+    let [SEQUENCE, length, rest @ ..] = bytes else { return None };
+    let length_bytes = usize::from(length.saturating_sub(0x80));
+    match rest.get(length_bytes..)? {
+        [INTEGER, 1, 3, ..] => Some(("PKCS #12 (PFX)", "pkcs12 -nodes")),
+        [INTEGER, 1, ..] | [SEQUENCE, _, OBJECT_IDENTIFIER, ..] => Some(("a DER key", "pkey -inform DER")),
+        [OBJECT_IDENTIFIER, ..] => Some(("PKCS #7", "pkcs7 -inform DER -print_certs")),
+        [SEQUENCE, ..] => Some(("a DER certificate", "x509 -inform DER")),
+        _ => None,
+    }
 }
 
 /// Reads a file or a pipe to its end.

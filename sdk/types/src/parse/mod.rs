@@ -23,7 +23,9 @@ mod token;
 pub use address::{host_port, socket_address, split_host_port};
 pub(crate) use duration::SecondsVisitor;
 pub use duration::{duration, seconds};
-pub use file::{FILE_MAX_BYTES, decode, line_at, pem, read_bytes, read_bytes_up_to, read_text, syntax_error};
+pub use file::{
+    FILE_MAX_BYTES, decode, line_at, pem, read_bytes, read_bytes_up_to, read_pem, read_text, syntax_error,
+};
 pub(crate) use json::{json_scalar, unquoted};
 pub use list::{items, list, pairs};
 pub use scalar::{boolean, integer, is_keyword, keyword, size, trim};

@@ -82,12 +82,19 @@ pub enum Visibility {
     /// Secret bookkeeping of the members. A write does not increase the revision, and `mod_revision` counts the
     /// changes of the kind instead.
     Internal,
+    /// In the feed for every token, but written only by dedicated endpoints and by the leader, whose writes are not audited.
+    Published,
 }
 
 impl Visibility {
-    /// Returns whether the generic endpoints and the feed have the resource.
+    /// Returns whether the generic endpoints and exports have the resource.
     pub const fn is_public(self) -> bool {
         matches!(self, Self::Public)
+    }
+
+    /// Returns whether subscribers can follow the resource.
+    pub const fn is_in_feed(self) -> bool {
+        matches!(self, Self::Public | Self::Published)
     }
 
     /// Returns whether the spec must never be shown.

@@ -84,6 +84,9 @@ pub struct Rights {
     /// Configuration keys that the token may read and write, whatever its role is.
     #[serde(default)]
     pub write_config: BTreeSet<KeyPrefix>,
+    /// Allows a gateway to fetch the private keys of all certificates, which it needs for HTTPS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keys: bool,
 }
 
 impl Rights {
@@ -96,6 +99,7 @@ impl Rights {
             read_all_namespaces: false,
             read_config: BTreeSet::new(),
             write_config: BTreeSet::new(),
+            keys: false,
         }
     }
 
@@ -113,6 +117,9 @@ impl Rights {
             let message = "a gateway reports on every namespace that it reads, which a read grant does not allow; \
                            list them all as the token's own namespaces";
             return Err(Invalid(message.to_owned()));
+        }
+        if self.keys && self.role != Role::Gateway {
+            return Err(Invalid(format!("the grant keys needs the role gateway, not {}", self.role)));
         }
         if self.namespaces.is_empty() && !self.read_namespaces.is_empty() {
             let message =

@@ -1,0 +1,56 @@
+//! Identifies a certificate chain.
+
+use std::fmt;
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Invalid;
+use crate::trust::Pin;
+
+/// The SHA-256 of a whole chain, as 64 hexadecimal digits. It covers the intermediates, so that gateways fetch a corrected
+/// chain of the same leaf.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schemars(extend("pattern" = "^[0-9a-fA-F]{64}$"))]
+pub struct Fingerprint(Pin);
+
+impl Fingerprint {
+    /// Hashes DER-encoded certificates, leaf first.
+    pub fn of(chain: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
+        let mut bytes = Vec::new();
+        for certificate in chain {
+            bytes.extend_from_slice(certificate.as_ref());
+        }
+        Self(Pin::of(&bytes))
+    }
+}
+
+impl FromStr for Fingerprint {
+    type Err = Invalid;
+
+    fn from_str(text: &str) -> Result<Self, Invalid> {
+        text.parse().map(Self).map_err(|_| Invalid("a fingerprint has 64 hexadecimal digits".to_owned()))
+    }
+}
+
+impl TryFrom<String> for Fingerprint {
+    type Error = Invalid;
+
+    fn try_from(text: String) -> Result<Self, Invalid> {
+        text.parse()
+    }
+}
+
+impl From<Fingerprint> for String {
+    fn from(fingerprint: Fingerprint) -> String {
+        fingerprint.to_string()
+    }
+}
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
