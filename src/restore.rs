@@ -276,8 +276,9 @@ fn print_inheritance(config: &MemberConfig, state: &State) -> Result<(), Problem
         Inheritance::None => return Ok(()),
         Inheritance::Kept(pins) => &kept_pins(&pins, &config.data_dir.join(PIN_FILE)),
         Inheritance::Replaced => {
-            "sealed with another peer secret. The new cluster gets a new CA, and all clients need its pin (`kenger pin`). To \
-             keep the CA, set `previous_peer_secret` to the old secret before the first start"
+            "sealed with another peer secret. The new cluster gets a new CA, and all clients need its pin (`kenger pin`). The \
+             keys of certificates are lost, too: repeat `kengerctl cert add` and `kengerctl acme enable`. To keep all keys, \
+             set `previous_peer_secret` to the old secret before the first start"
         }
     };
     print(&[("CA", outcome.to_owned())])

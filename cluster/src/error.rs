@@ -96,6 +96,31 @@ pub enum TrustError {
     Propose(#[from] ProposeError),
 }
 
+/// A certificate or an ACME setting was not changed, or the outcome is unknown.
+#[derive(Debug, Error)]
+pub enum CertificateError {
+    /// A field of the request is invalid. Nothing was done.
+    #[error("{field}: {message}")]
+    Invalid { field: &'static str, message: String },
+    /// The cluster or the CA cannot do it now. Nothing was done.
+    #[error("{0}")]
+    Rejected(String),
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
+impl CertificateError {
+    pub(crate) fn invalid(field: &'static str, message: impl Into<String>) -> Self {
+        Self::Invalid { field, message: message.into() }
+    }
+}
+
+impl From<kenger_types::Invalid> for CertificateError {
+    fn from(error: kenger_types::Invalid) -> Self {
+        Self::Rejected(error.0)
+    }
+}
+
 /// A running member cannot continue.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum FatalError {

@@ -4,13 +4,15 @@
 //! receives heartbeats and serves the change feed. Types of openraft, sled and redb do not appear in public
 //! signatures.
 //!
-//! Modules import each other in one direction: `member` → `membership`, `lease`, `rollout` → `gateways` → `leader` → `raft` → `backup`
-//! → `peer` → `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
+//! Modules import each other in one direction: `member` → `membership`, `lease`, `rollout`, `acme` → `gateways` → `leader` → `raft` → `backup`
+//! → `peer`, `certificates` → `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
 //!
 //! Data also flows in one direction: `leader` (propose) → `storage` (log) → `raft` (apply) → `lease` and
 //! `feed`. There is one loop: `lease` proposes the expiry and the return of nodes like any other write.
 
+mod acme;
 pub mod backup;
+pub mod certificates;
 mod codec;
 pub mod config;
 pub mod connections;
@@ -24,6 +26,7 @@ mod leader;
 mod lease;
 pub mod member;
 mod membership;
+pub mod outbound;
 mod outcome;
 mod peer;
 mod raft;
@@ -38,7 +41,9 @@ pub use kenger_tls as tls;
 
 pub use config::{MemberConfig, StoreKind};
 pub use env::Env;
-pub use error::{FatalError, MembershipError, ProposeError, ReadError, StartError, TrustError};
+pub use error::{
+    CertificateError, FatalError, MembershipError, ProposeError, ReadError, StartError, TrustError,
+};
 pub use feed::{FeedEnd, FeedEvent, FeedFilter, FeedItem, FeedStats, Subscription};
 pub use gateways::{Condition, Draining, Reader};
 pub use leader::Leadership;

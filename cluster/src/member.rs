@@ -35,6 +35,7 @@ use parts::Parts;
 
 mod admission;
 mod audit;
+mod certificates;
 mod disk_watch;
 mod incoming_snapshot;
 mod parts;

@@ -1,4 +1,7 @@
-//! Metrics for Prometheus. Clients cannot create label values: only known paths and status codes are labels.
+//! Metrics for Prometheus. Clients cannot create label values: labels are known paths, status codes,
+//! and the names of certificates.
+
+mod certificates;
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use kenger_cluster::state::outbox::Outbox;
 use kenger_cluster::{Member, MemberStats};
 use kenger_types::exposition::prometheus_text;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -21,6 +24,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::access::Quota;
 use crate::tls::TlsMetrics;
+use certificates::CertificateMetrics;
 
 /// Label of all paths that do not exist.
 const UNMATCHED: &str = "unmatched";
@@ -128,9 +132,14 @@ impl Metrics {
     }
 
     /// Renders the text format of Prometheus.
-    pub(crate) fn render(&self) -> Result<String, fmt::Error> {
+    pub(crate) async fn render(&self, member: &Member) -> Result<String, fmt::Error> {
+        // A collector cannot wait for the list of gateways.
+        let mut awaited = Registry::with_prefix("kenger");
+        awaited.register_collector(Box::new(CertificateMetrics::collect(member).await));
+
         let mut text = String::new();
-        encode(&mut text, &self.registry)?;
+        text::encode_registry(&mut text, &self.registry)?;
+        text::encode_registry(&mut text, &awaited)?;
         Ok(prometheus_text(&text))
     }
 }

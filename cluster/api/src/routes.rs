@@ -18,8 +18,8 @@ use crate::endpoint::{Endpoint, Ignored, get, post, undocumented};
 use crate::error::HttpError;
 use crate::handlers::{backup, ca, email, heartbeat, probe, sync, watch};
 use crate::operations::{
-    self, Authorized, audit, cluster, config, gateway, namespace, node, resource, role, rollout, split, tls,
-    token,
+    self, Authorized, audit, certificate, cluster, config, gateway, namespace, node, resource, role, rollout,
+    split, tls, token,
 };
 use crate::page;
 use crate::token::Role;
@@ -72,6 +72,14 @@ fn api_endpoints() -> Vec<Endpoint> {
         post(path::TLS_ALLOW_PLAINTEXT, Write, tls::allow_plaintext, "Accept plaintext clients"),
         post(path::TLS_ROTATE, Write, tls::rotate, "Add a second CA"),
         post(path::TLS_RETIRE, Write, tls::retire, "Remove the older CA"),
+        get(path::CERT_LIST, Read, certificate::list, "List the certificates of gateways"),
+        post(path::CERT_ADD, Write, certificate::add, "Upload a certificate and its key"),
+        post(path::CERT_RENEW, Write, certificate::renew, "Order a certificate now"),
+        post(path::CERT_DELETE, Write, certificate::delete, "Delete a certificate"),
+        post(path::CERT_KEYS, Heartbeat, certificate::keys, "Fetch private keys; needs the grant keys"),
+        get(path::ACME_STATUS, Read, certificate::acme_status, "Get the ACME settings and account"),
+        post(path::ACME_ENABLE, Write, certificate::acme_enable, "Order certificates from a CA"),
+        post(path::ACME_DISABLE, Write, certificate::acme_disable, "Stop orders and renewals"),
         get(path::CONFIG_LIST, Read, config::list, "List configuration entries"),
         get(path::CONFIG_SEARCH, Read, config::list, "Search configuration entries by key"),
         post(path::CONFIG_ADD, Write, config::add, "Add a configuration entry"),

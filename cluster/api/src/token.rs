@@ -85,6 +85,8 @@ pub struct Token {
     pub namespaces: BTreeSet<NamespaceName>,
     /// Read and write the configuration, whatever the role is. The role `admin` for all namespaces can do it, too.
     pub allows_config: bool,
+    /// Fetch the private keys of certificates.
+    pub allows_keys: bool,
     pub hash: TokenHash,
 }
 
@@ -103,6 +105,7 @@ impl Token {
             role: Role::Admin,
             namespaces: BTreeSet::new(),
             allows_config: false,
+            allows_keys: false,
             hash: TokenHash::of(of_members(peer_secret).as_bytes()),
         }
     }
@@ -119,6 +122,7 @@ mod tests {
             role: Role::Read,
             namespaces: BTreeSet::new(),
             allows_config: false,
+            allows_keys: false,
             hash: TokenHash::of(text.as_bytes()),
         })
     }

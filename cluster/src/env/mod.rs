@@ -105,7 +105,7 @@ impl Env {
         (u128::from(self.random_u64()) << 64) | u128::from(self.random_u64())
     }
 
-    /// Connects to another member at `host:port`.
+    /// Connects to another member, or for `outbound`, to `host:port`.
     pub async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         self.network.connect(address).await
     }

@@ -43,7 +43,7 @@ impl FeedEvent {
     /// Returns the event of a command. `state` is the state after it.
     pub(super) fn of(applied: Applied, state: &State) -> Self {
         let Applied { revision, changes, config, mut resources, .. } = applied;
-        resources.retain(|effect| effect.record().descriptor.visibility.is_public());
+        resources.retain(|effect| effect.record().descriptor.visibility.is_in_feed());
 
         let changed = changes.iter().filter_map(|change| match change {
             Change::NamespacePut { namespace } => state.namespace_by_id(namespace.id),

@@ -78,7 +78,7 @@ impl FeedFilter {
     }
 
     pub fn wants_resource(&self, record: &ResourceRecord) -> bool {
-        record.descriptor.visibility.is_public()
+        record.descriptor.visibility.is_in_feed()
             && self.kinds.contains(&record.key.kind)
             && record.ns.as_ref().is_none_or(|ns| self.wants(ns))
     }

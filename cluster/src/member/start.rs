@@ -15,6 +15,7 @@ use super::parts::Parts;
 use super::publisher::Publisher;
 use super::replica::Replica;
 use super::tls_report::TlsReporter;
+use crate::acme;
 use crate::backup::Seed;
 use crate::config::MemberConfig;
 use crate::env::{Env, Listener};
@@ -185,10 +186,27 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
         state: replica.state.clone(),
     };
     tokio::spawn(rollouts.run(changes.subscribe_lead(), parts.stopping().clone()));
+    spawn_acme(parts);
     spawn_membership_tasks(parts);
     tokio::spawn(watch_for_failure(Arc::clone(parts)));
     tokio::spawn(disk_watch::watch_files(Arc::clone(parts)));
     tokio::spawn(disk_watch::run(Arc::clone(parts)));
+}
+
+fn spawn_acme(parts: &Parts) {
+    // A simulation has no keys.
+    if !parts.leader.env.uses_tls() {
+        return;
+    }
+
+    let context = acme::Context {
+        env: parts.leader.env.clone(),
+        state: parts.replica.state.clone(),
+        authorities: Arc::clone(&parts.replica.authorities),
+        gateways: Arc::clone(&parts.gateways),
+        proposer: Arc::clone(&parts.proposer),
+    };
+    tokio::spawn(acme::run(context, parts.changes.subscribe_lead(), parts.stopping().clone()));
 }
 
 fn spawn_membership_tasks(parts: &Arc<Parts>) {

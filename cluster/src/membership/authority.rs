@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::status::StatusReporter;
 use crate::error::TrustError;
 use crate::leader::{FirstWrite, Proposer};
-use crate::trust::{self, Authorities, SealState, TrustReport};
+use crate::trust::{self, Authorities, SealState, SealedKey, TrustReport};
 
 /// Interval between checks for work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -128,7 +128,12 @@ impl AuthorityKeeper {
     }
 
     fn put(&self, all: &[Arc<Authority>], seen: &State) -> Result<Command, TrustError> {
-        self.authorities.seal(all).map_err(rejected)?.put(seen).map_err(rejected)
+        let mut writes = vec![self.authorities.seal(all).map_err(rejected)?.put(seen).map_err(rejected)?];
+        // The operator has given up on the secret that sealed the replaced CA.
+        if self.authorities.unseal(seen).1 == SealState::Locked {
+            writes.extend(self.authorities.vault(seen).discard_locked());
+        }
+        Ok(Command::write_resources(writes))
     }
 
     /// Returns true if the cluster is about to get its first CA.
@@ -138,11 +143,12 @@ impl AuthorityKeeper {
     }
 
     async fn maintain(&self) {
+        let mut swept_version = 0;
         loop {
             let outcome = match self.authorities.seal_state() {
                 SealState::Missing => self.create().await,
                 SealState::Earlier => self.reseal().await,
-                SealState::Current => Ok(()),
+                SealState::Current => self.sweep(&mut swept_version).await,
                 SealState::Locked => {
                     tracing::error!(target: THROTTLED, "{}", trust::LOCKED);
                     Ok(())
@@ -171,7 +177,7 @@ impl AuthorityKeeper {
         Ok(())
     }
 
-    /// Seals the CAs with the current secret once every member has it. Any member does this, because the leader
+    /// Seals all keys with the current secret once every member has it. Any member does this, because the leader
     /// may lack the previous secret.
     async fn reseal(&self) -> Result<(), TrustError> {
         let own = self.authorities.secret_id();
@@ -179,10 +185,30 @@ impl AuthorityKeeper {
             return Ok(());
         }
 
+        // First, because a resealed CA tells the operator that the previous secret can go.
+        self.reseal_keys().await?;
         let state = self.first_write.state();
         if let (all, SealState::Earlier) = self.authorities.unseal(&state) {
             self.proposer.propose(self.put(&all, &state)?, Actor::Leader).await?;
             tracing::info!("all members have the new peer secret; resealed the CA with it");
+        }
+        Ok(())
+    }
+
+    /// Reseals the keys that were written while the CA was being resealed.
+    async fn sweep(&self, swept_version: &mut u64) -> Result<(), TrustError> {
+        let version = self.first_write.state().resource_version::<SealedKey>();
+        if self.authorities.has_earlier_secret() && version != *swept_version {
+            self.reseal_keys().await?;
+            *swept_version = version;
+        }
+        Ok(())
+    }
+
+    async fn reseal_keys(&self) -> Result<(), TrustError> {
+        let batches = self.authorities.vault(&self.first_write.state()).reseal().map_err(rejected)?;
+        for writes in batches {
+            self.proposer.propose(Command::write_resources(writes), Actor::Leader).await?;
         }
         Ok(())
     }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kenger_state::{Proposal, State};
+use kenger_state::{Command, Proposal, State};
 use kenger_tls::{Authority, SecretId};
 use tokio::sync::watch;
 
 use super::keyring::Keyring;
 use super::record::AuthorityRecord;
 use super::report::{SealState, TrustReport};
+use super::vault::Vault;
 use crate::config::MemberConfig;
 use crate::env::Env;
 use crate::error::StartError;
@@ -62,7 +63,15 @@ impl Authorities {
         AuthorityRecord::seal(authorities, self.keyring.current.keys())
     }
 
-    /// Removes CAs that cannot be unsealed from the first state of a new cluster, whose leader then creates one.
+    pub(crate) fn vault<'a>(&'a self, state: &'a State) -> Vault<'a> {
+        Vault { keyring: &self.keyring, state }
+    }
+
+    pub(crate) fn has_earlier_secret(&self) -> bool {
+        self.keyring.secrets().count() > 1
+    }
+
+    /// Removes CAs and keys that cannot be unsealed from the first state of a new cluster, whose leader then creates a CA.
     pub(crate) fn drop_if_locked(&self, state: &mut State, now_ms: u64) {
         if self.unseal(state).1 == SealState::Locked
             && let Ok(delete) = AuthorityRecord::delete()
@@ -71,6 +80,15 @@ impl Authorities {
                 "the restored CA is sealed with another peer secret; the cluster gets a new CA and pin"
             );
             state.apply(&Proposal::new(now_ms, delete));
+        }
+
+        let locked = self.vault(state).discard_locked();
+        if !locked.is_empty() {
+            tracing::warn!(
+                count = locked.len(),
+                "restored keys are sealed with another peer secret; see `kengerctl cert list`"
+            );
+            state.apply(&Proposal::new(now_ms, Command::write_resources(locked)));
         }
     }
 

@@ -46,10 +46,14 @@ impl Keyring {
         }
     }
 
+    /// Returns the current secret, then the earlier ones.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = &PeerSecret> {
+        std::iter::once(&self.current).chain(&self.earlier)
+    }
+
     /// Returns the CAs, and the secret that has opened them.
     pub(super) fn unseal(&self, record: &AuthorityRecord) -> Option<(Vec<Arc<Authority>>, &PeerSecret)> {
-        let mut secrets = std::iter::once(&self.current).chain(&self.earlier);
-        secrets.find_map(|secret| Some((record.unseal(secret.keys())?, secret)))
+        self.secrets().find_map(|secret| Some((record.unseal(secret.keys())?, secret)))
     }
 }
 

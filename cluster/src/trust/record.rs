@@ -51,10 +51,10 @@ impl AuthorityRecord {
         self.authorities.iter().map(|sealed| sealed.unseal(keys).map(Arc::new)).collect()
     }
 
-    /// Returns the command that stores this record, unless the stored one has changed since `seen`.
-    pub(crate) fn put(&self, seen: &State) -> Result<Command, Invalid> {
+    /// Returns the write that stores this record, unless the stored one has changed since `seen`.
+    pub(crate) fn put(&self, seen: &State) -> Result<ResourceWrite, Invalid> {
         let revision = Self::read(seen).map_or(Revision(0), |stored| stored.record.mod_revision);
-        Ok(Command::write_resources([ResourceWrite::put(NAME, self)?.if_revision(revision)]))
+        Ok(ResourceWrite::put(NAME, self)?.if_revision(revision))
     }
 
     pub(super) fn delete() -> Result<Command, Invalid> {

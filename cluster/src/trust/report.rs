@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) const LOCKED: &str = "the CA is sealed with another peer secret, so pinned clients cannot connect: restart \
      one member with that secret as `previous_peer_secret`. If it is lost, or was the built-in one of \
-     `--insecure-no-auth`, run `kengerctl tls rotate` without a pin on a member's machine for a new CA and pin";
+     `--insecure-no-auth`, run `kengerctl tls rotate` without a pin on a member's machine for a new CA and pin; \
+     that also discards the keys of all certificates";
 pub(crate) const PUBLIC_SECRET: &str =
     "the peer secret is built in or a placeholder, so anyone can act as a member and obtain the CA's key";
 

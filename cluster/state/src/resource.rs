@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kenger_types::resource::{Descriptor, Kind, Resource, ResourceKey, Scope, Spec};
+use kenger_types::resource::{Descriptor, Kind, Resource, ResourceKey, Scope, Spec, Visibility};
 use kenger_types::{Invalid, NamespaceName, Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,8 @@ const SESSION_KIND: &str = "session";
 
 /// Returns whether the audit log records a write. The members' bookkeeping counts only if a client has requested it.
 pub(crate) fn is_audited(key: &ResourceKey, descriptor: Descriptor, actor: &Actor) -> bool {
-    descriptor.visibility.has_revision() || (actor.client().is_some() && key.kind.as_str() != SESSION_KIND)
+    let is_bookkeeping = matches!(descriptor.visibility, Visibility::Internal | Visibility::Published);
+    !is_bookkeeping || (actor.client().is_some() && key.kind.as_str() != SESSION_KIND)
 }
 
 /// One put or delete of [`Command::WriteResources`](crate::Command::WriteResources).

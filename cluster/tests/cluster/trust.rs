@@ -8,8 +8,10 @@ use std::time::Duration;
 use kenger_cluster::backup::{BackupFile, restore};
 use kenger_cluster::state::Actor;
 use kenger_cluster::{
-    Env, Inheritance, JoinClient, MemberConfig, PeerSecret, StoreKind, doctor, inheritance,
+    CertificateError, Env, Inheritance, JoinClient, Member, MemberConfig, PeerSecret, StoreKind,
+    certificates, doctor, inheritance,
 };
+use kenger_types::certificate::{CertificateAdd, CertificateState, Fingerprint};
 use kenger_types::trust::Pin;
 use tokio::time::{sleep, timeout};
 
@@ -25,6 +27,19 @@ async fn pin(cluster: &Cluster) -> Option<Pin> {
     }
     assert_eq!(pins.len(), 1, "{pins:?}");
     pins.pop_first().flatten()
+}
+
+/// Uploads a certificate under this name.
+async fn upload(member: &Member, name: &str) -> Result<Fingerprint, CertificateError> {
+    let mut request = CertificateAdd::new(include_str!("../../tls/tests/shop.test.pem").to_owned());
+    request.name = name.parse().ok();
+    barrier(member).await;
+    Ok(member.add_certificate(&request, Actor::Leader).await?.1.certificate.fingerprint)
+}
+
+/// Panics if the member cannot unseal one of the uploads.
+fn has_key(member: &Member, fingerprint: Fingerprint) -> bool {
+    !member.certificate_keys(&[fingerprint]).unwrap().is_empty()
 }
 
 fn set_secrets(config: &mut MemberConfig, current: u8, previous: Option<u8>) {
@@ -73,6 +88,10 @@ async fn restart_under_writes(
 async fn the_secret_rotates_under_writes_and_the_old_one_is_rejected_everywhere() {
     let mut cluster = Cluster::started(3, StoreKind::Redb).await;
     let before = Some(pin(&cluster).await.unwrap());
+    // More than one batch of the resealing.
+    for number in 0..20 {
+        upload(cluster.member(1), &format!("before-{number}")).await.unwrap();
+    }
     let old = cluster.config(2).clone();
     let mut written = BTreeSet::new();
 
@@ -80,6 +99,7 @@ async fn the_secret_rotates_under_writes_and_the_old_one_is_rejected_everywhere(
         restart_under_writes(&mut cluster, id, Some(1), &mut written).await;
         assert_eq!(pin(&cluster).await, before);
     }
+    let fingerprint = upload(cluster.member(1), "during").await.unwrap();
     let early = cluster.member(1).rotate_api_authority(Actor::Leader, false).await.unwrap_err();
     assert!(early.to_string().contains("being rotated"), "{early}");
 
@@ -88,6 +108,7 @@ async fn the_secret_rotates_under_writes_and_the_old_one_is_rejected_everywhere(
     warns(&cluster, 1, "in progress").await;
     cluster.start(3).await.unwrap();
     assert_eq!(pin(&cluster).await, before);
+    assert!(has_key(cluster.member(3), fingerprint));
 
     restart_under_writes(&mut cluster, 3, Some(1), &mut written).await;
     warns(&cluster, 1, "is finished").await;
@@ -96,6 +117,7 @@ async fn the_secret_rotates_under_writes_and_the_old_one_is_rejected_everywhere(
         assert_eq!(pin(&cluster).await, before);
     }
     assert_eq!(cluster.member(1).trust_warnings().await, [""; 0]);
+    assert!(cluster.members().all(|member| has_key(member, fingerprint)));
     assert!(!written.is_empty() && cluster.members().all(|member| ports(member).is_superset(&written)));
 
     let env = cluster.env(2);
@@ -131,6 +153,7 @@ async fn a_ca_of_the_built_in_secret_is_replaced_only_by_force_while_a_member_is
     let insecure = |config: &mut MemberConfig| config.peer_secret = PeerSecret::insecure();
     let mut cluster = Cluster::started_with(3, StoreKind::Redb, insecure).await;
     pin(&cluster).await.unwrap();
+    assert!(upload(cluster.member(1), "shop").await.unwrap_err().to_string().contains("placeholder"));
     cluster.stop_all().await;
     for id in 1..=2 {
         set_secrets(cluster.config(id), 2, None);
@@ -175,6 +198,7 @@ async fn a_restore_keeps_the_pin_if_it_has_the_secret_and_the_data_in_any_case()
     let mut cluster = Cluster::started(1, StoreKind::Redb).await;
     register_until_committed(cluster.member(1), 8_001).await;
     let before = cluster.member(1).pin().expect("the CA precedes the first write");
+    let fingerprint = upload(cluster.member(1), "shop").await.unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     cluster.member(1).backup().unwrap().write_to(&file).unwrap();
 
@@ -193,6 +217,11 @@ async fn a_restore_keeps_the_pin_if_it_has_the_secret_and_the_data_in_any_case()
         cluster.start(1).await.unwrap();
         assert_eq!(pin(&cluster).await.unwrap() == before, expected == kept());
         assert_eq!(ports(cluster.member(1)), [8_001].into());
+
+        let member = cluster.member(1);
+        let listed = certificates::list(&member.state(), &[], member.wall_clock());
+        assert_eq!(has_key(member, fingerprint), expected == kept());
+        assert_eq!(listed.certificates[0].state == CertificateState::Failing, expected != kept());
     }
     cluster.stop_all().await;
 }
@@ -215,10 +244,13 @@ async fn a_ca_is_rotated_and_retired_and_a_locked_one_is_replaced_on_request() {
     assert_eq!(member.retire_api_authority(Actor::Leader).await.unwrap(), first);
     eventually("the old pin is gone", || published() == format!("{second}\n")).await;
 
+    let fingerprint = upload(cluster.member(1), "shop").await.unwrap();
     restart(&mut cluster, 1, 2, None).await;
     assert_eq!(pin(&cluster).await, None);
+    assert!(cluster.member(1).certificate_keys(&[fingerprint]).is_err());
     let third = cluster.member(1).rotate_api_authority(Actor::Leader, false).await.unwrap();
     eventually("only the new pin is published", || published() == format!("{third}\n")).await;
+    assert!(!has_key(cluster.member(1), fingerprint));
     cluster.stop_all().await;
 }
 

@@ -150,6 +150,7 @@ mod tests {
             .is_ok()
     }
 
+    /// k3s#2550, k3s#5163: a wrong clock locks clients out.
     #[test]
     fn a_leaf_is_valid_for_its_names_and_its_ca_whatever_the_clock_says() {
         let authority = Authority::generate().unwrap();
@@ -162,6 +163,15 @@ mod tests {
         }
         assert!(!is_valid(&leaf, &authority, "m2.example", 0));
         assert!(!is_valid(&leaf, &Authority::generate().unwrap(), "localhost", 0));
+    }
+
+    /// cpython#138193: strict verification rejects a leaf that does not identify its issuer's key.
+    #[test]
+    fn a_leaf_has_an_authority_key_identifier() {
+        let chain = Authority::generate().unwrap().issue_server(&[]).unwrap();
+        let (_, leaf) = x509_parser::parse_x509_certificate(&chain.cert[0]).unwrap();
+        let oid = x509_parser::oid_registry::OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER;
+        assert!(leaf.get_extension_unique(&oid).unwrap().is_some());
     }
 
     #[test]

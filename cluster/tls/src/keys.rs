@@ -4,6 +4,8 @@ use std::num::NonZeroU32;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::{hmac, pbkdf2};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
@@ -96,6 +98,26 @@ impl SecretKeys {
     }
 }
 
+/// A private key or other text as it is replicated and backed up, in base64.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedText(String);
+
+impl SealedText {
+    /// The name is authenticated, so that one key cannot be passed off as another.
+    pub fn new(keys: &SecretKeys, name: &str, text: &str) -> Result<Self, Error> {
+        Ok(Self(BASE64.encode(keys.seal(&Self::context(name), text.as_bytes())?)))
+    }
+
+    /// Returns `None` if it was sealed with another secret or name, or was changed.
+    pub fn unseal(&self, keys: &SecretKeys, name: &str) -> Option<String> {
+        String::from_utf8(keys.unseal(&Self::context(name), &BASE64.decode(&self.0).ok()?)?).ok()
+    }
+
+    fn context(name: &str) -> Vec<u8> {
+        format!("kenger sealed text v1 {name}").into_bytes()
+    }
+}
+
 fn sign(key: &hmac::Key, message: &[u8]) -> [u8; 32] {
     let mut tag = [0; 32];
     tag.copy_from_slice(hmac::sign(key, message).as_ref());
@@ -127,6 +149,16 @@ mod tests {
 
         let raw = SecretKeys::derive(&[b'a'; RAW_KEY_DIGITS]);
         assert_eq!(hex(raw.id.0), "3c973bdba1c43a6c393db8ae85ec57463e40ced7a332a958b346e43faaeac2e5");
+    }
+
+    #[test]
+    fn sealed_text_opens_only_with_its_secret_and_name() {
+        let [keys, other] = [b'a', b'b'].map(|digit| SecretKeys::derive(&[digit; RAW_KEY_DIGITS]));
+        let sealed = SealedText::new(&keys, "shop", "private").unwrap();
+
+        assert_eq!(sealed.unseal(&keys, "shop").unwrap(), "private");
+        assert_eq!(sealed.unseal(&keys, "bank"), None);
+        assert_eq!(sealed.unseal(&other, "shop"), None);
     }
 
     #[test]

@@ -9,6 +9,7 @@
 mod authority;
 mod identity;
 mod keys;
+mod order_key;
 pub mod peer;
 mod pem;
 mod x509;
@@ -19,7 +20,8 @@ use rustls::crypto::CryptoProvider;
 
 pub use authority::{Authority, SealedAuthority};
 pub use identity::{Identity, certified_key};
-pub use keys::{Proof, SecretId, SecretKeys, Side};
+pub use keys::{Proof, SealedText, SecretId, SecretKeys, Side};
+pub use order_key::OrderKey;
 
 /// The first byte of every TLS connection (RFC 8446, section 5.1). No plaintext protocol of Kenger begins with it.
 pub const HANDSHAKE_RECORD: u8 = 0x16;

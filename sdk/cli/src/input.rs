@@ -16,6 +16,11 @@ pub(crate) fn read(file: &Path) -> Result<String, Invalid> {
     text.map_err(|error| Invalid(format!("{}: {error}", name(file))))
 }
 
+/// As [`read`], for certificates and keys.
+pub(crate) fn read_pem(file: &Path) -> Result<String, Invalid> {
+    if file == "-" { read(file) } else { parse::read_pem(file) }
+}
+
 /// Returns the name of the file for messages.
 pub(crate) fn name(file: &Path) -> String {
     if file == "-" { "standard input".to_owned() } else { file.display().to_string() }

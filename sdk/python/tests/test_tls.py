@@ -124,6 +124,7 @@ def test_a_setting_replaces_the_pin_of_the_token(
 def test_no_other_root_is_trusted(
     member: FakeRegistry, ours: Authority, other: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """`requests` adds its public roots to a pinned context unless `cert_verify` is overridden."""
     member.tls = other.server(poses_as=ours)
     member.answers["ca"] = 200, other.file.read_bytes() + ours.file.read_bytes()
     monkeypatch.setattr(requests.adapters, "DEFAULT_CA_BUNDLE_PATH", str(other.file))

@@ -45,6 +45,8 @@ struct TokenTable {
     namespaces: Vec<String>,
     #[serde(default)]
     config: bool,
+    #[serde(default)]
+    keys: bool,
     sha256: Option<String>,
     token: Option<String>,
 }
@@ -64,7 +66,7 @@ pub(super) fn read(r: &mut Reader) -> (Vec<Written>, Option<String>) {
         .setting(SEVERAL)
         .help(
             "Comma-separated admin tokens. The file also accepts [[tokens]] tables with name, role (read, \
-             register, gateway or admin), namespaces, config, and token or sha256",
+             register, gateway or admin), namespaces, config, keys, and token or sha256",
         )
         .reloaded()
         .all_sources("LIST");
@@ -152,7 +154,8 @@ pub(super) fn check(r: &mut Reader, mut written: Vec<Written>) -> Vec<Arc<Token>
                 }
                 None => {
                     let config = if token.allows_config { ", config" } else { "" };
-                    r.show(key, format!("{:?}, role {}{config}", token.name, token.role), &value);
+                    let keys = if token.allows_keys { ", keys" } else { "" };
+                    r.show(key, format!("{:?}, role {}{config}{keys}", token.name, token.role), &value);
                     tokens.push(Arc::new(token));
                 }
             },
@@ -187,7 +190,14 @@ pub(super) fn warn_of_placeholders(r: &mut Reader, tokens: &[Arc<Token>], listen
 fn from_text(text: &str, number: usize) -> Result<Token, Vec<String>> {
     let hash = hash(text).map_err(|mistake| vec![mistake])?;
     let name = format!("token-{number}");
-    Ok(Token { name, role: Role::Admin, namespaces: BTreeSet::new(), allows_config: false, hash })
+    Ok(Token {
+        name,
+        role: Role::Admin,
+        namespaces: BTreeSet::new(),
+        allows_config: false,
+        allows_keys: false,
+        hash,
+    })
 }
 
 fn hash(text: &str) -> Result<TokenHash, String> {
@@ -197,7 +207,7 @@ fn hash(text: &str) -> Result<TokenHash, String> {
 fn from_table(table: toml::Table) -> Result<Token, Vec<String>> {
     let table: TokenTable =
         table.try_into().map_err(|error: toml::de::Error| vec![error.message().to_owned()])?;
-    let TokenTable { name, role, namespaces, config, sha256, token } = table;
+    let TokenTable { name, role, namespaces, config, keys, sha256, token } = table;
     let mut mistakes = Vec::new();
     if name.is_empty() || name.len() > NAME_MAX_BYTES || name.chars().any(char::is_control) {
         mistakes.push(format!(
@@ -205,6 +215,9 @@ fn from_table(table: toml::Table) -> Result<Token, Vec<String>> {
         ));
     }
     let role = role.parse().map_err(|error| mistakes.push(format!("role: {error}"))).ok();
+    if keys && role.is_some_and(|role| role != Role::Gateway) {
+        mistakes.push("keys: needs the role gateway".to_owned());
+    }
     let namespaces = namespaces.iter().filter_map(|name| {
         parse::trim(name)
             .parse::<NamespaceName>()
@@ -219,7 +232,7 @@ fn from_table(table: toml::Table) -> Result<Token, Vec<String>> {
     };
     match (role, hash) {
         (Some(role), Ok(hash)) if mistakes.is_empty() => {
-            Ok(Token { name, role, namespaces, allows_config: config, hash })
+            Ok(Token { name, role, namespaces, allows_config: config, allows_keys: keys, hash })
         }
         (_, hash) => {
             mistakes.extend(hash.err());

@@ -63,7 +63,7 @@ fn the_certificate_is_reloaded_and_pinned_clients_keep_working() {
     );
 
     write("chain", &second.chain);
-    member.line("does not belong to the first certificate");
+    member.line("does not belong to the certificate");
     assert!(by_name(&[]).unwrap()["warnings"].to_string().contains("keeps its previous certificate"));
 
     write("key", &second.key);
@@ -96,9 +96,9 @@ fn pem_is_read_as_people_save_it_and_mistakes_are_named() {
     }
     for (content, cause) in [
         (key.clone(), "no certificate"),
-        (chain.clone(), "no complete private key"),
+        (chain.clone(), "no private key"),
         (format!("{key}{}", &chain[..chain.len() - 50]), "truncated"),
-        (format!("{ca}{chain}{key}"), "first certificate"),
+        (format!("{ca}{key}"), "does not belong"),
         (chain + &key.replace("PRIVATE", "ENCRYPTED PRIVATE"), "passphrase"),
     ] {
         let (code, err) = check(content.as_bytes());

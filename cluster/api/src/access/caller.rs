@@ -148,6 +148,29 @@ impl Caller {
     }
 }
 
+/// Private keys.
+impl Caller {
+    /// An admin of the cluster needs no grant, because it could create a token with one. A browser never gets keys.
+    pub(crate) fn check_keys(&self) -> Result<(), HttpError> {
+        self.require(self.session.is_none(), "may not fetch private keys through the dashboard")?;
+        self.require(
+            self.is_cluster_admin() || self.rights().is_some_and(|rights| rights.keys),
+            "may not fetch private keys; give the gateway a token from `kengerctl token create NAME --role gateway \
+             --keys`, or set `keys = true` in the settings of the token",
+        )
+    }
+
+    /// Fails unless the request has come by TLS or from loopback, whether or not `tls require` is in effect.
+    pub(crate) fn check_confidential(&self) -> Result<(), HttpError> {
+        if self.origin.is_confidential {
+            return Ok(());
+        }
+        let message = "private keys require TLS: use a pinned token, or set KENGER_PIN to the output of `kenger pin` on a \
+                       member, and replace any key or token that was sent in plaintext";
+        Err(HttpError::new(ErrorCode::PermissionDenied, message))
+    }
+}
+
 /// The configuration.
 impl Caller {
     /// Returns `None` if the caller may read every key, even `api_tokens`, as `config = true` in the settings allows.

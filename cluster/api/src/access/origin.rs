@@ -14,6 +14,8 @@ pub(crate) struct Origin {
     address: Option<SocketAddr>,
     operation: Option<&'static str>,
     reason: Option<Reason>,
+    /// No network has seen the request in plaintext.
+    pub(super) is_confidential: bool,
 }
 
 impl Origin {
@@ -22,13 +24,14 @@ impl Origin {
         address: SocketAddr,
         path: &'static str,
         headers: &HeaderMap,
+        is_confidential: bool,
     ) -> Result<Self, HttpError> {
         let reason = headers.get(REASON_HEADER).map(decode_reason).transpose()?;
 
         // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let operation = path.trim_start_matches("/api/").trim_start_matches("upstream/");
-        Ok(Self { address: Some(address), operation: Some(operation), reason })
+        Ok(Self { address: Some(address), operation: Some(operation), reason, is_confidential })
     }
 
     pub(super) fn actor(&self, token_name: Option<&str>, is_admin: bool) -> Actor {

@@ -28,6 +28,7 @@ impl From<&Token> for KnownToken {
     fn from(token: &Token) -> Self {
         let mut rights = Rights::new(token.role);
         rights.namespaces.clone_from(&token.namespaces);
+        rights.keys = token.allows_keys;
         rights.write_config.extend(token.allows_config.then_some(KeyPrefix::ALL));
         Self {
             name: token.name.clone(),

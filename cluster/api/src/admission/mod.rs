@@ -103,8 +103,13 @@ async fn handle(
         plaintext::check(api, client, path, request.headers(), caller)?;
     }
 
-    let caller =
-        caller?.unwrap_or_default().with_origin(Origin::new(client.address, path, request.headers())?);
+    let is_confidential = plaintext::plaintext_sender(client, path, request.headers()).is_none();
+    let caller = caller?.unwrap_or_default().with_origin(Origin::new(
+        client.address,
+        path,
+        request.headers(),
+        is_confidential,
+    )?);
     if *access == Access::Config {
         caller.check_config()?;
     }

@@ -60,7 +60,7 @@ pub(super) fn check(
 }
 
 /// Returns the machine that has sent this request over a network in plaintext, to this member or to a gateway.
-fn plaintext_sender(client: &Client, path: &str, headers: &HeaderMap) -> Option<IpAddr> {
+pub(super) fn plaintext_sender(client: &Client, path: &str, headers: &HeaderMap) -> Option<IpAddr> {
     let peer = client.address.ip().to_canonical();
     let is_exempt = peer.is_loopback() || (client.is_same_machine && path.starts_with(RECOVERY_PREFIX));
     if !client.security.is_tls && !is_exempt {

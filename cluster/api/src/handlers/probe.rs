@@ -61,7 +61,8 @@ fn not_caught_up() -> HttpError {
 
 pub(crate) async fn metrics(api: &Api, _: &Authorized<role::Metrics>, _: Ignored) -> Result<Exposition> {
     api.metrics()
-        .render()
+        .render(api.member())
+        .await
         .map(Exposition)
         .map_err(|e| HttpError::new(ErrorCode::Internal, format!("metrics: {e}")))
 }

@@ -5,6 +5,7 @@
 //! One line in `routes` makes it an HTTP endpoint.
 
 pub(crate) mod audit;
+pub(crate) mod certificate;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod gateway;

@@ -81,6 +81,7 @@ impl Row {
         let input = self
             .input
             .replace("$NODE", r#""ns":"shop","host":"127.0.0.1","port":1"#)
+            .replace("$PEM", &crate::certificates::PEM.replace('\n', " "))
             .replace("$REVISION", &revision.unwrap_or_default().to_string())
             .replace("$CLUSTER", &server.member.cluster_id().unwrap().to_string());
 

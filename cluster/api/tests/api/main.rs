@@ -6,6 +6,7 @@ mod access;
 mod audit;
 mod auth;
 mod bad_input;
+mod certificates;
 mod config;
 mod contract;
 mod departed;

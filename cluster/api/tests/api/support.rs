@@ -62,6 +62,7 @@ pub(crate) fn token(text: &str, role: Role, namespaces: &[&str]) -> Arc<Token> {
         role,
         namespaces: namespaces.iter().map(|ns| ns.parse().unwrap()).collect::<BTreeSet<_>>(),
         allows_config: false,
+        allows_keys: false,
         hash: TokenHash::of(text.as_bytes()),
     })
 }

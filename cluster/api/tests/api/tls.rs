@@ -16,7 +16,7 @@ use crate::support::{ADMIN, Options, REMOTE, SAME_MACHINE, SOON, Server, answer,
 const NODES: &str = "/api/upstream/node/list";
 
 /// Starts a request that seems to come from another machine, and trusts only the cluster's CA.
-fn remote(server: &Server, scheme: &str, method: Method, path: &str) -> RequestBuilder {
+pub(crate) fn remote(server: &Server, scheme: &str, method: Method, path: &str) -> RequestBuilder {
     let ca = Certificate::from_der(server.member.api_authorities().borrow()[0].certificate()).unwrap();
     let builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
     let client = builder.local_address(REMOTE).tls_certs_only([ca]).build().unwrap();

@@ -2,6 +2,7 @@
 
 mod audit;
 mod bench;
+mod certificate;
 mod cluster;
 mod config;
 mod credentials;
@@ -29,6 +30,7 @@ use crate::output::{Format, Output};
 
 pub(crate) use audit::{HistoryArgs, UndoArgs};
 pub(crate) use bench::{BenchArgs, BenchCommand, BenchOptions, CONNECTIONS_MAX, ClusterBench, HttpArgs};
+pub(crate) use certificate::{AcmeCommand, AcmeEnableArgs, CertAddArgs, CertCommand};
 pub(crate) use cluster::{BackupArgs, ClusterCommand, MemberCommand};
 pub(crate) use config::{ConfigCommand, ConfigSetArgs};
 pub use credentials::CredentialArgs;
@@ -143,6 +145,12 @@ pub(crate) enum Command {
     /// Require TLS of clients, and rotate the cluster's CA
     #[command(subcommand, arg_required_else_help = true)]
     Tls(TlsCommand),
+    /// Manage the certificates that gateways serve
+    #[command(subcommand, visible_alias = "certificate", arg_required_else_help = true)]
+    Cert(CertCommand),
+    /// Get certificates automatically from Let's Encrypt or another ACME CA
+    #[command(subcommand, arg_required_else_help = true)]
+    Acme(AcmeCommand),
     /// Manage namespaces, which are pools of nodes
     #[command(subcommand, visible_alias = "namespace", arg_required_else_help = true)]
     Ns(NsCommand),

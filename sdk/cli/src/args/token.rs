@@ -28,6 +28,7 @@ pub(crate) enum TokenCommand {
 #[command(after_help = "\
 Examples:
   kengerctl token create ci --role admin --ns shop --ttl 90d
+  kengerctl token create edge --role gateway --keys
   kengerctl token create shop --role register --ns shop --read-ns payments --read-config shop.")]
 pub(crate) struct TokenCreateArgs {
     /// Name of the token, shown in logs and in the history
@@ -53,4 +54,7 @@ pub(crate) struct TokenCreateArgs {
     /// Allow reading and writing configuration keys with these prefixes; * for all
     #[arg(long, value_name = "PREFIX,…", value_parser = parse::list::<KeyPrefix>)]
     pub(crate) write_config: Vec<List<KeyPrefix>>,
+    /// Allow a gateway to fetch the private keys of all certificates, which --https needs
+    #[arg(long)]
+    pub(crate) keys: bool,
 }

@@ -1,7 +1,9 @@
 //! Runs the commands.
 
+mod acme;
 mod audit;
 mod backup;
+mod certificate;
 mod cluster;
 mod config;
 mod gateway;
@@ -45,6 +47,8 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         Command::Cluster(command) => cluster::run(&client?, command, output).await,
         Command::Member(command) => member::run(&client?, command, output).await,
         Command::Tls(command) => tls::run(&client?, command, output).await,
+        Command::Cert(command) => certificate::run(&client?, command, output).await,
+        Command::Acme(command) => acme::run(&client?, command, output).await,
         Command::Ns(command) => namespace::run(&client?, command, output).await,
         Command::Node(command) => node::run(&client?, command, output).await,
         Command::Rollout(command) => rollout::run(&client?, command, output).await,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kenger_sdk::Client;
-use kenger_types::token::{Rights, TokenCreate, TokenInfo};
+use kenger_types::token::{Rights, Role, TokenCreate, TokenInfo};
 
 use super::{consistency, remark_staleness};
 use crate::args::{TokenCommand, TokenCreateArgs};
@@ -32,6 +32,7 @@ async fn create(client: &Client, args: TokenCreateArgs, output: Output) -> Resul
     rights.read_all_namespaces = args.read_all_ns;
     rights.read_config.extend(args.read_config.concat());
     rights.write_config.extend(args.write_config.concat());
+    rights.keys = args.keys;
 
     let mut request = TokenCreate::new(args.name, rights);
     request.ttl_seconds = args.ttl;
@@ -42,6 +43,9 @@ async fn create(client: &Client, args: TokenCreateArgs, output: Output) -> Resul
         "token {} is valid until {end}; save it now, it cannot be shown again",
         request.name
     ));
+    if args.role == Role::Gateway && !args.keys {
+        output.remark("a gateway with --https needs a token that was created with --keys");
+    }
     output.value(&created, created.token.clone())
 }
 
@@ -68,7 +72,7 @@ fn table(tokens: &[TokenInfo], wide: bool) -> String {
             token.name.clone(),
             token.source.to_string(),
             token.status.to_string(),
-            rights.role.to_string(),
+            format!("{}{}", rights.role, if rights.keys { "+keys" } else { "" }),
             list_cell(&rights.namespaces, rights.namespaces.is_empty()),
             list_cell(&rights.read_namespaces, rights.read_all_namespaces),
             list_cell(&rights.read_config, rights.is_cluster_admin()),

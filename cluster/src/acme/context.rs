@@ -1,0 +1,67 @@
+//! The parts of a member that ACME uses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kenger_state::{Command, Output, ResourceWrite};
+use kenger_types::certificate::AcmeChallenge;
+use kenger_types::{Revision, Timestamp};
+
+use super::failure::Failure;
+use crate::env::Env;
+use crate::gateways::{Condition, GatewayKeeper};
+use crate::leader::{LeadTerm, Proposer};
+use crate::raft::StateHandle;
+use crate::trust::Authorities;
+
+/// A gateway that has not reported a challenge by then is probably down, and gets no request from the CA.
+const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(10);
+const PROPAGATION_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) struct Context {
+    pub(crate) env: Env,
+    pub(crate) state: StateHandle,
+    pub(crate) authorities: Arc<Authorities>,
+    pub(crate) gateways: Arc<GatewayKeeper>,
+    pub(crate) proposer: Arc<Proposer>,
+}
+
+impl Context {
+    pub(super) fn now(&self) -> Timestamp {
+        Timestamp::from_unix_ms(self.env.unix_ms())
+    }
+
+    /// Returns the `mod_revision` of the first resource that was put.
+    pub(super) async fn commit(
+        &self,
+        term: LeadTerm,
+        writes: Vec<ResourceWrite>,
+    ) -> Result<Revision, Failure> {
+        match self.proposer.propose_here(Command::write_resources(writes), Some(term)).await?.output {
+            Output::Resources(records) => {
+                Ok(records.first().map_or(Revision(0), |record| record.mod_revision))
+            }
+            _ => Ok(Revision(0)),
+        }
+    }
+
+    /// Waits until the gateways respond to a challenge, and returns it.
+    pub(super) async fn propagated_challenge(&self, name: &str) -> Option<AcmeChallenge> {
+        let challenge = self.state.load().resource::<AcmeChallenge>(name)?;
+        let condition =
+            Condition { revision: challenge.record.mod_revision, namespace: None, draining: None };
+
+        let propagation = async {
+            while !self
+                .gateways
+                .delays(condition.clone(), PROPAGATION_WAIT_MAX)
+                .await
+                .is_ok_and(|(_, late)| late.is_empty())
+            {
+                tokio::time::sleep(PROPAGATION_CHECK_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(PROPAGATION_WAIT_MAX, propagation).await;
+        Some(challenge.value)
+    }
+}

@@ -1,0 +1,103 @@
+//! Why a step of an order failed, and whether the order can continue.
+
+use std::time::Duration;
+
+use instant_acme::{Error, Problem};
+use kenger_types::Invalid;
+
+use crate::error::ProposeError;
+
+/// Maximum size of a replicated error, most of which is the CA's text.
+const MESSAGE_MAX_BYTES: usize = 1_000;
+/// Precedes the error types of RFC 8555, section 6.7.
+const PROBLEM_PREFIX: &str = "urn:ietf:params:acme:error:";
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct Failure {
+    pub(super) message: String,
+    pub(super) cause: Cause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The CA has rejected the request. The next attempt needs a new order.
+    Rejected,
+    /// The same request may succeed later, so the order is kept.
+    Transient { retry_after: Duration },
+    /// Another command or another leader has intervened. It does not count as an attempt.
+    Interrupted,
+}
+
+impl Failure {
+    pub(super) fn new(cause: Cause, message: impl AsRef<str>) -> Self {
+        let mut message = message.as_ref().replace(char::is_control, " ");
+        message.truncate(message.floor_char_boundary(MESSAGE_MAX_BYTES));
+        Self { message, cause }
+    }
+
+    pub(super) fn rejected(message: impl AsRef<str>) -> Self {
+        Self::new(Cause::Rejected, message)
+    }
+
+    pub(super) fn transient(message: impl AsRef<str>) -> Self {
+        Self::new(Cause::Transient { retry_after: Duration::ZERO }, message)
+    }
+}
+
+/// Returns the last part of a problem's type, such as `rateLimited`.
+pub(super) fn problem_type(problem: &Problem) -> &str {
+    problem.r#type.as_deref().map_or("an error", |name| name.trim_start_matches(PROBLEM_PREFIX))
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        let details = problem.subproblems.iter().map(|subproblem| &subproblem.detail);
+        let details: Vec<_> = [&problem.detail].into_iter().chain(details).flatten().cloned().collect();
+        let message = format!("the CA reports {}: {}", problem_type(&problem), details.join("; "));
+
+        match problem_type(&problem) {
+            "badNonce" => Self::transient(message),
+            "accountDoesNotExist" => Self::rejected(message + "; run `kengerctl acme enable` again"),
+            "externalAccountRequired" => Self::rejected(message + "; add `--eab KEY_ID:HMAC_KEY`"),
+            _ => Self::rejected(message),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Api(problem) => problem.into(),
+            Error::Other(other) => {
+                other.downcast().map_or_else(|other| Self::rejected(other.to_string()), |own| *own)
+            }
+            Error::Json(error) => Self::rejected(format!(
+                "not a response of an ACME server ({error}); check the directory's URL"
+            )),
+            Error::Timeout(_) => Self::transient("the CA is still processing the order"),
+            other => Self::rejected(other.to_string()),
+        }
+    }
+}
+
+impl From<Invalid> for Failure {
+    fn from(error: Invalid) -> Self {
+        Self::transient(error.0)
+    }
+}
+
+impl From<kenger_tls::Error> for Failure {
+    fn from(error: kenger_tls::Error) -> Self {
+        Self::rejected(error.to_string())
+    }
+}
+
+impl From<ProposeError> for Failure {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::Rejected(kenger_state::Rejection::Resource(quota)) => Self::transient(quota),
+            other => Self::new(Cause::Interrupted, other.to_string()),
+        }
+    }
+}

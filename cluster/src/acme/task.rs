@@ -1,0 +1,198 @@
+//! Carries out one job for one host. It may be dropped at any point.
+
+use std::time::Duration;
+
+use instant_acme::{Account, Order};
+use kenger_state::{ResourceWrite, Typed};
+use kenger_tls::{Identity, OrderKey};
+use kenger_types::certificate::Source;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::context::Context;
+use super::failure::{Cause, Failure};
+use super::transport::RENEWAL_CHECK_INTERVAL;
+use super::{account, order, probe};
+use crate::certificates::host::Host;
+use crate::certificates::record::{
+    ACCOUNT_KEY, AcmeConfig, Backoff, HostRecord, Issued, PROBE, PendingOrder, acme_name, certificate_key,
+    order_key,
+};
+use crate::certificates::schedule;
+use crate::leader::LeadTerm;
+
+/// The interval between probes of an unreachable host, and the shortest one between ARI requests.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_hours(24);
+
+pub(super) struct Task<'a> {
+    pub(super) context: &'a Context,
+    pub(super) term: LeadTerm,
+    pub(super) config: Typed<AcmeConfig>,
+    pub(super) host: Host,
+}
+
+/// The jobs. Each returns the time until the host's next probe or ARI request.
+impl Task<'_> {
+    pub(super) async fn order(mut self) -> Result<Duration, Failure> {
+        let probed = self.probe().await;
+        match self.obtain().await {
+            Ok(()) => Ok(Duration::ZERO),
+            Err(failure) => self.back_off(failure, probed.err()).await.map(|()| CHECK_INTERVAL_MIN),
+        }
+    }
+
+    pub(super) async fn probe_again(mut self) -> Result<Duration, Failure> {
+        if self.probe().await.is_ok() {
+            self.commit(self.host.expedited_record(self.context.now()), []).await?;
+        }
+        Ok(CHECK_INTERVAL_MIN)
+    }
+
+    pub(super) async fn check_renewal(mut self) -> Result<Duration, Failure> {
+        let Some((certificate, issued)) = self.host.certificate.clone().zip(self.host.record.issued.clone())
+        else {
+            return Ok(RENEWAL_CHECK_INTERVAL);
+        };
+        let ari_id = issued.ari_id.as_deref().unwrap_or_default();
+        let (window, interval) =
+            match async { order::renewal_window(&self.account().await?, ari_id).await }.await {
+                Ok(suggestion) => suggestion,
+                Err(failure) => {
+                    tracing::debug!(host = self.host.name, "no renewal information: {failure}");
+                    return Ok(RENEWAL_CHECK_INTERVAL);
+                }
+            };
+
+        let renew_at =
+            schedule::renewal_within(&window, &certificate, &issued, self.context.env.random_u64());
+        if renew_at != issued.renew_at {
+            self.commit(
+                HostRecord { issued: Some(Issued { renew_at, ..issued }), ..HostRecord::default() },
+                [],
+            )
+            .await?;
+        }
+        Ok(interval.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX))
+    }
+}
+
+/// The steps of an order.
+impl Task<'_> {
+    async fn probe(&self) -> Result<(), String> {
+        let Some(challenge) = self.context.propagated_challenge(PROBE).await else { return Ok(()) };
+        probe::fetch(&self.context.env, &self.config.value.settings, &self.host.name, &challenge).await
+    }
+
+    async fn obtain(&mut self) -> Result<(), Failure> {
+        let account = self.account().await?;
+        let pending = self.host.record.order.clone().filter(|order| order.account == account.id());
+        let (mut order, key) = match pending.zip(self.unseal(&order_key(&self.host.name))?) {
+            Some((pending, key)) => (account.order(pending.url).await?, key),
+            None => self.begin(&account).await?,
+        };
+
+        self.context.propagated_challenge(&self.host.name).await;
+        let chain = order::complete(&mut order, &key.signing_request(&self.host.name)?).await?;
+        let identity = key
+            .with_chain(&chain)
+            .map_err(|error| Failure::rejected(format!("the CA's chain is invalid: {error}")))?;
+        self.store(&identity).await
+    }
+
+    async fn begin(&mut self, account: &Account) -> Result<(Order, OrderKey), Failure> {
+        let host = &self.host.name;
+        let key = OrderKey::generate()?;
+        let mut writes = vec![self.seal(&order_key(host), &key)?];
+
+        let replaces = self.host.issued_by(&self.config.value).and_then(|issued| issued.ari_id.as_deref());
+        let mut order =
+            order::create(account, host, self.config.value.settings.profile.as_deref(), replaces).await?;
+        if let Some(challenge) = order::challenge(&mut order, host).await? {
+            writes.push(ResourceWrite::put(host, &challenge)?);
+        }
+
+        let pending = PendingOrder { url: order.url().to_owned(), account: account.id().to_owned() };
+        self.commit(HostRecord { order: Some(pending), ..self.host.record.clone() }, writes).await?;
+        Ok((order, key))
+    }
+
+    async fn store(&mut self, identity: &Identity) -> Result<(), Failure> {
+        let now = self.context.now();
+        let certificate = identity.describe(Source::Acme);
+        if !certificate.covers(&self.host.name) || certificate.not_after < now {
+            return Err(Failure::rejected(format!(
+                "the CA's certificate is for {} until {}, and the leader's clock shows {now}",
+                certificate.names.join(", "),
+                certificate.not_after
+            )));
+        }
+        identity.check_usable(now)?;
+
+        let name = acme_name(&self.host.name);
+        let writes = [
+            ResourceWrite::put(&name, &certificate)?,
+            self.seal(&certificate_key(&name), &identity.export())?,
+        ];
+        let issued = Issued {
+            directory: self.config.value.settings.directory.clone(),
+            at: now,
+            renew_at: schedule::renewal(&certificate, now),
+            ari_id: order::ari_id(identity),
+        };
+        self.commit(HostRecord { issued: Some(issued), ..HostRecord::default() }, writes).await?;
+        tracing::info!(host = self.host.name, serial = certificate.serial, expires = %certificate.not_after, "obtained a certificate");
+        Ok(())
+    }
+
+    async fn back_off(&mut self, failure: Failure, probe_error: Option<String>) -> Result<(), Failure> {
+        let awaits_probe = failure.cause == Cause::Rejected && probe_error.is_some();
+        let (order, delay_min, error) = match (failure.cause, probe_error) {
+            (Cause::Interrupted, _) => return Err(failure),
+            (Cause::Transient { retry_after }, _) => {
+                (self.host.record.order.clone(), retry_after, failure.message)
+            }
+            (Cause::Rejected, None) => (None, Duration::ZERO, failure.message),
+            (Cause::Rejected, Some(probe)) => {
+                (None, schedule::UNREACHABLE_BACKOFF, format!("{failure}; {probe}"))
+            }
+        };
+
+        let failures =
+            self.host.backoff(&self.config).map_or(1, |backoff| backoff.failures.saturating_add(1));
+        let until = schedule::after(self.context.now(), schedule::backoff(failures).max(delay_min));
+        tracing::warn!(host = self.host.name, failures, retry_at = %until, "cannot obtain a certificate: {error}");
+
+        let backoff =
+            Backoff { failures, error, until, awaits_probe, config: self.config.record.mod_revision };
+        self.commit(HostRecord { order, backoff: Some(backoff), ..self.host.record.clone() }, []).await
+    }
+
+    async fn account(&self) -> Result<Account, Failure> {
+        let credentials = self
+            .unseal(ACCOUNT_KEY)?
+            .ok_or_else(|| Failure::new(Cause::Interrupted, "the account is gone"))?;
+        account::open(&self.context.env, &self.config.value.settings, credentials).await
+    }
+
+    /// Replaces the host's record together with other writes, unless it has changed.
+    async fn commit(
+        &mut self,
+        record: HostRecord,
+        others: impl IntoIterator<Item = ResourceWrite>,
+    ) -> Result<(), Failure> {
+        let mut writes = self.host.put(&record)?;
+        writes.extend(others);
+        self.host.revision = self.context.commit(self.term, writes).await?;
+        self.host.record = record;
+        Ok(())
+    }
+
+    fn seal(&self, name: &str, key: &impl Serialize) -> Result<ResourceWrite, Failure> {
+        Ok(self.context.authorities.vault(&self.context.state.load()).put(name, key)?)
+    }
+
+    fn unseal<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
+        Ok(self.context.authorities.vault(&self.context.state.load()).get(name)?)
+    }
+}

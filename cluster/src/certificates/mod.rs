@@ -1,0 +1,17 @@
+//! The certificates that gateways serve, as functions of the replicated state. There is no I/O here: `acme` talks to the
+//! CA, and `member/certificates.rs` proposes what operators request.
+//!
+//! Modules import each other in one direction: `record`, `eligibility` ← `schedule`, `upload` ← `host` ← `inventory` ←
+//! `status`.
+
+mod eligibility;
+pub(crate) mod host;
+pub(crate) mod inventory;
+pub(crate) mod record;
+pub(crate) mod schedule;
+mod status;
+#[cfg(test)]
+mod tests;
+pub(crate) mod upload;
+
+pub use status::{acme_status, list};

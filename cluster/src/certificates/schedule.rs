@@ -1,0 +1,76 @@
+//! When certificates are renewed, and when failed orders are retried.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use kenger_types::Timestamp;
+use kenger_types::certificate::Certificate;
+
+use super::record::Issued;
+
+const HOUR: Duration = Duration::from_hours(1);
+const WEEK: Duration = Duration::from_hours(7 * 24);
+
+/// Quadrupling from here makes four attempts in the first hour. Let's Encrypt allows five failed validations.
+const BACKOFF_MIN: Duration = Duration::from_mins(2);
+const BACKOFF_MAX: Duration = Duration::from_hours(6);
+/// A host that fails the probe is still ordered this often, because NAT may hide a working setup from the leader.
+pub(crate) const UNREACHABLE_BACKOFF: Duration = HOUR;
+/// The longest `Retry-After` that is respected. Let's Encrypt has weekly limits.
+pub(crate) const RETRY_AFTER_MAX: Duration = WEEK;
+
+pub(crate) fn backoff(failures: u32) -> Duration {
+    BACKOFF_MIN.saturating_mul(4_u32.saturating_pow(failures.saturating_sub(1))).min(BACKOFF_MAX)
+}
+
+/// Without ARI, a certificate is renewed after two thirds of its lifetime. That counts from its issuance, because CAs
+/// backdate.
+pub(crate) fn renewal(certificate: &Certificate, issued_at: Timestamp) -> Timestamp {
+    after(issued_at, between(issued_at, certificate.not_after) * 2 / 3)
+}
+
+/// Picks a time in the CA's suggested window (RFC 9773, section 4.2), unless the planned one is in it. A wrong window
+/// can neither cause a loop of renewals nor let the certificate expire.
+pub(crate) fn renewal_within(
+    window: &Range<Timestamp>,
+    certificate: &Certificate,
+    issued: &Issued,
+    random: u64,
+) -> Timestamp {
+    if window.is_empty() || window.contains(&issued.renew_at) {
+        return issued.renew_at;
+    }
+    let offset_ms = random % (window.end.unix_ms() - window.start.unix_ms());
+    let earliest = after(issued.at, (lifetime(certificate) / 100).min(HOUR));
+    after(window.start, Duration::from_millis(offset_ms)).min(last_chance(certificate)).max(earliest)
+}
+
+/// From here on, neither ARI nor an upload postpones an order.
+pub(super) fn last_chance(certificate: &Certificate) -> Timestamp {
+    before(certificate.not_after, (lifetime(certificate) / 10).min(WEEK))
+}
+
+/// From here on, a certificate that nothing renews is listed as expiring.
+pub(super) fn expiry_warning(certificate: &Certificate) -> Timestamp {
+    before(certificate.not_after, (lifetime(certificate) / 4).min(3 * WEEK))
+}
+
+pub(crate) fn after(time: Timestamp, delay: Duration) -> Timestamp {
+    Timestamp::from_unix_ms(time.unix_ms().saturating_add(millis(delay)))
+}
+
+fn before(time: Timestamp, margin: Duration) -> Timestamp {
+    Timestamp::from_unix_ms(time.unix_ms().saturating_sub(millis(margin)))
+}
+
+fn lifetime(certificate: &Certificate) -> Duration {
+    between(certificate.not_before, certificate.not_after)
+}
+
+fn between(start: Timestamp, end: Timestamp) -> Duration {
+    Duration::from_millis(end.unix_ms().saturating_sub(start.unix_ms()))
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

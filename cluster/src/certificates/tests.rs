@@ -1,0 +1,209 @@
+//! The leader's decisions and `cert list` over the life of a certificate, with time in days.
+
+use kenger_state::{Command, Proposal, ResourceWrite, Schema, State};
+use kenger_types::Timestamp;
+use kenger_types::certificate::CertificateState::{
+    self, Expired, Expiring, Failing, Ineligible, Pending, Renewing, Unused, Valid,
+};
+use kenger_types::certificate::{
+    AcmeSettings, CERTIFICATES_MAX, Certificate, Fingerprint, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, Source,
+};
+use kenger_types::resource::Kind;
+use kenger_types::route::Route;
+use serde_json::json;
+
+use super::host::Job::{self, Cancel, CheckRenewal, Order, Probe, Remove};
+use super::inventory::Inventory;
+use super::record::{ACCOUNT_KEY, AcmeConfig, Backoff, HostRecord, Issued, acme_name, certificate_key};
+use super::{list, schedule};
+use crate::trust::SealedKey;
+
+const HOST: &str = "shop.example.com";
+
+fn day(number: u64) -> Timestamp {
+    Timestamp::from_unix_ms(number * 86_400_000)
+}
+
+fn ninety_days(host: &str, source: Source) -> Certificate {
+    Certificate::new(vec![host.to_owned()], Fingerprint::of([host]), day(0), day(90), source)
+}
+
+fn issued() -> Issued {
+    let renew_at = schedule::renewal(&ninety_days(HOST, Source::Acme), day(0));
+    Issued { directory: LETS_ENCRYPT.to_owned(), at: day(0), renew_at, ari_id: None }
+}
+
+/// A state without a member, so nothing is ever sent to the CA that it names.
+struct Registry(State);
+
+impl Registry {
+    fn with_route() -> Self {
+        let mut registry = Self(State::default());
+        registry.0.apply(&Proposal::new(0, Command::Upgrade { schema: Schema::V4 }));
+        registry.configure(|_| {});
+        registry.put_key(ACCOUNT_KEY);
+        registry.route(HOST);
+        registry
+    }
+
+    fn with_certificate() -> Self {
+        let mut registry = Self::with_route();
+        registry.put(&acme_name(HOST), &ninety_days(HOST, Source::Acme));
+        registry.put_key(&certificate_key(&acme_name(HOST)));
+        registry.put(HOST, &HostRecord { issued: Some(issued()), ..HostRecord::default() });
+        registry
+    }
+
+    fn write(&mut self, write: ResourceWrite) {
+        self.0.apply(&Proposal::new(0, Command::write_resources([write]))).result.unwrap();
+    }
+
+    fn put<K: Kind>(&mut self, name: &str, value: &K) {
+        self.write(ResourceWrite::put(name, value).unwrap());
+    }
+
+    fn put_key(&mut self, name: &str) {
+        self.put::<SealedKey>(name, &serde_json::from_value(json!({"sealed": ""})).unwrap());
+    }
+
+    fn route(&mut self, name: &str) {
+        self.put::<Route>(name, &serde_json::from_value(json!({"redirect": "https://other.test"})).unwrap());
+    }
+
+    fn configure(&mut self, change: impl FnOnce(&mut AcmeConfig)) {
+        let mut config = AcmeConfig {
+            enabled: true,
+            settings: AcmeSettings::new(LETS_ENCRYPT.to_owned()),
+            account: String::new(),
+        };
+        change(&mut config);
+        self.write(config.put(&self.0).unwrap());
+    }
+
+    fn fail_until(&mut self, until: Timestamp, awaits_probe: bool) {
+        let config = AcmeConfig::read(&self.0).unwrap().record.mod_revision;
+        let backoff = Backoff { failures: 1, error: String::new(), until, awaits_probe, config };
+        self.put(
+            HOST,
+            &HostRecord { issued: Some(issued()), backoff: Some(backoff), ..HostRecord::default() },
+        );
+    }
+
+    fn on(&self, number: u64, host: &str) -> (Option<Job>, Option<CertificateState>) {
+        let now = day(number);
+        let Inventory { config, hosts, .. } = Inventory::read(&self.0, now);
+        let job = hosts.get(host).and_then(|host| host.job(config.as_ref(), now));
+        (job, list(&self.0, &[], now).find(host).map(|status| status.state))
+    }
+}
+
+#[test]
+fn a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
+    assert_eq!(Registry::with_route().on(0, HOST), (Some(Order), Some(Pending)));
+
+    let registry = Registry::with_certificate();
+    assert_eq!(registry.on(59, HOST), (Some(CheckRenewal), Some(Valid)));
+    assert_eq!(registry.on(60, HOST), (Some(Order), Some(Renewing)));
+    assert_eq!(registry.on(91, HOST), (Some(Order), Some(Expired)));
+}
+
+#[test]
+fn another_ca_or_a_lost_key_causes_an_order() {
+    let mut registry = Registry::with_certificate();
+    registry.configure(|config| config.settings.directory = LETS_ENCRYPT_STAGING.to_owned());
+    assert_eq!(registry.on(1, HOST).0, Some(Order));
+
+    let mut registry = Registry::with_certificate();
+    registry.write(ResourceWrite::delete::<SealedKey>(&certificate_key(&acme_name(HOST))).unwrap());
+    assert_eq!(registry.on(1, HOST).0, Some(Order));
+
+    registry.write(ResourceWrite::delete::<SealedKey>(ACCOUNT_KEY).unwrap());
+    assert_eq!(registry.on(1, HOST), (None, Some(Failing)));
+    assert!(list(&registry.0, &[], day(1)).warnings[0].contains("acme enable"));
+}
+
+#[test]
+fn a_backoff_ends_with_its_time_or_with_new_settings() {
+    let minutes = [1, 2, 3, 4, 5, u32::MAX].map(|failures| schedule::backoff(failures).as_secs() / 60);
+    assert_eq!(minutes, [2, 8, 32, 128, 360, 360]);
+
+    let mut registry = Registry::with_certificate();
+    registry.fail_until(day(62), false);
+    assert_eq!(registry.on(61, HOST), (None, Some(Failing)));
+    assert_eq!(registry.on(62, HOST), (Some(Order), Some(Failing)));
+
+    registry.fail_until(day(62), true);
+    assert_eq!(registry.on(61, HOST).0, Some(Probe));
+    registry.configure(|config| config.settings.profile = Some("other".to_owned()));
+    assert_eq!(registry.on(61, HOST), (Some(Order), Some(Renewing)));
+}
+
+#[test]
+fn a_certificate_without_a_route_stays_until_it_expires() {
+    let mut registry = Registry::with_certificate();
+    registry.write(ResourceWrite::delete::<Route>(HOST).unwrap());
+    assert_eq!(registry.on(89, HOST), (None, Some(Unused)));
+    assert_eq!(registry.on(91, HOST).0, Some(Remove));
+
+    registry.fail_until(day(62), false);
+    assert_eq!(registry.on(61, HOST).0, Some(Cancel));
+}
+
+#[test]
+fn while_acme_is_disabled_a_routed_certificate_is_neither_renewed_nor_removed() {
+    let mut registry = Registry::with_certificate();
+    registry.configure(|config| config.enabled = false);
+    assert_eq!(registry.on(80, HOST), (None, Some(Expiring)));
+    assert_eq!(registry.on(91, HOST), (None, Some(Expired)));
+}
+
+#[test]
+fn acme_takes_over_from_an_upload_in_its_last_week_or_on_request() {
+    let mut registry = Registry::with_route();
+    registry.put("wildcard", &ninety_days("*.example.com", Source::Uploaded));
+    registry.put_key(&certificate_key("wildcard"));
+    assert_eq!(registry.on(82, HOST), (None, None));
+    assert_eq!(registry.on(82, "wildcard").1, Some(Expiring));
+    assert_eq!(registry.on(83, HOST).0, Some(Order));
+
+    registry.put(HOST, &HostRecord { is_requested: true, ..HostRecord::default() });
+    assert_eq!(registry.on(1, HOST).0, Some(Order));
+}
+
+#[test]
+fn hosts_that_cannot_have_a_certificate_are_never_ordered() {
+    let mut registry = Registry::with_route();
+    for route in
+        ["*.example.com", "127.0.0.1", "[::1]", "a_b.example.com", "localhost", "db.internal", "shop.test"]
+    {
+        registry.route(route);
+        assert_eq!(registry.on(0, route.trim_matches(['[', ']'])), (None, Some(Ineligible)), "{route}");
+    }
+    registry.route("*");
+    assert_eq!(registry.on(0, "*"), (None, None));
+
+    registry.configure(|config| config.settings.directory = "https://127.0.0.1/directory".to_owned());
+    assert_eq!(registry.on(0, "db.internal").0, Some(Order));
+    registry.configure(|config| config.settings.groups.extend("public".parse().ok()));
+    assert_eq!(registry.on(0, HOST), (None, None));
+}
+
+#[test]
+fn the_quota_stops_new_orders_but_no_renewal() {
+    let mut registry = Registry::with_certificate();
+    (0..CERTIFICATES_MAX).for_each(|number| registry.route(&format!("{number:04}.example.com")));
+
+    assert_eq!(registry.on(60, "1998.example.com").0, Some(Order));
+    assert_eq!(registry.on(60, "1999.example.com"), (None, Some(Ineligible)));
+    assert_eq!(registry.on(60, HOST).0, Some(Order));
+}
+
+#[test]
+fn a_suggested_window_is_followed_within_safe_bounds() {
+    let certificate = ninety_days(HOST, Source::Acme);
+    let pick = |start, end| schedule::renewal_within(&(day(start)..day(end)), &certificate, &issued(), 7);
+
+    assert_eq!(pick(30, 31).unix_ms(), day(30).unix_ms() + 7);
+    assert_eq!([pick(59, 61), pick(31, 30), pick(95, 96)], [day(60), day(60), day(83)]);
+    assert_eq!(pick(0, 1).unix_ms(), 3_600_000);
+}

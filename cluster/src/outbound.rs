@@ -1,0 +1,124 @@
+//! HTTP requests from a member to the outside: to an ACME CA, a probed host or a webhook. Each uses a new connection,
+//! and redirects are not followed.
+//!
+//! A URL may contain credentials, so no error quotes it. reqwest is not used because it would bypass [`Env`].
+
+use std::error::Error;
+use std::iter;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper::{Request, Response, Uri};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::rt::TokioIo;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_util::task::AbortOnDropHandle;
+use tower::ServiceExt;
+
+use crate::env::{BoxStream, Env};
+
+/// The rest of a longer response body is ignored.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+const PROGRAM: HeaderValue = HeaderValue::from_static(concat!("kenger/", env!("CARGO_PKG_VERSION")));
+
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// Speaks either plain HTTP or HTTPS, whatever the scheme of a URL is.
+#[derive(Clone)]
+pub struct HttpClient {
+    env: Env,
+    tls: Option<TlsConnector>,
+    uses_proxy: bool,
+}
+
+/// Returns the root certificates of the system. Blocks.
+pub fn system_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
+}
+
+impl HttpClient {
+    pub fn plain(env: Env) -> Self {
+        Self { env, tls: None, uses_proxy: false }
+    }
+
+    /// Trusts only `roots`, and connects as `HTTPS_PROXY` and `NO_PROXY` say.
+    pub fn https(env: Env, roots: RootCertStore) -> Result<Self, String> {
+        let config = ClientConfig::builder_with_provider(kenger_tls::provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Ok(Self { env, tls: Some(Arc::new(config).into()), uses_proxy: true })
+    }
+
+    pub(crate) fn without_proxy(self) -> Self {
+        Self { uses_proxy: false, ..self }
+    }
+
+    /// Sends a request with an absolute URL. The timeout runs from name resolution to the end of the response.
+    pub async fn send(
+        &self,
+        request: Request<Bytes>,
+        timeout: Duration,
+    ) -> Result<Response<Vec<u8>>, String> {
+        let response = tokio::time::timeout(timeout, Box::pin(self.exchange(request))).await;
+        response.map_err(|_| format!("no response within {timeout:?}"))?.map_err(|error| {
+            let causes = iter::successors(Some(&*error as &dyn Error), |&error| error.source());
+            causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+        })
+    }
+
+    async fn exchange(&self, mut request: Request<Bytes>) -> Result<Response<Vec<u8>>, BoxError> {
+        let url = request.uri().clone();
+        let authority = url.authority().ok_or("the URL has no host")?;
+        request.headers_mut().entry(HOST).or_insert(authority.as_str().parse()?);
+        request.headers_mut().insert(USER_AGENT, PROGRAM);
+        *request.uri_mut() = url.path_and_query().map_or("/", |target| target.as_str()).parse()?;
+
+        let stream = self.connect(authority.host(), authority.port_u16()).await?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        let (head, mut incoming) = sender.send_request(request.map(Full::new)).await?.into_parts();
+
+        // An error in the body does not undo the status. Many servers close without TLS close_notify, for example.
+        let mut body = Vec::new();
+        while body.len() < RESPONSE_BYTES_MAX
+            && let Some(Ok(frame)) = incoming.frame().await
+        {
+            body.extend_from_slice(&frame.into_data().unwrap_or_default());
+        }
+        Ok(Response::from_parts(head, body))
+    }
+
+    async fn connect(&self, host: &str, port: Option<u16>) -> Result<BoxStream, BoxError> {
+        let Some(tls) = &self.tls else {
+            return Ok(self.env.connect(&format!("{host}:{}", port.unwrap_or(80))).await?);
+        };
+
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
+        let stream = self.connect_through_proxy(&format!("{host}:{}", port.unwrap_or(443))).await?;
+        Ok(Box::new(tls.connect(name, stream).await?))
+    }
+
+    async fn connect_through_proxy(&self, address: &str) -> Result<BoxStream, BoxError> {
+        let origin: Uri = format!("https://{address}").parse()?;
+        let Some(proxy) = Matcher::from_env().intercept(&origin).filter(|_| self.uses_proxy) else {
+            return Ok(self.env.connect(address).await?);
+        };
+
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
+        if let Some(credentials) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(credentials.clone());
+        }
+        Ok(Box::new(tunnel.oneshot(origin).await?.into_inner()))
+    }
+}
