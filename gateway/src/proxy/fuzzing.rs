@@ -1,5 +1,6 @@
 //! Checks for fuzzers: whatever arrives on a connection, the other side gets messages that can be read in only one way.
 
+mod certificates;
 mod filters;
 
 mod http2;
@@ -12,6 +13,7 @@ use super::message::{
     Body, Encoding, Forwarded, Framing, Request, ResponseRules, read_request, read_response,
 };
 use crate::config::{ClientConfig, ForwardedTrust, UpstreamConfig};
+pub use certificates::check_certificates;
 
 /// Largest head in these checks; the next gateway accepts heads that have grown on their way.
 const HEAD_BYTES_MAX: usize = 4_096;
@@ -208,6 +210,11 @@ mod tests {
                 check(&bytes);
             }
         }
+    }
+
+    #[test]
+    fn gateways_load_every_accepted_certificate() {
+        check_corpus("certificates", check_certificates);
     }
 
     #[test]
