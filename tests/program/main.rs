@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a step that fails is a test that fails")]
 
+mod certificates;
 mod data_directories;
 mod dev;
 mod gateway;

@@ -3,6 +3,7 @@
 mod browser;
 mod cluster;
 mod member;
+mod pebble;
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -14,6 +15,7 @@ pub(crate) use browser::Browser;
 pub(crate) use cluster::{Cluster, TOKEN};
 pub(crate) use jepsen_tests::harness::skip;
 pub(crate) use member::{Member, line, lines_of};
+pub(crate) use pebble::Pebble;
 
 /// Limit for every wait, long enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
