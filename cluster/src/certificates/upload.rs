@@ -33,10 +33,12 @@ pub(crate) fn prepare(
     certificate.default =
         request.default.unwrap_or(previous.as_ref().is_some_and(|previous| previous.value.default));
 
-    let mut writes = vec![
-        ResourceWrite::put(&name, &certificate)?.if_revision(revision),
-        vault.put(&certificate_key(&name), &identity.export())?,
-    ];
+    let mut writes = vec![ResourceWrite::put(&name, &certificate)?.if_revision(revision)];
+    // Sealing is randomized, so a job that repeats the same upload would fill the audit log.
+    let key = identity.export();
+    if vault.get(&certificate_key(&name)).ok().flatten().as_ref() != Some(&key) {
+        writes.push(vault.put(&certificate_key(&name), &key)?);
+    }
     if certificate.default {
         writes.extend(clear_other_defaults(state, &name)?);
     }

@@ -95,3 +95,12 @@ async fn generic_writes_cannot_separate_a_certificate_from_its_key() {
     server.post("/api/cert/delete", json!({"name": "shop.test"})).await.data();
     assert_eq!(server.member.state().resource_records("sealed-key").count(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeating_an_upload_leaves_no_audit_record() {
+    let (server, _) = with_certificate().await;
+    let before = server.get("/api/audit/list").await;
+
+    server.post("/api/cert/add", json!({"pem": PEM})).await.data();
+    assert_eq!(server.get("/api/audit/list").await.data(), before.data());
+}
