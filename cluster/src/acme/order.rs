@@ -32,7 +32,7 @@ pub(super) async fn create(
     if let Some(id) = replaces.and_then(parse_ari_id) {
         match account.new_order(&request().replaces(id)).await.map_err(Failure::from) {
             Err(failure) if failure.cause == Cause::Rejected => {
-                tracing::debug!(host, "ordering without `replaces`: {failure}")
+                tracing::debug!(host, "ordering without `replaces`: {failure}");
             }
             outcome => return outcome,
         }

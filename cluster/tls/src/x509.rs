@@ -20,7 +20,7 @@ pub(crate) struct Parsed {
     pub(crate) serial: String,
     pub(crate) not_before: Timestamp,
     pub(crate) not_after: Timestamp,
-    /// False if the extended key usage excludes TLS servers (section 4.2.1.12).
+    /// False if the extended key usage excludes TLS servers (RFC 5280, "Extended Key Usage").
     pub(crate) is_for_servers: bool,
 }
 

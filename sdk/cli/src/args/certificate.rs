@@ -72,7 +72,7 @@ pub(crate) enum AcmeCommand {
 #[command(after_help = "\
 Examples:
   kengerctl acme enable --agree-terms
-  kengerctl acme enable --agree-terms --directory https://ca.internal/acme/directory --directory-ca root.pem")]
+  kengerctl acme enable --agree-terms --directory https://ca.lan/acme --directory-ca ca.pem")]
 pub(crate) struct AcmeEnableArgs {
     /// Agree to the CA's terms of service (Let's Encrypt: letsencrypt.org/repository)
     #[arg(long, alias = "agree-tos", required = true)]
