@@ -86,7 +86,7 @@ fn exit_code(ended: Result<Outcome, RunError>) -> u8 {
     tracing::error!("{error}");
     match error {
         RunError::Bind { .. } | RunError::NotReplaced(_) => exit::UNAVAILABLE,
-        RunError::Registry(_) => exit::USAGE,
-        RunError::Worker(_) | RunError::Ended(_) => exit::SOFTWARE,
+        RunError::Registry(_) | RunError::AccessLog { .. } => exit::USAGE,
+        RunError::Worker(_) | RunError::Tls(_) | RunError::Ended(_) => exit::SOFTWARE,
     }
 }

@@ -9,8 +9,9 @@ use std::thread;
 use std::time::Duration;
 
 use kenger_sdk::Credentials;
-use kenger_types::policy::{HealthPolicy, HostHeader, Period, StatusSet, TimeoutPolicy};
-use kenger_types::{GatewayName, Network};
+use kenger_types::policy::{GrpcService, HealthPolicy, HostHeader, Period, StatusSet, TimeoutPolicy};
+use kenger_types::route::GroupName;
+use kenger_types::{GatewayName, HealthPath, Network};
 
 pub use self::listener::{ListenerConfig, ListenerKind};
 
@@ -23,6 +24,8 @@ pub struct Config {
     pub registry: RegistryConfig,
     /// At least one.
     pub listeners: Vec<ListenerConfig>,
+    /// Routed listeners serve the routes of this group.
+    pub group: GroupName,
     /// The address of the admin API.
     pub admin: SocketAddr,
     /// The name under which the registry lists this gateway. Default: the host name and the port of the admin API.
@@ -51,6 +54,7 @@ impl Default for Config {
         Self {
             registry: RegistryConfig::default(),
             listeners: Vec::new(),
+            group: GroupName::default(),
             admin: SocketAddr::from((Ipv4Addr::LOCALHOST, 8081)),
             name: None,
             cache_file: None,
@@ -63,6 +67,13 @@ impl Default for Config {
             workers: thread::available_parallelism().map_or(1, usize::from),
             is_successor: false,
         }
+    }
+}
+
+impl Config {
+    /// Returns whether a listener serves routes.
+    pub fn has_routes(&self) -> bool {
+        self.listeners.iter().any(|listener| listener.kind.is_routed())
     }
 }
 
@@ -118,6 +129,8 @@ pub struct HealthConfig {
     pub statuses: Option<StatusSet>,
     /// Replaces the node's address in the `Host` header. Only a policy sets it.
     pub host: Option<HostHeader>,
+    /// Checks are gRPC health checks of this service. Only a policy sets it.
+    pub grpc: Option<GrpcService>,
     /// Good checks in a row that make a node healthy.
     pub rise: u32,
     /// Bad checks in a row that make a node unhealthy. A refused connection does so at once.
@@ -139,6 +152,7 @@ impl Default for HealthConfig {
             expected_status: 200,
             statuses: None,
             host: None,
+            grpc: None,
             rise: 2,
             fall: 2,
             panic_percent: 50,
@@ -153,6 +167,7 @@ impl HealthConfig {
     pub(crate) fn with_policy(&self, policy: &HealthPolicy) -> Self {
         Self {
             host: policy.host.clone(),
+            grpc: policy.grpc.clone(),
             statuses: policy.statuses.clone(),
             interval: policy.interval.map_or(self.interval, Period::get),
             timeout: policy.timeout.map_or(self.timeout, Period::get),
@@ -161,6 +176,11 @@ impl HealthConfig {
             panic_percent: policy.panic_percent.unwrap_or(self.panic_percent),
             ..*self
         }
+    }
+
+    /// Returns the path that checks request from a node with this health path.
+    pub(crate) fn path<'a>(&self, registered: &'a HealthPath) -> &'a HealthPath {
+        if self.grpc.is_some() { &crate::grpc_health::PATH } else { registered }
     }
 
     /// Returns whether a status shows that a node is healthy.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 /// An error that ends a gateway, or prevents its start.
 #[derive(Debug, thiserror::Error)]
@@ -14,6 +15,12 @@ pub enum RunError {
         purpose: String,
         source: io::Error,
     },
+    /// The file of the access log cannot be opened.
+    #[error("cannot open the access log {}: {source}; create its directory, or change access_log", path.display())]
+    AccessLog { path: PathBuf, source: io::Error },
+    /// The TLS library lacks an algorithm or randomness.
+    #[error("cannot set up TLS: {0}")]
+    Tls(String),
     /// The addresses of the registry's members or the token are not valid.
     #[error("registry: {0}")]
     Registry(#[from] kenger_sdk::Error),

@@ -1,8 +1,9 @@
 //! Starts and stops the parts of a gateway. All addresses are bound before anything is started.
 
+mod setup;
+
 use std::future::Future;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,19 +14,19 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::{self, Admin, AdminLimits};
-use crate::admin::{ListenerLabels, RegistryApi, Sources};
+use crate::access_log::AccessLog;
+use crate::admin::{self, Admin, AdminLimits, RegistryApi, Sources};
+use crate::certificates::{self, fetch_keys, wait_for_keys};
 use crate::config::{Config, RegistryConfig};
 use crate::dial::Dialer;
-use crate::discovery::{self, FeedStatus, cache};
+use crate::discovery::{self, cache};
 use crate::error::RunError;
-use crate::health::{self, HealthCounters, SyntheticChecks};
+use crate::health::{self, run_synthetic_checks};
 use crate::open_files;
-use crate::proxy::{Storage, WorkerCounters, WorkerSetup};
-use crate::report::Reporter;
+use crate::report::{self, Reporter};
 use crate::request_rate::RequestRates;
 use crate::routing::Router;
-use crate::sockets::{Offer, Sockets, distribute};
+use crate::sockets::{Offer, Sockets};
 
 /// Longest wait for the registry before the first request is accepted from inherited sockets.
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -62,6 +63,7 @@ pub struct Gateway {
     /// Owns the listening sockets. Ends when another process has taken them over.
     offer: JoinHandle<()>,
     reporter: Arc<Reporter>,
+    access_log: Option<AccessLog>,
     /// The task that writes the cache, and the token that makes it write for the last time.
     cache: Option<(AbortHandle, CancellationToken)>,
 }
@@ -93,13 +95,15 @@ impl Gateway {
     pub async fn start(mut config: Config) -> Result<Self, RunError> {
         let started = Instant::now();
         let client = client(&config.registry)?;
+        let access_log = config.access_log.as_ref().map(AccessLog::open).transpose()?;
+        let log_sender = access_log.as_ref().map(|log| &log.sender);
         let (sockets, predecessor) = Sockets::acquire(&config).await?;
         let reserved_files = open_files::limit_connections(&mut config);
         let listeners = sockets.addresses();
         let admin_listener = sockets.admin.try_clone().map_err(RunError::Worker)?;
         let admin = admin_listener.local_addr().map_err(RunError::Worker)?;
 
-        let sources = sources(&config, &listeners);
+        let sources = setup::sources(&config, &listeners, log_sender);
         let (router, feed) = (Arc::clone(&sources.router), Arc::clone(&sources.feed));
         let registry_changed = router.registry_changed();
         let own = listeners.iter().copied().chain([admin]).collect();
@@ -112,23 +116,16 @@ impl Gateway {
             started,
             router: Arc::clone(&router),
             feed: Arc::clone(&feed),
+            ingress: report::ingress(&config),
+            certificates: sources.certificates.clone(),
         });
         let mut tasks = spawn_tasks(&reporter, &sources, &dialer);
-        if sockets.are_inherited && !knows_registry(&router).await {
-            if predecessor.is_some() {
-                return Err(RunError::NotReplaced(
-                    "no member has sent the nodes, and there is no cache; the log says why",
-                ));
-            }
-            tracing::warn!("accepting connections although the nodes are not known yet");
-        }
         if predecessor.is_some() {
-            wait_for_checks(&router).await;
-            if dialer.is_name_server_down() {
-                return Err(RunError::NotReplaced(
-                    "the name server does not respond, so that nodes have no address",
-                ));
-            }
+            check_successor(&sources, &dialer).await.map_err(RunError::NotReplaced)?;
+        } else if sockets.are_inherited
+            && let Err(reason) = wait_for_registry(&sources).await
+        {
+            tracing::warn!(reason, "accepting connections although requests will fail");
         }
 
         let (close, stop_admin) = (CancellationToken::new(), CancellationToken::new());
@@ -137,7 +134,7 @@ impl Gateway {
         // If an error follows, the threads of the workers must not continue.
         let close_on_error = close.clone().drop_guard();
         let mut workers = JoinSet::new();
-        for setup in setups(&config, &sockets, &sources, &dialer, [&stop, &close])? {
+        for setup in setup::workers(&config, &sockets, &sources, &dialer, log_sender, [&stop, &close])? {
             workers.spawn(setup.start().map_err(RunError::Worker)?);
         }
         spawn_synthetic_checks(&mut tasks, &config, &router, &dialer, &stop);
@@ -156,12 +153,15 @@ impl Gateway {
             }
         }
         // Not earlier, because the old gateway writes the same file until it is replaced.
-        let cache = cache_file.map(|path| {
+        let cache = cache_file.clone().map(|path| {
             let (router, feed) = (Arc::clone(&router), Arc::clone(&feed));
             let last_write = CancellationToken::new();
             let writing = cache::write_on_change(path, registry_changed, router, feed, last_write.clone());
             (spawn(&mut tasks, "the cache", writing), last_write)
         });
+        if let Some((path, store)) = cache_file.zip(reporter.certificates.clone()) {
+            spawn(&mut tasks, "the cache of keys", certificates::cache::write_on_change(path, store));
+        }
         // Not earlier either: the registry takes the first report of a process as the end of the one before.
         let (judging, reporting) = (Arc::clone(&reporter), Arc::clone(&reporter));
         spawn(&mut tasks, "the judgement of rollouts", async move { judging.judge_rollouts().await });
@@ -180,6 +180,7 @@ impl Gateway {
             tasks,
             offer,
             reporter,
+            access_log,
             cache,
         })
     }
@@ -261,6 +262,9 @@ impl Gateway {
         }
         self.tasks.shutdown().await;
         self.reporter.stopped().await;
+        if let Some(log) = self.access_log.take() {
+            log.close().await;
+        }
     }
 }
 
@@ -305,91 +309,51 @@ async fn offer(admin: SocketAddr, sockets: Sockets) {
     }
 }
 
-/// Creates the router, with the state from the cache if there is one, and the counters.
-fn sources(config: &Config, listeners: &[SocketAddr]) -> Sources {
-    let namespaces = config.listeners.iter().filter_map(|listener| listener.kind.namespace().cloned());
-    let router = Arc::new(Router::new(namespaces, config.workers, config.health.clone()));
-    let feed = Arc::new(FeedStatus::default());
-    if let Some(file) = &config.cache_file {
-        let files: Vec<&Path> =
-            std::iter::once(file).chain(&config.cache_file_before).map(PathBuf::as_path).collect();
-        discovery::load_cache(&files, &router, &feed);
+/// Waits until nodes, routes and keys are known. Until then, requests would fail.
+async fn wait_for_registry(sources: &Sources) -> Result<(), &'static str> {
+    let mut changes = sources.router.registry_changed();
+    let known = async { while !sources.router.is_ready() && changes.changed().await.is_ok() {} };
+    if tokio::time::timeout(REGISTRY_WAIT_MAX, known).await.is_err() {
+        return Err("no member has sent the nodes, and there is no cache; the log says why");
     }
-    let labels = listeners.iter().zip(&config.listeners).map(|(address, listener)| ListenerLabels {
-        address: address.to_string(),
-        namespace: listener.kind.namespace().cloned(),
-    });
-    Sources {
-        listeners: labels.collect(),
-        workers: (0..config.workers).map(|_| Arc::new(WorkerCounters::new(listeners.len()))).collect(),
-        router,
-        feed,
-        health: Arc::new(HealthCounters::default()),
-        storage: Arc::new(Storage::new(&config.proxy.buffer)),
+
+    match &sources.certificates {
+        Some(store) if !wait_for_keys(store).await => {
+            Err("no member has sent the keys of the certificates, and they are not cached; the log says why")
+        }
+        _ => Ok(()),
     }
 }
 
-/// Waits until the nodes are known. Until then, requests would fail, and the old gateway can serve them.
-async fn knows_registry(router: &Router) -> bool {
-    let mut changes = router.registry_changed();
-    let known = async { while router.position().is_none() && changes.changed().await.is_ok() {} };
-    tokio::time::timeout(REGISTRY_WAIT_MAX, known).await.is_ok()
-}
+/// Waits until this process can serve as well as the one that it replaces.
+async fn check_successor(sources: &Sources, dialer: &Dialer) -> Result<(), &'static str> {
+    wait_for_registry(sources).await?;
 
-/// Waits until it is known which nodes can serve. Until then, the old gateway knows more.
-async fn wait_for_checks(router: &Router) {
     let deadline = Instant::now() + CHECKS_WAIT_MAX;
-    while !router.is_assessed() && Instant::now() < deadline {
+    while !sources.router.is_assessed() && Instant::now() < deadline {
         tokio::time::sleep(CHECKS_POLL_INTERVAL).await;
     }
-}
-
-fn setups(
-    config: &Config,
-    sockets: &Sockets,
-    sources: &Sources,
-    dialer: &Arc<Dialer>,
-    [stop, close]: [&CancellationToken; 2],
-) -> Result<Vec<WorkerSetup>, RunError> {
-    let proxy = Arc::new(config.proxy.clone());
-    let mut by_worker: Vec<Vec<_>> = sources.workers.iter().map(|_| Vec::new()).collect();
-    for (listener, sockets) in config.listeners.iter().zip(&sockets.listeners) {
-        let table = listener.kind.namespace().and_then(|namespace| sources.router.table(namespace));
-        let sockets = distribute(sockets, config.workers).map_err(RunError::Worker)?;
-        for (of_worker, sockets) in by_worker.iter_mut().zip(sockets) {
-            of_worker.push((listener.clone(), table.cloned(), sockets));
-        }
+    if dialer.is_name_server_down() {
+        return Err("the name server does not respond, so that nodes have no address");
     }
-    let setup = |(index, (listeners, counters)): (usize, (_, &Arc<WorkerCounters>))| WorkerSetup {
-        index,
-        config: Arc::clone(&proxy),
-        dialer: Arc::clone(dialer),
-        storage: Arc::clone(&sources.storage),
-        listeners,
-        endpoint_removed: sources.router.endpoint_removed(),
-        counters: Arc::clone(counters),
-        stop: stop.clone(),
-        close: close.clone(),
-    };
-    Ok(by_worker.into_iter().zip(&*sources.workers).enumerate().map(setup).collect())
+    Ok(())
 }
 
 /// The checks end at `stop`: a replaced process may live on for hours, and would double their rate.
 fn spawn_synthetic_checks(
     tasks: &mut JoinSet<&'static str>,
     config: &Config,
-    router: &Router,
+    router: &Arc<Router>,
     dialer: &Arc<Dialer>,
     stop: &CancellationToken,
 ) {
-    for table in router.namespaces().filter_map(|namespace| router.table(namespace)) {
-        let checks = SyntheticChecks::new(Arc::clone(table), Arc::clone(dialer), config.proxy.clone());
-        let running = stop.clone().run_until_cancelled_owned(checks.run(router.registry_changed()));
-        spawn(tasks, "the synthetic checks", async move {
-            running.await;
+    let checks = run_synthetic_checks(Arc::clone(router), Arc::clone(dialer), config.proxy.clone());
+    let running = stop.clone().run_until_cancelled_owned(checks);
+    spawn(tasks, "the synthetic checks", async move {
+        if running.await.is_none() {
             std::future::pending::<()>().await;
-        });
-    }
+        }
+    });
 }
 
 fn spawn_tasks(reporter: &Reporter, sources: &Sources, dialer: &Arc<Dialer>) -> JoinSet<&'static str> {
@@ -403,5 +367,11 @@ fn spawn_tasks(reporter: &Reporter, sources: &Sources, dialer: &Arc<Dialer>) -> 
             tracing::error!(%error, "the feed of the registry cannot be followed");
         }
     });
+
+    if let Some(store) = sources.certificates.clone() {
+        let feed = Arc::clone(&sources.feed);
+        let report = move || feed.report_wanted.notify_one();
+        spawn(&mut tasks, "the fetching of keys", fetch_keys(store, reporter.client.clone(), report));
+    }
     tasks
 }

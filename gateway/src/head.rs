@@ -1,5 +1,7 @@
 //! The head of a request, as bytes that a node can read.
 
+use std::io::Write;
+use std::net::IpAddr;
 use std::ops::Range;
 
 /// Appends a header line.
@@ -9,9 +11,28 @@ pub(crate) fn push_line(head: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     }
 }
 
+/// Appends an address as text. IPv4, the common case, avoids the cost of `fmt`.
+pub(crate) fn push_address(text: &mut Vec<u8>, address: IpAddr) {
+    let IpAddr::V4(address) = address else {
+        // Writing to a `Vec` cannot fail.
+        let _ = write!(text, "{address}");
+        return;
+    };
+    for octet in address.octets() {
+        text.extend_from_slice(itoa::Buffer::new().format(octet).as_bytes());
+        text.push(b'.');
+    }
+    text.pop();
+}
+
 /// Returns the names and values of the header lines in a request or response head that the gateway has written.
 pub(crate) fn fields(head: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     lines(head).filter_map(|line| field(&head[line]))
+}
+
+/// Returns the values of all header lines with this name in such a head.
+pub(crate) fn values<'a>(head: &'a [u8], name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+    lines(head).filter_map(move |line| value(&head[line], name))
 }
 
 /// Removes header lines by name from such a head.
@@ -74,9 +95,17 @@ impl RequestHead {
         push_line(&mut self.0, name, value);
     }
 
+    /// Appends a header line whose value is an address.
+    pub(crate) fn push_address(&mut self, name: &str, address: IpAddr) {
+        self.push(name.as_bytes());
+        self.push(b": ");
+        push_address(&mut self.0, address);
+        self.push(b"\r\n");
+    }
+
     /// Returns the values of all header lines with this name, which must be in lower case.
     pub(crate) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
-        lines(&self.0).filter_map(move |line| value(&self.0[line], name))
+        values(&self.0, name)
     }
 
     /// Replaces all header lines with this name, which must be in lower case, by a single one.

@@ -2,10 +2,13 @@
 //!
 //! The modules form a strict order; each uses only modules above it:
 //!
-//! * [`config`], `error`, `clock`, `counters`, `head`, `open_files`: the settings, and small types and functions;
+//! * [`config`], `error`, `cache_file`, `clock`, `counters`, `grpc_health`, `head`, `open_files`: the settings, and small types and
+//!   functions;
+//! * `access_log`: formats and writes the access log;
+//! * `certificates`: fetches and caches the keys that HTTPS listeners serve;
 //! * `sockets`: binds listening sockets, or takes them over from a running gateway;
 //! * `dial`: connects to nodes;
-//! * `routing`: builds the routing table of each namespace from the registry, the health checks and the
+//! * `routing`: builds the routes, and the routing table of each namespace, from the registry, the health checks and the
 //!   results of requests;
 //! * `proxy`: the data plane, which forwards requests by these tables;
 //! * `health`: makes the health checks;
@@ -19,7 +22,10 @@
 //! forgets no node because of an error, a broken connection to the registry, or an answer of an unrelated
 //! cluster. And a request never calls the registry: it reads the current table without a lock.
 
+mod access_log;
 mod admin;
+mod cache_file;
+mod certificates;
 mod clock;
 pub mod config;
 mod counters;
@@ -27,6 +33,7 @@ mod dial;
 mod discovery;
 mod error;
 mod gateway;
+mod grpc_health;
 mod head;
 mod health;
 mod open_files;
@@ -41,5 +48,6 @@ mod testing;
 pub use config::Config;
 pub use error::RunError;
 pub use gateway::{Gateway, Outcome, run};
+pub use health::check_readiness;
 #[cfg(fuzzing)]
 pub use proxy::fuzzing;

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_sdk::{Client, Error};
-use kenger_types::gateway::{Diagnostics, DrainingNode, GatewayReport, WithDiagnostics};
+use kenger_types::gateway::{Diagnostics, DrainingNode, GatewayReport, Ingress, WithDiagnostics};
 use kenger_types::limits::REPORT_MAX_NODES;
 use kenger_types::{ClusterId, ErrorCode, GatewayName, ProcessId, Revision};
 use tokio::time::{Instant, MissedTickBehavior};
 
+use crate::certificates::CertificateStore;
+use crate::config::{Config, ListenerKind};
 use crate::discovery::FeedStatus;
 use crate::request_rate::{RequestRates, SAMPLE_INTERVAL};
 use crate::routing::Router;
@@ -39,7 +41,20 @@ pub(crate) struct Reporter {
     pub(crate) started: Instant,
     pub(crate) router: Arc<Router>,
     pub(crate) feed: Arc<FeedStatus>,
+    /// `None` without routed listeners.
+    pub(crate) ingress: Option<Ingress>,
+    pub(crate) certificates: Option<Arc<CertificateStore>>,
     pub(crate) rates: RequestRates,
+}
+
+/// Describes the routed listeners, if there are any.
+pub(crate) fn ingress(config: &Config) -> Option<Ingress> {
+    let has = |kind| config.listeners.iter().any(|listener| listener.kind == kind);
+    let mut ingress = Ingress::default();
+    ingress.group = config.group.clone();
+    ingress.http = has(ListenerKind::Http);
+    ingress.https = has(ListenerKind::Https);
+    config.has_routes().then_some(ingress)
 }
 
 impl Reporter {
@@ -109,7 +124,7 @@ impl Reporter {
         };
         tokio::select! {
             () = self.feed.report_wanted.notified() => {}
-            () = self.router.draining_node_needed.notified() => {}
+            () = self.router.report_due.notified() => {}
             () = tokio::time::sleep(REPORT_INTERVAL) => {}
             () = has_changed, if !draining.is_empty() => {}
         }
@@ -151,6 +166,10 @@ impl Reporter {
         report.diagnostics.ineffective_checks =
             self.router.ineffective_checks(Diagnostics::INEFFECTIVE_CHECKS_MAX);
         report.diagnostics.rollouts = self.router.step_reports();
+        report.diagnostics.ingress.clone_from(&self.ingress);
+        if let Some((store, ingress)) = self.certificates.as_ref().zip(report.diagnostics.ingress.as_mut()) {
+            store.report(ingress);
+        }
 
         size::shrink_to_limit(&mut report);
         report

@@ -1,28 +1,28 @@
 //! Settings of `kenger gateway`.
 
-use std::collections::HashSet;
+mod listeners;
+
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use kenger_gateway::Config;
 use kenger_gateway::config::{
-    ATTEMPTS_MAX, ForwardedTrust, HealthConfig, ListenerConfig, ListenerKind, ProxyConfig,
+    ATTEMPTS_MAX, AccessLogConfig, AccessLogFormat, AccessLogTarget, BufferConfig, ForwardedTrust,
+    HealthConfig, Http2Config, ListenerKind, ProxyConfig,
 };
 use kenger_sdk::Endpoint;
-use kenger_types::NamespaceName;
-use kenger_types::limits::FILTER_MAX_NAMESPACES;
-use kenger_types::parse::socket_address;
-use serde::Deserialize;
+use kenger_types::parse::{items, socket_address};
 
 use super::credentials;
 use super::program::Program;
-use super::reader::source::Source;
-use super::reader::{Reader, is_off, parse};
+use super::reader::source::{Content, Source, Value};
+use super::reader::{Reader, is_off, non_empty, parse};
 
 const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(86_400);
 const WORKERS_MAX: usize = 1_024;
 const CONNECTIONS_MAX: usize = 10_000_000;
+const BUFFER_BYTES_MAX: u64 = 1 << 44;
 const HEADER_BYTES: RangeInclusive<usize> = 8 << 10..=1 << 20;
 /// The HTTP library cannot hold more than 32,768 headers.
 const HEADER_LINES: RangeInclusive<usize> = 100..=10_000;
@@ -33,14 +33,6 @@ const CACHE_FILE_BEFORE: &str = "kenger-gateway.cache";
 #[derive(Debug, Clone)]
 pub(crate) struct Gateway;
 
-/// A listener in the file.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ListenerTable {
-    address: String,
-    namespace: String,
-}
-
 impl Program for Gateway {
     const PREFIX: &'static str = "KENGER_GATEWAY_";
     type Config = Config;
@@ -48,7 +40,7 @@ impl Program for Gateway {
     fn read(r: &mut Reader) -> Config {
         let mut config = Config::default();
         r.group("Addresses");
-        config.listeners = listeners(r);
+        listeners::read(r, &mut config);
         config.admin =
             r.setting("admin")
                 .help("Address of the admin API")
@@ -71,6 +63,8 @@ impl Program for Gateway {
         config.health = health(r, &config.health);
 
         proxy(r, &mut config.proxy);
+        buffer(r, &mut config.proxy.buffer);
+        config.access_log = access_log(r);
 
         r.group("Limits");
         config.workers = r
@@ -93,53 +87,21 @@ impl Program for Gateway {
             .number(HEADER_LINES, client.header_lines_max);
         config.proxy.upstream.header_bytes_max = client.header_bytes_max;
         config.proxy.upstream.header_lines_max = client.header_lines_max;
+        http2(r, &mut client.http2);
         config
     }
-}
-
-fn listeners(r: &mut Reader) -> Vec<ListenerConfig> {
-    let listener = |text: &str| {
-        let (address_text, namespace) = text
-            .rsplit_once('=')
-            .ok_or_else(|| format!("{text:?} is not IP:PORT=NAMESPACE, such as 0.0.0.0:18080=web"))?;
-        let namespace = namespace.trim().parse::<NamespaceName>();
-        let namespace = namespace.map_err(|error| format!("{text:?}: {error}"))?;
-        Ok(ListenerConfig::new(socket_address(address_text)?, ListenerKind::Namespace(namespace)))
-    };
-    let listeners = r
-        .setting("listen")
-        .help(
-            "Address to listen on, and the namespace that serves its requests. The flag can be repeated. \
-             The file also accepts [[listen]] tables with address and namespace",
-        )
-        .formerly("listeners")
-        .tables(|ListenerTable { address, namespace }| format!("{address}={namespace}"))
-        .list("IP:PORT=NAMESPACE", listener);
-    if listeners.is_empty() {
-        r.wrong("listen", "at least one listener is needed, such as 0.0.0.0:18080=web");
-    }
-    if listeners.len() > FILTER_MAX_NAMESPACES {
-        r.wrong("listen", &format!("{} are more than the {FILTER_MAX_NAMESPACES} allowed", listeners.len()));
-    }
-    let mut taken = HashSet::new();
-    for ListenerConfig { address, .. } in &listeners {
-        if address.port() != 0 && !taken.insert(address) {
-            r.wrong("listen", &format!("{address} is there twice"));
-        }
-    }
-    listeners
 }
 
 fn registry(r: &mut Reader, config: &mut Config) {
     let endpoints = r
         .setting("registry")
-        .help("Comma-separated API addresses of the members, such as http://192.0.2.1:5000")
+        .help("Comma-separated API addresses of the members, such as http://192.0.2.1:5000. A gateway without listen also reads KENGER_ENDPOINTS")
         .default_text(&config.registry.endpoints.join(","))
-        .list("LIST", |text| {
-            text.parse::<Endpoint>().map(|_| text.to_owned()).map_err(|error| error.to_string())
-        });
+        .list("LIST", endpoint);
     if !endpoints.is_empty() {
         config.registry.endpoints = endpoints;
+    } else {
+        fall_back_to_shared_endpoints(r, config);
     }
     config.registry.credentials = credentials::read(
         r,
@@ -168,6 +130,30 @@ fn registry(r: &mut Reader, config: &mut Config) {
     config.cache_file = (!is_off(&file)).then(|| PathBuf::from(file));
     if r.source("cache_file") == Source::Default {
         config.cache_file_before = Some(PathBuf::from(CACHE_FILE_BEFORE));
+    }
+}
+
+fn endpoint(text: &str) -> Result<String, String> {
+    parse::<Endpoint>(text).map(|_| text.to_owned())
+}
+
+/// Release 0.3 ignored the variable, so it must not move a configuration of that release, which has `listen`, to another cluster.
+fn fall_back_to_shared_endpoints(r: &mut Reader, config: &mut Config) {
+    let Some(ref value @ Value { content: Content::Text(ref text), .. }) =
+        r.take_variable("KENGER_ENDPOINTS")
+    else {
+        return;
+    };
+    if config.listeners.iter().any(|listener| matches!(listener.kind, ListenerKind::Namespace(_))) {
+        return r.warnings.push(format!("a gateway with listen ignores the {}; set --registry", value.place));
+    }
+
+    match items(text).map(endpoint).collect() {
+        Ok(endpoints) => {
+            config.registry.endpoints = endpoints;
+            r.show("registry", text.clone(), value);
+        }
+        Err(error) => r.report("registry", &error, Some(&value.place)),
     }
 }
 
@@ -235,6 +221,10 @@ fn proxy(r: &mut Reader, config: &mut ProxyConfig) {
             ],
             client.forwarded,
         );
+    client.request_id = r
+        .setting("request_id")
+        .help("Add X-Request-Id on listen addresses. Routes always add it")
+        .switch(client.request_id);
     upstream.attempts_max = r
         .setting("attempts_max")
         .help("Maximum number of nodes that one request is sent to. Refused connections do not count")
@@ -271,4 +261,65 @@ fn proxy(r: &mut Reader, config: &mut ProxyConfig) {
         .setting("shutdown_grace")
         .help("Timeout for in-flight requests during graceful shutdown")
         .time(TIMES, config.shutdown_grace);
+}
+
+fn buffer(r: &mut Reader, config: &mut BufferConfig) {
+    r.group("Buffering");
+    config.on_listen = r
+        .setting("buffer")
+        .help("Buffer requests and responses on listen addresses. Routes have their own option")
+        .switch(config.on_listen);
+    let directory = r
+        .setting("buffer_directory")
+        .help("Directory for buffered bodies that do not fit into memory")
+        .default_text("TMPDIR, or /tmp")
+        .optional("DIRECTORY", non_empty);
+    if let Some(directory) = directory {
+        config.directory = directory.into();
+    }
+    config.memory_bytes_max = r
+        .setting("buffer_memory_max")
+        .help("Maximum memory for all buffered bodies")
+        .size(1 << 20..=BUFFER_BYTES_MAX, config.memory_bytes_max);
+    config.disk_bytes_max = r
+        .setting("buffer_disk_max")
+        .help("Maximum disk space for all buffered bodies; 0 disables files")
+        .size(0..=BUFFER_BYTES_MAX, config.disk_bytes_max);
+}
+
+fn access_log(r: &mut Reader) -> Option<AccessLogConfig> {
+    r.group("Access log");
+    let path = r
+        .setting("access_log")
+        .help("File for the access log; - is standard output, off disables it")
+        .or("off".to_owned(), "FILE", non_empty);
+    let format = r.setting("access_log_format").help("Format of the access log").choice(
+        &[("json", AccessLogFormat::Json), ("combined", AccessLogFormat::Combined)],
+        AccessLogFormat::Json,
+    );
+    let query =
+        r.setting("access_log_query").help("Log query strings, which may contain secrets").switch(false);
+
+    let target = match path.as_str() {
+        // `/dev/stdout` cannot be opened if it is a socket, as under systemd.
+        "-" | "stdout" | "/dev/stdout" | "on" | "true" => AccessLogTarget::Stdout,
+        path if is_off(path) => return None,
+        path => AccessLogTarget::File(path.into()),
+    };
+    Some(AccessLogConfig { target, format, query })
+}
+
+fn http2(r: &mut Reader, config: &mut Http2Config) {
+    config.streams_max = r
+        .setting("http2_streams_max")
+        .help("Maximum number of concurrent streams per HTTP/2 client connection")
+        .number(1..=10_000, config.streams_max);
+    config.streams_per_worker_max = r
+        .setting("http2_worker_streams_max")
+        .help("Maximum number of concurrent HTTP/2 client streams per worker")
+        .number(1..=CONNECTIONS_MAX, config.streams_per_worker_max);
+    config.buffered_bytes_per_worker_max = r
+        .setting("http2_worker_memory_max")
+        .help("Maximum memory per worker for HTTP/2 request data that waits for nodes")
+        .size(1 << 20..=1 << 31, config.buffered_bytes_per_worker_max);
 }

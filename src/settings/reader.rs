@@ -82,6 +82,7 @@ impl Reader {
     /// Lists a value that is in force for `--check`.
     pub(super) fn show(&mut self, key: &str, text: String, value: &Value) {
         if let Some(setting) = self.settings.iter_mut().find(|setting| setting.key == key) {
+            setting.in_force.retain(|shown| shown.source != Source::Default);
             setting.in_force.push(InForce { text, source: value.source, place: value.place.clone() });
         }
     }

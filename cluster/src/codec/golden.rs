@@ -190,6 +190,10 @@ pub(crate) fn write_resources() -> Command {
         put("b", Scope::Cluster, Visibility::Secret),
         put("c", Scope::Cluster, Visibility::Internal),
         ResourceWrite { spec: None, ..put("d", Scope::Cluster, Visibility::Private) },
+        ResourceWrite {
+            spec: Some(serde_json::json!({"namespace": "shop.prod"}).try_into().unwrap()),
+            ..put("route", Scope::Reference, Visibility::Public)
+        },
     ];
     Command::WriteResources { writes, create_namespaces: true }
 }

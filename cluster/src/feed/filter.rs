@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kenger_state::{ResourceRecord, State};
-use kenger_types::resource::KindName;
+use kenger_types::resource::{KindName, Resource, Spec};
 use kenger_types::token::KeyPrefix;
 use kenger_types::{ConfigKey, FeedDigest, NamespaceName};
 
@@ -80,7 +80,25 @@ impl FeedFilter {
     pub fn wants_resource(&self, record: &ResourceRecord) -> bool {
         record.descriptor.visibility.is_in_feed()
             && self.kinds.contains(&record.key.kind)
-            && record.ns.as_ref().is_none_or(|ns| self.wants(ns))
+            && record.owner().is_none_or(|ns| self.wants(ns))
+    }
+
+    /// Returns whether the resource refers to a namespace that is not selected.
+    pub fn hides_spec(&self, record: &ResourceRecord) -> bool {
+        record.reference().is_some_and(|ns| !self.wants(ns))
+    }
+
+    /// Returns a wanted resource as the subscriber sees it.
+    ///
+    /// A route to another namespace keeps only its name. If it were omitted, a gateway would send its requests to a less
+    /// specific route, and so to the wrong service.
+    pub fn view(&self, record: &ResourceRecord) -> Resource {
+        let mut view = record.view();
+        if self.hides_spec(record) {
+            view.ns = None;
+            view.spec = Spec::default();
+        }
+        view
     }
 
     /// Returns the selected resources, ordered by kind and name.

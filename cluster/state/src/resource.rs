@@ -55,12 +55,16 @@ impl ResourceWrite {
         Self { if_revision: Some(revision), ..self }
     }
 
-    /// Returns the namespace that the resource belongs to.
+    /// Returns the namespace that the resource belongs or refers to.
     ///
     /// # Errors
-    /// The resource must be named after a namespace, and no namespace can have its name.
+    /// No namespace can have that name.
     pub fn namespace(&self) -> Result<Option<NamespaceName>, Invalid> {
-        (self.descriptor.scope == Scope::Namespace).then(|| self.key.name.as_str().parse()).transpose()
+        match (self.descriptor.scope, &self.spec) {
+            (Scope::Namespace, _) => self.key.name.as_str().parse().map(Some),
+            (Scope::Reference, Some(spec)) => spec.reference(),
+            _ => Ok(None),
+        }
     }
 }
 
@@ -70,7 +74,7 @@ pub struct ResourceRecord {
     pub key: ResourceKey,
     /// As of the last write.
     pub descriptor: Descriptor,
-    /// `None` if the resource belongs to the cluster.
+    /// The namespace that the resource belongs or refers to.
     pub ns: Option<NamespaceName>,
     pub spec: Spec,
     pub created_at_ms: u64,
@@ -79,6 +83,16 @@ pub struct ResourceRecord {
 }
 
 impl ResourceRecord {
+    /// Returns the namespace that the resource belongs to; `None` if it belongs to the cluster.
+    pub fn owner(&self) -> Option<&NamespaceName> {
+        self.ns.as_ref().filter(|_| self.descriptor.scope == Scope::Namespace)
+    }
+
+    /// Returns the namespace that a resource of the cluster refers to.
+    pub fn reference(&self) -> Option<&NamespaceName> {
+        self.ns.as_ref().filter(|_| self.descriptor.scope == Scope::Reference)
+    }
+
     /// Returns the resource as clients see it. The caller checks the visibility.
     pub fn view(&self) -> Resource {
         let created_at = Timestamp::from_unix_ms(self.created_at_ms);

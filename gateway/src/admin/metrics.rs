@@ -1,5 +1,7 @@
 //! The metrics of the gateway in the text format of Prometheus.
 
+mod tls;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -34,7 +36,9 @@ impl Collector for Sources {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.requests(&mut encoder)?;
         self.connections(&mut encoder)?;
+        self.tls(&mut encoder)?;
         self.buffers(&mut encoder)?;
+        self.access_log(&mut encoder)?;
         self.tables(&mut encoder)?;
         self.versions(&mut encoder)?;
         self.feed(&mut encoder)?;
@@ -80,7 +84,7 @@ impl Sources {
     }
 
     fn connections(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let counters: [(&str, &str, ListenerSum); 11] = [
+        let counters: [(&str, &str, ListenerSum); 12] = [
             ("connections", "Connections of clients", |counters| &counters.connections_opened),
             (
                 "evicted_connections",
@@ -93,6 +97,11 @@ impl Sources {
                 |counters| &counters.abandoned,
             ),
             ("accept_errors", "Connections that could not be accepted", |counters| &counters.accept_errors),
+            (
+                "proxy_protocol_errors",
+                "Connections without a valid PROXY header from a trusted proxy",
+                |counters| &counters.proxy_protocol_errors,
+            ),
             ("http2_refused_streams", "HTTP/2 streams beyond the limit of a worker", |counters| {
                 &counters.http2_streams_refused
             }),
@@ -162,14 +171,26 @@ impl Sources {
             .try_for_each(|(reason, count)| add(&mut metric, &[("reason", reason)], count))
     }
 
+    fn access_log(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let Some(dropped) = &self.dropped_log_lines else { return Ok(()) };
+        let metric = counter(
+            encoder,
+            "access_log_dropped_lines",
+            "Lines that the output was too slow for, or rejected",
+        )?;
+        ConstCounter::new(dropped.get()).encode(metric)
+    }
+
     fn tables(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let revision = self.router.position().map_or(0, |(_, revision)| revision.0);
         single(encoder, "revision", "Revision of the registry that the gateway has reached", revision)?;
-        let tables: Vec<_> = self
-            .router
-            .namespaces()
-            .filter_map(|name| Some((name.as_str(), self.router.table(name)?.load_full())))
-            .collect();
+        if let Some(current) = self.router.routes() {
+            let routes = current.routes.load().as_ref().map_or(0, |routes| routes.table.len());
+            single(encoder, "routes", "Routes in effect", routes as u64)?;
+        }
+
+        let shared = self.router.tables(|_| true);
+        let tables: Vec<_> = shared.iter().map(|(name, table)| (name.as_str(), table.load_full())).collect();
         let mut metric = gauge(encoder, "routable_nodes", "Nodes that get requests")?;
         for (name, table) in &tables {
             set(&mut metric, &[("namespace", *name)], table.endpoints().count() as u64)?;

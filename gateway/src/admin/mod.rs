@@ -165,6 +165,7 @@ fn respond_here(admin: &Admin, request: &Request<Incoming>) -> AdminResponse {
         "/nodes" => with_freshness(admin, &views::nodes(admin, namespace.as_ref())),
         "/health" => with_freshness(admin, &views::health(admin, namespace.as_ref())),
         "/config" => json(StatusCode::OK, &views::config(admin)),
+        "/routes" => with_freshness(admin, &views::routes(admin, namespace.as_ref())),
         "/metrics" => match expose(&admin.sources) {
             Ok(metrics) => response(StatusCode::OK, PROMETHEUS, metrics),
             Err(_) => error_response(&ApiError::new(ErrorCode::Internal, "the metrics cannot be written")),
@@ -174,7 +175,7 @@ fn respond_here(admin: &Admin, request: &Request<Incoming>) -> AdminResponse {
         other => error_response(&ApiError::new(
             ErrorCode::PathNotFound,
             format!(
-                "{other} does not exist; the paths are /nodes /health /config /metrics /healthz /readyz, and those of \
+                "{other} does not exist; the paths are /nodes /health /config /routes /metrics /healthz /readyz, and those of \
                  the registry: the web page at /, and its API below /api/upstream/ and /api/config/"
             ),
         )),
@@ -186,9 +187,13 @@ fn readiness(admin: &Admin) -> AdminResponse {
     if admin.stop.is_cancelled() {
         return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, "stopping\n");
     }
-    if admin.sources.router.position().is_none() {
+    if !admin.sources.router.is_ready() {
         let why =
             "no member has sent the nodes yet, and there is no cache; the log of the gateway says why\n";
+        return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, why);
+    }
+    if admin.sources.certificates.as_ref().is_some_and(|store| !store.is_ready()) {
+        let why = "no member has sent the keys of the certificates yet; the log of the gateway says why\n";
         return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, why);
     }
     // A gateway remains ready without the registry, whose outage would otherwise stop all traffic.

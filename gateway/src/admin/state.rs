@@ -6,6 +6,8 @@ use kenger_types::NamespaceName;
 use tokio_util::sync::CancellationToken;
 
 use super::registry_api::RegistryApi;
+use crate::access_log::DroppedLines;
+use crate::certificates::CertificateStore;
 use crate::config::Config;
 use crate::discovery::FeedStatus;
 use crate::health::HealthCounters;
@@ -45,6 +47,10 @@ pub(crate) struct Sources {
     pub(crate) feed: Arc<FeedStatus>,
     pub(crate) health: Arc<HealthCounters>,
     pub(crate) storage: Arc<Storage>,
+    /// Present if there are HTTPS listeners.
+    pub(crate) certificates: Option<Arc<CertificateStore>>,
+    /// Present if there is an access log.
+    pub(crate) dropped_log_lines: Option<Arc<DroppedLines>>,
 }
 
 /// The labels of a listener in the metrics.
@@ -53,4 +59,5 @@ pub(crate) struct ListenerLabels {
     pub(crate) address: String,
     /// `None` if routes select it.
     pub(crate) namespace: Option<NamespaceName>,
+    pub(crate) is_tls: bool,
 }

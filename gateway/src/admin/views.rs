@@ -1,4 +1,4 @@
-//! Builds the bodies of `/nodes`, `/health` and `/config`. They keep the fields of the original Kenger
+//! Builds the bodies of `/nodes`, `/health`, `/config` and `/routes`. The first three keep the fields of the original Kenger
 //! (`docs/from-nginx.md`) and add new ones.
 
 use std::time::Duration;
@@ -7,8 +7,8 @@ use kenger_types::{NamespaceName, Timestamp};
 use serde_json::{Map, Value, json};
 
 use super::state::{Admin, ListenerLabels};
-use crate::config::HealthConfig;
-use crate::routing::NodeHealth;
+use crate::config::{HealthConfig, ListenerConfig};
+use crate::routing::{NamedRoute, NodeHealth, SharedTable};
 
 /// Returns the nodes of a namespace as a list, or the nodes of all namespaces as a map.
 pub(super) fn nodes(admin: &Admin, namespace: Option<&NamespaceName>) -> Value {
@@ -64,6 +64,26 @@ fn with_details(health: &NodeHealth, mut node: Value) -> Value {
     node
 }
 
+/// Returns the routes in effect, or only those to one namespace.
+pub(super) fn routes(admin: &Admin, namespace: Option<&NamespaceName>) -> Value {
+    let Some(routes) = admin.sources.router.routes().and_then(|current| current.routes.load_full()) else {
+        return json!([]);
+    };
+    let view = |NamedRoute { name, spec, error }: &NamedRoute| {
+        let mut view = json!({ "name": **name, "spec": spec });
+        if spec.namespace.is_some() {
+            view["routable_nodes"] = routes.nodes(spec).load().endpoints().count().into();
+        } else if spec.redirect.is_none() {
+            view["error"] =
+                error.as_deref().unwrap_or("the gateway's token may not read its namespace").into();
+        }
+        view
+    };
+
+    let all = routes.table.iter().map(|(_, (_, route))| &**route);
+    all.filter(|route| namespace.is_none() || route.spec.namespace.as_ref() == namespace).map(view).collect()
+}
+
 /// Returns the configuration, and the state of the connection to the registry.
 pub(super) fn config(admin: &Admin) -> Value {
     let (config, feed) = (&admin.config, admin.sources.feed.report());
@@ -76,6 +96,7 @@ pub(super) fn config(admin: &Admin) -> Value {
     set("sync_interval", json!(0));
     set("endpoints", json!(config.registry.endpoints));
     set("listeners", listeners(admin));
+    set("group", json!(config.has_routes().then_some(&config.group)));
     set("cluster_id", json!(position.map(|(cluster_id, _)| cluster_id)));
     set("revision", json!(position.map(|(_, revision)| revision)));
     set("connected", json!(feed.member.is_some()));
@@ -96,15 +117,22 @@ pub(super) fn milliseconds(time: Duration) -> u64 {
 }
 
 fn listeners(admin: &Admin) -> Value {
-    let one = |labels: &ListenerLabels| json!({ "address": labels.address, "namespace": labels.namespace });
-    admin.sources.listeners.iter().map(one).collect()
+    let one = |(labels, config): (&ListenerLabels, &ListenerConfig)| {
+        json!({
+            "address": labels.address,
+            "namespace": labels.namespace,
+            "kind": config.kind.setting(),
+            "proxy_protocol": config.proxy_protocol,
+        })
+    };
+    admin.sources.listeners.iter().zip(&admin.config.listeners).map(one).collect()
 }
 
 /// Returns the settings in effect for each namespace: the gateway's, with the policy applied.
 fn namespace_settings(admin: &Admin) -> Value {
     let router = &admin.sources.router;
-    let settings = |name: &NamespaceName| {
-        let table = router.table(name)?.load();
+    let settings = |(name, table): (NamespaceName, SharedTable)| {
+        let table = table.load();
         let timeouts = admin.config.proxy.timeouts(table.policy.timeouts);
         let settings = json!({
             "health_checks": health_checks(&admin.config.health.with_policy(&table.policy.health)),
@@ -112,9 +140,9 @@ fn namespace_settings(admin: &Admin) -> Value {
             "response_timeout_ms": milliseconds(timeouts.response),
             "tunnel_idle_timeout_ms": milliseconds(timeouts.tunnel_idle),
         });
-        Some((name.to_string(), settings))
+        (name.to_string(), settings)
     };
-    router.namespaces().filter_map(settings).collect()
+    router.tables(|_| true).into_iter().map(settings).collect()
 }
 
 fn health_checks(health: &HealthConfig) -> Value {
@@ -125,6 +153,7 @@ fn health_checks(health: &HealthConfig) -> Value {
         "expected_status": health.expected_status,
         "statuses": health.statuses,
         "host": health.host,
+        "grpc": health.grpc,
         "panic_percent": health.panic_percent,
         "rise": health.rise,
         "fall": health.fall,

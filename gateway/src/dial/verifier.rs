@@ -37,7 +37,7 @@ impl NodeVerifier {
             let roots = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?;
             Self::new(roots.certs, Vec::new()).ok_or_else(|| {
                 io::Error::other(
-                    "the gateway's system has no trusted CA; install ca-certificates, or set the policy's CA",
+                    "this machine has no trusted CA; install ca-certificates, or set the policy's CA",
                 )
             })
         };

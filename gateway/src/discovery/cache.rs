@@ -1,12 +1,6 @@
 //! Keeps the last known state of the registry in a file, so that a gateway can start without the registry.
-//!
-//! The first line of the file has the format and the checksum of the rest, which is JSON. The file is written
-//! under a temporary name and then renamed, so that there is always a complete one. A damaged file, or one
-//! with another format, is not used.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +13,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::status::FeedStatus;
+use crate::cache_file::{CacheError, Format, prepare_directory};
 use crate::clock::wall_clock_now;
 use crate::routing::{LocalStop, Router};
 
-const FORMAT: &str = "kenger-gateway-cache 1";
+const FORMAT: Format = Format { name: "kenger-gateway-cache 1", mode: 0o666 };
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
-const BYTES_MAX: u64 = 512 << 20;
-const TEMPORARY_SUFFIX: &str = ".tmp";
 /// Shortest pause before each write.
 const WRITE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The pause after a write is at least this many times as long as the write, so that a large cache does not
@@ -41,6 +34,9 @@ pub(crate) struct Cached {
     /// 0.1 and 0.2: they may have no splits, but weights that express them, so that the gateway needs a new snapshot.
     #[serde(default, rename = "followed_with_splits")]
     pub(crate) followed: BTreeSet<NamespaceName>,
+    /// The gateway followed routes, and therefore all namespaces. Since release 0.4.
+    #[serde(default)]
+    pub(crate) has_routes: bool,
     pub(crate) snapshot: Extended<SnapshotEvent, FeedExtension>,
     /// The release that wrote the snapshot; empty before 0.4. Another release may have dropped extensions that it does not know.
     #[serde(default)]
@@ -50,90 +46,13 @@ pub(crate) struct Cached {
     pub(crate) local_stops: Vec<LocalStop>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CacheError {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("the file is larger than {BYTES_MAX} bytes")]
-    TooLarge,
-    #[error("the file does not begin with `{FORMAT}`: it has another format, or is not a cache")]
-    Format,
-    #[error("the file is damaged: its checksum is wrong")]
-    Checksum,
-    #[error("the content is not valid: {0}")]
-    Body(#[from] serde_json::Error),
-}
-
 /// Reads a cache file. Returns `None` if it does not exist.
 pub(crate) fn load(path: &Path) -> Result<Option<Cached>, CacheError> {
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error.into()),
-    };
-    let mut bytes = Vec::new();
-    file.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > BYTES_MAX {
-        return Err(CacheError::TooLarge);
-    }
-    let end = memchr::memchr(b'\n', &bytes).ok_or(CacheError::Format)?;
-    let (line, body) = (&bytes[..end], &bytes[end + 1..]);
-    let checksum =
-        std::str::from_utf8(line).ok().and_then(|line| line.strip_prefix(FORMAT)?.strip_prefix(' '));
-    let checksum =
-        u32::from_str_radix(checksum.ok_or(CacheError::Format)?, 16).map_err(|_| CacheError::Format)?;
-    if crc32c::crc32c(body) != checksum {
-        return Err(CacheError::Checksum);
-    }
-    Ok(Some(serde_json::from_slice(body)?))
+    FORMAT.load(path)
 }
 
-/// Replaces a cache file.
-pub(crate) fn store(path: &Path, cached: &Cached) -> Result<(), CacheError> {
-    let body = serde_json::to_vec(cached)?;
-    let temporary = temporary_path(path);
-    let replaced = write_file(&temporary, &body).and_then(|()| fs::rename(&temporary, path));
-    if let Err(error) = replaced {
-        // On a full disk, an incomplete file would take the space that the next write needs.
-        let _ = fs::remove_file(&temporary);
-        return Err(error.into());
-    }
-    // Without this, the rename may be lost in a power failure.
-    File::open(directory_of(path))?.sync_all()?;
-    Ok(())
-}
-
-fn write_file(path: &Path, body: &[u8]) -> io::Result<()> {
-    let mut file = File::create(path)?;
-    writeln!(file, "{FORMAT} {:08x}", crc32c::crc32c(body))?;
-    file.write_all(body)?;
-    file.sync_all()
-}
-
-/// The name has the process id, because a gateway that is being replaced may still write while its successor
-/// does.
-fn temporary_path(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{}{TEMPORARY_SUFFIX}", std::process::id()));
-    name.into()
-}
-
-fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-/// Creates the directory, and deletes temporary files of gateways that were killed while they wrote.
-fn prepare_directory(path: &Path) -> io::Result<()> {
-    fs::create_dir_all(directory_of(path))?;
-    let Some(name) = path.file_name() else { return Ok(()) };
-    for entry in fs::read_dir(directory_of(path))? {
-        let entry = entry?.file_name();
-        let rest = entry.as_encoded_bytes().strip_prefix(name.as_encoded_bytes());
-        if rest.is_some_and(|rest| rest.starts_with(b".") && rest.ends_with(TEMPORARY_SUFFIX.as_bytes())) {
-            fs::remove_file(directory_of(path).join(&entry))?;
-        }
-    }
-    Ok(())
+fn store(path: &Path, cached: &Cached) -> Result<(), CacheError> {
+    FORMAT.store(path, cached)
 }
 
 /// Writes the cache after each change of the registry's state, with pauses; immediately after a local stop of a canary; and once
@@ -173,12 +92,13 @@ async fn write(path: &Path, router: &Arc<Router>, status: &FeedStatus) {
         let local_stops = router.local_stops();
         match router.copy() {
             Some(copy) => {
-                let followed = router.namespaces().cloned().collect();
+                let followed = router.fixed_namespaces();
                 store(
                     &target,
                     &Cached {
                         saved_at: wall_clock_now(),
                         followed,
+                        has_routes: router.routes().is_some(),
                         snapshot: copy.into_snapshot(),
                         release: RELEASE.to_owned(),
                         local_stops,
@@ -202,6 +122,8 @@ async fn write(path: &Path, router: &Arc<Router>, status: &FeedStatus) {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::testing::{node, snapshot};
 
@@ -212,6 +134,7 @@ mod tests {
             saved_at: Timestamp::from_unix_ms(1_234),
             release: String::new(),
             followed,
+            has_routes: false,
             snapshot,
             local_stops: vec![LocalStop {
                 rollout: kenger_types::Revision(9),
@@ -232,23 +155,12 @@ mod tests {
     }
 
     #[test]
-    fn temporary_files_of_killed_gateways_are_deleted() {
-        let directory = tempfile::tempdir().unwrap();
-        prepare_directory(&directory.path().join("new/cache")).unwrap();
-        assert!(directory.path().join("new").is_dir());
-        let names = ["cache", "cache.17.tmp", "cache2.17.tmp", "other"];
-        names.iter().for_each(|name| fs::write(directory.path().join(name), "").unwrap());
-        prepare_directory(&directory.path().join("cache")).unwrap();
-        let exists = names.map(|name| directory.path().join(name).exists());
-        assert_eq!(exists, [true, false, true, true]);
-    }
-
-    #[test]
     fn a_cache_of_an_earlier_release_is_loaded() {
         let mut body = serde_json::to_value(cached()).unwrap();
         body.as_object_mut().unwrap().remove("followed_with_splits").unwrap();
         body.as_object_mut().unwrap().remove("local_stops").unwrap();
         body.as_object_mut().unwrap().remove("release").unwrap();
+        body.as_object_mut().unwrap().remove("has_routes").unwrap();
         let read: Cached = serde_json::from_value(body).unwrap();
         assert_eq!(read, Cached { followed: BTreeSet::new(), local_stops: Vec::new(), ..cached() });
     }

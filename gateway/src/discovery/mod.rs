@@ -13,13 +13,16 @@ use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_sdk::{Client, DisconnectReason, Watch, WatchEvent, WatchOptions};
+use kenger_types::certificate::{AcmeChallenge, Certificate};
 use kenger_types::feed::{Change, FeedExtension, SnapshotEvent};
 use kenger_types::policy::Policy;
+use kenger_types::resource::Kind;
+use kenger_types::route::{Route, RouteKey};
 use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::Instant;
 
 use crate::clock::wall_clock_now;
-use crate::routing::{FeedUpdate, Router, decode_policy};
+use crate::routing::{CacheScope, FeedUpdate, Router, decode_policy};
 use cache::Cached;
 pub(crate) use status::FeedStatus;
 
@@ -50,17 +53,13 @@ pub(crate) async fn load_local_stops(file: PathBuf, router: &Router) {
 }
 
 fn restore(cached: Cached, file: &Path, router: &Router, status: &FeedStatus) {
-    let Cached { saved_at, mut followed, snapshot, release, local_stops } = cached;
-    if release != cache::RELEASE {
-        // Route by the cache, but request a snapshot instead of resuming the feed.
-        followed.clear();
-    }
-
-    warn_of_unreadable_policies(&snapshot.extension);
+    let Cached { saved_at, followed, has_routes, snapshot, release, local_stops } = cached;
+    let scope = CacheScope { namespaces: followed, has_routes, is_same_release: release == cache::RELEASE };
+    warn_of_unreadable_resources(&snapshot.extension);
 
     let age_ms = wall_clock_now().unix_ms().saturating_sub(saved_at.unix_ms());
     let (revision, cluster_id) = (snapshot.revision, snapshot.cluster_id);
-    if let Err(error) = router.restore(snapshot, &followed) {
+    if let Err(error) = router.restore(snapshot, &scope) {
         return tracing::warn!(file = %file.display(), %error, "the cache cannot be used");
     }
     router.stop_canaries(&local_stops);
@@ -82,7 +81,7 @@ pub(crate) async fn follow(
     let mut position = router.resumable_position();
     loop {
         let options = WatchOptions { gateway: Some(identity.clone()), ..options(&router, position) };
-        let mut watch = client.watch(options)?.with_resources::<Policy>(&router.policies());
+        let mut watch = with_resources(client.watch(options)?, &router);
         follow_watch(&mut watch, &router, &status).await;
         // An event was rejected. Request a new snapshot of the same cluster.
         position = router.position().map(|(cluster_id, _)| (cluster_id, Revision(0)));
@@ -90,9 +89,23 @@ pub(crate) async fn follow(
     }
 }
 
+fn with_resources(watch: Watch, router: &Router) -> Watch {
+    let known = router.resources();
+    let watch = watch.with_resources::<Policy>(&known);
+    if router.routes().is_none() {
+        return watch;
+    }
+    watch
+        .with_resources::<Route>(&known)
+        .with_resources::<Certificate>(&known)
+        .with_resources::<AcmeChallenge>(&known)
+}
+
 fn options(router: &Router, position: Option<(ClusterId, Revision)>) -> WatchOptions {
+    // A route may name any namespace, whose nodes must then be known already.
+    let filter = router.routes().is_none().then(|| router.fixed_namespaces());
     WatchOptions {
-        namespaces: router.namespaces().cloned().collect(),
+        namespaces: filter.into_iter().flatten().collect(),
         from_leader: true,
         last_revision: position.map(|(_, revision)| revision).filter(|revision| revision.0 > 0),
         expected_cluster: position.map(|(cluster_id, _)| cluster_id),
@@ -155,18 +168,33 @@ async fn next_if_ready(watch: &mut Watch) -> Option<Extended<WatchEvent, FeedExt
 /// Warns of those namespaces of this gateway that are missing. A wrong name in `listen` looks the same as a service that has
 /// never registered.
 fn warn_of_missing_namespaces(router: &Router, is_missing: impl Fn(&NamespaceName) -> bool) {
-    for name in router.namespaces().filter(|name| is_missing(name)) {
+    for name in router.fixed_namespaces().iter().filter(|name| is_missing(name)) {
         tracing::warn!(
             "the registry has no namespace {name}: requests get 503 until a service registers in it"
         );
     }
 }
 
-fn warn_of_unreadable_policies(extension: &FeedExtension) {
+fn warn_of_unreadable_resources(extension: &FeedExtension) {
     for resource in &extension.resources {
-        if let Err(error) = decode_policy(resource) {
-            let error = error.to_string();
-            tracing::warn!(namespace = %resource.name, error, "ignoring an unreadable policy; upgrade this gateway");
+        let (error, effect) = match resource.kind.as_str() {
+            Policy::NAME => (decode_policy(resource).err(), "ignoring an unreadable policy"),
+            Certificate::NAME => {
+                (resource.spec.decode_known::<Certificate>().err(), "ignoring an unreadable certificate")
+            }
+            AcmeChallenge::NAME => {
+                (resource.spec.decode_known::<AcmeChallenge>().err(), "ignoring an unreadable ACME challenge")
+            }
+            Route::NAME => match resource.name.as_str().parse::<RouteKey>() {
+                Ok(_) => {
+                    (resource.spec.decode_known::<Route>().err(), "an unreadable route responds with 404")
+                }
+                Err(error) => (Some(error), "ignoring a route with an unreadable name"),
+            },
+            _ => continue,
+        };
+        if let Some(error) = error {
+            tracing::warn!(name = %resource.name, error = error.to_string(), "{effect}; upgrade this gateway");
         }
     }
 }
@@ -178,7 +206,7 @@ fn handle(
     status: &FeedStatus,
 ) -> Option<FeedUpdate> {
     let Extended { inner: event, extension } = event;
-    warn_of_unreadable_policies(&extension);
+    warn_of_unreadable_resources(&extension);
 
     let update = match event {
         WatchEvent::Connected(connected) => {
@@ -217,11 +245,11 @@ fn handle(
         }
         WatchEvent::Change(event) => {
             status.changes.increment();
-            let deleted = event.changes.iter().filter_map(|change| match change {
-                Change::NamespaceDeleted { name, .. } => Some(name),
-                _ => None,
-            });
-            warn_of_missing_namespaces(router, |name| deleted.clone().any(|deleted| deleted == name));
+            for change in &event.changes {
+                if let Change::NamespaceDeleted { name: deleted, .. } = change {
+                    warn_of_missing_namespaces(router, |name| name == deleted);
+                }
+            }
             Some(FeedUpdate::Change(Extended { inner: event, extension }))
         }
         WatchEvent::Bookmark(event) => {

@@ -1,6 +1,7 @@
 //! Makes the active health checks that are due, and runs outlier detection after 5xx responses. The router decides what the
-//! results mean and when the next check of a node is due. [`synthetic`] sends the checks of rollouts.
+//! results mean and when the next check of a node is due. [`synthetic`] sends the checks of rollouts. Both use one [`client`].
 
+mod client;
 mod probe;
 mod synthetic;
 
@@ -13,8 +14,9 @@ use tokio::time::Instant;
 use crate::counters::Counter;
 use crate::dial::Dialer;
 use crate::routing::{CheckId, CheckResult, DueCheck, Router};
+pub use probe::check_readiness;
 use probe::probe;
-pub(crate) use synthetic::SyntheticChecks;
+pub(crate) use synthetic::run_synthetic_checks;
 
 /// Most checks at the same time. The router limits each namespace to half of them.
 const CONCURRENT_CHECKS_MAX: usize = 256;
@@ -94,11 +96,7 @@ async fn run_check(
     counters: Arc<HealthCounters>,
 ) -> (CheckId, CheckResult) {
     let result = probe(&check, &dialer).await;
-    let is_good = match result {
-        CheckResult::Status(status) => check.config.tolerates(status),
-        other => other == CheckResult::Connected,
-    };
-    if is_good { &counters.good } else { &counters.bad }.increment();
+    if result.is_tolerated(&check.config) { &counters.good } else { &counters.bad }.increment();
 
     tracing::debug!(host = %check.endpoint.host, port = %check.endpoint.port, ?result, "a health check has ended");
     (check.id, result)

@@ -1,126 +1,120 @@
-//! Makes one health check: connects, requests the health path and reads the status.
+//! Makes one health check, in the protocol of the node.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::time::Duration;
 
-use kenger_types::HealthPath;
-use kenger_types::policy::HostHeader;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use kenger_types::policy::{Policy, Protocol};
+use kenger_types::{HealthPath, Host, Port};
 use tokio::net::TcpStream;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::dial::{DialError, Dialer};
-use crate::head::RequestHead;
+use super::client::{Call, Connection, Request, Response, host_header, request_head};
+use crate::config::{HealthConfig, UpstreamConfig};
+use crate::dial::{DialError, Dialer, Transport, explain_tls_error};
+use crate::grpc_health::{self, GrpcHealth};
 use crate::routing::{CheckResult, DueCheck};
 
-/// Maximum size of the interim responses and the final status line together.
-const HEAD_BYTES_MAX: u64 = 64 << 10;
-/// Most bytes of the rest that are read. Closing the connection earlier could cause errors in the service.
-const REST_BYTES_MAX: u64 = 64 << 10;
-/// Longest wait for the rest. It does not matter if the node leaves the connection open.
-const REST_TIMEOUT: Duration = Duration::from_millis(100);
+/// Reading stops after this much of a body.
+const BODY_BYTES_MAX: usize = 64 << 10;
+/// Longest wait for a body that does not affect the result.
+const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Checks a node. The timeout includes connecting and the response.
 pub(crate) async fn probe(check: &DueCheck, dialer: &Dialer) -> CheckResult {
-    let timeout = check.config.timeout;
-    let until = Instant::now() + timeout;
-    let mut stream = match check.endpoint.connect(dialer, timeout).await {
-        Ok(stream) => stream,
+    let DueCheck { endpoint, path, config, .. } = check;
+    let deadline = Instant::now() + config.timeout;
+    let tcp = match endpoint.connect(dialer, config.timeout).await {
+        Ok(tcp) => tcp,
         Err(DialError::Barred(ip, why)) => return CheckResult::Barred(ip, why),
         Err(error) => return CheckResult::no_connection(error.kind()),
     };
-    let Some(path) = &check.path else { return CheckResult::Connected };
-    match tokio::time::timeout_at(until, request_status(&mut stream, check, path)).await {
-        Ok(Ok(status)) => {
-            // Errors in the rest of the response do not matter.
-            let mut rest = stream.take(REST_BYTES_MAX);
-            let _ =
-                tokio::time::timeout(REST_TIMEOUT, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
-            CheckResult::Status(status)
-        }
-        Ok(Err(error)) => CheckResult::NoResponse(error.kind()),
-        Err(_) => CheckResult::NoResponse(ErrorKind::TimedOut),
+
+    let probe =
+        Probe { host: &endpoint.host, port: endpoint.port, transport: &endpoint.transport, config, deadline };
+    probe.run(tcp, path.as_ref()).await
+}
+
+/// Makes the check that a gateway with default settings makes of a new node at `host` and `port`, over a connection to it.
+///
+/// # Errors
+/// The reason why the node has failed.
+pub async fn check_readiness(
+    tcp: TcpStream,
+    host: &Host,
+    port: Port,
+    path: &HealthPath,
+    policy: &Policy,
+) -> Result<(), String> {
+    let config = HealthConfig::default().with_policy(&policy.health);
+    let transport = Transport::new(&policy.upstream, Protocol::Http);
+    let path = config.path(path);
+
+    let probe = Probe {
+        host,
+        port,
+        transport: &transport,
+        config: &config,
+        deadline: Instant::now() + config.timeout,
+    };
+    let result = probe.run(tcp, Some(path)).await;
+    if result.is_tolerated(&config) {
+        Ok(())
+    } else {
+        Err(result.describe(path, transport.protocol).to_string())
     }
 }
 
-async fn request_status(stream: &mut TcpStream, check: &DueCheck, path: &HealthPath) -> io::Result<u16> {
-    let host = check.config.host.as_ref().map_or(&*check.endpoint.authority, HostHeader::as_str);
-    let head = request_head(path, host, "kenger-gateway");
-    stream.write_all(&[head.as_bytes(), b"\r\n"].concat()).await?;
-    final_status(stream).await
+struct Probe<'a> {
+    host: &'a Host,
+    port: Port,
+    transport: &'a Transport,
+    config: &'a HealthConfig,
+    deadline: Instant,
 }
 
-/// Returns the request of a health check or a synthetic check. `product` is the name in `User-Agent`.
-pub(super) fn request_head(path: &HealthPath, host: &str, product: &str) -> RequestHead {
-    let lines = format!(
-        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {product}/{}\r\nAccept: */*\r\nConnection: close\r\n",
-        env!("CARGO_PKG_VERSION"),
-    );
-    let mut head = RequestHead::default();
-    head.push(lines.as_bytes());
-    head
-}
+impl Probe<'_> {
+    /// Without a `path`, the node only has to complete the TLS handshake, if there is one.
+    async fn run(&self, tcp: TcpStream, path: Option<&HealthPath>) -> CheckResult {
+        let connection =
+            match timeout_at(self.deadline, Connection::open(tcp, self.transport, self.host)).await {
+                Ok(Ok(connection)) => connection,
+                Ok(Err(error)) => return CheckResult::TlsFailed(explain_tls_error(&error).into()),
+                Err(_) => return CheckResult::TlsTimeout,
+            };
+        let Some(path) = path.filter(|_| self.transport.protocol != Protocol::Tcp) else {
+            return CheckResult::Connected;
+        };
+        self.request(connection, path).await.unwrap_or_else(|error| CheckResult::NoResponse(error.kind()))
+    }
 
-/// Returns the status of the final response, which any number of interim responses may precede (RFC 9110, section 15.2).
-async fn final_status(stream: impl AsyncRead + Unpin) -> io::Result<u16> {
-    let mut head = BufReader::new(stream.take(HEAD_BYTES_MAX));
-    loop {
-        match status(&read_line(&mut head).await?)? {
-            // The check has not asked for an upgrade (RFC 9110, section 7.8).
-            ..100 | 101 => return Err(ErrorKind::InvalidData.into()),
-            100..200 => while !read_line(&mut head).await?.trim_ascii().is_empty() {},
-            status => return Ok(status),
+    async fn request(&self, connection: Connection<'_>, path: &HealthPath) -> io::Result<CheckResult> {
+        let authority = self.host.authority(self.port);
+        let host = host_header(self.config.host.as_ref(), self.transport, &authority);
+        let service = self.config.grpc.as_ref();
+        let request = Request {
+            head: request_head(path, host, "kenger-gateway"),
+            call: Call {
+                path: grpc_health::PATH.clone(),
+                body: grpc_health::request_body(service),
+                is_required: service.is_some(),
+            },
+        };
+
+        let mut response =
+            timeout_at(self.deadline, connection.send(&request, &UpstreamConfig::default())).await??;
+        if response.is_of_call() {
+            let body = timeout_at(self.deadline, read_body(&mut response)).await??;
+            return Ok(CheckResult::Grpc(GrpcHealth::of_reply(response.grpc_status(), &body)));
         }
+
+        // Closing the connection earlier could cause errors in the service.
+        let _ = timeout(BODY_TIMEOUT, read_body(&mut response)).await;
+        Ok(CheckResult::Status(response.status()))
     }
 }
 
-async fn read_line(head: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Vec<u8>> {
-    let mut line = Vec::new();
-    head.read_until(b'\n', &mut line).await?;
-    if line.ends_with(b"\n") { Ok(line) } else { Err(ErrorKind::UnexpectedEof.into()) }
-}
-
-/// Parses a status line. Its reason phrase may have any encoding (RFC 9112, section 4).
-fn status(line: &[u8]) -> io::Result<u16> {
-    let line = String::from_utf8_lossy(line);
-    let mut words = line.trim_end().split(' ');
-    let is_http = words.next().is_some_and(|version| version.starts_with("HTTP/1."));
-    let status = words.next().filter(|word| word.len() == 3).and_then(|word| word.parse().ok());
-    status.filter(|_| is_http).ok_or_else(|| ErrorKind::InvalidData.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn the_status_is_that_of_the_final_response() {
-        let responses: [(&[u8], u16); 4] = [
-            (b"HTTP/1.1 200 OK\r\nX: 500\r\n", 200),
-            (b"HTTP/1.0 503\r\n", 503),
-            (b"HTTP/1.1 100 Continue\n\nHTTP/1.1 200 \xb3\xc9\xb9\xa6\n", 200),
-            (b"HTTP/1.1 102\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 500\r\n", 500),
-        ];
-        for (response, expected) in responses {
-            for split in 0..response.len() {
-                let (first, second) = response.split_at(split);
-                assert_eq!(final_status(first.chain(second)).await.unwrap(), expected);
-            }
-        }
-    }
-
-    #[tokio::test]
-    async fn a_response_without_a_final_status_fails_the_check() {
-        let error = async |response: &str| final_status(response.as_bytes()).await.unwrap_err().kind();
-        for line in
-            ["SSH-2.0-200", "HTTP/1.1 2000 OK", "HTTP/1.1", "HTTP/2 200", "HTTP/1.1 101", "HTTP/1.1 099"]
-        {
-            assert_eq!(error(&format!("{line}\r\n")).await, ErrorKind::InvalidData, "{line:?}");
-        }
-
-        let too_long = "HTTP/1.1 102\r\n\r\n".repeat(5_000) + "HTTP/1.1 200\r\n";
-        for response in ["HTTP/1.1 20", "HTTP/1.1 103\r\n\r\n", &too_long] {
-            assert_eq!(error(response).await, ErrorKind::UnexpectedEof);
-        }
-    }
+async fn read_body(response: &mut Response) -> io::Result<Vec<u8>> {
+    let mut body = Vec::new();
+    while body.len() < BODY_BYTES_MAX && response.read(&mut body).await? {}
+    Ok(body)
 }

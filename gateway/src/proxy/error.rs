@@ -41,11 +41,14 @@ pub(crate) enum ProxyError {
     BodyTooLarge,
     /// A body that must be buffered finds no room.
     BufferFull,
+    NoRoute,
+    /// The client exceeds the rate limit of the route.
+    RateLimited,
 }
 
 impl ProxyError {
     /// All errors, by [`ProxyError::index`].
-    pub(crate) const ALL: [Self; 23] = [
+    pub(crate) const ALL: [Self; 25] = [
         ProxyError::BadRequest(""),
         ProxyError::MethodNotAllowed,
         ProxyError::ClientBodyTimeout,
@@ -69,6 +72,8 @@ impl ProxyError {
         ProxyError::BufferFull,
         ProxyError::Http2Failed,
         ProxyError::TlsFailed,
+        ProxyError::NoRoute,
+        ProxyError::RateLimited,
     ];
 
     /// Returns the index of the error's counter, a constant text by which programs can identify the error, and its status.
@@ -105,6 +110,8 @@ impl ProxyError {
             ProxyError::BufferFull => (20, "buffer_full", StatusCode::SERVICE_UNAVAILABLE),
             ProxyError::Http2Failed => (21, "upstream_http2_failed", StatusCode::BAD_GATEWAY),
             ProxyError::TlsFailed => (22, "upstream_tls_failed", StatusCode::BAD_GATEWAY),
+            ProxyError::NoRoute => (23, "no_route", StatusCode::NOT_FOUND),
+            ProxyError::RateLimited => (24, "rate_limited", StatusCode::TOO_MANY_REQUESTS),
         }
     }
 
@@ -132,6 +139,8 @@ impl ProxyError {
             ProxyError::BufferFull => {
                 "the request body cannot be buffered; retry later, or send Content-Length"
             }
+            ProxyError::NoRoute => "no route matches the host and path",
+            ProxyError::RateLimited => "too many requests; retry later",
             ProxyError::Loop => "the request runs in a loop: a node sends it back to this gateway",
             ProxyError::NoNode(NoNodeReason::NothingKnown) => {
                 "no member has sent the nodes yet; the log of the gateway says why"
@@ -160,10 +169,13 @@ impl ProxyError {
         }
     }
 
-    /// Returns whether the client has caused the error. Its connection is then closed: after a malformed
-    /// request, it is not certain where the next one begins.
-    pub(crate) const fn is_client_error(self) -> bool {
-        self.status().as_u16() < 500 || matches!(self, ProxyError::UnsupportedCoding)
+    /// Returns whether the client's connection is closed: after a malformed request, it is not certain where the next one begins.
+    pub(crate) const fn closes_connection(self) -> bool {
+        match self {
+            ProxyError::NoRoute | ProxyError::RateLimited => false,
+            ProxyError::UnsupportedCoding => true,
+            _ => self.status().as_u16() < 500,
+        }
     }
 
     /// Returns whether the node has caused the error.

@@ -2,18 +2,21 @@
 
 mod certificates;
 mod filters;
-
+mod grpc_health;
 mod http2;
+mod proxy_header;
 
 use std::fmt;
 
+pub use self::certificates::check_certificates;
 pub use self::filters::check_filters;
+pub use self::grpc_health::check_grpc_health;
 pub use self::http2::check_http2_request;
+pub use self::proxy_header::check_proxy_header;
 use super::message::{
     Body, Encoding, Forwarded, Framing, Request, ResponseRules, read_request, read_response,
 };
-use crate::config::{ClientConfig, ForwardedTrust, UpstreamConfig};
-pub use certificates::check_certificates;
+use crate::config::{ClientConfig, UpstreamConfig};
 
 /// Largest head in these checks; the next gateway accepts heads that have grown on their way.
 const HEAD_BYTES_MAX: usize = 4_096;
@@ -75,7 +78,7 @@ pub fn check_requests(bytes: &[u8]) {
 /// Reads all requests, in pieces of `step` bytes, up to the first refused request.
 fn forward_requests(bytes: &[u8], step: usize, header_bytes_max: usize) -> Vec<Forwarding> {
     let config = ClientConfig { header_bytes_max, ..ClientConfig::default() };
-    let forwarded = Forwarded::new(ForwardedTrust::Append, "192.0.2.1".to_owned(), 80);
+    let forwarded = Forwarded::example(&config);
     let (mut requests, mut begin, mut end) = (Vec::new(), 0, 0);
     while end < bytes.len() {
         end = end.saturating_add(step).min(bytes.len());
@@ -215,6 +218,11 @@ mod tests {
     #[test]
     fn gateways_load_every_accepted_certificate() {
         check_corpus("certificates", check_certificates);
+    }
+
+    #[test]
+    fn proxy_headers_do_not_depend_on_segments() {
+        check_corpus("proxy_header", check_proxy_header);
     }
 
     #[test]

@@ -32,7 +32,10 @@ mod upstream;
 mod worker;
 
 pub(crate) use counters::{HandshakeFailure, ListenerCounters, WorkerCounters};
+pub(crate) use dispatch::SharedRoutes;
 pub(crate) use error::{ProxyError, RetryReason};
-pub(crate) use message::{Body, ResponseHead, ResponseRules, read_response};
+pub(crate) use http2::grpc;
+pub(crate) use http2::head::to_request as to_http2_request;
+pub(crate) use message::{Body, ResponseReader, ResponseRules};
 pub(crate) use spool::Storage;
-pub(crate) use worker::WorkerSetup;
+pub(crate) use worker::{ListenerSetup, WorkerSetup};

@@ -1,24 +1,26 @@
 //! A worker: one thread with its own runtime, listening sockets, connections and counters. Workers share only
-//! the routing tables and the dialer.
+//! routes, routing tables, certificates, rate limits, buffer quotas and the dialer.
 
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::task::LocalSet;
+use tokio::task::{LocalSet, spawn_local};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::client::{Acceptor, OpenConnections};
+use super::client::{Acceptor, OpenConnections, TlsAcceptor};
 use super::counters::WorkerCounters;
-use super::dispatch::Listener;
+use super::dispatch::{Destination, Listener, Selector, SharedRoutes, WorkerRoutes};
 use super::exchange::WorkerContext;
 use super::spool::Storage;
 use super::upstream::SWEEP_INTERVAL;
-use crate::config::{ListenerConfig, ProxyConfig};
+use crate::access_log;
+use crate::config::{ListenerConfig, ListenerKind, ProxyConfig};
 use crate::dial::Dialer;
 use crate::routing::SharedTable;
 
@@ -31,8 +33,12 @@ pub(crate) struct WorkerSetup {
     pub(crate) config: Arc<ProxyConfig>,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) storage: Arc<Storage>,
-    /// For each listener, its table and the sockets that this worker accepts from.
-    pub(crate) listeners: Vec<(ListenerConfig, Option<SharedTable>, Vec<std::net::TcpListener>)>,
+    pub(crate) listeners: Vec<ListenerSetup>,
+    /// Present if there are routed listeners.
+    pub(crate) routes: Option<Arc<SharedRoutes>>,
+    /// Present if there are HTTPS listeners.
+    pub(crate) tls: Option<Arc<ServerConfig>>,
+    pub(crate) access_log: Option<access_log::Sender>,
     /// Notified when an endpoint is in no table any more.
     pub(crate) endpoint_removed: watch::Receiver<()>,
     pub(crate) counters: Arc<WorkerCounters>,
@@ -40,6 +46,15 @@ pub(crate) struct WorkerSetup {
     pub(crate) stop: CancellationToken,
     /// Makes the worker end without waiting for its requests when it is cancelled.
     pub(crate) close: CancellationToken,
+}
+
+pub(crate) struct ListenerSetup {
+    pub(crate) config: ListenerConfig,
+    pub(crate) port: u16,
+    /// That of its fixed namespace.
+    pub(crate) table: Option<SharedTable>,
+    /// Those that this worker accepts from.
+    pub(crate) sockets: Vec<std::net::TcpListener>,
 }
 
 impl WorkerSetup {
@@ -67,21 +82,37 @@ impl WorkerSetup {
 }
 
 async fn run(setup: WorkerSetup) {
-    let WorkerSetup { index, config, dialer, storage, listeners, endpoint_removed, counters, stop, close } =
-        setup;
-    let worker = Rc::new(WorkerContext::new(index, config, dialer, storage, counters));
-    let (connections, tasks) = (Rc::new(OpenConnections::default()), TaskTracker::new());
-    let stopping =
-        tokio::task::spawn_local(stop_connections(stop.clone(), Rc::clone(&worker), Rc::clone(&connections)));
+    let WorkerSetup { index, config, dialer, storage, counters, access_log, stop, close, .. } = setup;
+    let worker = Rc::new(WorkerContext::new(index, config, dialer, storage, counters, access_log));
+    let routes = setup.routes.map(|shared| Rc::new(WorkerRoutes::new(shared)));
+    let tls = setup.tls.map(|config| Rc::new(TlsAcceptor::new(config)));
+    let connections = Rc::new(OpenConnections::default());
     let permits = Arc::new(Semaphore::new(worker.config.client.connections_per_worker_max));
+    let tasks = TaskTracker::new();
+
+    // These end with the thread.
+    spawn_local(stop_connections(stop.clone(), Rc::clone(&worker), Rc::clone(&connections)));
+    spawn_local(maintain_pool(Rc::clone(&worker), setup.endpoint_removed));
+    spawn_local(flush_access_log(Rc::clone(&worker)));
+    if let Some(routes) = &routes {
+        spawn_local(Rc::clone(routes).follow());
+    }
+
     let mut accepting = Vec::new();
-    for (index, (config, table, sockets)) in listeners.into_iter().enumerate() {
-        let port =
-            sockets.first().and_then(|socket| socket.local_addr().ok()).map_or(0, |address| address.port());
+    for (index, ListenerSetup { config, port, table, sockets }) in setup.listeners.into_iter().enumerate() {
+        let selector = match (config.kind.namespace().zip(table), &routes) {
+            (Some((name, table)), _) => Selector::Fixed(Rc::new(Destination::fixed(
+                name.clone(),
+                table,
+                worker.config.buffer.on_listen,
+            ))),
+            (None, Some(routes)) => Selector::Routes(Rc::clone(routes)),
+            (None, None) => continue,
+        };
         let acceptor = Acceptor {
             worker: Rc::clone(&worker),
-            listener: Rc::new(Listener::new(index, port, config, table, worker.config.buffer.on_listen)),
-            tls: None,
+            tls: tls.clone().filter(|_| config.kind == ListenerKind::Https),
+            listener: Rc::new(Listener::new(index, port, config, selector)),
             permits: Arc::clone(&permits),
             connections: Rc::clone(&connections),
             tasks: tasks.clone(),
@@ -89,17 +120,17 @@ async fn run(setup: WorkerSetup) {
         };
         for socket in sockets {
             match TcpListener::from_std(socket) {
-                Ok(socket) => accepting.push(tokio::task::spawn_local(acceptor.clone().run(socket))),
+                Ok(socket) => accepting.push(spawn_local(acceptor.clone().run(socket))),
                 Err(error) => tracing::error!(%error, "a listening socket cannot be used"),
             }
         }
     }
-    let upkeep = tokio::task::spawn_local(maintain_pool(Rc::clone(&worker), endpoint_removed));
     for task in accepting {
         if let Err(error) = task.await {
             tracing::error!(%error, "a listener has panicked");
         }
     }
+
     tasks.close();
     tokio::select! {
         biased;
@@ -109,8 +140,15 @@ async fn run(setup: WorkerSetup) {
         }
     }
     worker.pool.clear();
-    upkeep.abort();
-    stopping.abort();
+    if let Some(log) = &worker.access_log {
+        log.flush();
+    }
+}
+
+async fn flush_access_log(worker: Rc<WorkerContext>) {
+    if let Some(log) = &worker.access_log {
+        log.flush_regularly().await;
+    }
 }
 
 /// Closes idle connections that are no longer useful.

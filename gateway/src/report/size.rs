@@ -1,6 +1,8 @@
 //! Shortens a report that the registry would reject as too large, so that rollouts can still be judged.
 
-use kenger_types::gateway::{GatewayReport, WithDiagnostics};
+use std::cmp::Reverse;
+
+use kenger_types::gateway::{GatewayReport, NamespaceTraffic, WithDiagnostics};
 use kenger_types::limits::REPORT_MAX_BYTES;
 use kenger_types::outcome::{Counter, Counts, Outcome};
 use kenger_types::step_report::{PathCounts, StepReport};
@@ -10,8 +12,14 @@ type Report = WithDiagnostics<GatewayReport>;
 /// A rollout with at most this many cohorts has few clients, and none of them may be left out.
 const FEW_COHORTS: usize = 16;
 
+/// Outside of rollouts, this many namespaces keep their stats in a report that is too large.
+const BUSIEST_NAMESPACES: usize = 128;
+/// Leaves room for everything else.
+const NAMESPACES_BYTES_MAX: usize = REPORT_MAX_BYTES * 3 / 4;
+
 /// Each drops more important data than the one before.
-const REDUCTIONS: [fn(&mut Report); 10] = [
+const REDUCTIONS: [fn(&mut Report); 12] = [
+    keep_busiest_stats,
     |report| steps(report).for_each(|step| step.paths.retain(|path| !path.details.is_empty())),
     |report| report.inner.nodes.retain(|node| node.problem.is_some()),
     |report| keep_worst_paths(report, 16),
@@ -26,6 +34,7 @@ const REDUCTIONS: [fn(&mut Report); 10] = [
         }
     },
     |report| sample_cohorts(report, 8),
+    drop_long_namespace_list,
     // The leader falls back to the totals in `NamespaceTraffic::step`.
     |report| report.diagnostics.rollouts.clear(),
 ];
@@ -40,12 +49,32 @@ pub(super) fn shrink_to_limit(report: &mut Report) {
     }
 }
 
-fn json_bytes(report: &Report) -> usize {
-    serde_json::to_vec(report).map_or(0, |json| json.len())
+fn json_bytes(value: &impl serde::Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |json| json.len())
 }
 
 fn steps(report: &mut Report) -> impl Iterator<Item = &mut StepReport> {
     report.diagnostics.rollouts.values_mut()
+}
+
+fn keep_busiest_stats(report: &mut Report) {
+    let mut others: Vec<_> =
+        report.inner.namespaces.iter_mut().filter(|(_, traffic)| traffic.step.is_none()).collect();
+    others.sort_by_key(|(_, traffic)| Reverse(traffic.requests()));
+
+    for (name, traffic) in others.into_iter().skip(BUSIEST_NAMESPACES) {
+        *traffic = NamespaceTraffic::default();
+        if let Some(rates) = &mut report.diagnostics.requests_per_minute {
+            rates.remove(name);
+        }
+    }
+}
+
+/// No namespaces means all, so drains and rollouts still wait for this gateway.
+fn drop_long_namespace_list(report: &mut Report) {
+    if json_bytes(&report.namespaces) > NAMESPACES_BYTES_MAX {
+        report.inner.namespaces.clear();
+    }
 }
 
 fn keep_worst_paths(report: &mut Report, count: usize) {
@@ -106,6 +135,24 @@ mod tests {
         report.diagnostics.rollouts =
             (0..16).map(|index| (format!("s{index}").parse().unwrap(), step.clone())).collect();
         report
+    }
+
+    #[test]
+    fn many_routed_namespaces_do_not_displace_rollouts() {
+        let mut traffic = NamespaceTraffic::default();
+        let version = traffic.versions.entry("v1".to_owned()).or_default();
+        (0..40).for_each(|bucket| version.heads.add(bucket, 123_456));
+
+        for (count, listed) in [(1_000, 1_000), (4_000, 0)] {
+            let mut report = large_release(5);
+            report.diagnostics.rollouts.retain(|name, _| name.as_str() == "s0");
+            report.inner.namespaces =
+                (0..count).map(|index| (format!("n{index:060}").parse().unwrap(), traffic.clone())).collect();
+            shrink_to_limit(&mut report);
+
+            assert!(json_bytes(&report) <= REPORT_MAX_BYTES);
+            assert_eq!((report.namespaces.len(), report.diagnostics.rollouts.len()), (listed, 1));
+        }
     }
 
     #[test]

@@ -3,22 +3,30 @@
 use std::fmt;
 use std::io::ErrorKind;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use kenger_types::HealthPath;
+use kenger_types::policy::Protocol;
 
 use super::endpoint::is_remote_error;
 use crate::config::HealthConfig;
 use crate::dial::BarredAddress;
+use crate::grpc_health::GrpcHealth;
 
 /// The result of one health check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CheckResult {
     /// The node responded with this status.
     Status(u16),
+    /// The node responded to a gRPC health check.
+    Grpc(GrpcHealth),
     /// The node accepted a connection, and the check required no more.
     Connected,
     /// The node accepted a connection, but sent no valid HTTP response.
     NoResponse(ErrorKind),
+    /// The TLS handshake failed for this reason.
+    TlsFailed(Arc<str>),
+    TlsTimeout,
     NoConnection(ErrorKind),
     /// The gateway may not connect to the node's address.
     Barred(IpAddr, BarredAddress),
@@ -32,14 +40,38 @@ impl CheckResult {
         if is_remote_error(why) { CheckResult::NoConnection(why) } else { CheckResult::LocalError(why) }
     }
 
+    /// Returns whether the node passes by the strict rule of [`CheckHistory`].
+    fn is_expected(&self, config: &HealthConfig) -> bool {
+        match self {
+            CheckResult::Status(status) => config.expects(*status),
+            other => matches!(other, CheckResult::Connected | CheckResult::Grpc(GrpcHealth::Serving)),
+        }
+    }
+
+    /// The same for the lenient rule.
+    pub(crate) fn is_tolerated(&self, config: &HealthConfig) -> bool {
+        match self {
+            CheckResult::Status(status) => config.tolerates(*status),
+            CheckResult::Grpc(health) if health.is_undisclosed() => config.grpc.is_none(),
+            other => other.is_expected(config),
+        }
+    }
+
     /// Describes a failed check for the admin API and the log.
-    pub(super) fn describe(self, path: &HealthPath) -> impl fmt::Display + use<'_> {
+    pub(crate) fn describe(&self, path: &HealthPath, protocol: Protocol) -> impl fmt::Display {
         fmt::from_fn(move |f| match self {
             CheckResult::Status(status) => write!(f, "{status} from {path}"),
+            CheckResult::Grpc(health) => write!(f, "gRPC health check: {health}"),
+            CheckResult::TlsFailed(cause) => write!(f, "TLS handshake failed: {cause}"),
+            CheckResult::TlsTimeout => f.write_str("timeout during the TLS handshake"),
             CheckResult::Connected => f.write_str("it accepts connections but does not respond to requests"),
             CheckResult::NoResponse(ErrorKind::TimedOut) => write!(f, "timeout waiting for {path}"),
             CheckResult::NoResponse(ErrorKind::InvalidData) => {
-                write!(f, "the response from {path} is not HTTP")
+                let version = if protocol.is_http2() { "2" } else { "1" };
+                write!(f, "the response from {path} is not HTTP/{version}; check the policy's protocol")
+            }
+            CheckResult::NoResponse(why) if protocol.is_http2() => {
+                write!(f, "no HTTP/2 response from {path}: {why}")
             }
             CheckResult::NoResponse(why) => write!(f, "no response from {path}: {why}"),
             CheckResult::NoConnection(ErrorKind::TimedOut) => f.write_str("timeout while connecting"),
@@ -88,7 +120,8 @@ impl Verdict {
 pub(super) struct CheckHistory {
     /// Only the expected status is good.
     pub(super) strict: Verdict,
-    /// Any status below 500 is good, unless a policy names the statuses. For services that do not have the health path.
+    /// Any status below 500 is good, unless a policy names the statuses. For services that do not have the health path,
+    /// or no gRPC health service.
     pub(super) lenient: Verdict,
     pub(super) last: Option<CheckResult>,
 }
@@ -108,15 +141,13 @@ impl CheckHistory {
 
     /// Adds a result. Returns whether the node has failed the check.
     pub(super) fn add(&mut self, result: CheckResult, config: &HealthConfig) -> bool {
-        self.last = Some(result);
-        let (strict, lenient) = match result {
-            CheckResult::Status(status) => (config.expects(status), config.tolerates(status)),
-            CheckResult::Connected => (true, true),
-            CheckResult::NoResponse(_) | CheckResult::NoConnection(_) | CheckResult::Barred(..) => {
-                (false, false)
-            }
-            CheckResult::LocalError(_) => return false,
-        };
+        let result = self.last.insert(result);
+        if matches!(result, CheckResult::LocalError(_)) {
+            return false;
+        }
+
+        let strict = result.is_expected(config);
+        let lenient = result.is_tolerated(config);
         let has_failed = !lenient || (self.had_expected_status() && !strict);
         self.strict.add(strict, config);
         self.lenient.add(lenient, config);

@@ -4,7 +4,7 @@
 //! one namespace that do not respond cannot delay the checks of another.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,11 +63,25 @@ struct Queue {
     /// A check that was planned again leaves its earlier entry here; such entries are skipped.
     planned: BinaryHeap<Reverse<(Instant, CheckId)>>,
     place: CheckPlace,
+    /// Its entry in [`CheckSchedule::order`].
+    ordered_at: Option<Instant>,
 }
 
 impl Queue {
     fn running(&self) -> usize {
         Arc::strong_count(&self.place) - 1
+    }
+
+    fn reorder(
+        &mut self,
+        name: &NamespaceName,
+        at: Option<Instant>,
+        order: &mut BTreeSet<(Instant, NamespaceName)>,
+    ) {
+        if let Some(before) = std::mem::replace(&mut self.ordered_at, at) {
+            order.remove(&(before, name.clone()));
+        }
+        order.extend(at.map(|at| (at, name.clone())));
     }
 
     fn next(&mut self, checks: &HashMap<CheckId, Check>) -> Option<Instant> {
@@ -85,6 +99,8 @@ impl Queue {
 pub(super) struct CheckSchedule {
     checks: HashMap<CheckId, Check>,
     queues: BTreeMap<NamespaceName, Queue>,
+    /// The queues by the time of their next check. A time may be too early, and is corrected when it comes first.
+    order: BTreeSet<(Instant, NamespaceName)>,
     next_id: u64,
     random: fastrand::Rng,
 }
@@ -104,6 +120,21 @@ impl CheckSchedule {
 
     pub(super) fn remove(&mut self, id: CheckId) {
         self.checks.remove(&id);
+    }
+
+    /// Its nodes must have been removed.
+    pub(super) fn remove_namespace(&mut self, name: &NamespaceName) {
+        if let Some(mut queue) = self.queues.remove(name) {
+            queue.reorder(name, None, &mut self.order);
+        }
+    }
+
+    /// Makes the planned checks of a namespace due.
+    pub(super) fn plan_namespace_now(&mut self, name: &NamespaceName) {
+        let planned = self.queues.get(name).map(|queue| queue.planned.clone()).unwrap_or_default();
+        for Reverse((_, id)) in planned {
+            self.plan_earlier(id, Duration::ZERO);
+        }
     }
 
     /// Plans the next check at a random time within this duration.
@@ -133,6 +164,9 @@ impl CheckSchedule {
         check.next = Next::At(at);
         if let Some(queue) = self.queues.get_mut(&check.namespace) {
             queue.planned.push(Reverse((at, id)));
+            if queue.ordered_at.is_none_or(|before| at < before) {
+                queue.reorder(&check.namespace, Some(at), &mut self.order);
+            }
         }
     }
 
@@ -154,9 +188,21 @@ impl CheckSchedule {
     }
 
     fn next_queue(&mut self, places: usize) -> Option<(Instant, &mut Queue)> {
-        let Self { checks, queues, .. } = self;
-        let with_place = queues.values_mut().filter(|queue| queue.running() < places);
-        with_place.filter_map(|queue| Some((queue.next(checks)?, queue))).min_by_key(|(at, _)| *at)
+        if places == 0 {
+            return None;
+        }
+
+        loop {
+            let has_place =
+                |name| self.queues.get::<NamespaceName>(name).is_some_and(|queue| queue.running() < places);
+            let (at, name) = self.order.iter().find(|(_, name)| has_place(name))?.clone();
+            let queue = self.queues.get_mut(&name)?;
+            let next = queue.next(&self.checks);
+            if next == Some(at) {
+                return Some((at, self.queues.get_mut(&name)?));
+            }
+            queue.reorder(&name, next, &mut self.order);
+        }
     }
 
     /// Returns a check that is due, with its place and the namespace and address of its node. When the check

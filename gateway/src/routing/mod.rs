@@ -18,7 +18,9 @@
 //! registry is broken. If the gateway cannot reach it either, it is *lost* and gets no requests. See
 //! [`selection::Presence`].
 //!
-//! Requests do not call the router: each listener has the [`SharedTable`] of its namespace, and each request
+//! [`served`] has the namespaces that listeners or routes name, and [`route_publisher`] puts changes of [`routes`] into effect.
+//!
+//! Requests do not call the router: each listener or route has the [`SharedTable`] of its namespace, and each request
 //! loads the current table.
 
 mod active_rollout;
@@ -35,9 +37,13 @@ mod policy;
 mod public_origin;
 mod registry_view;
 mod release;
+mod resource_view;
 mod rollout_step;
+mod route_publisher;
 mod router;
+mod routes;
 mod selection;
+mod served;
 mod skew;
 mod table;
 mod target;
@@ -55,7 +61,8 @@ pub(crate) use endpoint::{Endpoint, EndpointId, FAILURES_MAX, InFlight};
 pub(crate) use policy::decode_policy;
 pub(crate) use public_origin::PublicOrigin;
 pub(crate) use release::{Mark, Side};
-pub(crate) use router::{FeedUpdate, Router};
+pub(crate) use router::{CacheScope, FeedUpdate, Router};
+pub(crate) use routes::{CurrentRoutes, NamedRoute, Routes};
 pub(crate) use selection::{NoNodeReason, Serving};
 pub(crate) use skew::VersionPin;
 pub(crate) use table::{Backend, SharedTable, Table};

@@ -19,6 +19,7 @@ use kenger_types::{
 };
 
 use super::endpoint::Address;
+use super::resource_view::{ResourceChange, ResourceView};
 
 /// The state of a node in the registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +87,8 @@ pub(crate) struct RegistryView {
     /// Changes were applied since the last snapshot.
     has_changes: bool,
     namespaces: HashMap<NamespaceName, NamespaceView>,
+    /// All except policies.
+    resources: ResourceView,
 }
 
 /// The parts of the view that events have changed.
@@ -202,10 +205,13 @@ impl RegistryView {
                 view.nodes.entry(address).or_insert(NodeRecord { origin: Origin::Inherited, ..known });
             }
         }
-        let (cluster_id, revision) = (Some(event.cluster_id), event.revision);
-        *self = Self { cluster_id, revision, has_changes: false, namespaces };
+        self.cluster_id = Some(event.cluster_id);
+        self.revision = event.revision;
+        self.has_changes = false;
+        self.namespaces = namespaces;
+        self.resources.retain(&extension.resources);
         *touched = Touched::All;
-        self.apply_policies(extension, touched);
+        self.apply_resources(extension, touched);
         Ok(())
     }
 
@@ -228,28 +234,39 @@ impl RegistryView {
             touched.add(&change);
             self.apply(change, &mut extension);
         }
-        self.apply_policies(extension, touched);
+        self.apply_resources(extension, touched);
         self.revision = found;
         self.has_changes = true;
         Ok(())
     }
 
     /// Must be called after the namespaces of the same event were applied.
-    fn apply_policies(&mut self, extension: FeedExtension, touched: &mut Touched) {
+    fn apply_resources(&mut self, extension: FeedExtension, touched: &mut Touched) {
         let deleted = extension.deleted_resources.into_iter().map(|key| (key, None));
         let put = extension.resources.into_iter().map(|resource| (resource.key(), Some(resource)));
 
-        for (key, policy) in deleted.chain(put).filter(|(key, _)| key.kind.as_str() == Policy::NAME) {
+        for (key, resource) in deleted.chain(put) {
+            if key.kind.as_str() != Policy::NAME {
+                self.resources.apply((key, resource));
+                continue;
+            }
+
             let Some(view) = self.namespaces.get_mut(key.name.as_str()) else { continue };
-            view.policy = policy;
+            view.policy = resource;
             if let Touched::Some(namespaces) = touched {
                 namespaces.insert(view.namespace.name.clone(), TouchedNodes::All);
             }
         }
     }
 
-    pub(crate) fn policies(&self) -> Vec<Resource> {
-        self.namespaces.values().filter_map(|view| view.policy.clone()).collect()
+    pub(crate) fn resources(&self) -> Vec<Resource> {
+        let policies = self.namespaces.values().filter_map(|view| view.policy.as_ref());
+        policies.chain(self.resources.iter()).cloned().collect()
+    }
+
+    /// Returns the changes since the last call, except those of policies.
+    pub(super) fn take_resource_changes(&mut self) -> Vec<ResourceChange> {
+        self.resources.take_changes()
     }
 
     /// Compares this copy with the digest of the registry. A difference means that a change was lost on its way, or applied in
@@ -287,7 +304,7 @@ impl RegistryView {
         let nodes = views.flat_map(|view| view.nodes.values().cloned()).collect();
         let mut extension: FeedExtension =
             self.namespaces.iter().map(|(name, view)| (name.clone(), view.extension.clone())).collect();
-        extension.resources = self.policies();
+        extension.resources = self.resources();
         Some(ViewCopy { cluster_id: self.cluster_id?, revision: self.revision, namespaces, extension, nodes })
     }
 

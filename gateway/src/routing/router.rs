@@ -1,27 +1,34 @@
-//! Owns the routing tables of all served namespaces, and keeps them up to date.
+//! Owns the routes and the routing tables of all served namespaces, and keeps them up to date.
 
-use std::cmp::Reverse;
+mod reports;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use kenger_types::certificate::{AcmeChallenge, Certificate};
 use kenger_types::feed::{ChangeEvent, FeedExtension, SnapshotEvent};
-use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse};
 use kenger_types::resource::Resource;
-use kenger_types::step_report::StepReport;
+use kenger_types::route::GroupName;
 use kenger_types::{ClusterId, Extended, FeedDigest, NamespaceName, Revision};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::check_history::CheckResult;
-use super::check_schedule::{CheckId, CheckSchedule, DueCheck};
+use super::check_schedule::{CheckId, DueCheck};
 use super::decisions::LocalStop;
-use super::endpoint::Endpoints;
-use super::namespace::{ServedNamespace, SharedState, TableUpdate};
+use super::namespace::{ServedNamespace, TableUpdate};
 use super::registry_view::{ApplyError, RegistryView, Touched, TouchedNodes, ViewCopy};
+use super::resource_view::{Decoded, ResourceChange};
+use super::route_publisher::RoutePublisher;
+use super::routes::CurrentRoutes;
 use super::selection::NoNodeReason;
-use super::table::{CurrentTable, SharedTable, Table};
-use super::target::NodeHealth;
+use super::served::ServedNamespaces;
+use super::table::{SharedTable, Table};
 use crate::config::HealthConfig;
+
+/// The router looks this often whether a namespace without routes still has requests.
+const RETIRE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An event of the feed.
 #[derive(Debug)]
@@ -34,9 +41,21 @@ pub(crate) enum FeedUpdate {
     Reached(Revision, Option<FeedDigest>),
 }
 
+/// What the gateway that wrote a cache has followed.
+#[derive(Debug)]
+pub(crate) struct CacheScope {
+    pub(crate) namespaces: BTreeSet<NamespaceName>,
+    /// Also routes, and therefore all namespaces.
+    pub(crate) has_routes: bool,
+    /// Another release may have dropped extensions that it does not know.
+    pub(crate) is_same_release: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Router {
-    tables: BTreeMap<NamespaceName, SharedTable>,
+    /// `None` without routed listeners.
+    routes: Option<Arc<CurrentRoutes>>,
+    certificates: watch::Sender<(Revision, Vec<Resource<Certificate>>)>,
     state: Mutex<State>,
     /// Notified when an endpoint is in no table any more.
     endpoint_removed: watch::Sender<()>,
@@ -44,8 +63,8 @@ pub(crate) struct Router {
     registry_changed: watch::Sender<()>,
     reachability_changed: Arc<Notify>,
     error_counted: Arc<Notify>,
-    /// Notified when a draining node begins to serve.
-    pub(crate) draining_node_needed: Notify,
+    /// Notified when a draining node begins to serve, or the served namespaces may have changed.
+    pub(crate) report_due: Notify,
     /// Notified at each new [`LocalStop`].
     pub(crate) canary_stopped: Notify,
 }
@@ -55,8 +74,12 @@ struct State {
     view: RegistryView,
     /// The view comes from a cache that does not contain all served namespaces, or differs from the registry's digest.
     is_partial: bool,
-    namespaces: BTreeMap<NamespaceName, ServedNamespace>,
-    shared: SharedState,
+    namespaces: ServedNamespaces,
+    routes: Option<RoutePublisher>,
+    certificates: Decoded<Certificate>,
+    challenges: Decoded<AcmeChallenge>,
+    /// The next attempt to remove retiring namespaces.
+    retire_at: Option<Instant>,
 }
 
 impl Router {
@@ -66,45 +89,65 @@ impl Router {
         workers: usize,
         config: HealthConfig,
     ) -> Self {
-        let unknown = || {
-            let table = Table::unavailable(Revision(0), NoNodeReason::NothingKnown);
-            Arc::new(CurrentTable::new(table, workers))
-        };
-        let tables: BTreeMap<_, _> = namespaces.into_iter().map(|name| (name, unknown())).collect();
-        let served = |(name, table): (&NamespaceName, &SharedTable)| {
-            (name.clone(), ServedNamespace::new(name.clone(), Arc::clone(table), config.clone()))
-        };
-        let endpoints = Endpoints::new(workers);
+        let namespaces = ServedNamespaces::new(namespaces.into_iter().collect(), workers, config);
         Self {
-            reachability_changed: endpoints.reachability_changed(),
-            error_counted: endpoints.error_counted(),
-            draining_node_needed: Notify::new(),
+            routes: None,
+            certificates: watch::Sender::default(),
+            reachability_changed: namespaces.shared.endpoints.reachability_changed(),
+            error_counted: namespaces.shared.endpoints.error_counted(),
+            report_due: Notify::new(),
             canary_stopped: Notify::new(),
             state: Mutex::new(State {
                 view: RegistryView::default(),
                 is_partial: false,
-                namespaces: tables.iter().map(served).collect(),
-                shared: SharedState {
-                    config,
-                    endpoints,
-                    schedule: CheckSchedule::default(),
-                    cluster_id: None,
-                },
+                namespaces,
+                routes: None,
+                certificates: Decoded::new(),
+                challenges: Decoded::new(),
+                retire_at: None,
             }),
-            tables,
             endpoint_removed: watch::Sender::default(),
             registry_changed: watch::Sender::default(),
         }
     }
 
-    /// Returns the served namespaces, in alphabetical order.
-    pub(crate) fn namespaces(&self) -> impl Iterator<Item = &NamespaceName> {
-        self.tables.keys()
+    /// Also serves the routes of this group, and the namespaces that they name.
+    pub(crate) fn with_routes(self, group: GroupName) -> Self {
+        let current = Arc::<CurrentRoutes>::default();
+        self.lock().routes = Some(RoutePublisher::new(group, Arc::clone(&current)));
+        Self { routes: Some(current), ..self }
+    }
+
+    /// Returns `None` without routed listeners.
+    pub(crate) fn routes(&self) -> Option<&Arc<CurrentRoutes>> {
+        self.routes.as_ref()
+    }
+
+    /// The receiver has all certificates, and the revision at which they last changed; 0 while they are unknown.
+    pub(crate) fn certificates(&self) -> watch::Receiver<(Revision, Vec<Resource<Certificate>>)> {
+        self.certificates.subscribe()
+    }
+
+    /// Returns the namespaces that listeners name.
+    pub(crate) fn fixed_namespaces(&self) -> BTreeSet<NamespaceName> {
+        self.lock().namespaces.fixed().clone()
     }
 
     /// Returns the table of a served namespace.
-    pub(crate) fn table(&self, namespace: &NamespaceName) -> Option<&SharedTable> {
-        self.tables.get(namespace)
+    pub(crate) fn table(&self, namespace: &NamespaceName) -> Option<SharedTable> {
+        self.lock().namespaces.get(namespace).map(|namespace| Arc::clone(namespace.table()))
+    }
+
+    /// Returns the tables that meet a condition.
+    pub(crate) fn tables(&self, condition: impl Fn(&Table) -> bool) -> BTreeMap<NamespaceName, SharedTable> {
+        let state = self.lock();
+        let selected = state.namespaces.iter().filter(|(_, namespace)| condition(&namespace.table().load()));
+        selected.map(|(name, namespace)| (name.clone(), Arc::clone(namespace.table()))).collect()
+    }
+
+    /// Returns whether nodes and routes are known, from the registry or from the cache.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.position().is_some() && self.routes().is_none_or(|current| current.routes.load().is_some())
     }
 
     /// The receiver is notified when an endpoint is in no table any more.
@@ -117,25 +160,34 @@ impl Router {
         self.registry_changed.subscribe()
     }
 
-    /// Loads a snapshot from the cache of a gateway that followed these namespaces. The cache does not show
-    /// whether other namespaces have nodes.
+    /// Loads a snapshot from the cache. Whatever is outside of its scope remains unknown.
     ///
     /// # Errors
     /// The snapshot belongs to another cluster or is inconsistent.
     pub(crate) fn restore(
         &self,
         snapshot: Extended<SnapshotEvent, FeedExtension>,
-        followed: &BTreeSet<NamespaceName>,
+        scope: &CacheScope,
     ) -> Result<(), ApplyError> {
-        let cached: BTreeSet<_> =
-            snapshot.namespaces.iter().map(|namespace| namespace.name.clone()).collect();
         self.apply([FeedUpdate::Snapshot(snapshot)])?;
-        for (name, table) in &self.tables {
-            if !followed.contains(name) {
-                self.lock().is_partial = true;
-                if !cached.contains(name) {
-                    table.store(Arc::new(Table::unavailable(Revision(0), NoNodeReason::NothingKnown)));
-                }
+
+        let mut state = self.lock();
+        let State { view, namespaces, is_partial, .. } = &mut *state;
+        *is_partial = !scope.is_same_release || scope.has_routes != self.routes.is_some();
+        if scope.has_routes {
+            return Ok(());
+        }
+
+        if let Some(current) = &self.routes {
+            current.routes.store(None);
+            self.certificates.send_replace((Revision(0), Vec::new()));
+        }
+        for (name, namespace) in namespaces.iter().filter(|(name, _)| !scope.namespaces.contains(*name)) {
+            *is_partial = true;
+            if view.namespace(name).is_none() {
+                namespace
+                    .table()
+                    .store(Arc::new(Table::unavailable(Revision(0), NoNodeReason::NothingKnown)));
             }
         }
         Ok(())
@@ -168,12 +220,36 @@ impl Router {
                 break;
             }
         }
-        if !touched.is_empty() {
-            state.update(&touched);
-            self.rebuild_tables(state);
-            self.registry_changed.send_replace(());
+
+        let resources = state.view.take_resource_changes();
+        if touched.is_empty() && resources.is_empty() {
+            return applied;
         }
+
+        // Routes first: they decide which namespaces are served.
+        self.apply_resources(&mut state, &resources);
+        state.update(touched);
+        self.rebuild_tables(state);
+        self.registry_changed.send_replace(());
         applied
+    }
+
+    fn apply_resources(&self, state: &mut State, changes: &[ResourceChange]) {
+        let (Some(current), Some(routes)) = (&self.routes, &mut state.routes) else { return };
+        let is_first = current.routes.load().is_none();
+        routes.apply(changes, &state.view, &mut state.namespaces);
+
+        if state.certificates.apply(changes) || is_first {
+            self.certificates
+                .send_replace((state.view.revision(), state.certificates.iter().cloned().collect()));
+        }
+        if state.challenges.apply(changes) {
+            let responses = state
+                .challenges
+                .iter()
+                .map(|it| (it.spec.token.clone().into_bytes(), it.spec.response.clone()));
+            current.challenges.store(Arc::new(responses.collect()));
+        }
     }
 
     /// Waits until requests have found an endpoint unreachable, or reachable again. Only one task may wait;
@@ -185,8 +261,7 @@ impl Router {
     /// Reads the state of all endpoints.
     pub(crate) fn update_reachability(&self) {
         let mut state = self.lock();
-        let State { namespaces, shared, .. } = &mut *state;
-        namespaces.values_mut().for_each(|namespace| namespace.update_reachability(shared));
+        state.namespaces.for_each(|_, namespace, shared| namespace.update_reachability(shared));
         self.rebuild_tables(state);
     }
 
@@ -199,63 +274,39 @@ impl Router {
     /// Ejects the nodes that fail while their siblings succeed. Returns the number of nodes that were examined.
     pub(crate) fn detect_outliers(&self) -> usize {
         let mut state = self.lock();
-        let State { namespaces, shared, .. } = &mut *state;
-        if shared.config.ejection_time.is_zero() {
+        if state.namespaces.shared.config.ejection_time.is_zero() {
             return 0;
         }
 
-        let nodes = namespaces.values_mut().map(ServedNamespace::detect_outliers).sum();
+        let mut nodes = 0;
+        state.namespaces.for_each(|_, namespace, _| nodes += namespace.detect_outliers());
         self.rebuild_tables(state);
         nodes
     }
 
-    /// Returns at most `limit` health checks that cannot detect a broken node.
-    pub(crate) fn ineffective_checks(&self, limit: usize) -> Vec<IneffectiveCheck> {
-        self.lock()
-            .namespaces
-            .values()
-            .flat_map(ServedNamespace::ineffective_checks)
-            .take(limit)
-            .cloned()
-            .collect()
-    }
-
     /// Returns the time of the next call of [`Router::record_checks`], even without results.
     pub(crate) fn next_rebuild(&self) -> Option<Instant> {
-        self.lock().namespaces.values().filter_map(ServedNamespace::rebuild_at).min()
+        let state = self.lock();
+        let publish_at = state.routes.as_ref().and_then(RoutePublisher::deadline);
+        [state.namespaces.next_rebuild(), publish_at, state.retire_at].into_iter().flatten().min()
     }
 
     /// Returns the time of the next health check that may begin if this many places are free.
     pub(crate) fn next_check(&self, places: usize) -> Option<Instant> {
-        self.lock().shared.schedule.next(places)
+        self.lock().namespaces.shared.schedule.next(places)
     }
 
     /// Returns the health checks that are due, at most as many as there are free places. The next check of a
     /// node is planned when [`Router::record_checks`] gets the result.
-    pub(crate) fn take_due_checks(&self, mut places: usize) -> Vec<DueCheck> {
-        let mut state = self.lock();
-        let State { namespaces, shared: SharedState { schedule, .. }, .. } = &mut *state;
-        let mut checks = Vec::new();
-        while let Some((id, place, namespace, address)) = schedule.take_due(places) {
-            let namespace = namespaces.get(namespace);
-            if let Some(check) = namespace.and_then(|namespace| namespace.due_check(id, place, address)) {
-                checks.push(check);
-                places -= 1;
-            }
-        }
-        checks
+    pub(crate) fn take_due_checks(&self, places: usize) -> Vec<DueCheck> {
+        self.lock().namespaces.take_due_checks(places)
     }
 
     /// Records the results of health checks. Ignores nodes that were removed in the meantime.
     pub(crate) fn record_checks(&self, results: impl IntoIterator<Item = (CheckId, CheckResult)>) {
         let mut state = self.lock();
-        let State { namespaces, shared, .. } = &mut *state;
         for (id, result) in results {
-            let Some((namespace, address)) = shared.schedule.node(id) else { continue };
-            let address = address.clone();
-            if let Some(namespace) = namespaces.get_mut(namespace) {
-                namespace.record_check(&address, result, shared);
-            }
+            state.namespaces.record_check(id, result);
         }
         self.rebuild_tables(state);
     }
@@ -273,49 +324,22 @@ impl Router {
         state.view.cluster_id().map(|cluster_id| (cluster_id, revision))
     }
 
-    /// Returns the policies at that position.
-    pub(crate) fn policies(&self) -> Vec<Resource> {
-        self.lock().view.policies()
+    /// Returns the resources at that position.
+    pub(crate) fn resources(&self) -> Vec<Resource> {
+        self.lock().view.resources()
     }
 
-    /// Returns true if all requests are routed by the current tables.
+    /// Returns true if all requests are routed by the current routes and tables.
     pub(crate) fn has_settled(&self) -> bool {
-        self.lock().namespaces.values_mut().all(ServedNamespace::has_settled)
-    }
-
-    /// Returns the draining nodes that are still in use.
-    pub(crate) fn draining(&self) -> Vec<DrainingNode> {
-        self.lock().namespaces.values().flat_map(ServedNamespace::draining).collect()
-    }
-
-    /// Returns the nodes that are not fit to serve, and those with requests in flight: at most `limit`, the most important first.
-    pub(crate) fn node_uses(&self, limit: usize) -> Vec<NodeUse> {
-        let mut uses: Vec<_> = self.lock().namespaces.values().flat_map(ServedNamespace::node_uses).collect();
-        uses.sort_by_key(|node| (node.problem.is_none(), Reverse(node.in_flight)));
-        uses.truncate(limit);
-        uses
-    }
-
-    /// Returns the requests since the start, by namespace and version.
-    pub(crate) fn traffic(&self) -> BTreeMap<NamespaceName, NamespaceTraffic> {
-        let state = self.lock();
-        state.namespaces.iter().map(|(name, namespace)| (name.clone(), namespace.traffic())).collect()
-    }
-
-    /// Returns the outcomes of the requests in all active rollouts.
-    pub(crate) fn step_reports(&self) -> BTreeMap<NamespaceName, StepReport> {
-        self.lock()
-            .namespaces
-            .iter()
-            .filter_map(|(name, namespace)| Some((name.clone(), namespace.step_report()?)))
-            .collect()
+        let mut state = self.lock();
+        state.are_routes_settled() && state.namespaces.has_settled()
     }
 
     /// Judges the new versions of all active rollouts. Must be called each second. If the gateway `is_alone`, because the
     /// registry does not take its reports, it stops sending requests to a version that fails.
     pub(crate) fn judge_rollouts(&self, is_alone: bool) {
-        let failing: Vec<_> =
-            self.lock().namespaces.values_mut().filter_map(ServedNamespace::judge).collect();
+        let mut failing = Vec::new();
+        self.lock().namespaces.for_each(|_, namespace, _| failing.extend(namespace.judge()));
         if is_alone {
             let stops: Vec<_> =
                 failing.into_iter().map(|(rollout, reason)| LocalStop { rollout, reason }).collect();
@@ -332,19 +356,19 @@ impl Router {
     pub(crate) fn stop_canaries(&self, stops: &[LocalStop]) {
         let mut state = self.lock();
         let mut stopped = Vec::new();
-        for (namespace, served) in &mut state.namespaces {
+        state.namespaces.for_each(|namespace, served, _| {
             for stop in stops {
                 stopped.extend(
                     served.stop_canary(stop).map(|version| (namespace.clone(), version, &stop.reason)),
                 );
             }
-        }
+        });
         if stopped.is_empty() {
             return;
         }
 
         let touched = stopped.iter().map(|(namespace, ..)| (namespace.clone(), TouchedNodes::All));
-        state.update(&Touched::Some(touched.collect()));
+        state.update(Touched::Some(touched.collect()));
         self.canary_stopped.notify_one();
         self.rebuild_tables(state);
         for (namespace, version, reason) in stopped {
@@ -363,57 +387,23 @@ impl Router {
         if state.is_partial { None } else { state.view.copy() }
     }
 
-    /// Returns the health of all nodes of a served namespace, except for silent nodes that are lost. `None`:
-    /// the registry does not have the namespace.
-    pub(crate) fn node_healths(&self, namespace: &NamespaceName) -> Option<Vec<NodeHealth>> {
-        let state = self.lock();
-        state
-            .view
-            .namespace(namespace)
-            .and(state.namespaces.get(namespace))
-            .map(ServedNamespace::node_healths)
-    }
-
-    /// Returns whether it is known which nodes can serve.
-    pub(crate) fn is_assessed(&self) -> bool {
-        self.lock().namespaces.values().all(ServedNamespace::is_assessed)
-    }
-
-    /// As [`Router::node_healths`], for all served namespaces that the registry has.
-    pub(crate) fn all_node_healths(&self) -> BTreeMap<NamespaceName, Vec<NodeHealth>> {
-        let state = self.lock();
-        let existing = state.namespaces.iter().filter(|(name, _)| state.view.namespace(name).is_some());
-        existing.map(|(name, namespace)| (name.clone(), namespace.node_healths())).collect()
-    }
-
-    /// Returns the addresses and counters of the `limit` endpoints with the most requests, and the number of
-    /// other endpoints.
-    pub(crate) fn endpoint_totals(&self, limit: usize) -> (Vec<(String, [u64; 3])>, usize) {
-        let mut totals: Vec<_> = self
-            .lock()
-            .shared
-            .endpoints
-            .live()
-            .map(|endpoint| (endpoint.host.authority(endpoint.port), endpoint.totals()))
-            .collect();
-        totals.sort_by(|a, b| b.1[0].cmp(&a.1[0]).then_with(|| a.0.cmp(&b.0)));
-        let others = totals.len().saturating_sub(limit);
-        totals.truncate(limit);
-        (totals, others)
-    }
-
-    /// Replaces all stale tables.
+    /// Replaces all stale tables, and then the routes.
     fn rebuild_tables(&self, mut state: MutexGuard<'_, State>) {
-        state.remove_lost();
-        let State { view, namespaces, .. } = &mut *state;
-        let rebuild = |namespace: &mut ServedNamespace| namespace.rebuild_table(view.revision());
-        let updates: Vec<_> = namespaces.values_mut().filter_map(rebuild).collect();
+        let are_routes_settled = state.are_routes_settled();
+        let State { view, namespaces, routes, retire_at, .. } = &mut *state;
+        let mut updates = if are_routes_settled { namespaces.remove_retired(view) } else { Vec::new() };
+        let has_removed = !updates.is_empty();
+        *retire_at = namespaces.is_any_retiring().then(|| Instant::now() + RETIRE_INTERVAL);
+
+        updates.extend(namespaces.rebuild_tables(view));
+        let has_published = routes.as_mut().is_some_and(|routes| routes.publish_if_due(namespaces));
         drop(state);
+
         if updates.iter().any(|update| update.has_removed_endpoint) {
             self.endpoint_removed.send_replace(());
         }
-        if updates.iter().any(|update| update.needs_draining_node) {
-            self.draining_node_needed.notify_one();
+        if has_removed || has_published || updates.iter().any(|update| update.needs_draining_node) {
+            self.report_due.notify_one();
         }
         updates.iter().for_each(TableUpdate::log);
     }
@@ -425,34 +415,11 @@ impl Router {
 }
 
 impl State {
-    /// Removes lost nodes of which the registry has no record any more.
-    fn remove_lost(&mut self) {
-        let Self { view, namespaces, shared, .. } = self;
-        for (name, namespace) in namespaces {
-            for address in namespace.take_lost() {
-                if view.remove_if_forgotten(name, &address) {
-                    namespace.update_node(view.namespace(name), &address, shared);
-                }
-            }
-        }
+    fn update(&mut self, touched: Touched) {
+        self.namespaces.update(touched, &mut self.view);
     }
 
-    /// Passes the changes of the registry on to the served namespaces.
-    fn update(&mut self, touched: &Touched) {
-        let Self { view, namespaces, shared, .. } = self;
-        shared.cluster_id = view.cluster_id();
-        match touched {
-            Touched::All => {
-                for (name, namespace) in namespaces {
-                    namespace.update(view.namespace(name), &TouchedNodes::All, shared);
-                }
-            }
-            Touched::Some(touched) => {
-                for (name, nodes) in touched {
-                    let Some(namespace) = namespaces.get_mut(name) else { continue };
-                    namespace.update(view.namespace(name), nodes, shared);
-                }
-            }
-        }
+    fn are_routes_settled(&mut self) -> bool {
+        self.routes.as_mut().is_none_or(RoutePublisher::has_settled)
     }
 }

@@ -52,6 +52,8 @@ pub(crate) struct Backend {
     pub(crate) endpoint: Arc<Endpoint>,
     /// The counters for the version of the node.
     pub(crate) version: VersionSlot,
+    /// Empty if the node has no version.
+    pub(crate) version_name: Arc<str>,
     /// See [`Candidate::side`].
     pub(crate) side: Option<Side>,
     role: Role,
@@ -98,11 +100,19 @@ impl Group {
 }
 
 fn backends<'a>(candidates: impl Iterator<Item = &'a Candidate<'a>>) -> Box<[Backend]> {
-    let backend = |it: &Candidate<'_>| Backend {
-        endpoint: Arc::clone(it.endpoint),
-        version: it.version_slot,
-        side: it.side,
-        role: it.role,
+    // Neighbours usually have the same version, and share its text.
+    let mut name = Arc::<str>::default();
+    let backend = |it: &Candidate<'_>| {
+        if *name != *it.version {
+            name = it.version.into();
+        }
+        Backend {
+            endpoint: Arc::clone(it.endpoint),
+            version: it.version_slot,
+            version_name: Arc::clone(&name),
+            side: it.side,
+            role: it.role,
+        }
     };
     candidates.map(backend).collect()
 }

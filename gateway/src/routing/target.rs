@@ -224,15 +224,19 @@ impl Target {
         strict: &StrictVersions,
     ) -> Option<Duration> {
         match result {
-            CheckResult::Status(_) | CheckResult::Connected => self.endpoint.record_success(true),
-            // A name without an address: the machine or container may be gone for good.
-            CheckResult::NoConnection(ErrorKind::TimedOut) | CheckResult::LocalError(ErrorKind::NotFound) => {
+            CheckResult::Status(_) | CheckResult::Grpc(_) | CheckResult::Connected => {
+                self.endpoint.record_success(true)
+            }
+            // `NotFound`: the name has no address, so the machine or container may be gone for good.
+            CheckResult::TlsFailed(_)
+            | CheckResult::NoConnection(ErrorKind::TimedOut)
+            | CheckResult::LocalError(ErrorKind::NotFound) => {
                 self.endpoint.record_failure(config.fall);
             }
             CheckResult::NoConnection(why) => self.endpoint.record_connect_error(why),
             CheckResult::Barred(..) => self.endpoint.record_connect_error(ErrorKind::ConnectionRefused),
             // Perhaps only the health path hangs. If requests get no response either, they are counted there.
-            CheckResult::NoResponse(_) | CheckResult::LocalError(_) => {}
+            CheckResult::NoResponse(_) | CheckResult::TlsTimeout | CheckResult::LocalError(_) => {}
         }
         self.update_reachability(config);
         let has_failed = self.history.add(result, config);
@@ -254,7 +258,7 @@ impl Target {
             if before == Reachability::Reachable {
                 self.misses = if was_steady { 1 } else { self.misses + 1 };
                 // When the address responds again, it may belong to another process.
-                let last = self.history.last;
+                let last = self.history.last.take();
                 self.history = CheckHistory { last, ..CheckHistory::default() };
             }
         }
@@ -289,10 +293,11 @@ impl Target {
 
     /// A connection that is closed without a response to a check does not count: a port forwarder does that for a dead process.
     fn accepts_connections(&self) -> bool {
-        match (self.reachability, self.history.last) {
-            (Reachability::Reachable, _) | (_, Some(CheckResult::NoResponse(ErrorKind::TimedOut))) => true,
+        match (self.reachability, &self.history.last) {
+            (Reachability::Reachable, _)
+            | (_, Some(CheckResult::NoResponse(ErrorKind::TimedOut) | CheckResult::TlsTimeout)) => true,
             (Reachability::Unresponsive, last) => {
-                matches!(last, Some(CheckResult::Status(_) | CheckResult::Connected))
+                matches!(last, Some(CheckResult::Status(_) | CheckResult::Grpc(_) | CheckResult::Connected))
             }
             (Reachability::Refusing, _) => false,
         }
@@ -486,13 +491,13 @@ impl Target {
         if let Some(ejection) = self.outlier.ejection() {
             return Some(ejection.to_string());
         }
-        (health != Health::Healthy).then(|| match self.history.last {
-            None | Some(CheckResult::Status(_)) if health == Health::Unreachable => {
+        (health != Health::Healthy).then(|| match &self.history.last {
+            None | Some(CheckResult::Status(_) | CheckResult::Grpc(_)) if health == Health::Unreachable => {
                 "requests get no connection or no response".to_owned()
             }
             None => "not checked yet".to_owned(),
             Some(_) if self.has_failed_while_silent => "it has failed a check since then".to_owned(),
-            Some(last) => last.describe(&self.path).to_string(),
+            Some(last) => last.describe(&self.path, self.endpoint.transport.protocol).to_string(),
         })
     }
 

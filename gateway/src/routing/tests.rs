@@ -63,7 +63,8 @@ impl Sim {
             tokio::time::advance(next.saturating_duration_since(Instant::now())).await;
             let checks = self.router.take_due_checks(100);
             checked.extend(checks.iter().map(|check| check.endpoint.port.get()));
-            let result = |check: &DueCheck| *self.results.get(&check.endpoint.port.get()).unwrap_or(&GOOD);
+            let result =
+                |check: &DueCheck| self.results.get(&check.endpoint.port.get()).cloned().unwrap_or(GOOD);
             self.router.record_checks(checks.iter().map(|check| (check.id, result(check))));
             self.router.update_reachability();
         }
@@ -171,8 +172,7 @@ async fn a_draining_node_is_needed_only_while_its_own_namespace_has_no_other_nod
     sim.apply(vec![put(Node { draining_weight: Some(weight), ..node("demo", 1, 0) })]);
     assert_eq!(sim.ports(), [2]);
     assert!(sim.router.draining().is_empty(), "the other namespace still uses the address");
-    let is_notified =
-        async || tokio::time::timeout(SECOND, sim.router.draining_node_needed.notified()).await.is_ok();
+    let is_notified = async || tokio::time::timeout(SECOND, sim.router.report_due.notified()).await.is_ok();
     assert!(!is_notified().await);
     sim.endpoint(2).record_connect_error(ErrorKind::ConnectionRefused);
     sim.router.update_reachability();

@@ -113,7 +113,8 @@ impl SharedBadUsers {
 /// The counters of a namespace.
 #[derive(Debug)]
 pub(crate) struct VersionCounters {
-    users: [SharedBadUsers; SLOTS],
+    /// Allocated by the first rollout, because they take 34 KB.
+    users: OnceLock<Box<[SharedBadUsers]>>,
     pub(super) workers: usize,
     /// By worker. A slot has counters once a version has used it.
     slots: [OnceLock<Box<[Padded<SlotCounters>]>>; SLOTS],
@@ -121,10 +122,7 @@ pub(crate) struct VersionCounters {
 
 impl VersionCounters {
     pub(super) fn new(workers: usize) -> Self {
-        let users = std::array::from_fn(|_| SharedBadUsers::default());
-        let new = Self { users, workers, slots: std::array::from_fn(|_| OnceLock::new()) };
-        new.use_slot(OTHERS);
-        new
+        Self { users: OnceLock::new(), workers, slots: std::array::from_fn(|_| OnceLock::new()) }
     }
 
     fn use_slot(&self, slot: VersionSlot) {
@@ -139,12 +137,13 @@ impl VersionCounters {
     }
 
     pub(crate) fn bad_users(&self, slot: VersionSlot) -> Option<&SharedBadUsers> {
-        self.users.get(slot.0)
+        self.users.get()?.get(slot.0)
     }
 
     /// Forgets the bad answers, because another step of a rollout begins.
     pub(super) fn begin_step(&self) {
-        for SharedBadUsers { failed, late, refused } in &self.users {
+        let users = self.users.get_or_init(|| (0..SLOTS).map(|_| SharedBadUsers::default()).collect());
+        for SharedBadUsers { failed, late, refused } in users {
             [failed, late, refused].into_iter().for_each(SharedPlaces::clear);
         }
     }
@@ -186,6 +185,7 @@ impl VersionSlots {
         let known = self.users.iter().position(is_user);
         let unused = || self.users.iter().position(Option::is_none);
         let Some(index) = known.or_else(unused).or_else(|| self.users.iter().position(is_free)) else {
+            counters.use_slot(OTHERS);
             return OTHERS;
         };
         let slot = VersionSlot(index + 1);

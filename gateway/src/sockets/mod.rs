@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use socket2::SockRef;
 
-use crate::config::Config;
+use crate::config::{Config, ListenerConfig};
 use crate::error::RunError;
 pub(crate) use bind::BACKLOG;
-use bind::bind;
+use bind::{IpVersions, bind};
 pub(crate) use handover::{Offer, Predecessor};
 
 /// The first descriptor that systemd passes, see `sd_listen_fds(3)`.
@@ -54,7 +54,8 @@ impl Sockets {
         let mut listeners = Vec::new();
         for listener in &config.listeners {
             let address = listener.address;
-            let sockets = take_or_bind(&mut inherited, address, config.workers);
+            let sockets =
+                take_or_bind(&mut inherited, address, ip_versions(listener, config), config.workers);
             let purpose = || match listener.kind.namespace() {
                 Some(namespace) => format!("the namespace {namespace}"),
                 None => format!("`--{}`", listener.kind.setting()),
@@ -66,7 +67,7 @@ impl Sockets {
             })?);
         }
         let address = config.admin;
-        let admin = take_or_bind(&mut inherited, address, 1)
+        let admin = take_or_bind(&mut inherited, address, IpVersions::Default, 1)
             .and_then(|mut sockets| sockets.pop().ok_or(io::ErrorKind::Other.into()));
         let purpose = "the admin API (`--admin`)".to_owned();
         let admin = admin.map_err(|source| RunError::Bind { address, purpose, source })?;
@@ -97,20 +98,39 @@ pub(crate) fn distribute(sockets: &[TcpListener], workers: usize) -> io::Result<
     Ok(by_worker)
 }
 
+fn ip_versions(listener: &ListenerConfig, config: &Config) -> IpVersions {
+    let port = listener.address.port();
+    let is_in_v4 = |other: &ListenerConfig| other.address.is_ipv4() && other.address.port() == port;
+    if listener.dual_stack {
+        IpVersions::Both
+    } else if port != 0 && listener.address.is_ipv6() && config.listeners.iter().any(is_in_v4) {
+        IpVersions::OnlyV6
+    } else {
+        IpVersions::Default
+    }
+}
+
 /// Returns whether the configuration has the addresses of all these sockets. If not, the running gateway has
 /// another purpose, and the operator forgot to give the new one an admin address of its own.
 fn has_all_addresses(config: &Config, sockets: &[TcpListener]) -> bool {
     sockets.iter().all(|socket| {
-        listens_on(socket, config.admin)
-            || config.listeners.iter().any(|listener| listens_on(socket, listener.address))
+        listens_on(socket, config.admin, IpVersions::Default)
+            || config
+                .listeners
+                .iter()
+                .any(|listener| listens_on(socket, listener.address, ip_versions(listener, config)))
     })
 }
 
 /// Returns whether an inherited socket can serve a configured address. For `ListenStream=PORT`, systemd passes a
 /// dual-stack socket on `[::]:PORT`, which includes `0.0.0.0:PORT`. A wildcard socket never stands in for a specific
 /// address: that would expose, for example, an admin API that is meant for loopback.
-fn listens_on(socket: &TcpListener, address: SocketAddr) -> bool {
+fn listens_on(socket: &TcpListener, address: SocketAddr, versions: IpVersions) -> bool {
     let Ok(bound) = socket.local_addr() else { return false };
+    if versions == IpVersions::Both {
+        return bound.port() == address.port() && bound.ip().is_unspecified();
+    }
+
     let is_dual_stack =
         || bound.ip() == Ipv6Addr::UNSPECIFIED && matches!(SockRef::from(socket).only_v6(), Ok(false));
     bound == address
@@ -121,14 +141,15 @@ fn listens_on(socket: &TcpListener, address: SocketAddr) -> bool {
 fn take_or_bind(
     inherited: &mut Vec<TcpListener>,
     address: SocketAddr,
+    versions: IpVersions,
     count: usize,
 ) -> io::Result<Vec<TcpListener>> {
-    let taken: Vec<_> = inherited.extract_if(.., |socket| listens_on(socket, address)).collect();
+    let taken: Vec<_> = inherited.extract_if(.., |socket| listens_on(socket, address, versions)).collect();
     if !taken.is_empty() {
         return Ok(taken);
     }
 
-    bind(address, count).map_err(|error| {
+    bind(address, versions, count).map_err(|error| {
         let mut others = inherited.iter().filter_map(|socket| socket.local_addr().ok());
         match others.find(|other| other.port() == address.port()) {
             Some(other) if error.kind() == io::ErrorKind::AddrInUse => {
@@ -174,7 +195,7 @@ mod tests {
 
     #[test]
     fn each_worker_has_a_socket_and_each_socket_a_worker() {
-        let sockets = bind("127.0.0.1:0".parse().unwrap(), 3).unwrap();
+        let sockets = bind("127.0.0.1:0".parse().unwrap(), IpVersions::Default, 3).unwrap();
         for workers in 1..6 {
             let counts: Vec<_> = distribute(&sockets, workers).unwrap().iter().map(Vec::len).collect();
             assert_eq!((counts.len(), counts.iter().sum::<usize>()), (workers, workers.max(3)));
@@ -184,10 +205,11 @@ mod tests {
 
     #[test]
     fn a_wildcard_socket_does_not_stand_in_for_a_specific_address() {
-        let mut inherited = bind("0.0.0.0:0".parse().unwrap(), 1).unwrap();
+        let mut inherited = bind("0.0.0.0:0".parse().unwrap(), IpVersions::Default, 1).unwrap();
         let port = inherited[0].local_addr().unwrap().port();
 
-        let error = take_or_bind(&mut inherited, (Ipv4Addr::LOCALHOST, port).into(), 1).unwrap_err();
+        let error = take_or_bind(&mut inherited, (Ipv4Addr::LOCALHOST, port).into(), IpVersions::Default, 1)
+            .unwrap_err();
 
         assert!(error.to_string().contains(&format!("ListenStream=127.0.0.1:{port}")), "{error}");
     }

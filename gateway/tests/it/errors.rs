@@ -43,7 +43,7 @@ fn a_503_has_the_reason_why_no_node_can_serve() {
 fn requests_for_a_namespace_that_does_not_exist_get_a_503() {
     run(async {
         let rig = TestGateway::with(Vec::new(), |config| {
-            config.listeners[0].kind = ListenerKind::Namespace("other".parse().unwrap())
+            config.listeners[0].kind = ListenerKind::Namespace("other".parse().unwrap());
         })
         .await;
         assert_error(&rig.get("/").await, 503, "no_such_namespace", "no such namespace");

@@ -5,10 +5,12 @@
 
 mod support;
 
+mod access_log;
 mod addresses;
 mod admin;
 mod bodies;
 mod buffering;
+mod compression;
 mod connections;
 mod dead_nodes;
 mod differential;
@@ -19,6 +21,7 @@ mod grpc_outcomes;
 mod gunicorn;
 mod handover;
 mod health;
+mod https;
 mod interim_responses;
 mod keep_alive;
 mod lifecycle;
@@ -28,9 +31,12 @@ mod registry_api;
 mod retries;
 mod rollout_options;
 mod rollouts;
+mod route_options;
+mod routes;
 mod routing;
 mod silent_nodes;
 mod skew;
 mod smuggling;
 mod tcp;
+mod trusted_proxies;
 mod tunnels;

@@ -1,5 +1,6 @@
 //! Reads a file argument, where `-` means standard input.
 
+use std::fs::File;
 use std::io::stdin;
 use std::path::Path;
 
@@ -7,11 +8,16 @@ use kenger_types::{Invalid, parse};
 
 /// Errors begin with the file's [`name`].
 pub(crate) fn read(file: &Path) -> Result<String, Invalid> {
-    if file != "-" {
-        return parse::read_text(file);
-    }
+    read_up_to(file, parse::FILE_MAX_BYTES)
+}
 
-    let bytes = parse::read_bytes(stdin()).map_err(|error| Invalid(error.to_string()));
+pub(crate) fn read_up_to(file: &Path, max_bytes: u64) -> Result<String, Invalid> {
+    let bytes = if file == "-" {
+        parse::read_bytes_up_to(stdin(), max_bytes)
+    } else {
+        File::open(file).and_then(|file| parse::read_bytes_up_to(file, max_bytes))
+    };
+    let bytes = bytes.map_err(|error| Invalid(error.to_string()));
     let text = bytes.and_then(|bytes| parse::decode(&bytes).map(String::from));
     text.map_err(|error| Invalid(format!("{}: {error}", name(file))))
 }

@@ -8,23 +8,29 @@ use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use http_body_util::BodyExt;
 use kenger_types::ErrorCode;
-use kenger_types::limits::BODY_MAX_BYTES;
+use kenger_types::api::path::RESOURCE_BATCH;
+use kenger_types::limits::{BODY_MAX_BYTES, RESOURCE_BATCH_BODY_MAX_BYTES};
 
 use crate::access::Reservation;
 use crate::error::HttpError;
 
 const BODY_READ_MAX: Duration = Duration::from_secs(10);
 
+/// Returns the size limit of an endpoint. All routes must fit into one batch, which only admins can send.
+pub(super) fn max_bytes(path: &str) -> usize {
+    if path == RESOURCE_BATCH { RESOURCE_BATCH_BODY_MAX_BYTES } else { BODY_MAX_BYTES }
+}
+
 /// Waits for the whole body before the request gets a place among those in progress, so that slow clients
 /// occupy none. `memory` grows with the body. With `needs_type`, a body without a `Content-Type` is refused.
 pub(super) async fn receive(
-    request: Request,
+    request: Request, max_bytes: usize,
     memory: &mut Reservation,
     needs_type: bool,
 ) -> Result<Request, HttpError> {
     check_content_type(request.headers(), needs_type)?;
     let (parts, body) = request.into_parts();
-    let Ok(read) = tokio::time::timeout(BODY_READ_MAX, read(body, memory)).await else {
+    let Ok(read) = tokio::time::timeout(BODY_READ_MAX, read(body, max_bytes, memory)).await else {
         let message = format!("the body did not arrive within {} s", BODY_READ_MAX.as_secs());
         return Err(HttpError::invalid("", message).closing());
     };
@@ -56,9 +62,9 @@ fn check_content_type(headers: &HeaderMap, needs_type: bool) -> Result<(), HttpE
     Err(HttpError::new(ErrorCode::UnsupportedMediaType, message))
 }
 
-async fn read(mut body: Body, memory: &mut Reservation) -> Result<Vec<u8>, HttpError> {
-    if body.size_hint().lower() > BODY_MAX_BYTES as u64 {
-        return Err(too_large());
+async fn read(mut body: Body, max_bytes: usize, memory: &mut Reservation) -> Result<Vec<u8>, HttpError> {
+    if body.size_hint().lower() > max_bytes as u64 {
+        return Err(too_large(max_bytes));
     }
     let mut whole = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -66,8 +72,8 @@ async fn read(mut body: Body, memory: &mut Reservation) -> Result<Vec<u8>, HttpE
             frame.map_err(|e| HttpError::invalid("", format!("the body is incomplete: {e}")).closing())?;
         // Trailers are ignored.
         let Ok(data) = frame.into_data() else { continue };
-        if whole.len() + data.len() > BODY_MAX_BYTES {
-            return Err(too_large());
+        if whole.len() + data.len() > max_bytes {
+            return Err(too_large(max_bytes));
         }
         if !memory.grow(data.len()) {
             let message = "the bodies of other requests take all memory for bodies; try again";
@@ -78,8 +84,8 @@ async fn read(mut body: Body, memory: &mut Reservation) -> Result<Vec<u8>, HttpE
     Ok(whole)
 }
 
-fn too_large() -> HttpError {
-    let message = format!("a body has at most {BODY_MAX_BYTES} bytes");
+fn too_large(max_bytes: usize) -> HttpError {
+    let message = format!("a body has at most {max_bytes} bytes");
     HttpError::new(ErrorCode::PayloadTooLarge, message).closing()
 }
 
@@ -101,7 +107,7 @@ mod tests {
         let started = Instant::now();
         let request = Request::new(Body::from_stream(begin.chain(stream::pending())));
         let mut memory = Quota::new(1_000).reserve_nothing(&Caller::default());
-        let error = receive(request, &mut memory, false).await.unwrap_err();
+        let error = receive(request, BODY_MAX_BYTES, &mut memory, false).await.unwrap_err();
         assert_eq!(started.elapsed(), BODY_READ_MAX);
         assert_eq!(error.code(), ErrorCode::InvalidArgument);
         assert!(error.error().message.contains("within 10 s"), "{}", error.error().message);

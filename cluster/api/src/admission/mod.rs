@@ -118,7 +118,7 @@ async fn handle(
     if request.method() == Method::POST
         && matches!(kind, RequestKind::Heartbeat | RequestKind::Write | RequestKind::Poll)
     {
-        request = body::receive(request, &mut body_memory, is_open).await?;
+        request = body::receive(request, body::max_bytes(path), &mut body_memory, is_open).await?;
         revocation::check_before_write(api, &caller, *kind).await?;
     }
     request.extensions_mut().insert(caller.clone());

@@ -6,7 +6,7 @@ use kenger_cluster::Committed;
 use kenger_cluster::state::{Command, Output, Proposal, ResourceWrite};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
 use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
-use kenger_types::resource::{KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Spec};
+use kenger_types::resource::{KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Scope, Spec};
 use kenger_types::{ErrorCode, Invalid, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -33,19 +33,23 @@ pub(crate) async fn list(
     caller: &Authorized<role::Read>,
     query: ListQuery,
 ) -> Result<At<List<Resource>>> {
+    let mut name = query.name;
     let kinds = match query.kind {
         Some(kind) => {
-            PublicKind::find(kind.as_str()).map_err(|error| HttpError::invalid("kind", error))?;
+            let public = PublicKind::find(kind.as_str()).map_err(|error| HttpError::invalid("kind", error))?;
+            name = name.map(|name| public.canonical_name(&name).unwrap_or(name));
             vec![kind]
         }
         None => PUBLIC_KINDS.iter().filter_map(|kind| kind.name.parse().ok()).collect(),
     };
+    let lists_hidden = query.ns.is_none();
     let filter = caller.filter(query.ns.map(Into::into))?.with_kinds(kinds);
 
     Ok(read(api, query.consistency).await?.map(|state| {
         let named =
-            filter.resources(&state).filter(|it| query.name.as_ref().is_none_or(|name| it.key.name == *name));
-        let resources: Vec<_> = named.map(|record| record.view()).collect();
+            filter.resources(&state).filter(|it| name.as_ref().is_none_or(|name| it.key.name == *name));
+        let listed = named.filter(|record| lists_hidden || !filter.hides_spec(record));
+let resources: Vec<_> = listed.map(|record| filter.view(record)).collect();
         List::new(resources.into_iter())
     }))
 }
@@ -66,8 +70,7 @@ pub(crate) async fn batch(
         let key = ResourceKey { kind, name };
         writes.push(checked_write(caller, &format!("delete[{index}]"), &key, None, if_revision)?);
     }
-    let bytes = writes.iter().filter_map(|write| write.spec.as_ref()).map(|spec| spec.json().len()).sum();
-    check_size(bytes, RESOURCE_BATCH_MAX_BYTES, "bytes")?;
+    check_size(writes.iter().map(size).sum(), RESOURCE_BATCH_MAX_BYTES, "bytes")?;
 
     let command = Command::WriteResources { writes, create_namespaces: request.create_namespaces };
     let Committed { revision, output } =
@@ -89,14 +92,20 @@ fn checked_write(
         HttpError::invalid(format!("{entry}.{field}"), format!("{key}: {error}"))
     };
     let kind = PublicKind::find(key.kind.as_str()).map_err(|error| invalid("kind", error))?;
+    let name = kind.canonical_name(&key.name).map_err(|error| invalid("name", error))?;
     let spec = spec.map(|spec| kind.normalize(spec)).transpose().map_err(|error| invalid("spec", error))?;
-    let write = ResourceWrite { key: key.clone(), descriptor: kind.descriptor, spec, if_revision };
+    let write = ResourceWrite { key: ResourceKey { name, ..key.clone() }, descriptor: kind.descriptor, spec, if_revision };
 
     match write.namespace().map_err(|error| invalid("name", error))? {
-        Some(ns) => caller.check(&ns)?,
-        None => caller.check_unscoped()?,
+        Some(ns) if kind.descriptor.scope == Scope::Namespace => caller.check(&ns)?,
+// With a route, the admin of one namespace could take the traffic of all others.
+        _ => caller.check_unscoped()?,
     }
     Ok(write)
+}
+
+fn size(write: &ResourceWrite) -> usize {
+    write.key.name.as_str().len() + write.spec.as_ref().map_or(0, |spec| spec.json().len())
 }
 
 fn check_size(size: usize, max: usize, unit: &str) -> Result<()> {

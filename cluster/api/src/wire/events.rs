@@ -2,7 +2,7 @@
 
 use axum::body::Bytes;
 use kenger_cluster::state::{
-    ConfigEffect, NamespaceRecord, ResourceEffect, ResourceRecord, State as Registry,
+    ConfigEffect, NamespaceRecord, ResourceEffect, State as Registry,
 };
 use kenger_cluster::{FeedEvent, FeedFilter};
 use kenger_types::feed::{
@@ -35,7 +35,7 @@ fn changes(event: &FeedEvent, filter: &FeedFilter) -> Bytes {
     wanted.namespace_extensions.retain(|name, _| filter.wants(name));
     for effect in event.resources.iter().filter(|effect| filter.wants_resource(effect.record())) {
         match effect {
-            ResourceEffect::Put { after, .. } => wanted.resources.push(after.view()),
+            ResourceEffect::Put { after, .. } => wanted.resources.push(filter.view(after)),
             ResourceEffect::Deleted(before) => wanted.deleted_resources.push(before.key.clone()),
         }
     }
@@ -82,7 +82,7 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
     list(namespaces().flat_map(|namespace| nodes(state, namespace, filter)), &mut out);
 
     let mut wanted: FeedExtension = namespaces().map(|it| (it.name.clone(), it.extension())).collect();
-    wanted.resources = filter.resources(state).map(ResourceRecord::view).collect();
+    wanted.resources = filter.resources(state).map(|record| filter.view(record)).collect();
     extension(&wanted, &mut out);
 
     if expired().next().is_some() {

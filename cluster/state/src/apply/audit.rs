@@ -72,8 +72,8 @@ impl State {
         for effect in &applied.resources {
             let record = effect.record();
             if is_audited(&record.key, record.descriptor, actor) {
-                let name = record.ns.is_none().then(|| record.key.name.clone());
-                add(record.ns.as_ref(), &[Subject::Resource(record.key.kind.clone(), name)]);
+                let name = record.owner().is_none().then(|| record.key.name.clone());
+                add(record.owner(), &[Subject::Resource(record.key.kind.clone(), name)]);
             }
         }
         targets

@@ -66,6 +66,7 @@ impl Transition<'_> {
         let namespace = self.find_namespace(key)?;
         check_revision(if_revision, namespace.mod_revision)?;
         check_release(&namespace)?;
+        self.check_unreferenced(&namespace.name)?;
         self.record_deletion(&namespace);
         self.delete_resources_of(&namespace.name);
         let nodes = self.state.remove_namespace(namespace.id);

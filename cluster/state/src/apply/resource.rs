@@ -45,6 +45,22 @@ impl Transition<'_> {
             after.ns = Some(to.clone());
             self.put_resource(after);
         }
+
+        for before in self.state.resources.referring_to(from) {
+            let mut after = Arc::unwrap_or_clone(before);
+            after.spec = after.spec.with_reference(to);
+            after.ns = Some(to.clone());
+            self.put_resource(after);
+        }
+    }
+
+    pub(super) fn check_unreferenced(&self, ns: &NamespaceName) -> Result<(), Rejection> {
+        let (users, them) = match self.state.resources.referring_to(ns).as_slice() {
+            [] => return Ok(()),
+            [only] => (only.key.to_string(), "it"),
+            [first, others @ ..] => (format!("{} and {} more", first.key, others.len()), "them"),
+        };
+        Err(Rejection::Resource(format!("namespace {ns:?} is used by {users}; delete or change {them} first")))
     }
 
     pub(super) fn delete_resources_of(&mut self, ns: &NamespaceName) {
@@ -53,7 +69,7 @@ impl Transition<'_> {
         }
     }
 
-    /// Returns the namespace that the resource belongs to.
+    /// Returns the namespace that the resource belongs or refers to.
     fn check_resource(
         &self,
         write: &ResourceWrite,

@@ -1,9 +1,10 @@
 //! One object's value before and after a command.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kenger_types::config::{API_TOKENS, ConfigValue};
-use kenger_types::resource::{Descriptor, KindName, ResourceName, Spec};
+use kenger_types::resource::{Descriptor, KindName, ResourceName, Scope, Spec};
 use kenger_types::rollout::RolloutState;
 use kenger_types::{
     ConfigKey, Description, HealthPath, Host, Metadata, NamespaceId, NamespaceName, Port, Revision,
@@ -88,6 +89,14 @@ pub enum Value {
 }
 
 impl Value {
+    /// Returns the namespace that a resource referred to, by its name at the time.
+    pub fn reference(&self) -> Option<NamespaceName> {
+        match self {
+            Value::Resource { spec, descriptor } if descriptor.scope == Scope::Reference => spec.reference().ok()?,
+            _ => None,
+        }
+    }
+
     pub(crate) fn operator_weight(&self) -> Option<Weight> {
         match self {
             Value::Weight { operator, .. } => *operator,
@@ -192,6 +201,17 @@ impl Delta {
         matches!(&self.target.subject, Subject::Config(key) if key.as_str() == API_TOKENS)
             || self.descriptor().is_some_and(|descriptor| descriptor.visibility.is_secret())
             || self.any_value() == Some(&Value::Redacted)
+    }
+
+    /// Returns whether a namespace with one of these names may have been renamed or deleted.
+    pub(super) fn frees_any(&self, names: &BTreeSet<NamespaceName>) -> bool {
+        match &self.before {
+            Some(Value::Namespace { name, .. }) => {
+                names.contains(name) && (self.after.is_none() || self.ns.as_ref() != Some(name))
+            }
+            Some(Value::Omitted) => self.target.subject == Subject::Namespace && !names.is_empty(),
+            _ => false,
+        }
     }
 
     pub(super) fn is_undoable(&self) -> bool {

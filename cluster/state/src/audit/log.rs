@@ -69,6 +69,8 @@ impl AuditLog {
     /// It compares histories rather than values, so a change from A to B and another back to A are a conflict.
     pub(crate) fn conflict(&self, revision: Revision, deltas: &[&Delta]) -> Option<(&AuditRecord, &Delta)> {
         let namespaces: BTreeSet<_> = deltas.iter().map(|delta| delta.target.ns_id).collect();
+        // By now, such a name could belong to another service, which must not get the traffic of a restored route.
+        let references = deltas.iter().filter_map(|delta| delta.before.as_ref()?.reference()).collect();
         // An undo returns a target to its state before the undone revision, which cancels all its changes from there on.
         let mut cancelled_from: BTreeMap<&Target, Revision> =
             deltas.iter().map(|delta| (&delta.target, Revision(u64::MAX))).collect();
@@ -77,7 +79,7 @@ impl AuditLog {
         for (later, record) in records.take_while(|(later, _)| *later > revision) {
             for delta in &record.deltas {
                 let deletes_namespace = delta.target.subject == Subject::Namespace && delta.after.is_none();
-                if deletes_namespace && namespaces.contains(&delta.target.ns_id) {
+                if (deletes_namespace && namespaces.contains(&delta.target.ns_id)) || delta.frees_any(&references) {
                     return Some((record, delta));
                 }
 

@@ -52,7 +52,12 @@ impl Resources {
 
     pub(crate) fn of_namespace(&self, ns: &NamespaceName) -> Vec<Arc<ResourceRecord>> {
         let named = self.0.values().filter_map(|table| table.records.get(ns.as_str()));
-        named.filter(|record| record.ns.as_ref() == Some(ns)).cloned().collect()
+        named.filter(|record| record.owner() == Some(ns)).cloned().collect()
+    }
+
+    /// Scans all resources. Only renaming and deleting a namespace need this, so there is no index.
+    pub(crate) fn referring_to(&self, ns: &NamespaceName) -> Vec<Arc<ResourceRecord>> {
+        self.iter().filter(|record| record.reference() == Some(ns)).cloned().collect()
     }
 
     pub(crate) fn usage(&self, kind: &KindName) -> Usage {

@@ -4,23 +4,24 @@
 //! least as long as the round took, so that even a service with a single slow worker remains available to its clients.
 
 mod request;
+mod supervisor;
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::outcome::Outcome;
-use kenger_types::policy::HostHeader;
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::rollout_plan::CHECKS_PER_SECOND;
 use kenger_types::{HealthPath, Revision};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::request::{Check, CheckReport, HostChoice};
+use self::request::{Check, CheckReport, HostChoice, grpc_call};
+pub(crate) use self::supervisor::run_synthetic_checks;
+use super::client::{Request, host_header};
 use crate::config::ProxyConfig;
 use crate::dial::Dialer;
-use crate::routing::{SharedTable, Side};
+use crate::routing::{SharedTable, Side, Table};
 
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(1_000 / CHECKS_PER_SECOND as u64);
 /// Once one version has succeeded, the other hangs if it takes this many times as long as the path's slowest success so far.
@@ -30,7 +31,7 @@ const HANG_SLACK: Duration = Duration::from_secs(2);
 
 /// Sends the checks of one namespace.
 #[derive(Debug)]
-pub(crate) struct SyntheticChecks {
+struct SyntheticChecks {
     table: SharedTable,
     dialer: Arc<Dialer>,
     config: ProxyConfig,
@@ -56,19 +57,13 @@ struct Round {
 }
 
 impl SyntheticChecks {
-    pub(crate) fn new(table: SharedTable, dialer: Arc<Dialer>, config: ProxyConfig) -> Self {
+    fn new(table: SharedTable, dialer: Arc<Dialer>, config: ProxyConfig) -> Self {
         Self { table, dialer, config, rollout: None, paths: Vec::new(), rounds: 0 }
     }
 
-    /// Runs as long as the router exists.
-    pub(crate) async fn run(mut self, mut registry_changed: watch::Receiver<()>) {
-        loop {
-            while self.table.load().rollout.as_ref().is_none_or(|active| active.options.checks.is_empty()) {
-                if registry_changed.changed().await.is_err() {
-                    return;
-                }
-            }
-
+    /// Runs as long as the namespace has a rollout with checks.
+    async fn run(mut self) {
+        while has_checks(&self.table.load()) {
             let began = Instant::now();
             if let Some(round) = self.next_round() {
                 self.send(round).await;
@@ -97,14 +92,16 @@ impl SyntheticChecks {
         let check = |side| {
             let node_index = turn.checked_rem(table.side_backends(side).count())?;
             let backend = table.side_backends(side).nth(node_index)?;
+            let endpoint = &backend.endpoint;
             let health_host =
-                table.policy.health.host.as_ref().map_or(&*backend.endpoint.authority, HostHeader::as_str);
+                host_header(table.policy.health.host.as_ref(), &endpoint.transport, &endpoint.authority);
             let mut head = host.request_head(path, health_host, origin);
             if let Some(mark) = table.mark(backend, None) {
                 mark.write(&mut head);
             }
             let attempt = active.begin_check(side, &head);
-            Some(Check::new(Arc::clone(&backend.endpoint), head, attempt, timeouts))
+            let call = grpc_call(path, table.policy.health.grpc.as_ref());
+            Some(Check::new(Arc::clone(endpoint), Request { head, call }, attempt, timeouts))
         };
 
         let allows_latency = active.options.allow.contains(&AllowedChange::Latency);
@@ -142,6 +139,10 @@ impl SyntheticChecks {
         // Together, so that the faster version is never a request ahead.
         path.learn(canary.finish(), stable.finish());
     }
+}
+
+fn has_checks(table: &Table) -> bool {
+    table.rollout.as_ref().is_some_and(|active| !active.options.checks.is_empty())
 }
 
 impl CheckedPath {

@@ -1,4 +1,6 @@
-//! Sends one synthetic check. Reads the response with the parser of the data plane, so that a broken body is noticed.
+//! Sends one synthetic check, and reads the whole response, so that a broken body is noticed.
+//!
+//! For a gRPC server, the path names a method that is called with an empty message. A TCP node only has to accept the connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,15 +8,15 @@ use std::time::Duration;
 use kenger_judge::Attempt;
 use kenger_types::HealthPath;
 use kenger_types::outcome::Outcome;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use kenger_types::policy::{GrpcService, Protocol};
 use tokio::time::{Instant, timeout};
 
 use crate::config::{Timeouts, UpstreamConfig};
 use crate::dial::Dialer;
+use crate::grpc_health::{self, GrpcHealth};
 use crate::head::RequestHead;
-use crate::health::probe::request_head;
-use crate::proxy::{Body, ResponseHead, ResponseRules, read_response};
+use crate::health::client::{Call, Connection, Request, Response, request_head};
+use crate::proxy::grpc;
 use crate::routing::{Endpoint, PublicOrigin, final_outcome};
 
 const PRODUCT: &str = "kenger-rollout-check";
@@ -22,7 +24,13 @@ const PRODUCT: &str = "kenger-rollout-check";
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// So does a stream that still delivers data after this time.
 const STREAM_DURATION_MAX: Duration = Duration::from_secs(5);
-const READ_BYTES: usize = 16 << 10;
+
+/// Returns the call that checks `path` on a gRPC server. `service` is that of the policy's health check.
+pub(super) fn grpc_call(path: &HealthPath, service: Option<&GrpcService>) -> Call {
+    let is_health_check = *path == *grpc_health::PATH;
+    let body = grpc_health::request_body(service.filter(|_| is_health_check));
+    Call { path: path.clone(), body, is_required: is_health_check || service.is_some() }
+}
 
 /// The `Host` header of a check. Each is tried in turn while the service rejects the request.
 #[derive(Debug, Clone, Copy)]
@@ -70,7 +78,7 @@ pub(super) struct CheckReport {
 
 pub(super) struct Check {
     endpoint: Arc<Endpoint>,
-    head: RequestHead,
+    request: Request,
     attempt: Attempt,
     timeouts: Timeouts,
     began: Instant,
@@ -83,23 +91,26 @@ pub(super) struct Check {
 impl Check {
     pub(super) fn new(
         endpoint: Arc<Endpoint>,
-        head: RequestHead,
+        request: Request,
         attempt: Attempt,
         timeouts: Timeouts,
     ) -> Self {
         let now = Instant::now();
-        Self { endpoint, head, attempt, timeouts, began: now, silent_since: now, status: None, report: None }
+        Self {
+            endpoint,
+            request,
+            attempt,
+            timeouts,
+            began: now,
+            silent_since: now,
+            status: None,
+            report: None,
+        }
     }
 
     /// Sends the request and reads the response. The future may be dropped at any time.
     pub(super) async fn send(&mut self, dialer: &Dialer, config: &UpstreamConfig) -> CheckReport {
-        let mut received = Vec::with_capacity(READ_BYTES);
-        let responded = timeout(self.timeouts.response, self.read_head(dialer, config, &mut received)).await;
-        let Ok(Some((stream, head))) = responded else { return self.end(Outcome::NoResponse) };
-
-        self.status = Some(head.status);
-        self.attempt.record_head(head.status);
-        let transfer = self.read_body(stream, head.body, received).await;
+        let transfer = self.exchange(dialer, config).await.unwrap_or(Outcome::NoResponse);
         self.end(transfer)
     }
 
@@ -122,46 +133,52 @@ impl Check {
         self.silent_since = Instant::now();
     }
 
-    /// Leaves the beginning of the body in `received`. The parser limits the size of the head.
-    async fn read_head(
-        &self,
-        dialer: &Dialer,
-        config: &UpstreamConfig,
-        received: &mut Vec<u8>,
-    ) -> Option<(TcpStream, ResponseHead)> {
-        let mut stream = self.endpoint.connect(dialer, self.timeouts.connect).await.ok()?;
-        stream.write_all(&[self.head.as_bytes(), b"\r\n"].concat()).await.ok()?;
-
-        // The rules only affect the head for the client, and there is no client.
-        let rules = ResponseRules::OF_UNREADABLE;
-        while stream.read_buf(received).await.ok()? > 0 {
-            let (used, head) = read_response(received, config, rules, false, &mut Vec::new()).ok()?;
-            received.drain(..used);
-            if let Some(head) = head {
-                return Some((stream, head));
-            }
-        }
-        None
+    fn record_status(&mut self, status: u16) {
+        self.status = Some(status);
+        self.attempt.record_head(status);
     }
 
-    async fn read_body(&mut self, mut stream: TcpStream, mut body: Body, mut received: Vec<u8>) -> Outcome {
-        let began = Instant::now();
-        let mut body_bytes = 0;
-        loop {
-            self.end_silence();
-            let Ok((used, _)) = body.forward(&received, &mut Vec::new()) else { return Outcome::BrokenBody };
-            body_bytes += used;
-            if body.is_complete() || body_bytes >= BODY_BYTES_MAX || began.elapsed() >= STREAM_DURATION_MAX {
-                return Outcome::Success;
-            }
+    /// Returns how the transfer of the response has ended, or `None` if there is no response.
+    async fn exchange(&mut self, dialer: &Dialer, config: &UpstreamConfig) -> Option<Outcome> {
+        let Self { endpoint, request, timeouts, .. } = &*self;
+        let tcp = endpoint.connect(dialer, timeouts.connect.min(timeouts.response)).await.ok()?;
+        if endpoint.transport.protocol == Protocol::Tcp {
+            self.record_status(200);
+            return Some(Outcome::Success);
+        }
 
-            received.clear();
-            match timeout(self.timeouts.response, stream.read_buf(&mut received)).await {
-                Ok(Ok(0)) if body.end(&mut Vec::new()).is_ok() => return Outcome::Success,
-                Ok(Ok(0) | Err(_)) => return Outcome::BrokenBody,
-                Ok(Ok(_)) => {}
+        let responding = async {
+            Connection::open(tcp, &endpoint.transport, &endpoint.host).await?.send(request, config).await
+        };
+        let mut response = timeout(timeouts.response, responding).await.ok()?.ok()?;
+        self.record_status(response.status());
+        Some(self.read_body(&mut response).await)
+    }
+
+    async fn read_body(&mut self, response: &mut Response) -> Outcome {
+        let began = Instant::now();
+        let mut body = Vec::new();
+        while body.len() < BODY_BYTES_MAX && began.elapsed() < STREAM_DURATION_MAX {
+            self.end_silence();
+            match timeout(self.timeouts.response, response.read(&mut body)).await {
+                Ok(Ok(true)) => {}
+                Ok(Ok(false)) if response.is_of_call() => {
+                    return self.call_outcome(response.grpc_status(), &body);
+                }
+                Ok(Ok(false)) => break,
+                Ok(Err(_)) => return Outcome::BrokenBody,
                 Err(_) => return Outcome::StalledBody,
             }
         }
+        Outcome::Success
+    }
+
+    fn call_outcome(&self, status: Option<u8>, body: &[u8]) -> Outcome {
+        if self.request.call.path == *grpc_health::PATH
+            && GrpcHealth::of_reply(status, body) != GrpcHealth::Serving
+        {
+            return Outcome::ServerError;
+        }
+        grpc::outcome(status.map(|code| code.to_string()).as_deref().map(str::as_bytes))
     }
 }

@@ -20,7 +20,7 @@ use super::open_connections::OpenConnections;
 use super::preamble;
 use crate::proxy::dispatch::Listener;
 use crate::proxy::exchange::{ClientContext, WorkerContext};
-use crate::proxy::message::Forwarded;
+use crate::proxy::message::{Forwarded, Peer};
 use crate::proxy::stall_timer::StallTimer;
 use crate::sockets::BACKLOG;
 
@@ -100,19 +100,21 @@ impl Acceptor {
 
     fn spawn(&self, stream: TcpStream, peer: SocketAddr, permit: Option<OwnedSemaphorePermit>) {
         let config = &self.worker.config.client;
-        let peer = peer.ip().to_canonical();
+        let peer =
+            Peer { address: peer.ip().to_canonical(), port: self.listener.port, is_tls: self.tls.is_some() };
         let timer = Rc::new(StallTimer::new(config.header_timeout));
         let context = Box::new(ClientContext {
             worker: Rc::clone(&self.worker),
             listener: Rc::clone(&self.listener),
-            forwarded: Forwarded::new(config.forwarded, peer.to_string(), self.listener.port),
+            forwarded: Forwarded::new(config, peer),
+            has_request_ids: config.request_id || self.listener.kind.is_routed(),
             timer: Rc::clone(&timer),
             timeout_policy: Cell::default(),
         });
         let tls = self.tls.clone();
         self.connections.add(timer, |registration| {
             let task = self.tasks.spawn_local(async move {
-                preamble::serve(stream, peer, context, tls).await;
+                preamble::serve(stream, context, tls).await;
                 drop((registration, permit));
             });
             task.abort_handle()

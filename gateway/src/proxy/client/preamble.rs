@@ -4,9 +4,9 @@
 //! is evicted when the worker needs room.
 
 use std::future::poll_fn;
-use std::net::IpAddr;
 use std::rc::Rc;
 
+use kenger_types::log::THROTTLED;
 use tokio::net::TcpStream;
 
 use super::connection::{self, Http2Preface};
@@ -16,10 +16,14 @@ use crate::config::ListenerKind;
 use crate::proxy::counters::HandshakeFailure;
 use crate::proxy::error::ProxyError;
 use crate::proxy::exchange::{ClientContext, WorkerContext};
+use crate::proxy::message::{BadProxyHeader, Forwarded, Peer, read_proxy_header};
 use crate::proxy::stream::Stream;
 
 const PLAIN_HTTP: ProxyError =
     ProxyError::BadRequest("this port expects HTTPS, but the request is plain HTTP; use an https:// URL");
+
+/// The health checks of some load balancers close the connection without a byte, so this is not counted as an error.
+const NO_BYTES: &str = "the connection is closed";
 
 /// Counts an open connection until it is dropped.
 struct Counted {
@@ -41,17 +45,15 @@ impl Drop for Counted {
 }
 
 /// Serves a connection until it ends. Everything but HTTP/1 is boxed, so that an idle connection does not carry its state.
-pub(super) async fn serve(
-    socket: TcpStream,
-    peer: IpAddr,
-    context: Box<ClientContext>,
-    tls: Option<Rc<TlsAcceptor>>,
-) {
+pub(super) async fn serve(socket: TcpStream, mut context: Box<ClientContext>, tls: Option<Rc<TlsAcceptor>>) {
     // Otherwise the kernel may delay a response until the client has acknowledged the previous one.
     let Ok(()) = socket.set_nodelay(true) else { return };
     let _counted = Counted::new(&context);
     let mut client = Stream::new(socket);
 
+    if context.listener.proxy_protocol && !Box::pin(accept_proxy_header(&mut client, &mut context)).await {
+        return;
+    }
     if let Some(tls) = tls
         && !Box::pin(accept_tls(&tls, &mut client, &context)).await
     {
@@ -59,12 +61,53 @@ pub(super) async fn serve(
     }
 
     if matches!(context.listener.kind, ListenerKind::Tcp(_)) {
-        return Box::pin(tcp::serve(&mut client, &context, peer)).await;
+        return Box::pin(tcp::serve(&mut client, &context)).await;
     }
     if client.alpn_protocol() == Some(b"h2")
         || connection::serve(&mut client, &context).await == Some(Http2Preface)
     {
         Box::pin(http2::serve(client, &Rc::from(context))).await;
+    }
+}
+
+/// Makes the client that the header names the peer of the connection. Returns whether the connection may continue.
+async fn accept_proxy_header(client: &mut Stream, context: &mut ClientContext) -> bool {
+    let config = &context.worker.config.client;
+    let proxy = context.forwarded.peer;
+    let received = match proxy.is_listed(config) {
+        true => until_deadline(context, receive_proxy_header(client))
+            .await
+            .unwrap_or(Err("it did not arrive in time")),
+        false => Err("the peer is not in trusted_proxies"),
+    };
+
+    match received {
+        Ok(None) => true,
+        Ok(Some(peer)) => {
+            context.forwarded = Forwarded::new(config, Peer { is_tls: peer.is_tls || proxy.is_tls, ..peer });
+            true
+        }
+        Err(NO_BYTES) => false,
+        Err(reason) => {
+            context.counters().proxy_protocol_errors.increment();
+            tracing::warn!(target: THROTTLED, peer = %proxy.address, reason, "closing a connection without a valid PROXY header");
+            false
+        }
+    }
+}
+
+async fn receive_proxy_header(client: &mut Stream) -> Result<Option<Peer>, &'static str> {
+    loop {
+        if !matches!(poll_fn(|cx| client.poll_continue(cx)).await, Ok(true)) {
+            return Err(if client.unused().is_empty() { NO_BYTES } else { "it is truncated" });
+        }
+        match read_proxy_header(client.unused()) {
+            Ok(None) => {}
+            Ok(Some(header)) => return Ok(client.use_bytes(|_| (header.bytes, header.client))),
+            Err(BadProxyHeader) => {
+                return Err("it is missing or malformed; enable the PROXY protocol in the load balancer");
+            }
+        }
     }
 }
 

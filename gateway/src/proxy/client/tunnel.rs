@@ -14,21 +14,8 @@ use crate::proxy::upstream::UpstreamConnection;
 /// After this many reads in one direction, other connections of the worker have their turn.
 const READS_PER_TURN: usize = 4;
 
-/// What a tunnel has forwarded.
-#[derive(Default)]
-pub(super) struct Transferred {
-    pub(super) to_node_bytes: u64,
-    pub(super) to_client_bytes: u64,
-}
-
-#[derive(Default)]
-struct Direction {
-    bytes: u64,
-    state: State,
-}
-
 #[derive(Default, PartialEq, Eq)]
-enum State {
+enum Direction {
     #[default]
     Open,
     /// The sender has closed its direction.
@@ -37,11 +24,7 @@ enum State {
 }
 
 /// Forwards bytes until both sides have closed their direction, one of them fails, or the idle timeout expires.
-pub(super) async fn run(
-    context: &ClientContext,
-    client: &mut Stream,
-    upstream: &mut UpstreamConnection,
-) -> Transferred {
+pub(super) async fn run(context: &ClientContext, client: &mut Stream, upstream: &mut UpstreamConnection) {
     let ClientContext { worker, timer, .. } = context;
     let idle_timeout = context.timeouts().tunnel_idle;
     upstream.prepare_for_tunnel();
@@ -64,7 +47,6 @@ pub(super) async fn run(
     }
 
     context.counters().tunnels_closed.increment();
-    Transferred { to_node_bytes: to_node.bytes, to_client_bytes: to_client.bytes }
 }
 
 impl Direction {
@@ -79,16 +61,16 @@ impl Direction {
         timer: &StallTimer,
     ) -> Poll<io::Result<()>> {
         for _ in 0..READS_PER_TURN {
-            if self.state == State::Ending {
+            if *self == Direction::Ending {
                 ready!(to.poll_end(cx, || timer.record_progress()));
-                self.state = State::Ended;
+                *self = Direction::Ended;
             }
-            if self.state == State::Ended || ready!(to.poll_sent(cx, || timer.record_progress())).is_err() {
-                self.state = State::Ended;
+            if *self == Direction::Ended || ready!(to.poll_sent(cx, || timer.record_progress())).is_err() {
+                *self = Direction::Ended;
                 return Poll::Ready(Ok(()));
             }
 
-            let forward = |bytes: &[u8]| (bytes.len(), to.send(&mut Vec::new(), bytes).map(|()| bytes.len()));
+            let forward = |bytes: &[u8]| (bytes.len(), to.send(&mut Vec::new(), bytes));
             let forwarded = if from.unused().is_empty() {
                 ready!(from.poll_receive(cx, buffers, forward))?
             } else {
@@ -96,9 +78,9 @@ impl Direction {
             };
             timer.record_progress();
             match forwarded {
-                Some(Ok(count)) => self.bytes += count as u64,
-                Some(Err(_)) => self.state = State::Ended,
-                None => self.state = State::Ending,
+                Some(Ok(())) => {}
+                Some(Err(_)) => *self = Direction::Ended,
+                None => *self = Direction::Ending,
             }
         }
 

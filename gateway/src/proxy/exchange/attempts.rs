@@ -216,7 +216,7 @@ impl<'a> Attempts<'a> {
 
     /// Begins an attempt. It counts as in flight while `table` is still held, see `ServedNamespace::has_settled`.
     fn add<C>(&mut self, table: &Table, backend: &Backend, head: &RequestHead, connection: C) -> Picked<C> {
-        let RequestContext { client, timer, record, .. } = self.context;
+        let RequestContext { client, timer, .. } = self.context;
         let worker = client.worker.index;
         let Backend { endpoint, version, side, .. } = backend;
         let is_drawn = self.count == 0 && !table.ignores_split && self.choice.is_drawn();
@@ -224,7 +224,7 @@ impl<'a> Attempts<'a> {
             *slot = Some(endpoint.id);
         }
         self.count += 1;
-        record.attempts.update(|attempts| attempts + 1);
+        self.context.record_attempt(backend);
         endpoint.counters[worker].requests.increment();
 
         let place = self.choice.place().filter(|_| is_drawn);

@@ -9,6 +9,7 @@ use kenger_types::policy::TimeoutPolicy;
 use tokio::time::Instant;
 
 use super::retry_budget::RetryBudget;
+use crate::access_log::{Sender, WorkerLog};
 use crate::config::{ProxyConfig, Timeouts};
 use crate::dial::Dialer;
 use crate::proxy::counters::{ListenerCounters, WorkerCounters};
@@ -31,6 +32,9 @@ pub(crate) struct WorkerContext {
     pub(super) compressors: Compressors,
     pub(crate) retry_budget: RefCell<RetryBudget>,
     pub(crate) random: RefCell<fastrand::Rng>,
+    /// Separate from `random`, because clients see its output.
+    pub(super) request_ids: RefCell<fastrand::Rng>,
+    pub(crate) access_log: Option<WorkerLog>,
     pub(crate) counters: Arc<WorkerCounters>,
     /// The gateway stops: each connection is closed after its next response.
     pub(crate) is_stopping: Cell<bool>,
@@ -40,6 +44,7 @@ pub(crate) struct ClientContext {
     pub(crate) worker: Rc<WorkerContext>,
     pub(crate) listener: Rc<Listener>,
     pub(crate) forwarded: Forwarded,
+    pub(crate) has_request_ids: bool,
     pub(crate) timer: Rc<StallTimer>,
     /// Copied from the table when a request begins, because a request must not hold the table.
     pub(crate) timeout_policy: Cell<TimeoutPolicy>,
@@ -52,6 +57,7 @@ impl WorkerContext {
         dialer: Arc<Dialer>,
         storage: Arc<Storage>,
         counters: Arc<WorkerCounters>,
+        access_log: Option<Sender>,
     ) -> Self {
         Self {
             index,
@@ -62,6 +68,8 @@ impl WorkerContext {
             compressors: Compressors::default(),
             retry_budget: RefCell::new(RetryBudget::new(Instant::now())),
             random: RefCell::new(fastrand::Rng::new()),
+            request_ids: RefCell::new(fastrand::Rng::new()),
+            access_log: access_log.map(WorkerLog::new),
             counters,
             is_stopping: Cell::default(),
             config,

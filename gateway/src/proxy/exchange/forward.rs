@@ -27,7 +27,7 @@ use super::relay::Relay;
 use super::request_context::RequestContext;
 use super::shield::WithheldResponse;
 use super::upload::Upload;
-use crate::proxy::dispatch::{Destination, refresh};
+use crate::proxy::dispatch::Destination;
 use crate::proxy::error::{ProxyError, RetryReason};
 use crate::proxy::message::Request;
 use crate::routing::{Endpoint, FAILURES_MAX, InFlight};
@@ -56,7 +56,7 @@ pub(super) async fn send_with_retries(
         .begin(&request.head, request.is_repeatable, claim(context, request))
         .map_err(NoResponse::Error)?;
     let why = loop {
-        if !request.has_host {
+        if !request.names_host() {
             let usage = picked.connection.as_mut().map_or_else(|usage| usage, Connection::usage);
             request.head.replace("host", usage.endpoint.authority.as_bytes());
         }
@@ -72,7 +72,7 @@ pub(super) async fn send_with_retries(
             Err(unserved) => unserved,
         };
 
-        let Ok(destination) = refresh(&context.client.listener, request, &attempts.destination) else {
+        let Ok(destination) = context.refresh(request) else {
             break why;
         };
         let is_shielded = attempts.follow(destination, &request.head) && is_shielded;

@@ -14,10 +14,9 @@ use super::request_buffer::Buffering;
 use super::request_context::RequestContext;
 use super::response_head;
 use super::upload::Upload;
-use crate::proxy::dispatch::{dispatch, refresh};
 use crate::proxy::error::ProxyError;
 use crate::proxy::frame::{ClientEnd, Frame};
-use crate::proxy::message::{Body, LocalResponse, Request, ResponseRules};
+use crate::proxy::message::{Body, LocalResponse, Request, ResponseRules, request_id};
 use crate::proxy::stall_timer::StallTimer;
 use crate::proxy::stream::Stream;
 
@@ -85,20 +84,25 @@ async fn forward(
     client: &mut Client<'_>,
     request: &mut Request,
 ) -> Result<After, LocalResponse> {
-    let mut destination = dispatch(&context.client.listener, request)?;
-    context.set_destination(&destination);
+    if context.client.has_request_ids {
+        request_id::assign(&mut request.head, &mut context.client.worker.request_ids.borrow_mut());
+    }
+    let mut destination = context.dispatch(request)?;
 
     let mut upload = Upload::new(request);
     upload.limit(request, destination.body_max)?;
-    if let Some(buffering) = Buffering::of(request, client, &destination) {
-        if let Err(why) = Box::pin(buffering.receive(context, client.end(), request, &mut upload)).await {
-            return without_response(why);
-        }
-        destination = refresh(&context.client.listener, request, &destination)?;
+    let buffering = Buffering::of(request, client, &destination);
+    if let Some(buffering) = buffering
+        && let Err(why) = Box::pin(buffering.receive(context, client.end(), request, &mut upload)).await
+    {
+        return without_response(why);
+    }
+
+    if buffering.is_some() || destination.edits_requests() {
+        destination = context.refresh(request)?;
         context.set_destination(&destination);
         upload.limit(request, destination.body_max)?;
     }
-
     send_with_retries(context, client, request, &mut upload, destination).await.or_else(without_response)
 }
 
@@ -127,7 +131,12 @@ fn conclude(
         context.record.request_bytes.set(client.body.data_bytes());
     }
     context.finish(Some(request));
-    context.client.worker.buffers.return_head(mem::take(&mut request.head).into_buffer());
+
+    let buffers = &context.client.worker.buffers;
+    if let Some(edited) = request.set_edited(None) {
+        buffers.return_head(edited.into_buffer());
+    }
+    buffers.return_head(mem::take(&mut request.head).into_buffer());
     after
 }
 
@@ -142,9 +151,8 @@ fn respond(
     let worker = &context.client.worker;
     rules.keeps_connection &= !worker.is_stopping.get();
     if let Some(error) = response.error() {
-        context.client.counters().errors[error.index()].increment();
-        context.record.error.set(Some(error));
-        rules.keeps_connection &= !error.is_client_error();
+        context.count_error(error);
+        rules.keeps_connection &= !error.closes_connection();
     }
 
     let mut text = worker.buffers.take_head();

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -9,10 +10,13 @@ use kenger_types::policy::TimeoutPolicy;
 use tokio::time::Instant;
 
 use super::context::ClientContext;
+use crate::access_log::{Entry, WorkerLog};
+use crate::config::ListenerKind;
 use crate::proxy::dispatch::{Destination, ResponseTimeout};
 use crate::proxy::error::ProxyError;
-use crate::proxy::message::Request;
+use crate::proxy::message::{LocalResponse, Request};
 use crate::proxy::stall_timer::{Awaited, StallTimer};
+use crate::routing::{Backend, Endpoint};
 
 /// Stands for [`ResponseTimeout::Off`]. `Duration::MAX` would overflow an `Instant`.
 const NO_TIMEOUT: Duration = Duration::from_hours(365 * 24);
@@ -36,7 +40,9 @@ pub(super) struct Record {
     pub(super) status: Cell<Option<u16>>,
     pub(super) error: Cell<Option<ProxyError>>,
     pub(super) grpc_status: Cell<Option<u8>>,
-    pub(super) attempts: Cell<u8>,
+    attempts: Cell<u8>,
+    /// The node and version of the last attempt. Only set for the access log.
+    node: Cell<Option<(Arc<Endpoint>, Arc<str>)>>,
     /// Of the body, without chunk framing.
     pub(super) request_bytes: Cell<u64>,
     /// Of the body, after compression and without chunk framing.
@@ -57,7 +63,18 @@ impl<'a> RequestContext<'a> {
         }
     }
 
-    /// Returns `None` if the request was not dispatched to a namespace.
+    /// Returns the destination of a new request, or the gateway's own response.
+    #[inline]
+    pub(super) fn dispatch(&self, request: &Request) -> Result<Rc<Destination>, LocalResponse> {
+        self.client.listener.dispatch(request, self.began, |matched| self.set_destination(matched))
+    }
+
+    /// See [`Listener::refresh`](crate::proxy::dispatch::Listener::refresh).
+    pub(super) fn refresh(&self, request: &mut Request) -> Result<Rc<Destination>, LocalResponse> {
+        self.client.listener.refresh(request, &self.client.worker.buffers)
+    }
+
+    /// Returns `None` if no route has matched.
     pub(super) fn destination(&self) -> Option<Rc<Destination>> {
         self.destination.borrow().clone()
     }
@@ -94,10 +111,56 @@ impl<'a> RequestContext<'a> {
         self.client.count_response(status, now - self.began);
     }
 
-    /// Ends the request. `request` is `None` if its head could not be read.
-    pub(super) fn finish(&self, _request: Option<&Request>) {
+    /// Counts an error of the gateway.
+    pub(super) fn count_error(&self, error: ProxyError) {
+        self.client.counters().errors[error.index()].increment();
+        self.record.error.set(Some(error));
+        self.record.status.set(Some(error.status().as_u16()));
+    }
+
+    pub(super) fn record_attempt(&self, backend: &Backend) {
+        self.record.attempts.update(|attempts| attempts + 1);
+        if self.client.worker.access_log.is_some() {
+            self.record.node.set(Some((Arc::clone(&backend.endpoint), Arc::clone(&backend.version_name))));
+        }
+    }
+
+    /// Ends the request. `request` is `None` if there is no readable head.
+    pub(super) fn finish(&self, request: Option<&Request>) {
         if self.record.status.get().is_none() {
             self.client.counters().abandoned.increment();
         }
+        if let Some(log) = &self.client.worker.access_log {
+            self.log(log, request);
+        }
+    }
+
+    fn log(&self, log: &WorkerLog, request: Option<&Request>) {
+        let record = &self.record;
+        let origin = request.map_or(self.client.forwarded.peer.origin(), |request| request.origin);
+        let is_tcp = matches!(self.client.listener.kind, ListenerKind::Tcp(_));
+        let destination = self.destination.borrow();
+        let node = record.node.take();
+
+        log.write(&Entry {
+            client: origin.address,
+            scheme: if is_tcp { "tcp" } else { origin.scheme() },
+            request: request.map(|request| (request.received(), request.version)),
+            host: request.map_or(b"", Request::host),
+            status: record.status.get(),
+            grpc_status: record.grpc_status.get(),
+            error: record.error.get().map_or("", ProxyError::code),
+            duration: self.began.elapsed(),
+            request_bytes: record.request_bytes.get(),
+            response_bytes: record.response_bytes.get(),
+            route: destination.as_ref().and_then(|it| it.route.as_ref()).map_or("", |route| &route.name),
+            namespace: destination
+                .as_ref()
+                .and_then(|it| it.namespace.as_ref())
+                .map_or("", |name| name.as_str()),
+            node: node.as_ref().map_or("", |(endpoint, _)| &endpoint.authority),
+            version: node.as_ref().map_or("", |(_, version)| version),
+            attempts: record.attempts.get(),
+        });
     }
 }

@@ -2,7 +2,7 @@
 
 use super::request_context::RequestContext;
 use crate::clock::unix_now;
-use crate::proxy::message::Request;
+use crate::proxy::message::{Request, request_id};
 use crate::routing::{Side, VersionPin};
 
 /// Describes the node that has sent a response.
@@ -17,12 +17,22 @@ pub(super) struct Responder<'a> {
 /// could not be read.
 #[inline]
 pub(super) fn edit(
-    _context: &RequestContext<'_>,
-    _request: Option<&Request>,
+    context: &RequestContext<'_>,
+    request: Option<&Request>,
     responder: Option<Responder<'_>>,
     status: u16,
     text: &mut Vec<u8>,
 ) {
+    // Every routed listener has request ids, so other responses need neither edit.
+    if let Some(request) = request.filter(|_| context.client.has_request_ids) {
+        text.truncate(text.len() - b"\r\n".len());
+        request_id::echo(request.received(), text);
+        if let Some(destination) = context.destination() {
+            destination.edit_response(request.origin.is_https, text);
+        }
+        text.extend_from_slice(b"\r\n");
+    }
+
     // Last, so that no other edit makes a response with a version cookie cacheable.
     if let Some(Responder { pin: Some(pin), side }) = responder {
         pin.respond(side, status, unix_now, text);

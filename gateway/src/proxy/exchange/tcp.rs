@@ -28,9 +28,14 @@ pub(crate) async fn connect_tcp(
     head.push(b"CONNECT / HTTP/1.1\r\n");
     head.push_line(X_REAL_IP.as_bytes(), client.to_string().as_bytes());
 
-    let connected =
-        connect_with_retries(&RequestContext::begin(context, &context.timer, Instant::now()), &head).await;
-    connected.inspect_err(|error| context.counters().errors[error.index()].increment())
+    let context = RequestContext::begin(context, &context.timer, Instant::now());
+    let connected = connect_with_retries(&context, &head).await;
+    match connected {
+        Ok(_) => context.record.status.set(Some(CONNECTED)),
+        Err(error) => context.count_error(error),
+    }
+    context.finish(None);
+    connected
 }
 
 async fn connect_with_retries(
@@ -41,6 +46,7 @@ async fn connect_with_retries(
     let destination = listener.destination().ok_or(ProxyError::NoNode(NoNodeReason::NoSuchNamespace))?;
     let claim = |endpoint: &Arc<Endpoint>, _| InFlight::new(Arc::clone(endpoint), worker.index);
 
+    context.set_destination(destination);
     let mut attempts = Attempts::new(context, Rc::clone(destination));
     let mut picked = attempts.begin(head, false, claim)?;
     loop {

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::AsyncReadExt;
 
 use super::{NEXT_HEAD_BYTES_MAX, forward_requests};
-use crate::config::{ClientConfig, ForwardedTrust};
+use crate::config::ClientConfig;
 use crate::proxy::http2::{Incoming, head};
 use crate::proxy::message::{BodyWriter, Forwarded, filter_trailers, read_http2_request};
 
@@ -77,7 +77,7 @@ fn convert(frames: &[u8]) -> Option<(Vec<u8>, bool)> {
 
     let (parts, body) = request.into_parts();
     let mut body = Incoming::new(body, head::content_length(&parts.headers), None);
-    let forwarded = Forwarded::new(ForwardedTrust::Append, "192.0.2.1".to_owned(), 80);
+    let forwarded = Forwarded::example(&ClientConfig::default());
     let request =
         read_http2_request(&parts, body.is_complete(), &ClientConfig::default(), &forwarded, Vec::new())
             .ok()?;

@@ -92,7 +92,7 @@ pub(super) fn is_http1_name(name: &str) -> bool {
 }
 
 /// Returns the elements of a list such as `keep-alive, Upgrade`.
-pub(crate) fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn elements(value: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
     value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii).filter(|element| !element.is_empty())
 }
 

@@ -1,91 +1,225 @@
-//! The headers that tell a node about the client: `X-Real-IP` and `X-Forwarded-*`.
+//! Decides who the client of a request is, and tells the node: `X-Real-IP` and `X-Forwarded-*`.
+//!
+//! `trusted_proxies` selects the peers that may name a client, and `forwarded` the headers that reach the node.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use httparse::Header;
 
 use super::field::elements;
-use crate::config::ForwardedTrust;
+use crate::config::{ClientConfig, ForwardedTrust};
 use crate::head::RequestHead;
 use crate::routing::X_REAL_IP;
 
+const X_FORWARDED_FOR: &str = "x-forwarded-for";
+const X_FORWARDED_HOST: &str = "x-forwarded-host";
+const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
 /// Servers take the scheme from any of these, and gunicorn rejects a request in which they disagree.
 const SCHEME_HEADERS: [&str; 4] =
-    ["x-forwarded-proto", "x-forwarded-protocol", "x-forwarded-scheme", "x-forwarded-ssl"];
+    [X_FORWARDED_PROTO, "x-forwarded-protocol", "x-forwarded-scheme", "x-forwarded-ssl"];
+/// Their values for an encrypted connection. Traefik sends `wss` for WebSockets.
+const SECURE_SCHEMES: [&[u8]; 4] = [b"https", b"wss", b"ssl", b"on"];
+/// Only so many entries at the end of `X-Forwarded-For` are compared with the trusted networks.
+const HOPS_MAX: usize = 32;
+
+/// The other end of a connection, according to the socket or a PROXY header.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Peer {
+    pub(crate) address: IpAddr,
+    /// The port that it has connected to.
+    pub(crate) port: u16,
+    pub(crate) is_tls: bool,
+}
+
+/// The client of a request: the peer, or the client that a trusted peer names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub(crate) address: IpAddr,
+    pub(crate) is_https: bool,
+}
 
 /// Writes the forwarding headers for the requests of one client connection.
 #[derive(Debug)]
 pub(crate) struct Forwarded {
-    pub(super) trust: ForwardedTrust,
-    /// The address of the client, or of another proxy before this gateway.
-    peer: String,
-    /// The header lines that describe this connection.
-    lines: String,
+    pub(crate) peer: Peer,
+    is_trusted: bool,
+    /// `Keep` only for a trusted peer.
+    mode: ForwardedTrust,
+    peer_text: Box<str>,
+    /// The header lines for requests whose client is the peer.
+    direct_lines: Box<str>,
 }
 
-/// The forwarding headers that were accepted from a request.
-#[derive(Default)]
-pub(super) struct Received {
-    /// The values of `X-Forwarded-For`, each followed by a separator.
-    chain: Vec<u8>,
-    has_real_ip: bool,
-    has_scheme: bool,
-    has_host: bool,
+/// The header lines of a request. Each lookup iterates over a clone, so nothing is collected.
+pub(super) trait Lines<'a>: DoubleEndedIterator<Item = &'a Header<'a>> + Clone {
+    fn values(&self, name: &'static str) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+        self.clone().filter(move |line| line.name.eq_ignore_ascii_case(name)).map(|line| line.value)
+    }
+
+    /// Returns the last element of a list, which is the one that the nearest proxy has added.
+    fn last_element(&self, name: &'static str) -> Option<&'a [u8]> {
+        self.values(name).next_back().map(|value| elements(value).next_back().unwrap_or_default())
+    }
+
+    /// Returns the last parameter of `Forwarded` (RFC 7239, section 4) with a prefix such as `proto=`.
+    fn parameter(&self, prefix: &[u8]) -> Option<&'a [u8]> {
+        let pairs =
+            self.values("forwarded").flat_map(|value| value.split(|byte| matches!(byte, b',' | b';')));
+        pairs.rev().find_map(|pair| {
+            let (name, value) = pair.trim_ascii().split_at_checked(prefix.len())?;
+            let unquoted = value.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
+            name.eq_ignore_ascii_case(prefix).then(|| unquoted.unwrap_or(value))
+        })
+    }
 }
 
-impl Received {
-    pub(super) fn add_forwarded_for(&mut self, value: &[u8]) {
-        self.chain.extend_from_slice(value);
-        self.chain.extend_from_slice(b", ");
+impl<'a, I: DoubleEndedIterator<Item = &'a Header<'a>> + Clone> Lines<'a> for I {}
+
+impl Peer {
+    /// Returns whether `trusted_proxies` lists the peer.
+    pub(crate) fn is_listed(self, config: &ClientConfig) -> bool {
+        is_listed(self.address, config)
     }
 
-    /// Notes what a header of a trusted proxy says about the client's request.
-    pub(super) fn note(&mut self, name: &str, value: &[u8]) {
-        let is = |other: &str| name.eq_ignore_ascii_case(other);
-        // RFC 7239, section 5.
-        let has_parameter = |parameter: &[u8]| {
-            is("forwarded") && value.windows(parameter.len()).any(|part| part.eq_ignore_ascii_case(parameter))
-        };
-
-        self.has_real_ip |= is(X_REAL_IP);
-        self.has_scheme |= SCHEME_HEADERS.into_iter().any(is) || has_parameter(b"proto=");
-        self.has_host |= is("x-forwarded-host") || has_parameter(b"host=");
+    pub(crate) fn origin(self) -> Origin {
+        Origin { address: self.address, is_https: self.is_tls }
     }
+}
 
-    /// Returns the client address that the previous proxy saw. Earlier entries may be forged by that client.
-    fn client(&self) -> Option<&str> {
-        let entry = str::from_utf8(elements(&self.chain).last()?).ok()?;
-        let is_address = |text: &&str| text.parse::<IpAddr>().is_ok();
-        let without_port = || Some(entry.rsplit_once(':')?.0.trim_matches(['[', ']']));
-        Some(entry).filter(is_address).or_else(|| without_port().filter(is_address))
+impl Origin {
+    pub(crate) fn scheme(self) -> &'static str {
+        if self.is_https { "https" } else { "http" }
     }
 }
 
 impl Forwarded {
-    /// The client has connected to `port`.
-    pub(crate) fn new(trust: ForwardedTrust, peer: String, port: u16) -> Self {
-        let lines = format!("{X_REAL_IP}: {peer}\r\nx-forwarded-proto: http\r\nx-forwarded-port: {port}\r\n");
-        Self { trust, peer, lines }
+    pub(crate) fn new(config: &ClientConfig, peer: Peer) -> Self {
+        let trusts_all = config.forwarded == ForwardedTrust::Keep && config.trusted_proxies.is_empty();
+        let is_trusted = trusts_all || peer.is_listed(config);
+        let mode = match config.forwarded {
+            ForwardedTrust::Keep if !is_trusted => ForwardedTrust::Append,
+            mode => mode,
+        };
+
+        let peer_text = peer.address.to_string();
+        let direct_lines = format!(
+            "{X_REAL_IP}: {peer_text}\r\n{X_FORWARDED_PROTO}: {}\r\nx-forwarded-port: {}\r\n",
+            peer.origin().scheme(),
+            peer.port
+        );
+        Self { peer, is_trusted, mode, peer_text: peer_text.into(), direct_lines: direct_lines.into() }
     }
 
-    /// Appends the gateway's forwarding headers. Behind another proxy, the listener's port is not the one that the
-    /// client used, so it is omitted: applications would build wrong URLs from it.
-    pub(super) fn write(&self, head: &mut RequestHead, host: Option<&[u8]>, received: &Received) {
-        if self.trust == ForwardedTrust::Keep {
-            if !received.has_real_ip {
-                // Splits by client address read this header.
-                head.push_line(X_REAL_IP.as_bytes(), received.client().unwrap_or(&self.peer).as_bytes());
-            }
-            if !received.has_scheme {
-                head.push_line(b"x-forwarded-proto", b"http");
-            }
+    #[cfg(any(test, fuzzing))]
+    pub(crate) fn example(config: &ClientConfig) -> Self {
+        Self::new(config, Peer { address: [192, 0, 2, 1].into(), port: 18_080, is_tls: false })
+    }
+
+    /// Returns whether a forwarding header other than `X-Forwarded-For` reaches the node.
+    pub(super) fn keeps(&self, name: &str, config: &ClientConfig) -> bool {
+        // Cloud load balancers forward whatever `X-Real-IP` the client sends.
+        self.mode == ForwardedTrust::Keep
+            && (config.trusted_proxies.is_empty() || !name.eq_ignore_ascii_case(X_REAL_IP))
+    }
+
+    /// Appends the gateway's forwarding headers, and returns the client that they name. `received` is empty if the
+    /// request has no forwarding header.
+    pub(super) fn write<'a>(
+        &self,
+        head: &mut RequestHead,
+        host: Option<&[u8]>,
+        received: &impl Lines<'a>,
+        config: &ClientConfig,
+    ) -> Origin {
+        let keeps = self.mode == ForwardedTrust::Keep;
+        let origin = if keeps || (self.is_trusted && received.clone().next().is_some()) {
+            // The listener's port is not the one that the client used. Applications would build wrong URLs from it.
+            let address = self.write_address(head, received, config);
+            self.write_scheme(head, received, address)
         } else {
-            head.push(self.lines.as_bytes());
-        }
-        if let Some(host) = host.filter(|_| !received.has_host) {
-            head.push_line(b"x-forwarded-host", host);
+            head.push(self.direct_lines.as_bytes());
+            self.peer.origin()
+        };
+
+        let has_host = keeps
+            && received.last_element(X_FORWARDED_HOST).or_else(|| received.parameter(b"host=")).is_some();
+        if let Some(host) = host.filter(|_| !has_host) {
+            head.push_line(X_FORWARDED_HOST.as_bytes(), host);
         }
 
-        for part in [b"x-forwarded-for: ", &received.chain[..], self.peer.as_bytes(), b"\r\n"] {
-            head.push(part);
+        if self.mode == ForwardedTrust::Replace {
+            head.push_address(X_FORWARDED_FOR, origin.address);
+        } else {
+            head.push(b"x-forwarded-for: ");
+            for value in received.values(X_FORWARDED_FOR) {
+                head.push(value);
+                head.push(b", ");
+            }
+            head.push(self.peer_text.as_bytes());
+            head.push(b"\r\n");
         }
+        origin
     }
+
+    /// Completes `X-Real-IP` behind a trusted proxy. Splits and affinity read this header.
+    fn write_address<'a>(
+        &self,
+        head: &mut RequestHead,
+        received: &impl Lines<'a>,
+        config: &ClientConfig,
+    ) -> IpAddr {
+        if self.keeps(X_REAL_IP, config)
+            && let Some(kept) = received.values(X_REAL_IP).next()
+        {
+            return parse_address(kept).unwrap_or(self.peer.address);
+        }
+
+        // Each trusted proxy vouches for the entry before its own. Anything further left may be forged.
+        let mut client = self.peer.address;
+        let entries = received.values(X_FORWARDED_FOR).flat_map(elements).rev();
+        for address in entries.take(HOPS_MAX).map_while(parse_address) {
+            client = address;
+            if !is_listed(address, config) {
+                break;
+            }
+        }
+        head.push_address(X_REAL_IP, client);
+        client
+    }
+
+    /// Completes `X-Forwarded-Proto` behind a trusted proxy. Only headers that the node sees count, so both agree.
+    fn write_scheme<'a>(&self, head: &mut RequestHead, received: &impl Lines<'a>, address: IpAddr) -> Origin {
+        let keeps = self.mode == ForwardedTrust::Keep;
+        let named = if keeps {
+            let header = SCHEME_HEADERS.into_iter().find_map(|name| received.last_element(name));
+            header.or_else(|| received.parameter(b"proto="))
+        } else {
+            received.last_element(X_FORWARDED_PROTO)
+        };
+
+        let is_secure =
+            |scheme: &[u8]| SECURE_SCHEMES.iter().any(|secure| scheme.eq_ignore_ascii_case(secure));
+        let origin = Origin { address, is_https: named.map_or(self.peer.is_tls, is_secure) };
+        if !keeps || named.is_none() {
+            head.push_line(X_FORWARDED_PROTO.as_bytes(), origin.scheme().as_bytes());
+        }
+        origin
+    }
+}
+
+fn is_listed(address: IpAddr, config: &ClientConfig) -> bool {
+    config.trusted_proxies.iter().any(|network| network.contains(address))
+}
+
+/// Parses an entry of `X-Forwarded-For`. Some proxies add the client's port, and brackets or a zone to an IPv6 address.
+fn parse_address(entry: &[u8]) -> Option<IpAddr> {
+    let parse = |text: &str| match text.parse::<Ipv4Addr>() {
+        Ok(address) => Some(address.into()),
+        Err(_) => {
+            Some(text.trim_matches(['[', ']']).split('%').next()?.parse::<Ipv6Addr>().ok()?.to_canonical())
+        }
+    };
+
+    let entry = str::from_utf8(entry).ok()?;
+    parse(entry).or_else(|| parse(entry.rsplit_once(':')?.0))
 }

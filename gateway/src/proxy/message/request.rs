@@ -5,9 +5,10 @@
 
 mod http2;
 
-use std::mem::MaybeUninit;
+use std::mem::{self, MaybeUninit};
 use std::sync::LazyLock;
 
+use http::Version;
 use httparse::{EMPTY_HEADER, Header, Status};
 use kenger_types::api::PAGE_TOKEN_COOKIE;
 use memchr::memmem::Finder;
@@ -15,10 +16,10 @@ use memchr::memmem::Finder;
 pub(crate) use self::http2::read_http2_request;
 use super::body::{Body, Encoding, Framing};
 use super::field::{ConnectionOptions, Field, content_length, elements};
-use super::forwarded::{Forwarded, Received};
+use super::forwarded::{Forwarded, Origin};
 use super::target::{Target, is_host};
 use super::{cdn_loop, head_end};
-use crate::config::{ClientConfig, ForwardedTrust};
+use crate::config::ClientConfig;
 use crate::head::RequestHead;
 use crate::proxy::error::ProxyError;
 
@@ -38,9 +39,11 @@ const IDEMPOTENT: [&str; 5] = ["GET", "HEAD", "OPTIONS", "PUT", "DELETE"];
 pub(crate) struct Request {
     /// The head for the node.
     pub(crate) head: RequestHead,
-    /// The beginning of the body, as a node can read it. Kept until it is sent.
-    pub(crate) body_start: Vec<u8>,
-    /// The rest of the body.
+    /// The head before the edits of its route, if there are any.
+    unedited: Option<RequestHead>,
+    pub(crate) origin: Origin,
+    /// That of the client. The head always says HTTP/1.1.
+    pub(crate) version: Version,
     pub(crate) body: Body,
     /// `None` if it is not known before the end of the body.
     pub(crate) body_bytes: Option<u64>,
@@ -53,6 +56,30 @@ pub(crate) struct Request {
     /// The client waits for an interim response before it sends the body.
     pub(crate) awaits_continue: bool,
     pub(crate) client: ResponseRules,
+}
+
+impl Request {
+    /// Returns the head without the edits of its route.
+    pub(crate) fn received(&self) -> &RequestHead {
+        self.unedited.as_ref().unwrap_or(&self.head)
+    }
+
+    /// Returns the client's value of `Host`, with its port; empty if there is none.
+    pub(crate) fn host(&self) -> &[u8] {
+        self.received().values("host").next().filter(|_| self.has_host).unwrap_or_default()
+    }
+
+    /// Returns whether the client or the route has named a host for the node.
+    pub(crate) fn names_host(&self) -> bool {
+        self.has_host || (self.unedited.is_some() && self.head.values("host").next().is_some())
+    }
+
+    /// Makes `edited` the head for the node; `None` restores the received one. Returns the previous edited head.
+    pub(crate) fn set_edited(&mut self, edited: Option<RequestHead>) -> Option<RequestHead> {
+        let previous = self.unedited.take().map(|received| mem::replace(&mut self.head, received));
+        self.unedited = edited.map(|edited| mem::replace(&mut self.head, edited));
+        previous
+    }
 }
 
 /// The properties of a request and its client that decide how the response is sent.
@@ -124,11 +151,26 @@ fn parse(
         return Err(MALFORMED);
     };
     let target = Target::new(method, raw_target.unwrap_or(target.as_bytes()))?;
-    let facts = Facts::collect(parsed.headers, version == 0)?;
+    let version = if version == 0 { Version::HTTP_10 } else { Version::HTTP_11 };
     let mut head = RequestHead::new(buffer);
     head.reserve(length + ADDED_BYTES);
-    write_head(&mut head, method, &target, parsed.headers, &facts, forwarded);
-    Ok(Some((length, facts.into_request(head, method, &target))))
+    Ok(Some((length, from_parts(method, &target, version, parsed.headers, config, forwarded, head)?)))
+}
+
+/// Checks a parsed head of any HTTP version, and fills the empty `head` for the node.
+#[inline]
+fn from_parts(
+    method: &str,
+    target: &Target<'_>,
+    version: Version,
+    lines: &[Header<'_>],
+    config: &ClientConfig,
+    forwarded: &Forwarded,
+    mut head: RequestHead,
+) -> Result<Request, ProxyError> {
+    let facts = Facts::collect(lines, version == Version::HTTP_10)?;
+    let origin = write_head(&mut head, method, target, lines, &facts, config, forwarded);
+    Ok(facts.into_request(head, method, target, version, origin))
 }
 
 /// Returns a copy of the head with a letter for each non-ASCII byte of the target, and the original target.
@@ -227,7 +269,14 @@ impl<'a> Facts<'a> {
         }
     }
 
-    fn into_request(self, head: RequestHead, method: &str, target: &Target<'_>) -> Request {
+    fn into_request(
+        self,
+        head: RequestHead,
+        method: &str,
+        target: &Target<'_>,
+        version: Version,
+        origin: Origin,
+    ) -> Request {
         let has_body = self.framing != Framing::Length(0);
         let encoding = match self.framing {
             Framing::Chunked => Encoding::Chunked { sends_trailers: true },
@@ -235,7 +284,9 @@ impl<'a> Facts<'a> {
         };
         Request {
             head,
-            body_start: Vec::new(),
+            unedited: None,
+            origin,
+            version,
             body: Body::new(self.framing, encoding),
             body_bytes: if let Framing::Length(bytes) = self.framing { Some(bytes) } else { None },
             is_repeatable: !has_body && IDEMPOTENT.contains(&method),
@@ -245,7 +296,7 @@ impl<'a> Facts<'a> {
             client: ResponseRules {
                 is_head: method == "HEAD",
                 is_http_1_0: self.is_http_1_0,
-                accepts_trailers: self.accepts_trailers,
+                accepts_trailers: self.accepts_trailers || version == Version::HTTP_2,
                 is_sending: false,
                 keeps_connection: !self.connection.closes
                     && (!self.is_http_1_0 || self.connection.keeps_alive),
@@ -254,16 +305,16 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Writes the head of a request for a node.
+/// Writes the head of a request for a node. Returns the client that it names.
 fn write_head(
     head: &mut RequestHead,
     method: &str,
     target: &Target<'_>,
     lines: &[Header<'_>],
     facts: &Facts<'_>,
+    config: &ClientConfig,
     forwarded: &Forwarded,
-) {
-    let is_trusted = forwarded.trust == ForwardedTrust::Keep;
+) -> Origin {
     let separator: &[u8] = if matches!(target.path, [b'/' | b'*', ..]) { b" " } else { b" /" };
     for part in [method.as_bytes(), separator, target.path, b" HTTP/1.1\r\n"] {
         head.push(part);
@@ -273,7 +324,7 @@ fn write_head(
         head.push_line(b"host", host);
     }
 
-    let mut received = Received::default();
+    let mut has_forwarding = false;
     for Header { name, value } in lines {
         if facts.connection.names(name) {
             continue;
@@ -283,18 +334,21 @@ fn write_head(
                 head.push_line(name.as_bytes(), value);
             }
             Field::Cookie => push_cookies(head, name, value),
-            Field::ForwardedFor if forwarded.trust != ForwardedTrust::Replace => {
-                received.add_forwarded_for(value);
-            }
-            Field::Forwarding if is_trusted => {
-                received.note(name, value);
-                head.push_line(name.as_bytes(), value);
+            Field::ForwardedFor => has_forwarding = true,
+            Field::Forwarding => {
+                has_forwarding = true;
+                if forwarded.keeps(name, config) {
+                    head.push_line(name.as_bytes(), value);
+                }
             }
             _ => {}
         }
     }
 
-    forwarded.write(head, host, &received);
+    let received = if has_forwarding { lines } else { &[] };
+    let received = received.iter().filter(|line| !facts.connection.names(line.name));
+    let origin = forwarded.write(head, host, &received, config);
+
     head.push_line(b"cdn-loop", cdn_loop::own_name().as_bytes());
     if let Some(protocols) = facts.upgrade {
         head.push(b"connection: upgrade\r\n");
@@ -302,6 +356,7 @@ fn write_head(
     } else if facts.accepts_trailers {
         head.push(b"connection: te\r\nte: trailers\r\n");
     }
+    origin
 }
 
 /// Appends a `Cookie` header without the token of the registry's web page. Browsers send cookies to all ports of a host, so also to

@@ -16,8 +16,10 @@ impl ServedNamespace {
             return;
         }
 
-        let is_new_check =
-            is_new_transport || health.host != self.health.host || health.statuses != self.health.statuses;
+        let is_new_check = is_new_transport
+            || health.grpc != self.health.grpc
+            || health.host != self.health.host
+            || health.statuses != self.health.statuses;
         for (address, target) in &mut self.targets {
             if is_new_check {
                 target.restart_checks(&self.strict_versions);

@@ -1,4 +1,4 @@
-//! A namespace that a listener serves: its nodes, and the table that is built from them.
+//! A namespace that the gateway serves: its nodes, and the table that is built from them.
 //!
 //! This file applies the changes of the registry. [`checks`] and [`ejections`] add what the gateway observes, [`rebuild`] makes
 //! a table of both, and [`reports`] only reads.
@@ -113,6 +113,14 @@ impl ServedNamespace {
             decisions: Decisions::default(),
             skew: None,
         }
+    }
+
+    pub(super) fn table(&self) -> &SharedTable {
+        &self.table
+    }
+
+    pub(super) fn needs_rebuild(&self) -> bool {
+        self.needs_rebuild
     }
 
     /// Applies changes of the registry. `view` is `None` if the registry does not have the namespace.
@@ -241,6 +249,7 @@ impl ServedNamespace {
     fn put(&mut self, known: &NodeRecord, path: &HealthPath, address: &Address, shared: &mut SharedState) {
         let SharedState { endpoints, schedule, .. } = shared;
         let config = &self.health;
+        let path = config.path(path);
         if let Some(target) = self.targets.get_mut(address) {
             let before = target.node.metadata.clone();
             let is_changed = target.update(known, path, config);

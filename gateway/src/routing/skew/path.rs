@@ -12,7 +12,11 @@ const HASH_BYTES_MIN: usize = 8;
 
 /// Returns the FNV-1a hash, which is the same on all gateways.
 pub(super) fn hash(bytes: &[u8]) -> u32 {
-    bytes.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
+    extend_hash(0x811c_9dc5, bytes)
+}
+
+fn extend_hash(hash: u32, bytes: &[u8]) -> u32 {
+    bytes.iter().fold(hash, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
 }
 
 /// The path of a URL, without the query.
@@ -26,6 +30,12 @@ impl<'a> Path<'a> {
 
     pub(super) fn hash(self) -> u32 {
         hash(self.0)
+    }
+
+    /// Identifies a page by the path that the browser knows, which begins with the `prefix` that a route has stripped. Stripping
+    /// makes `/app` and `/app/` the same, so a trailing slash is ignored.
+    pub(super) fn page_hash(self, prefix: &[u8]) -> u32 {
+        extend_hash(hash(prefix), self.0.strip_suffix(b"/").unwrap_or(self.0))
     }
 
     pub(super) fn is_root(self) -> bool {

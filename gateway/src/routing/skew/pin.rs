@@ -24,6 +24,7 @@ pub(crate) struct VersionPin {
     pub(super) cookie: Option<VersionCookie>,
     pub(super) rank: u16,
     pub(super) path_hash: u32,
+    pub(super) page_hash: u32,
     pub(super) address_hash: u32,
     pub(super) has_key: bool,
     pub(super) is_root: bool,
@@ -89,13 +90,13 @@ impl VersionPin {
         }
 
         let has_moved = self.cookie.is_some_and(|cookie| cookie.side != side);
-        self.set_cookie(side, Some(Page { loaded_at: now, path_hash: self.path_hash, has_moved }), response);
+        self.set_cookie(side, Some(Page { loaded_at: now, path_hash: self.page_hash, has_moved }), response);
     }
 
     /// Returns whether the response replaces the client's page.
     fn is_page(&self, status: u16, content: Content) -> bool {
         let is_last_page = || {
-            self.cookie.and_then(|cookie| cookie.page).is_some_and(|page| page.path_hash == self.path_hash)
+            self.cookie.and_then(|cookie| cookie.page).is_some_and(|page| page.path_hash == self.page_hash)
         };
         match (self.purpose, status) {
             (Purpose::Navigation, 200..=203 | 304 | 400..) => content != Content::File,

@@ -107,6 +107,7 @@ impl SkewProtection {
             cookie: request.cookie,
             rank: ranked.rank,
             path_hash: request.path.hash(),
+            page_hash: request.path.page_hash(request.prefix),
             address_hash: request.address_hash,
             has_key,
             is_root: request.path.is_root(),
@@ -214,5 +215,5 @@ fn is_from_last_page(request: &ClientRequest<'_>, cookie: VersionCookie, now: u3
 /// The referrer of a font or an imported module is another asset, which says nothing about the page.
 fn is_from_other_page(request: &ClientRequest<'_>, cookie: VersionCookie) -> bool {
     let referer = request.referer.filter(|referer| !referer.is_asset());
-    referer.zip(cookie.page).is_some_and(|(referer, page)| referer.hash() != page.path_hash)
+    referer.zip(cookie.page).is_some_and(|(referer, page)| referer.page_hash(b"") != page.path_hash)
 }

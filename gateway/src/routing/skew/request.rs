@@ -27,6 +27,8 @@ pub(super) enum Purpose {
 pub(super) struct ClientRequest<'a> {
     pub(super) purpose: Purpose,
     pub(super) path: Path<'a>,
+    /// What a route has stripped from the path.
+    pub(super) prefix: &'a [u8],
     pub(super) referer: Option<Path<'a>>,
     pub(super) cookie: Option<VersionCookie>,
     pub(super) address_hash: u32,
@@ -44,12 +46,16 @@ impl<'a> ClientRequest<'a> {
 
         let referer = split_url(headers.referer);
         let is_same_origin = match headers.site {
-            b"" => referer.is_some_and(|(authority, _)| authority.eq_ignore_ascii_case(headers.host)),
+            b"" => referer.is_some_and(|(authority, _)| {
+                authority.eq_ignore_ascii_case(headers.host)
+                    || authority.eq_ignore_ascii_case(headers.forwarded_host)
+            }),
             site => site == b"same-origin",
         };
         Self {
             purpose: headers.purpose(method, path, is_same_origin),
             path,
+            prefix: headers.prefix,
             referer: referer.map(|(_, path)| path),
             cookie: headers.cookie,
             address_hash: hash(headers.address),
@@ -65,6 +71,9 @@ impl<'a> ClientRequest<'a> {
 struct Headers<'a> {
     address: &'a [u8],
     host: &'a [u8],
+    /// Differs from `host` if a route has set that.
+    forwarded_host: &'a [u8],
+    prefix: &'a [u8],
     accept: &'a [u8],
     referer: &'a [u8],
     user_agent: &'a [u8],
@@ -94,7 +103,9 @@ impl<'a> Headers<'a> {
                 14 if is("sec-fetch-dest") => headers.destination = value,
                 14 if is("sec-fetch-mode") => headers.mode = value,
                 14 if is("sec-fetch-site") => headers.site = value,
+                16 if is("x-forwarded-host") => headers.forwarded_host = value,
                 17 if is("x-forwarded-proto") => headers.scheme = value,
+                18 if is("x-forwarded-prefix") => headers.prefix = value,
                 _ => {}
             }
         }

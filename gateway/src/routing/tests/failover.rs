@@ -41,7 +41,7 @@ impl Sim {
     }
 
     async fn respond(&mut self, ports: &[u16], result: CheckResult) {
-        self.results.extend(ports.iter().map(|port| (*port, result)));
+        self.results.extend(ports.iter().map(|port| (*port, result.clone())));
         self.pass(SETTLE).await;
     }
 
@@ -66,7 +66,7 @@ async fn stable_keeps_its_share_until_it_refuses_connections() {
     for (decision, percent) in decisions() {
         let mut sim = Sim::decided(&[1, 10, 11], decision.clone()).await;
         for (result, expected) in [(BROKEN, percent), (HANGING, percent), (REFUSED, 100), (BROKEN, percent)] {
-            sim.respond(&[1], result).await;
+            sim.respond(&[1], result.clone()).await;
             assert_eq!(sim.canary_percent(), expected, "{result:?} after {decision:?}");
         }
     }
@@ -81,7 +81,7 @@ async fn stable_keeps_its_share_without_heartbeats_and_on_a_new_gateway() {
             assert_eq!(sim.canary_percent(), percent, "{status:?} after {decision:?}");
 
             for result in [BROKEN, GOOD] {
-                sim.respond(&[1], result).await;
+                sim.respond(&[1], result.clone()).await;
                 assert_eq!(sim.canary_percent(), percent, "{status:?}, {result:?} after {decision:?}");
             }
         }

@@ -54,7 +54,7 @@ async fn a_silent_node_survives_a_short_outage_of_the_network() {
     sim.pass(10 * SECOND).await;
     sim.apply([1, 2].map(|port| put(offline(port))).into());
     let timed_out = CheckResult::NoConnection(ErrorKind::TimedOut);
-    sim.results.extend([(1, timed_out), (2, timed_out)]);
+    sim.results.extend([(1, timed_out.clone()), (2, timed_out)]);
     for port in [1, 2] {
         (0..FAILURES_MAX).for_each(|_| sim.endpoint(port).record_failure(FAILURES_MAX));
     }

@@ -3,6 +3,7 @@
 pub(crate) mod client;
 pub(crate) mod load;
 pub(crate) mod registry;
+mod routes;
 pub(crate) mod service;
 pub(crate) mod tls;
 

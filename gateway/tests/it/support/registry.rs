@@ -1,12 +1,14 @@
 //! A fake registry: one leader that sends its feed over SSE. A test can also make it send events that a real
 //! member would never send.
 
+mod certificates;
 mod resources;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use kenger_types::certificate::CertificateKey;
 use kenger_types::cluster::MemberAddress;
 use kenger_types::feed::{BookmarkEvent, Change, ChangeEvent, EventName, NodeCause, SnapshotEvent};
 use kenger_types::gateway::{GatewayReport, WithDiagnostics};
@@ -30,6 +32,8 @@ struct State {
     nodes: Vec<Node>,
     silent: Vec<Node>,
     resources: BTreeMap<ResourceKey, Resource>,
+    keys: Vec<CertificateKey>,
+    denies_keys: bool,
     /// The raw text of each event after the first snapshot, with its revision.
     log: Vec<(Revision, String)>,
     /// If set, `/watch` redirects to this address.
@@ -72,6 +76,8 @@ impl Registry {
             nodes,
             silent: Vec::new(),
             resources: BTreeMap::new(),
+            keys: Vec::new(),
+            denies_keys: false,
             log: Vec::new(),
             leader: None,
             watches: 0,
@@ -276,7 +282,7 @@ fn encode<T: serde::Serialize>(name: EventName, revision: Revision, body: &T) ->
     format!("event: {}\nid: {revision}\ndata: {data}\n\n", name.as_str())
 }
 
-/// Serves one request: for the feed, or a report.
+/// Serves one request: for the feed, for keys, or a report.
 async fn serve(
     stream: TcpStream,
     own: SocketAddr,
@@ -285,7 +291,7 @@ async fn serve(
 ) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut last_event_id = None;
-    let (mut is_report, mut length) = (false, 0);
+    let (mut is_post, mut is_for_keys, mut length) = (false, false, 0);
     loop {
         let mut line = String::new();
         if stream.read_line(&mut line).await? == 0 {
@@ -294,7 +300,8 @@ async fn serve(
         if line.trim().is_empty() {
             break;
         }
-        is_report |= line.starts_with("POST");
+        is_post |= line.starts_with("POST");
+        is_for_keys |= line.contains(kenger_types::api::path::CERT_KEYS);
         let line = line.to_ascii_lowercase();
         if let Some(id) = line.strip_prefix("last-event-id:") {
             last_event_id = Some(id.trim().to_owned());
@@ -303,14 +310,18 @@ async fn serve(
             length = bytes.trim().parse().unwrap();
         }
     }
-    if is_report {
+    if is_post {
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await?;
-        state.lock().unwrap().reports.push(serde_json::from_slice(&body).unwrap());
-        waker.send_modify(|_| ());
-        let answer = r#"{"code":0,"message":"ok","data":null}"#;
-        let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close";
-        let answer = format!("{head}\r\nContent-Length: {}\r\n\r\n{answer}", answer.len());
+        let (status, answer) = if is_for_keys {
+            state.lock().unwrap().key_response(&body)
+        } else {
+            state.lock().unwrap().reports.push(serde_json::from_slice(&body).unwrap());
+            waker.send_modify(|_| ());
+            (200, json!({"code": 0, "message": "ok", "data": null}))
+        };
+        let head = format!("HTTP/1.1 {status} -\r\nContent-Type: application/json\r\nConnection: close");
+        let answer = format!("{head}\r\nContent-Length: {}\r\n\r\n{answer}", answer.to_string().len());
         return stream.write_all(answer.as_bytes()).await;
     }
     let mut wake = waker.subscribe();

@@ -16,7 +16,6 @@ pub(crate) struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
 #[derive(Clone)]
 pub(crate) struct Issued {
-    pub(crate) names: Vec<String>,
     pub(crate) chain_pem: String,
     pub(crate) key_pem: String,
 }
@@ -41,13 +40,9 @@ impl TestCa {
 
     pub(crate) fn issue_with(&self, names: &[&str], key: &KeyPair) -> Issued {
         let names: Vec<_> = names.iter().map(ToString::to_string).collect();
-        let mut params = CertificateParams::new(names.clone()).unwrap();
+        let mut params = CertificateParams::new(names).unwrap();
         params.use_authority_key_identifier_extension = true;
-        Issued {
-            names,
-            chain_pem: params.signed_by(key, &self.0).unwrap().pem(),
-            key_pem: key.serialize_pem(),
-        }
+        Issued { chain_pem: params.signed_by(key, &self.0).unwrap().pem(), key_pem: key.serialize_pem() }
     }
 
     /// Returns the configuration of a client that trusts only this CA.

@@ -1,10 +1,10 @@
 //! The command `policy`. Its flags have the names of the gateway settings and rollout flags that they stand for.
 
 use clap::{Args, Subcommand};
-use kenger_types::policy::{HostHeader, Period, StatusSet};
+use kenger_types::policy::{Affinity, BalanceMethod, CaBundle, GrpcService, HostHeader, Period, Protocol, StatusSet};
 use kenger_types::rollout::Steps;
 use kenger_types::rollout_options::AllowedChange;
-use kenger_types::{HealthPath, Invalid, NamespaceName, parse};
+use kenger_types::{HealthPath, Host, Invalid, NamespaceName, parse};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -39,6 +39,7 @@ or the built-in rollout default applies again.
 
 Examples:
   kengerctl policy set web --health-host shop.example --health-statuses 2xx --wait
+  kengerctl policy set api --protocol h2c --health-grpc --balance least-requests
   kengerctl policy set web --response-timeout 5m --steps 10,50,100 --manual
   kengerctl policy set web --response-timeout default --manual=default
 ";
@@ -53,11 +54,33 @@ pub(crate) struct PolicySetArgs {
     #[command(flatten)]
     pub(crate) wait: WaitOption,
     #[command(flatten)]
+    upstream: UpstreamFlags,
+    #[command(flatten)]
     health: HealthFlags,
     #[command(flatten)]
     timeouts: TimeoutFlags,
     #[command(flatten)]
     rollout: RolloutFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Protocol and load balancing")]
+struct UpstreamFlags {
+    /// Protocol of the nodes: http, https, h2c, h2 or tcp; gRPC needs h2c or h2
+    #[arg(long, value_parser = field(str::parse::<Protocol>))]
+    protocol: Option<Value>,
+    /// Name that the nodes' certificates must have, instead of each node's host
+    #[arg(long, value_name = "HOST", value_parser = field(str::parse::<Host>))]
+    server_name: Option<Value>,
+    /// PEM file with the CAs of the nodes' certificates, instead of the system's
+    #[arg(long, value_name = "FILE", value_parser = field(ca_bundle))]
+    node_ca_file: Option<Value>,
+    /// Load balancing method: weighted or least-requests
+    #[arg(long, value_name = "METHOD", value_parser = field(str::parse::<BalanceMethod>))]
+    balance: Option<Value>,
+    /// Keep each client on one node, by cookie or address
+    #[arg(long, value_name = "KEY", value_parser = field(str::parse::<Affinity>))]
+    affinity: Option<Value>,
 }
 
 #[derive(Debug, Args)]
@@ -69,6 +92,9 @@ struct HealthFlags {
     /// The only statuses that pass, such as 200, 2xx or 200-204,401
     #[arg(long, value_name = "STATUS,…", value_parser = field(str::parse::<StatusSet>))]
     health_statuses: Option<Value>,
+    /// Use the gRPC health protocol, for the whole server or one service
+    #[arg(long, switch = field(str::parse::<GrpcService>), value_name = "SERVICE", default_missing_value = "")]
+    health_grpc: Option<Value>,
     /// Interval between checks of a node
     #[arg(long, value_name = "TIME", value_parser = field(str::parse::<Period>))]
     health_interval: Option<Value>,
@@ -150,7 +176,7 @@ pub(crate) struct FieldChange {
 impl PolicySetArgs {
     /// Returns the changes that the flags name, at least one.
     pub(crate) fn changes(&self) -> Result<Vec<FieldChange>, CommandError> {
-        let Self { health, timeouts, rollout, .. } = self;
+        let Self { upstream, health, timeouts, rollout, .. } = self;
         let checks = match rollout.checks.as_slice() {
             [] => None,
             [Value::Null] => Some(Value::Null),
@@ -163,6 +189,12 @@ impl PolicySetArgs {
         };
 
         let flags = [
+            ("upstream", "protocol", &upstream.protocol),
+            ("upstream", "server_name", &upstream.server_name),
+            ("upstream", "ca", &upstream.node_ca_file),
+            ("balance", "method", &upstream.balance),
+            ("balance", "affinity", &upstream.affinity),
+            ("health", "grpc", &health.health_grpc),
             ("health", "host", &health.health_host),
             ("health", "statuses", &health.health_statuses),
             ("health", "interval", &health.health_interval),
@@ -204,6 +236,10 @@ fn field<T: Serialize>(
     parse: fn(&str) -> Result<T, Invalid>,
 ) -> impl Fn(&str) -> Result<Value, Invalid> + Clone {
     move |text| Ok(json!(OrDefault::parse_with(text, parse)?.value()))
+}
+
+fn ca_bundle(file: &str) -> Result<CaBundle, Invalid> {
+    parse::read_text(file)?.parse()
 }
 
 fn number(text: &str) -> Result<u16, Invalid> {

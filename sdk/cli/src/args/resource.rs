@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use kenger_types::resource::KindName;
 use kenger_types::{NamespaceName, parse};
 
-use super::values::{List, Stale};
+use super::values::{List, Stale, WaitOption};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -13,6 +14,9 @@ Examples:
   kengerctl export --ns web,shop
   kengerctl export > resources.toml")]
 pub(crate) struct ExportArgs {
+    /// Only resources of this kind: policy or route
+    #[arg(long)]
+    pub(crate) kind: Option<KindName>,
     /// Only the resources of these namespaces, separated by commas
     #[arg(long, value_name = "NAME,…", value_parser = parse::list::<NamespaceName>)]
     pub(crate) ns: Vec<List<NamespaceName>>,
@@ -26,6 +30,15 @@ Examples:
   kengerctl apply resources.toml --dry-run
   kengerctl apply resources.toml --prune")]
 pub(crate) struct ApplyArgs {
+    /// Accept and prune only resources of this kind: policy or route
+    #[arg(long)]
+    pub(crate) kind: Option<KindName>,
+    #[command(flatten)]
+    pub(crate) options: ApplyOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ApplyOptions {
     /// TOML file in the format of `export`, or - for standard input
     pub(crate) file: PathBuf,
     /// Validate the file and show the differences, but change nothing
@@ -40,4 +53,6 @@ pub(crate) struct ApplyArgs {
     /// Prune without confirmation even if the file has no resources
     #[arg(short, long)]
     pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) wait: WaitOption,
 }

@@ -1,6 +1,5 @@
 //! The commands `history` and `undo`.
 
-use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 use kenger_sdk::{Client, HistoryQuery};
@@ -51,9 +50,10 @@ pub(super) async fn undo(client: &Client, args: UndoArgs, output: Output) -> Res
         format!("revision {} undone (revision {})\n{changes}", args.revision, undone.revision)
     })?;
 
-    let namespaces: BTreeSet<_> = undone.changes.iter().filter_map(|change| change.ns.as_ref()).collect();
-    for ns in namespaces {
-        gateway::confirm(client, args.wait, ns, output).await?;
+    let mut affected = gateway::Affected::default();
+    for change in &undone.changes {
+        affected.namespaces.extend(change.ns.clone());
+        affected.add_resource(&change.kind, change.name.as_deref().unwrap_or_default());
     }
-    Ok(())
+    affected.confirm(client, args.wait, output).await
 }

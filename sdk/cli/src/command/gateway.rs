@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use kenger_sdk::Client;
-use kenger_types::gateway::{Delay, Gateway, GatewayForget, GatewayStatus, WithDiagnostics};
+use kenger_types::gateway::{Delay, Gateway, GatewayForget, GatewayStatus, Ingress, WithDiagnostics};
+use kenger_types::policy::Policy;
+use kenger_types::resource::Kind;
+use kenger_types::route::{GroupName, Route, RouteKey};
 use kenger_types::{GatewayName, NamespaceName, Wait};
 
 use crate::args::{GatewayCommand, WaitOption};
@@ -108,17 +111,75 @@ pub(super) async fn confirm(
     if !option.wait {
         return Ok(());
     }
-    let limit = Wait::at_most(client.timeout());
-    let answer = client.wait_for_gateways(None, Some(ns), limit).await?;
-    if !answer.complete {
-        let what = format!("the change was made, but after {:.0?} it is not in force on", limit.get());
-        return Err(unconfirmed(&what, &answer.waiting_for));
-    }
-    match answer.gateways {
+    match wait(client, Some(ns)).await? {
         0 => output.remark(&format!("no gateway serves the namespace {ns:?}")),
         gateways => output.remark(&format!("in force on {}", count(gateways, "gateway"))),
     }
     Ok(())
+}
+
+/// As [`confirm`], for the routes of these groups. It waits for all gateways, because a route can concern any namespace.
+pub(super) async fn confirm_routes(
+    client: &Client,
+    option: WaitOption,
+    groups: &BTreeSet<GroupName>,
+    output: Output,
+) -> Result<(), CommandError> {
+    if !option.wait || groups.is_empty() {
+        return Ok(());
+    }
+    wait(client, None).await?;
+
+    let gateways = client.gateways_with_diagnostics().await?;
+    for group in groups {
+        let flag = if group.is_default() { String::new() } else { format!(" --group {group}") };
+        output.remark(&match serving(&gateways, group).count() {
+            0 => format!("no gateway serves the group {group:?}; start one with `kenger gateway --http :80 --https :443{flag}`"),
+            number => format!("in effect on {} of the group {group:?}", count(number as u64, "gateway")),
+        });
+    }
+    Ok(())
+}
+
+/// Returns the listeners of the live gateways that serve the routes of a group.
+pub(super) fn serving<'a>(gateways: &'a [WithDiagnostics<Gateway>], group: &GroupName) -> impl Iterator<Item = &'a Ingress> {
+    let live = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting);
+    live.filter_map(|gateway| gateway.diagnostics.ingress.as_ref()).filter(move |ingress| ingress.group == *group)
+}
+
+/// Returns the number of gateways that have confirmed the present revision. Fails unless all have.
+async fn wait(client: &Client, ns: Option<&NamespaceName>) -> Result<u64, CommandError> {
+    let limit = Wait::at_most(client.timeout());
+    let answer = client.wait_for_gateways(None, ns, limit).await?;
+    if !answer.complete {
+        let what = format!("the change was made, but after {:.0?} it is not in force on", limit.get());
+        return Err(unconfirmed(&what, &answer.waiting_for));
+    }
+    Ok(answer.gateways)
+}
+
+/// What `--wait` waits for after a change of several objects.
+#[derive(Default)]
+pub(super) struct Affected {
+    pub(super) namespaces: BTreeSet<NamespaceName>,
+    groups: BTreeSet<GroupName>,
+}
+
+impl Affected {
+    pub(super) fn add_resource(&mut self, kind: &str, name: &str) {
+        match kind {
+            Route::NAME => self.groups.extend(name.parse().map(|key: RouteKey| key.group)),
+            Policy::NAME => self.namespaces.extend(name.parse::<NamespaceName>()),
+            _ => {}
+        }
+    }
+
+    pub(super) async fn confirm(&self, client: &Client, option: WaitOption, output: Output) -> Result<(), CommandError> {
+        for ns in &self.namespaces {
+            confirm(client, option, ns, output).await?;
+        }
+        confirm_routes(client, option, &self.groups, output).await
+    }
 }
 
 /// Fails if a gateway of one of these namespaces rejects this cluster, and therefore ignores their rollout.

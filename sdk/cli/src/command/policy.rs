@@ -5,17 +5,16 @@ use std::collections::BTreeMap;
 use kenger_sdk::{Client, Error};
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Descriptor, Kind};
-use kenger_types::{ErrorCode, NamespaceName, Revision};
+use kenger_types::{NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{find_namespace, gateway};
+use super::{find_namespace, gateway, retry_on_conflict};
 use crate::args::{FieldChange, PolicyCommand, PolicySetArgs};
 use crate::error::CommandError;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, count};
 
-/// An attempt fails only because another writer has succeeded, so this many concurrent commands all succeed.
-const ATTEMPTS_MAX: usize = 16;
+const PEM_BEGIN: &str = "-----BEGIN";
 
 /// A policy by section and field. Unlike [`Policy`], it keeps the fields of later releases.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -57,13 +56,7 @@ async fn set(client: &Client, args: &PolicySetArgs, output: Output) -> Result<()
     let if_revision = args.condition.if_revision;
     find_namespace(client, &args.ns, false).await?;
 
-    let mut retries = if if_revision.is_some() { 0 } else { ATTEMPTS_MAX - 1 };
-    let (policy, revision) = loop {
-        match update(client, &args.ns, &changes, if_revision).await {
-            Err(error) if error.code() == Some(ErrorCode::RevisionMismatch) && retries > 0 => retries -= 1,
-            result => break result?,
-        }
-    };
+    let (policy, revision) = retry_on_conflict(if_revision, || update(client, &args.ns, &changes, if_revision)).await?;
 
     report(&args.ns, &policy, revision, output)?;
     if args.wait.wait && policy.0.keys().any(|section| section != "rollout") {
@@ -94,7 +87,7 @@ async fn update(
     ns: &NamespaceName,
     changes: &[FieldChange],
     if_revision: Option<Revision>,
-) -> Result<(PolicyFields, Revision), Error> {
+) -> Result<(PolicyFields, Revision), CommandError> {
     let current = client.resource::<PolicyFields>(ns.as_str()).await?;
     let (mut policy, mod_revision) =
         current.map(|current| (current.spec, current.mod_revision)).unwrap_or_default();
@@ -159,7 +152,8 @@ async fn show(client: &Client, ns: Option<NamespaceName>, output: Output) -> Res
 
 fn text(value: &Value) -> String {
     match value {
-        Value::String(text) => text.clone(),
+        Value::String(pem) if pem.starts_with(PEM_BEGIN) => count(pem.matches(PEM_BEGIN).count() as u64, "certificate"),
+        Value::String(text) if !text.is_empty() => text.clone(),
         Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }

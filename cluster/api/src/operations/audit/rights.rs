@@ -1,7 +1,7 @@
 //! Who may see a change, and who may undo it.
 
 use kenger_cluster::state::State;
-use kenger_cluster::state::audit::{Delta, Subject};
+use kenger_cluster::state::audit::{Delta, Subject, Value};
 use kenger_types::{ErrorCode, NamespaceName};
 
 use crate::access::Caller;
@@ -23,7 +23,10 @@ pub(super) fn may_read(caller: &Caller, state: &State, delta: &Delta) -> bool {
     match (&delta.target.subject, namespace(state, delta)) {
         (Subject::Config(key), _) => caller.may_read_key(key.as_str()),
         (_, Some(ns)) => caller.allows(ns),
-        (_, None) => is_public == Some(true) || caller.is_cluster_admin(),
+        (_, None) => {
+            let mut references = delta.before.iter().chain(&delta.after).filter_map(Value::reference);
+            caller.is_cluster_admin() || (is_public == Some(true) && references.all(|ns| caller.allows(&ns)))
+        }
     }
 }
 

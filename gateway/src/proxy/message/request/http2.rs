@@ -2,12 +2,12 @@
 //!
 //! h2 has already rejected control characters, connection-specific fields and misplaced pseudo-headers.
 
-use http::Method;
 use http::header::{CONTENT_LENGTH, COOKIE, HOST};
 use http::request::Parts;
+use http::{Method, Version};
 use httparse::Header;
 
-use super::{Facts, MALFORMED, Request, write_head};
+use super::{MALFORMED, Request, from_parts};
 use crate::config::ClientConfig;
 use crate::head::RequestHead;
 use crate::proxy::error::ProxyError;
@@ -60,12 +60,7 @@ pub(crate) fn read_http2_request(
         lines.extend(framing_line(method, is_end_stream));
     }
 
-    let facts = Facts::collect(&lines, false)?;
-    let mut head = RequestHead::new(buffer);
-    write_head(&mut head, method.as_str(), &target, &lines, &facts, forwarded);
-    let mut request = facts.into_request(head, method.as_str(), &target);
-    request.client.accepts_trailers = true;
-    Ok(request)
+    from_parts(method.as_str(), &target, Version::HTTP_2, &lines, config, forwarded, RequestHead::new(buffer))
 }
 
 /// Returns the line that tells an HTTP/1 node where a body without `Content-Length` ends.

@@ -1,14 +1,18 @@
 //! Tests which requests are rejected, and the heads that nodes receive.
 
 use super::*;
+use crate::config::ForwardedTrust;
 
 /// Reads a request; `lines` are its header lines.
 fn read(line: &str, lines: &[&str], trust: ForwardedTrust) -> Result<Request, ProxyError> {
-    let forwarded = Forwarded::new(trust, "192.0.2.1".to_owned(), 18_080);
+    read_with(line, lines, &ClientConfig { forwarded: trust, ..ClientConfig::default() })
+}
+
+fn read_with(line: &str, lines: &[&str], config: &ClientConfig) -> Result<Request, ProxyError> {
+    let forwarded = Forwarded::example(config);
     let text =
         format!("{line}\r\n{}\r\n", lines.iter().map(|line| format!("{line}\r\n")).collect::<String>());
-    let (length, request) =
-        read_request(text.as_bytes(), &ClientConfig::default(), &forwarded, Vec::new())?.unwrap();
+    let (length, request) = read_request(text.as_bytes(), config, &forwarded, Vec::new())?.unwrap();
     assert_eq!(length, text.len());
     Ok(request)
 }
@@ -199,9 +203,82 @@ fn behind_a_proxy_the_real_ip_is_the_address_that_the_proxy_saw() {
     }
 }
 
+/// Reads a request of the peer 192.0.2.1.
+fn read_trusting(network: &str, forwarded: ForwardedTrust, lines: &[&str]) -> Request {
+    let config = ClientConfig {
+        forwarded,
+        trusted_proxies: vec![network.parse().unwrap()],
+        ..ClientConfig::default()
+    };
+    read_with("GET / HTTP/1.1", &[&["Host: a"], lines].concat(), &config).unwrap()
+}
+
+#[test]
+fn the_client_is_the_rightmost_untrusted_address() {
+    for (chains, client) in [
+        (&["198.51.100.6, 203.0.113.1, 192.0.2.7"][..], "203.0.113.1"),
+        (&["198.51.100.6", "203.0.113.1,", "::ffff:192.0.2.7"], "203.0.113.1"),
+        (&["192.0.2.9, 203.0.113.1:4711"], "203.0.113.1"),
+        (&["[2001:DB8:0::1]"], "2001:db8::1"),
+        (&["[2001:db8::1%eth0]:80"], "2001:db8::1"),
+        (&["192.0.2.8, 192.0.2.7"], "192.0.2.8"),
+        (&["198.51.100.6, unknown, 192.0.2.7"], "192.0.2.7"),
+        (&[""], "192.0.2.1"),
+        (&[], "192.0.2.1"),
+    ] {
+        let chains: Vec<_> = chains.iter().map(|chain| format!("X-Forwarded-For: {chain}")).collect();
+        let sent: Vec<_> = chains.iter().map(String::as_str).chain(["X-Real-IP: 198.51.100.6"]).collect();
+        for mode in [ForwardedTrust::Append, ForwardedTrust::Keep, ForwardedTrust::Replace] {
+            let request = read_trusting("192.0.2.0/24", mode, &sent);
+            assert_eq!(request.origin.address.to_string(), client, "{sent:?}");
+            assert_eq!(request.head.values("x-real-ip").collect::<Vec<_>>(), [client.as_bytes()]);
+        }
+    }
+}
+
+#[test]
+fn only_a_trusted_proxy_names_client_and_scheme() {
+    const CHAIN: &str = "x-forwarded-for: 203.0.113.1, 192.0.2.1";
+    const CLIENT: &str = "x-real-ip: 203.0.113.1";
+    const HOST: &str = "x-forwarded-host: a";
+    let sent @ [chain, host, https] =
+        ["x-forwarded-for: 203.0.113.1", "x-forwarded-host: b", "x-forwarded-proto: https"];
+    let direct = [CHAIN, HOST, "x-forwarded-port: 18080", "x-forwarded-proto: http", "x-real-ip: 192.0.2.1"];
+
+    for (network, mode, expected) in [
+        ("192.0.2.1", ForwardedTrust::Append, &[CHAIN, HOST, https, CLIENT][..]),
+        ("192.0.2.1", ForwardedTrust::Keep, &[CHAIN, host, https, CLIENT]),
+        ("192.0.2.1", ForwardedTrust::Replace, &[chain, HOST, https, CLIENT]),
+        ("192.0.2.2", ForwardedTrust::Append, &direct),
+        ("192.0.2.2", ForwardedTrust::Keep, &direct),
+    ] {
+        let request = read_trusting(network, mode, &sent);
+        assert_eq!(lines(&request)[1..], *expected, "{network} {mode:?}");
+        assert_eq!(request.origin.is_https, expected.contains(&https));
+    }
+}
+
+#[test]
+fn the_scheme_is_that_of_the_nearest_proxy() {
+    for (sent, with_append, with_keep) in [
+        ("X-Forwarded-Proto: HTTPS", true, true),
+        ("X-Forwarded-Proto: wss", true, true),
+        ("X-Forwarded-Proto: https, http", false, false),
+        ("X-Forwarded-Ssl: on", false, true),
+        ("Forwarded: proto=http, for=a; Proto=\"https\"", false, true),
+    ] {
+        let is_https = |mode| read_trusting("192.0.2.1", mode, &[sent]).origin.is_https;
+        assert_eq!(
+            [ForwardedTrust::Append, ForwardedTrust::Keep].map(is_https),
+            [with_append, with_keep],
+            "{sent}"
+        );
+    }
+}
+
 #[test]
 fn a_target_that_is_not_utf_8_is_checked_like_any_other() {
-    let forwarded = Forwarded::new(ForwardedTrust::Append, "192.0.2.1".to_owned(), 80);
+    let forwarded = Forwarded::example(&ClientConfig::default());
     let read = |bytes: &[u8]| read_request(bytes, &ClientConfig::default(), &forwarded, Vec::new());
 
     let head = b"\r\nGET http://b/\xd5\xc5?q=\xff#\xfe HTTP/1.1\r\nHost: a\r\n\r\n";

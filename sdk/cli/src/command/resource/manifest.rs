@@ -2,9 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use kenger_types::resource::{Resource, ResourceKey, Spec};
+use kenger_types::resource::{Kind, Resource, ResourceKey, ResourceName, Spec};
+use kenger_types::route::Route;
 use kenger_types::{Invalid, parse};
 use toml::{Table, Value};
+
+use crate::idn;
+
+/// Fits the largest batch, also as UTF-16.
+pub(super) const MAX_BYTES: u64 = 16 << 20;
 
 /// Has no time or revision, so that the file changes only with the resources.
 const HEADER: &str = "# Kenger resources, for `kengerctl apply`.\n";
@@ -29,13 +35,15 @@ pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
     for (kind, resources) in kinds {
         let Value::Table(resources) = resources else {
             return Err(Invalid(format!(
-                "{kind}: expected tables of the form [KIND.NAME], such as [policy.web]"
+                "{kind}: expected tables of the form [KIND.NAME], such as [policy.web] or [route.\"shop.example.com\"]"
             )));
         };
         for (name, fields) in resources {
             let (key, spec) =
                 entry(&kind, &name, &fields).map_err(|error| Invalid(format!("{kind} {name:?}: {error}")))?;
-            manifest.insert(key, spec);
+            if manifest.insert(key.clone(), spec).is_some() {
+                return Err(Invalid(format!("{key} occurs twice, in different spellings; keep one")));
+            }
         }
     }
     Ok(manifest)
@@ -47,8 +55,24 @@ fn entry(kind: &str, name: &str, fields: &Value) -> Result<(ResourceKey, Spec), 
     };
     table.iter().try_for_each(|(field, value)| check_value(field, value))?;
 
-    let json = serde_json::to_value(table).map_err(|error| Invalid(error.to_string()))?;
-    Ok((ResourceKey { kind: kind.parse()?, name: name.parse()? }, json.try_into()?))
+    let mut json = serde_json::to_value(table).map_err(|error| Invalid(error.to_string()))?;
+    let name = if kind == Route::NAME { normalize_route(name, &mut json)? } else { name.parse()? };
+    Ok((ResourceKey { kind: kind.parse()?, name }, json.try_into()?))
+}
+
+/// Converts hosts to ASCII. Returns the name that the route is stored under, which diffs and `--prune` compare.
+fn normalize_route(name: &str, fields: &mut serde_json::Value) -> Result<ResourceName, Invalid> {
+    if let Some(serde_json::Value::String(url)) = fields.get_mut("redirect") {
+        *url = idn::to_ascii(url)?;
+    }
+
+    // TOML reads [route.shop.example] as a route "shop" that has only the table "example".
+    let has_only_tables = fields.as_object().is_some_and(|fields| fields.values().all(|it| it.is_object()));
+    if has_only_tables && !name.contains('.') {
+        let remedy = "quote a host with dots, as in [route.\"shop.example.com\"]";
+        return Err(Invalid(format!("no namespace or redirect; {remedy}")));
+    }
+    Route::canonical_name(&idn::to_ascii(name)?.parse()?)
 }
 
 /// Rejects values that JSON lacks. `inf` would become `null` and silently unset its field.
@@ -77,7 +101,7 @@ mod tests {
     fn any_kind_is_read_back_and_the_order_is_stable() {
         let mut resources = [
             (
-                "route",
+                "later",
                 "shop.example/购物 \"车\"",
                 json!({"a": {"b": [0.01, 5]}, "to": [{"ns": "x\n\u{1b}"}], "z": true}),
             ),
@@ -103,6 +127,8 @@ mod tests {
             ("[policy.web]\nhost = “a”", "typographic quote"),
             ("[[policy]]\nname = 'web'", "policy: expected tables"),
             ("[policy]\nrise = 1", "policy \"rise\": expected a table"),
+            ("[route.shop.example]\nnamespace = 'web'", "quote a host with dots"),
+            ("[route.'a.example']\n[route.'https://A.example/']", "route \"a.example\" occurs twice"),
             ("[policy.'']", "must not be empty"),
             ("[policy.web.timeouts]\nresponse = inf", "policy \"web\": timeouts.response: inf"),
             ("[policy.web.timeouts]\nresponse = 00:05:00", "timeouts.response: 00:05:00 is a TOML date"),

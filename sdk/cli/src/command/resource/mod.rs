@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use kenger_sdk::{Client, Consistency, Error, ResourceQuery};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
-use kenger_types::resource::{Resource, ResourceKey};
-use kenger_types::{NamespaceName, Revision, parse};
+use kenger_types::resource::{KindName, PublicKind, Resource, ResourceKey, Scope, Spec};
+use kenger_types::{NamespaceName, Revision};
 
 use self::diff::Diff;
 use self::manifest::Manifest;
-use super::{consistency, expect_namespace, remark_staleness};
-use crate::args::{ApplyArgs, ExportArgs};
+use super::{consistency, expect_namespace, gateway, remark_staleness};
+use crate::args::{ApplyOptions, ExportArgs};
 use crate::confirm::confirm;
 use crate::error::CommandError;
 use crate::input;
@@ -21,6 +21,7 @@ use crate::output::{Output, bytes, count};
 
 pub(super) async fn export(client: &Client, args: ExportArgs, output: Output) -> Result<(), CommandError> {
     let mut query = ResourceQuery::default();
+    query.kind = args.kind;
     query.consistency = consistency(args.stale.stale);
     let selected = args.ns.concat();
     if !selected.is_empty() {
@@ -33,20 +34,27 @@ pub(super) async fn export(client: &Client, args: ExportArgs, output: Output) ->
     listed.data.retain(|resource| is_selected(resource, &selected));
 
     let text = manifest::render(&listed.data).map_err(|error| CommandError::Other(error.to_string()))?;
-    if text.len() as u64 > parse::FILE_MAX_BYTES {
-        let max = bytes(parse::FILE_MAX_BYTES);
+    if text.len() as u64 > manifest::MAX_BYTES {
+        let max = bytes(manifest::MAX_BYTES);
         output.remark(&format!("warning: `apply` reads at most {max}; export in parts with --ns"));
     }
     output.value(&listed.data, text)
 }
 
-pub(super) async fn apply(client: &Client, args: ApplyArgs, output: Output) -> Result<(), CommandError> {
+pub(super) async fn apply(client: &Client, kind: Option<KindName>, args: ApplyOptions, output: Output) -> Result<(), CommandError> {
     let file = input::name(&args.file);
-    let text = input::read(&args.file)?;
+    let text = input::read_up_to(&args.file, manifest::MAX_BYTES)?;
     let wanted = manifest::parse(&text).map_err(|error| CommandError::Usage(format!("{file}: {error}")))?;
+    if let Some(kind) = &kind
+        && let Some(other) = wanted.keys().find(|key| key.kind != *kind)
+    {
+        return Err(CommandError::Usage(format!("{file}: {other} is not a {kind}; `kengerctl apply` accepts all kinds")));
+    }
 
+    let mut query = ResourceQuery::default();
+    query.kind = kind;
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
-    let listed = client.list_resources(&ResourceQuery::default()).await?;
+    let listed = client.list_resources(&query).await?;
     let current = listed.data.into_iter().map(|resource| (resource.key(), resource)).collect();
     let batch = plan(&wanted, &current, &args);
 
@@ -64,14 +72,21 @@ pub(super) async fn apply(client: &Client, args: ApplyArgs, output: Output) -> R
 
     let diff = Diff::new(&namespaces, &current, &batch, result);
     if args.dry_run {
-        output.answer(&diff, || format!("{diff}\n"))
-    } else {
-        output.done(&diff, || diff.to_string())
+        return output.answer(&diff, || format!("{diff}\n"));
     }
+    output.done(&diff, || diff.to_string())?;
+
+    // Includes unchanged resources, so that repeating an unconfirmed command waits again.
+    let mut affected = gateway::Affected::default();
+    let deleted = batch.delete.iter().map(|delete| (&delete.kind, &delete.name));
+    for (kind, name) in wanted.keys().map(|key| (&key.kind, &key.name)).chain(deleted) {
+        affected.add_resource(kind.as_str(), name.as_str());
+    }
+    affected.confirm(client, args.wait, output).await
 }
 
 /// Each write requires the revision that was listed, so the diff shows exactly what the batch replaces.
-fn plan(wanted: &Manifest, current: &BTreeMap<ResourceKey, Resource>, args: &ApplyArgs) -> ResourceBatch {
+fn plan(wanted: &Manifest, current: &BTreeMap<ResourceKey, Resource>, args: &ApplyOptions) -> ResourceBatch {
     let mut batch = ResourceBatch::default();
     batch.create_namespaces = true;
     batch.dry_run = args.dry_run;
@@ -94,7 +109,16 @@ fn plan(wanted: &Manifest, current: &BTreeMap<ResourceKey, Resource>, args: &App
 }
 
 fn is_selected(resource: &Resource, namespaces: &[NamespaceName]) -> bool {
-    namespaces.is_empty() || resource.ns.as_ref().is_some_and(|ns| namespaces.contains(ns))
+    match &resource.ns {
+        Some(ns) => namespaces.is_empty() || namespaces.contains(ns),
+        None => namespaces.is_empty() && !is_hidden(resource),
+    }
+}
+
+/// Returns whether the token sees only the name of the resource.
+fn is_hidden(resource: &Resource) -> bool {
+    let kind = PublicKind::find(resource.kind.as_str());
+    kind.is_ok_and(|kind| kind.descriptor.scope == Scope::Reference) && resource.spec == Spec::default()
 }
 
 /// Replaces the position in the request, such as `put[3].spec`, by the name of the file.

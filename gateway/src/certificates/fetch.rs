@@ -1,0 +1,110 @@
+//! Fetches missing keys from the registry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kenger_sdk::Client;
+use kenger_types::ErrorCode;
+use kenger_types::certificate::{CertificateKey, Fingerprint};
+use tokio::time::{Instant, sleep};
+
+use super::index::Key;
+use super::store::{CertificateStore, FetchError};
+
+/// The pause after a failed fetch doubles between these bounds. The first is short, because a follower may just lag.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// Longest wait for keys before the gateway accepts from inherited sockets.
+const STARTUP_WAIT_MAX: Duration = Duration::from_secs(10);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Runs as long as the gateway. Calls `report` when the registry should learn the result of a fetch.
+pub(crate) async fn fetch_keys(store: Arc<CertificateStore>, client: Client, report: impl Fn()) {
+    let mut listing = store.listing();
+    let mut backoff = BACKOFF_MIN;
+    loop {
+        listing.mark_unchanged();
+        let status = store.status();
+        let mut has_failed = false;
+
+        if !status.missing.is_empty() {
+            let (keys, error) = fetch(&client, &status.missing).await;
+            has_failed = error.is_some();
+            store.fetch_errors.add(has_failed.into());
+            store.record_fetch(&keys, error.clone());
+            if !keys.is_empty() || error != status.error {
+                log(keys.len(), error.as_ref());
+                report();
+            }
+        }
+
+        let jittered = backoff.mul_f64(0.5 + fastrand::f64() / 2.0);
+        tokio::select! {
+            Ok(()) = listing.changed() => backoff = BACKOFF_MIN,
+            () = sleep(jittered), if has_failed => backoff = BACKOFF_MAX.min(backoff * 2),
+            else => return,
+        }
+    }
+}
+
+/// Waits until some version of every certificate can be served. Returns `false` if that fails; the log says why.
+pub(crate) async fn wait_for_keys(store: &CertificateStore) -> bool {
+    let deadline = Instant::now() + STARTUP_WAIT_MAX;
+    loop {
+        let status = store.status();
+        if status.unserved == 0 {
+            return true;
+        }
+        if status.error.is_some_and(|error| error.is_denied) || Instant::now() >= deadline {
+            return false;
+        }
+        sleep(STARTUP_POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the keys that have arrived, and why the others have not.
+async fn fetch(client: &Client, missing: &[Fingerprint]) -> (Vec<Arc<Key>>, Option<FetchError>) {
+    let received = match client.certificate_keys(missing).await {
+        Ok(received) => received,
+        Err(error) => {
+            let is_denied =
+                matches!(error.code(), Some(ErrorCode::PermissionDenied | ErrorCode::Unauthenticated));
+            return (Vec::new(), Some(FetchError { message: error.to_string(), is_denied }));
+        }
+    };
+
+    // Checking thousands of RSA keys takes long enough to delay the feed.
+    let (keys, error) = tokio::task::spawn_blocking(|| parse(received)).await.unwrap_or_default();
+    let absent = missing.iter().find(|wanted| keys.iter().all(|key| key.pem.fingerprint != **wanted));
+    let message = error.or_else(|| {
+        Some(format!("the registry has no key for certificate {}; see `kengerctl cert list`", absent?))
+    });
+    (keys, message.map(|message| FetchError { message, is_denied: false }))
+}
+
+/// One unusable key does not hold back the others.
+fn parse(received: Vec<CertificateKey>) -> (Vec<Arc<Key>>, Option<String>) {
+    let mut keys = Vec::new();
+    let mut last_error = None;
+    for pem in received {
+        match Key::parse(pem) {
+            Ok(key) => keys.push(key),
+            Err(error) => last_error = Some(error),
+        }
+    }
+    (keys, last_error)
+}
+
+fn log(fetched: usize, error: Option<&FetchError>) {
+    match error {
+        None => tracing::info!(count = fetched, "serving new certificates"),
+        Some(FetchError { message, is_denied: true }) => tracing::error!(
+            error = message,
+            "this gateway may not fetch certificate keys, so it cannot serve new certificates; give it a token from \
+             `kengerctl token create NAME --role gateway --keys`"
+        ),
+        Some(FetchError { message, .. }) => {
+            tracing::warn!(error = message, "cannot fetch certificate keys; retrying");
+        }
+    }
+}

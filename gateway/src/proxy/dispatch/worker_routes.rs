@@ -1,0 +1,224 @@
+//! One worker's view of the routes, and the order in which they treat a request:
+//!
+//! 1. The token of a pending ACME challenge gets its response.
+//! 2. Host and path select the route.
+//! 3. Plain HTTP is redirected to HTTPS.
+//! 4. The rate limit applies.
+//! 5. The route redirects or forwards.
+
+use std::cell::{OnceCell, Ref, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwapOption, Cache};
+use http::StatusCode;
+use kenger_types::certificate::AcmeChallenge;
+use kenger_types::route::{Action, Match, MatchError};
+use tokio::time::Instant;
+
+use super::destination::Destination;
+use super::rate_limit::RateLimiter;
+use crate::head::RequestHead;
+use crate::proxy::error::ProxyError;
+use crate::proxy::message::{LocalResponse, Request};
+use crate::proxy::stream::Buffers;
+use crate::routing::{CurrentRoutes, NamedRoute, NoNodeReason, Routes};
+
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
+
+type Found<'t, 'r> = Match<'t, 'r, (usize, Arc<NamedRoute>)>;
+type RoutesCache = Cache<Arc<ArcSwapOption<Routes>>, Option<Arc<Routes>>>;
+
+/// What the routed listeners of all workers share.
+#[derive(Debug)]
+pub(crate) struct SharedRoutes {
+    current: Arc<CurrentRoutes>,
+    limiter: RateLimiter,
+    /// That of the first HTTPS listener.
+    https_port: Option<u16>,
+}
+
+pub(crate) struct WorkerRoutes {
+    shared: Arc<SharedRoutes>,
+    latest: RefCell<RoutesCache>,
+    /// `None` while the routes are unknown.
+    loaded: RefCell<Option<Loaded>>,
+}
+
+struct Loaded {
+    routes: Arc<Routes>,
+    /// By the position of the route, and built at its first request. A request holds only this, so that it does not keep
+    /// replaced routes from settling.
+    destinations: Vec<OnceCell<Rc<Destination>>>,
+}
+
+impl SharedRoutes {
+    pub(crate) fn new(current: Arc<CurrentRoutes>, https_port: Option<u16>) -> Self {
+        Self { current, limiter: RateLimiter::new(), https_port }
+    }
+}
+
+impl WorkerRoutes {
+    pub(crate) fn new(shared: Arc<SharedRoutes>) -> Self {
+        let latest = Cache::new(Arc::clone(&shared.current.routes));
+        Self { shared, latest: RefCell::new(latest), loaded: RefCell::default() }
+    }
+
+    /// Releases replaced routes even if no request arrives. Runs as long as the worker.
+    pub(crate) async fn follow(self: Rc<Self>) {
+        let mut replaced = self.shared.current.replaced.subscribe();
+        loop {
+            self.update();
+            if replaced.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// See [`Listener::dispatch`](super::Listener::dispatch). `port` is that of the listener.
+    pub(super) fn dispatch(
+        &self,
+        request: &Request,
+        port: u16,
+        now: Instant,
+        matched: impl FnOnce(&Rc<Destination>),
+    ) -> Result<Rc<Destination>, LocalResponse> {
+        let (_, target) = request.head.method_and_target();
+        if let Some(response) = self.challenge_response(target) {
+            return Err(response);
+        }
+
+        let loaded = self.load()?;
+        let (found, destination) = loaded.find(request.host(), target)?;
+        matched(destination);
+        self.require_https(&found, request, port)?;
+
+        if let Some(limit) = &destination.limit {
+            self.shared.limiter.admit(limit, request.origin.address, now).map_err(rate_limited)?;
+        }
+        require_namespace(&found)?;
+        Ok(Rc::clone(destination))
+    }
+
+    /// See [`Listener::refresh`](super::Listener::refresh). The request does not count against a rate limit again.
+    pub(super) fn refresh(
+        &self,
+        request: &mut Request,
+        port: u16,
+        buffers: &Buffers,
+    ) -> Result<Rc<Destination>, LocalResponse> {
+        let loaded = self.load()?;
+        let received = request.received();
+        let (found, destination) = loaded.find(request.host(), received.method_and_target().1)?;
+        self.require_https(&found, request, port)?;
+        require_namespace(&found)?;
+
+        let edited = destination.edits_requests().then(|| {
+            let mut edited = RequestHead::new(buffers.take_head());
+            let target = found.forwarded_target(found.value.1.spec.strip_prefix);
+            destination.edit_request(received, target, &mut edited);
+            edited
+        });
+        if let Some(unused) = request.set_edited(edited) {
+            buffers.return_head(unused.into_buffer());
+        }
+        Ok(Rc::clone(destination))
+    }
+
+    fn update(&self) {
+        let mut latest = self.latest.borrow_mut();
+        let latest = latest.load().as_ref();
+        let mut loaded = self.loaded.borrow_mut();
+        if latest.map(Arc::as_ptr) != loaded.as_ref().map(|loaded| Arc::as_ptr(&loaded.routes)) {
+            *loaded = latest.map(|routes| Loaded {
+                routes: Arc::clone(routes),
+                destinations: vec![OnceCell::new(); routes.table.len()],
+            });
+        }
+    }
+
+    fn load(&self) -> Result<Ref<'_, Loaded>, ProxyError> {
+        self.update();
+        Ref::filter_map(self.loaded.borrow(), Option::as_ref)
+            .map_err(|_| ProxyError::NoNode(NoNodeReason::NothingKnown))
+    }
+
+    /// RFC 8555, section 8.3.
+    fn challenge_response(&self, target: &[u8]) -> Option<LocalResponse> {
+        let token = challenge_token(target)?;
+        let response = self.shared.current.challenges.load().get(token)?.clone();
+        Some(LocalResponse::new(StatusCode::OK).with_body("application/octet-stream", response))
+    }
+
+    fn require_https(
+        &self,
+        found: &Found<'_, '_>,
+        request: &Request,
+        port: u16,
+    ) -> Result<(), LocalResponse> {
+        let Some(https_port) = self.shared.https_port else { return Ok(()) };
+        if request.origin.is_https || found.value.1.spec.allow_http {
+            return Ok(());
+        }
+        // A node may order certificates itself, and its CA could not follow a redirect before there is one.
+        if challenge_token(request.received().method_and_target().1).is_some() {
+            return Ok(());
+        }
+
+        // The client has used port 80, but the listener has another. So ports are mapped, as for a container.
+        let host = request.host();
+        let is_mapped = port != HTTP_PORT && (host.ends_with(b"]") || !host.contains(&b':'));
+        Err(match found.https_location(host, if is_mapped { HTTPS_PORT } else { https_port }) {
+            Some(location) => redirect(StatusCode::PERMANENT_REDIRECT, &location),
+            None => ProxyError::BadRequest(
+                "this route requires HTTPS, and the request has no host to redirect to",
+            )
+            .into(),
+        })
+    }
+}
+
+impl Loaded {
+    fn find<'r>(
+        &self,
+        host: &[u8],
+        target: &'r [u8],
+    ) -> Result<(Found<'_, 'r>, &Rc<Destination>), ProxyError> {
+        let found = self.routes.table.find(host, target).map_err(|error| match error {
+            MatchError::UnsafePath(reason) => ProxyError::BadRequest(reason),
+            MatchError::NoRoute => ProxyError::NoRoute,
+        })?;
+
+        let (position, route) = found.value;
+        let build = || Rc::new(Destination::of_route(route, Arc::clone(self.routes.nodes(&route.spec))));
+        Ok((found, self.destinations[*position].get_or_init(build)))
+    }
+}
+
+fn challenge_token(target: &[u8]) -> Option<&[u8]> {
+    target.strip_prefix(AcmeChallenge::PATH_PREFIX.as_bytes())
+}
+
+fn require_namespace(found: &Found<'_, '_>) -> Result<(), LocalResponse> {
+    let spec = &found.value.1.spec;
+    match spec.action() {
+        Action::Forward(_) => Ok(()),
+        Action::Redirect { url, status } => {
+            let status = StatusCode::from_u16(status).unwrap_or(StatusCode::PERMANENT_REDIRECT);
+            Err(redirect(status, &found.redirect_location(url, spec.strip_prefix)))
+        }
+        Action::Hidden => Err(ProxyError::NoRoute.into()),
+    }
+}
+
+fn redirect(status: StatusCode, location: &str) -> LocalResponse {
+    LocalResponse::new(status).with_header("location", location.as_bytes())
+}
+
+/// RFC 6585, section 4.
+fn rate_limited(retry_after_seconds: u64) -> LocalResponse {
+    let mut digits = itoa::Buffer::new();
+    LocalResponse::from(ProxyError::RateLimited)
+        .with_header("retry-after", digits.format(retry_after_seconds).as_bytes())
+}

@@ -1,0 +1,95 @@
+//! Describes the served namespaces for the registry and the admin API.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use kenger_types::NamespaceName;
+use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse};
+use kenger_types::step_report::StepReport;
+
+use super::Router;
+use crate::routing::namespace::ServedNamespace;
+use crate::routing::target::NodeHealth;
+
+impl Router {
+    /// Returns the draining nodes that are still in use.
+    pub(crate) fn draining(&self) -> Vec<DrainingNode> {
+        let mut state = self.lock();
+        let are_routes_settled = state.are_routes_settled();
+        state.namespaces.draining(are_routes_settled)
+    }
+
+    /// Returns at most `limit` health checks that cannot detect a broken node.
+    pub(crate) fn ineffective_checks(&self, limit: usize) -> Vec<IneffectiveCheck> {
+        self.lock()
+            .namespaces
+            .values()
+            .flat_map(ServedNamespace::ineffective_checks)
+            .take(limit)
+            .cloned()
+            .collect()
+    }
+
+    /// Returns the nodes that are not fit to serve, and those with requests in flight: at most `limit`, the most important first.
+    pub(crate) fn node_uses(&self, limit: usize) -> Vec<NodeUse> {
+        let mut uses: Vec<_> = self.lock().namespaces.values().flat_map(ServedNamespace::node_uses).collect();
+        uses.sort_by_key(|node| (node.problem.is_none(), Reverse(node.in_flight)));
+        uses.truncate(limit);
+        uses
+    }
+
+    /// Returns the requests since the start, by namespace and version.
+    pub(crate) fn traffic(&self) -> BTreeMap<NamespaceName, NamespaceTraffic> {
+        let state = self.lock();
+        state.namespaces.iter().map(|(name, namespace)| (name.clone(), namespace.traffic())).collect()
+    }
+
+    /// Returns the outcomes of the requests in all active rollouts.
+    pub(crate) fn step_reports(&self) -> BTreeMap<NamespaceName, StepReport> {
+        self.lock()
+            .namespaces
+            .iter()
+            .filter_map(|(name, namespace)| Some((name.clone(), namespace.step_report()?)))
+            .collect()
+    }
+
+    /// Returns the health of all nodes of a served namespace, except for silent nodes that are lost. `None`:
+    /// the registry does not have the namespace.
+    pub(crate) fn node_healths(&self, namespace: &NamespaceName) -> Option<Vec<NodeHealth>> {
+        let state = self.lock();
+        state
+            .view
+            .namespace(namespace)
+            .and(state.namespaces.get(namespace))
+            .map(ServedNamespace::node_healths)
+    }
+
+    /// Returns whether it is known which nodes can serve.
+    pub(crate) fn is_assessed(&self) -> bool {
+        self.lock().namespaces.values().all(ServedNamespace::is_assessed)
+    }
+
+    /// As [`Router::node_healths`], for all served namespaces that the registry has.
+    pub(crate) fn all_node_healths(&self) -> BTreeMap<NamespaceName, Vec<NodeHealth>> {
+        let state = self.lock();
+        let existing = state.namespaces.iter().filter(|(name, _)| state.view.namespace(name).is_some());
+        existing.map(|(name, namespace)| (name.clone(), namespace.node_healths())).collect()
+    }
+
+    /// Returns the addresses and counters of the `limit` endpoints with the most requests, and the number of
+    /// other endpoints.
+    pub(crate) fn endpoint_totals(&self, limit: usize) -> (Vec<(String, [u64; 3])>, usize) {
+        let mut totals: Vec<_> = self
+            .lock()
+            .namespaces
+            .shared
+            .endpoints
+            .live()
+            .map(|endpoint| (endpoint.host.authority(endpoint.port), endpoint.totals()))
+            .collect();
+        totals.sort_by(|a, b| b.1[0].cmp(&a.1[0]).then_with(|| a.0.cmp(&b.0)));
+        let others = totals.len().saturating_sub(limit);
+        totals.truncate(limit);
+        (totals, others)
+    }
+}

@@ -1,0 +1,55 @@
+//! The routes of the gateway's group, as workers read them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use kenger_types::NamespaceName;
+use kenger_types::route::{Route, RouteKey, RouteTable};
+use tokio::sync::watch;
+
+use super::served::unknown_table;
+use super::table::SharedTable;
+
+/// Readers load routes and challenges without a lock.
+#[derive(Debug, Default)]
+pub(crate) struct CurrentRoutes {
+    /// `None` while the routes are unknown.
+    pub(crate) routes: Arc<ArcSwapOption<Routes>>,
+    /// Responses by ACME token.
+    pub(crate) challenges: ArcSwap<HashMap<Vec<u8>, String>>,
+    /// Notified when `routes` was replaced. The gateway reports no revision until all readers have released the old value.
+    pub(crate) replaced: watch::Sender<()>,
+}
+
+#[derive(Debug)]
+pub(crate) struct NamedRoute {
+    pub(crate) name: Arc<str>,
+    pub(crate) spec: Route,
+    /// Why this release cannot read the spec. The route then responds with 404, so that no other route gets its requests.
+    pub(crate) error: Option<String>,
+}
+
+/// The routes at one revision.
+#[derive(Debug)]
+pub(crate) struct Routes {
+    /// Each route has a position below the length of the table.
+    pub(crate) table: RouteTable<(usize, Arc<NamedRoute>)>,
+    namespaces: BTreeMap<NamespaceName, SharedTable>,
+    no_nodes: SharedTable,
+}
+
+impl Routes {
+    pub(super) fn new(
+        routes: &BTreeMap<RouteKey, Arc<NamedRoute>>,
+        namespaces: BTreeMap<NamespaceName, SharedTable>,
+    ) -> Self {
+        let table = routes.keys().cloned().zip(routes.values().cloned().enumerate()).collect();
+        Self { table, namespaces, no_nodes: unknown_table(0) }
+    }
+
+    /// Returns the nodes of a route. A redirect has none.
+    pub(crate) fn nodes(&self, route: &Route) -> &SharedTable {
+        route.namespace.as_ref().and_then(|name| self.namespaces.get(name)).unwrap_or(&self.no_nodes)
+    }
+}

@@ -1,0 +1,222 @@
+//! The namespaces that a gateway serves: those of its listeners, those that routes name, and *retiring* ones.
+//!
+//! A namespace retires when it loses its last route. It remains until its last request has ended, so that drains wait for it.
+//! Only changed namespaces are visited, so the cost of a change does not grow with their number.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+
+use kenger_types::gateway::DrainingNode;
+use kenger_types::{NamespaceName, Revision};
+use tokio::time::Instant;
+
+use super::check_history::CheckResult;
+use super::check_schedule::{CheckId, CheckSchedule, DueCheck};
+use super::endpoint::Endpoints;
+use super::namespace::{ServedNamespace, SharedState, TableUpdate};
+use super::registry_view::{RegistryView, Touched, TouchedNodes};
+use super::selection::NoNodeReason;
+use super::table::{CurrentTable, SharedTable, Table};
+use crate::config::HealthConfig;
+
+#[derive(Debug)]
+pub(super) struct ServedNamespaces {
+    pub(super) shared: SharedState,
+    workers: usize,
+    by_name: BTreeMap<NamespaceName, ServedNamespace>,
+    /// Those that listeners name.
+    fixed: BTreeSet<NamespaceName>,
+    retiring: BTreeSet<NamespaceName>,
+    /// Their tables may be stale.
+    changed: BTreeSet<NamespaceName>,
+    /// See [`ServedNamespace::rebuild_at`].
+    rebuild_at: BTreeMap<NamespaceName, Instant>,
+}
+
+impl ServedNamespaces {
+    pub(super) fn new(fixed: BTreeSet<NamespaceName>, workers: usize, config: HealthConfig) -> Self {
+        let served = |name: &NamespaceName| {
+            (name.clone(), ServedNamespace::new(name.clone(), unknown_table(workers), config.clone()))
+        };
+        Self {
+            by_name: fixed.iter().map(served).collect(),
+            shared: SharedState {
+                config,
+                endpoints: Endpoints::new(workers),
+                schedule: CheckSchedule::default(),
+                cluster_id: None,
+            },
+            workers,
+            fixed,
+            retiring: BTreeSet::new(),
+            changed: BTreeSet::new(),
+            rebuild_at: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn fixed(&self) -> &BTreeSet<NamespaceName> {
+        &self.fixed
+    }
+
+    pub(super) fn get(&self, name: &NamespaceName) -> Option<&ServedNamespace> {
+        self.by_name.get(name)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&NamespaceName, &ServedNamespace)> {
+        self.by_name.iter()
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &ServedNamespace> {
+        self.by_name.values()
+    }
+
+    /// Lets `change` modify each namespace.
+    pub(super) fn for_each(
+        &mut self,
+        mut change: impl FnMut(&NamespaceName, &mut ServedNamespace, &mut SharedState),
+    ) {
+        for (name, namespace) in &mut self.by_name {
+            change(name, namespace, &mut self.shared);
+            if namespace.needs_rebuild() {
+                self.changed.insert(name.clone());
+            }
+        }
+    }
+
+    /// Serves a namespace that has got its first route. Returns whether its nodes are new to this gateway.
+    pub(super) fn add(&mut self, name: &NamespaceName, view: &RegistryView) -> bool {
+        self.retiring.remove(name);
+        let is_new = !self.by_name.contains_key(name);
+        if is_new {
+            let namespace =
+                ServedNamespace::new(name.clone(), unknown_table(self.workers), self.shared.config.clone());
+            self.by_name.insert(name.clone(), namespace);
+        }
+
+        self.update_one(name, &TouchedNodes::All, view);
+        is_new
+    }
+
+    /// Must be called when a namespace has lost its last route.
+    pub(super) fn retire(&mut self, name: NamespaceName) {
+        self.retiring.insert(name);
+    }
+
+    pub(super) fn is_any_retiring(&self) -> bool {
+        !self.retiring.is_empty()
+    }
+
+    /// Removes the retiring namespaces that have no requests in flight. No worker may have their routes any more.
+    pub(super) fn remove_retired(&mut self, view: &RegistryView) -> Vec<TableUpdate> {
+        let mut updates = Vec::new();
+        for name in mem::take(&mut self.retiring) {
+            if self.fixed.contains(&name) {
+                self.update_one(&name, &TouchedNodes::All, view);
+            } else if self.get(&name).is_some_and(|it| it.node_uses().any(|node| node.in_flight > 0)) {
+                self.retiring.insert(name);
+            } else if let Some(mut namespace) = self.by_name.remove(&name) {
+                namespace.update(None, &TouchedNodes::All, &mut self.shared);
+                updates.extend(namespace.rebuild_table(view.revision()));
+                self.shared.schedule.remove_namespace(&name);
+                self.rebuild_at.remove(&name);
+            }
+        }
+        updates
+    }
+
+    /// Applies changes of the registry.
+    pub(super) fn update(&mut self, touched: Touched, view: &mut RegistryView) {
+        let touched = match touched {
+            Touched::All => self.by_name.keys().map(|name| (name.clone(), TouchedNodes::All)).collect(),
+            Touched::Some(touched) => touched,
+        };
+
+        for (name, nodes) in &touched {
+            if self.by_name.contains_key(name) {
+                self.update_one(name, nodes, view);
+            } else if let TouchedNodes::Some(addresses) = nodes {
+                // No health check will ever find these nodes lost.
+                for address in addresses {
+                    view.remove_if_forgotten(name, address);
+                }
+            }
+        }
+    }
+
+    fn update_one(&mut self, name: &NamespaceName, nodes: &TouchedNodes, view: &RegistryView) {
+        let Some(namespace) = self.by_name.get_mut(name) else { return };
+        // After a rename, the last table of the old name serves until all workers have the new routes.
+        if view.namespace(name).is_none() && self.retiring.contains(name) {
+            return;
+        }
+
+        self.shared.cluster_id = view.cluster_id();
+        namespace.update(view.namespace(name), nodes, &mut self.shared);
+        self.changed.insert(name.clone());
+    }
+
+    pub(super) fn take_due_checks(&mut self, mut places: usize) -> Vec<DueCheck> {
+        let mut checks = Vec::new();
+        while let Some((id, place, name, address)) = self.shared.schedule.take_due(places) {
+            if let Some(check) = self.by_name.get(name).and_then(|it| it.due_check(id, place, address)) {
+                checks.push(check);
+                places -= 1;
+            }
+        }
+        checks
+    }
+
+    pub(super) fn record_check(&mut self, id: CheckId, result: CheckResult) {
+        let Some((name, address)) = self.shared.schedule.node(id) else { return };
+        let Some(namespace) = self.by_name.get_mut(name) else { return };
+
+        self.changed.insert(name.clone());
+        namespace.record_check(&address.clone(), result, &mut self.shared);
+    }
+
+    /// Returns the draining nodes that are still in use. `are_routes_settled`: retiring namespaces get no more requests.
+    pub(super) fn draining(&self, are_routes_settled: bool) -> Vec<DrainingNode> {
+        let nodes = self.iter().flat_map(|(name, namespace)| {
+            let is_unused = are_routes_settled && self.retiring.contains(name) && !self.fixed.contains(name);
+            namespace.draining().map(move |node| DrainingNode { needed: node.needed && !is_unused, ..node })
+        });
+        nodes.filter(|node| node.needed || node.in_flight > 0).collect()
+    }
+
+    pub(super) fn has_settled(&mut self) -> bool {
+        self.retiring.is_disjoint(&self.fixed) && self.by_name.values_mut().all(ServedNamespace::has_settled)
+    }
+
+    pub(super) fn next_rebuild(&self) -> Option<Instant> {
+        self.rebuild_at.values().min().copied()
+    }
+
+    /// Replaces all stale tables.
+    pub(super) fn rebuild_tables(&mut self, view: &mut RegistryView) -> Vec<TableUpdate> {
+        let now = Instant::now();
+        self.changed.extend(self.rebuild_at.extract_if(.., |_, at| *at <= now).map(|(name, _)| name));
+
+        let mut updates = Vec::new();
+        for name in mem::take(&mut self.changed) {
+            let Some(namespace) = self.by_name.get_mut(&name) else { continue };
+            for address in namespace.take_lost() {
+                if view.remove_if_forgotten(&name, &address) {
+                    namespace.update_node(view.namespace(&name), &address, &mut self.shared);
+                }
+            }
+
+            updates.extend(namespace.rebuild_table(view.revision()));
+            match namespace.rebuild_at() {
+                Some(at) => self.rebuild_at.insert(name, at),
+                None => self.rebuild_at.remove(&name),
+            };
+        }
+        updates
+    }
+}
+
+/// Returns a table without nodes.
+pub(super) fn unknown_table(workers: usize) -> SharedTable {
+    Arc::new(CurrentTable::new(Table::unavailable(Revision(0), NoNodeReason::NothingKnown), workers))
+}

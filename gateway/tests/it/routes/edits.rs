@@ -1,0 +1,137 @@
+//! What a route changes in requests and responses.
+
+use super::*;
+use crate::support::service::full;
+use crate::support::{RawClient, dead_address};
+
+fn lines_named(service: &Service, name: &str) -> Vec<String> {
+    let value = |line: &String| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned());
+    service.last_head().iter().filter_map(value).collect()
+}
+
+/// traefik#374.
+#[test]
+fn stripping_a_prefix_leaves_a_leading_slash() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        two.rig.set_route("*/api", json!({"strip_prefix": true})).await;
+
+        for (sent, forwarded) in
+            [("/api", "/"), ("/api/", "/"), ("/api?a=/b", "/?a=/b"), ("/api/x/y?z", "/x/y?z")]
+        {
+            two.rig.fetch(&format!("a{sent}"), "X-Forwarded-Prefix: /forged\r\n").await;
+            assert_eq!(two.demo.last_head()[0], format!("GET {forwarded}"));
+            assert_eq!(lines_named(&two.demo, "x-forwarded-prefix"), ["/api"]);
+        }
+    });
+}
+
+#[test]
+fn a_retry_and_a_buffered_request_are_edited_once() {
+    run(async {
+        let service = Service::named("ok").await;
+        let nodes = vec![node(dead_address(), 10_000), node(service.address, 1)];
+        let rig = TestGateway::routed(nodes, |_| ()).await;
+        rig.set_route(
+            "shop.test/a",
+            json!({"strip_prefix": true, "request_headers": {"set": {"host": "inner.test"}}}),
+        )
+        .await;
+
+        let mut client = RawClient::connect(rig.address).await;
+        client.send("POST /a/a HTTP/1.1\r\nHost: shop.test\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n").await;
+        assert_eq!(client.answer().await.text(), "ok");
+
+        assert_eq!(service.last_head()[0], "POST /a");
+        for (name, value) in [
+            ("host", "inner.test"),
+            ("x-forwarded-host", "shop.test"),
+            ("content-length", "2"),
+            ("x-forwarded-prefix", "/a"),
+        ] {
+            assert_eq!(lines_named(&service, name), [value]);
+        }
+    });
+}
+
+#[test]
+fn a_client_cannot_forge_a_header_that_the_route_sets_or_removes() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        two.rig
+            .set_route("*", json!({"request_headers": {"set": {"x-tenant": "a"}, "remove": ["x-user"]}}))
+            .await;
+
+        two.rig
+            .fetch("a/", "X-Tenant: b\r\nX_Tenant: c\r\nX-USER: d\r\nx_user: e\r\nConnection: x-tenant\r\n")
+            .await;
+        let head = two.demo.last_head();
+        let edited: Vec<_> =
+            head.iter().filter(|line| line.contains("tenant") || line.contains("user")).collect();
+        assert_eq!(edited, ["x-tenant: a"]);
+    });
+}
+
+#[test]
+fn response_edits_apply_to_nodes_and_errors_and_hsts_needs_https() {
+    run(async {
+        let service = Service::answering(|_| async {
+            http::Response::builder()
+                .header("server", "old")
+                .header("x-frame-options", "old")
+                .body(full("ok"))
+                .unwrap()
+        })
+        .await;
+        let edits = json!({"set": {"x-frame-options": "DENY", "strict-transport-security": "max-age=60"}, "remove": ["server"]});
+        let rig = TestGateway::with_route(
+            vec![node(service.address, 1)],
+            json!({"response_headers": edits}),
+            |config| {
+                config.proxy.client.trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
+            },
+        )
+        .await;
+
+        let response = rig.fetch("a/", "").await;
+        let values =
+            ["server", "x-frame-options", "strict-transport-security"].map(|name| response.header(name));
+        assert_eq!(values, [None, Some("DENY"), None]);
+
+        service.kill().await;
+        let response = rig.fetch("a/", "X-Forwarded-Proto: https\r\n").await;
+        assert_eq!(
+            (response.status, response.header("strict-transport-security")),
+            (502, Some("max-age=60"))
+        );
+    });
+}
+
+#[test]
+fn node_and_client_get_the_same_request_id() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        two.rig.set_route("*", json!({})).await;
+        let id = async |lines| {
+            let id = two.rig.fetch("a/", lines).await.header("x-request-id").unwrap().to_owned();
+            assert_eq!(lines_named(&two.demo, "x-request-id"), [id.as_str()]);
+            id
+        };
+
+        assert_ne!(id("").await, id("").await);
+        assert_eq!(id("X-Request-ID: Root=1-67891233\r\n").await, "Root=1-67891233");
+        for lines in
+            ["X-Request-Id: <script>\r\n", "X-Request-Id: \r\n", "X-Request-Id: a\r\nX-Request-Id: b\r\n"]
+        {
+            assert_eq!(id(lines).await.len(), 32, "{lines}");
+        }
+
+        for has_ids in [false, true] {
+            let fixed = TestGateway::with(vec![node(two.demo.address, 1)], |config| {
+                config.proxy.client.request_id = has_ids;
+            })
+            .await;
+            assert_eq!(fixed.get("/").await.header("x-request-id").is_some(), has_ids);
+        }
+    });
+}

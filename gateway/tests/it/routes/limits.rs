@@ -1,0 +1,29 @@
+//! Rate limits.
+
+use super::*;
+use crate::support::RawClient;
+
+#[test]
+fn requests_beyond_the_burst_get_429_on_every_worker_and_reach_no_node() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        let limited = json!({"rate": "1/h", "burst": 3});
+        two.rig.set_route("*/login", limited.clone()).await;
+
+        for status in [200, 200, 200, 429, 429, 429, 429, 429] {
+            assert_eq!(two.rig.fetch("a/login", "").await.status, status);
+        }
+
+        // Other routes have their own limit, and adding them resets none.
+        two.rig.set_route("*/", limited).await;
+        let mut client = RawClient::connect(two.rig.address).await;
+        client.send("GET /login HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
+        let rejected = client.answer().await;
+        assert_eq!(rejected.error_code(), Some("rate_limited"));
+        assert!((3_500..=3_600).contains(&rejected.header("retry-after").unwrap().parse::<u32>().unwrap()));
+        assert_eq!(client.answer().await.status, 200);
+
+        assert_eq!(two.demo.requests(), 4);
+        assert_eq!(two.rig.metric("version_requests_total", "").await, 4.0);
+    });
+}

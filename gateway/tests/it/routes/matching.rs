@@ -1,0 +1,165 @@
+//! Which route a request gets, and what precedes it.
+
+use kenger_gateway::config::{ListenerConfig, ListenerKind};
+
+use super::*;
+use crate::support::RawClient;
+
+fn with_https(config: &mut kenger_gateway::Config) {
+    config.listeners.push(ListenerConfig::new(config.admin, ListenerKind::Https));
+}
+
+#[test]
+fn the_best_host_and_then_the_longest_path_select_the_namespace() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        let rig = &two.rig;
+        assert_eq!(rig.fetch("shop.test/", "").await.error_code(), Some("no_route"));
+
+        rig.set_route("shop.test/", json!({})).await;
+        rig.set_route("shop.test/api", json!({"namespace": "other"})).await;
+        rig.set_route("*.test/", json!({"namespace": "other"})).await;
+        rig.set_route("api.test/v1", json!({})).await;
+        rig.set_route("gone.test/", json!({"namespace": "missing"})).await;
+
+        for (url, expected) in [
+            ("shop.test/", "demo"),
+            ("SHOP.test.:8080/apix", "demo"),
+            ("shop.test/api", "other"),
+            ("shop.test/api/cart?to=/", "other"),
+            ("shop.test/API", "demo"),
+            ("a.b.test/", "other"),
+            ("api.test/", "no_route"),
+            ("shop.example/", "no_route"),
+            ("gone.test/", "no_such_namespace"),
+        ] {
+            let response = rig.fetch(url, "").await;
+            assert_eq!(response.error_code().unwrap_or(&response.text()), expected, "{url}");
+        }
+        assert_eq!(rig.metric("routes", "").await, 5.0);
+        assert_eq!(rig.admin_json("/routes?ns=other").await[0]["routable_nodes"], 1);
+    });
+}
+
+#[test]
+fn a_gateway_serves_only_its_group_and_checks_only_routed_namespaces() {
+    run(async {
+        let two = Two::start(|config| {
+            config.group = "internal".parse().unwrap();
+            config.health.is_on = true;
+        })
+        .await;
+        let key = kenger_types::route::RouteKey::parse_with("*", Some(&"internal".parse().unwrap()), false)
+            .unwrap();
+        two.rig.set_route("shop.test/", json!({"namespace": "other"})).await;
+        two.rig.set_route(&key.to_string(), json!({})).await;
+
+        assert_eq!(two.rig.fetch("shop.test/", "").await.text(), "demo");
+        crate::support::eventually("the routed node is checked", async || two.demo.checks() > 0).await;
+        assert_eq!(two.other.checks(), 0);
+    });
+}
+
+/// traefik#12395, #11746, GHSA-fvhj-4qfh-q2hm.
+#[test]
+fn a_path_is_forwarded_as_it_was_matched_or_rejected() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        two.rig.set_route("*/api", json!({})).await;
+        two.rig.set_route("*/", json!({"namespace": "other"})).await;
+
+        for (sent, forwarded) in
+            [("/api/a%2Fb", "/api/a%2Fb"), ("/api/a//b;c?/../", "/api/a//b;c?/../"), ("/api/#/../x", "/api/")]
+        {
+            assert_eq!(two.rig.fetch(&format!("a{sent}"), "").await.text(), "demo", "{sent}");
+            assert_eq!(two.demo.last_head()[0], format!("GET {forwarded}"));
+        }
+        for sent in ["/api/%2e%2e/x", "/x/../api", "//api", "/%61pi", "/api%2Fx", "/api;x/y"] {
+            assert_eq!(two.rig.fetch(&format!("a{sent}"), "").await.status, 400, "{sent}");
+        }
+        assert_eq!(two.other.requests(), 0);
+    });
+}
+
+#[test]
+fn a_request_without_a_route_keeps_its_connection() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        two.rig.set_route("shop.test/", json!({})).await;
+
+        let mut client = RawClient::connect(two.rig.address).await;
+        client.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabcGET / HTTP/1.1\r\nHost: shop.test\r\n\r\n").await;
+        assert_eq!(client.answer().await.status, 404);
+        assert_eq!(client.answer().await.text(), "demo");
+    });
+}
+
+#[test]
+fn a_redirect_keeps_path_and_query() {
+    run(async {
+        let rig = TestGateway::routed(Vec::new(), |_| ()).await;
+        rig.set_route("www.test/", json!({"redirect": "https://shop.test"})).await;
+        rig.set_route("shop.test/old", json!({"redirect": "/new", "status": 302, "strip_prefix": true}))
+            .await;
+
+        for (url, status, location) in
+            [("www.test/a?b=c", 308, "https://shop.test/a?b=c"), ("shop.test/old/a?b", 302, "/new/a?b")]
+        {
+            let response = rig.fetch(url, "").await;
+            assert_eq!((response.status, response.header("location")), (status, Some(location)));
+        }
+    });
+}
+
+#[test]
+fn plain_http_is_redirected_to_the_https_listener() {
+    run(async {
+        let two = Two::start(|config| {
+            with_https(config);
+            config.proxy.client.trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
+        })
+        .await;
+        let rig = &two.rig;
+        rig.set_route("*/", json!({})).await;
+        rig.set_route("*/plain", json!({"allow_http": true})).await;
+
+        let own_port = format!("https://shop.test:{}/a?b", rig.gateway.listeners()[1].port());
+        for (url, location) in
+            [("shop.test:8080/a?b", own_port.as_str()), ("shop.test/a?b", "https://shop.test/a?b")]
+        {
+            let response = rig.fetch(url, "").await;
+            assert_eq!((response.status, response.header("location")), (308, Some(location)));
+        }
+        assert_eq!(rig.fetch("shop.test/plain", "").await.text(), "demo");
+        assert_eq!(rig.fetch("shop.test/", "X-Forwarded-Proto: https\r\n").await.text(), "demo");
+    });
+}
+
+/// traefik#7825, #10861.
+#[test]
+fn challenges_precede_redirects_and_those_of_nodes_pass() {
+    run(async {
+        let two = Two::start(with_https).await;
+        let rig = &two.rig;
+        rig.registry.put_resource(
+            "acme-challenge",
+            "www.test",
+            json!({"host": "www.test", "token": "t", "response": "t.key"}),
+        );
+        rig.set_route("www.test/", json!({"redirect": "https://shop.test"})).await;
+        rig.set_route("shop.test/", json!({})).await;
+
+        assert_eq!(rig.fetch("www.test/.well-known/acme-challenge/t", "").await.text(), "t.key");
+        assert_eq!(rig.fetch("shop.test/.well-known/acme-challenge/own", "").await.text(), "demo");
+        assert_eq!(rig.fetch("shop.test/.well-known/acme-challenge/../../x", "").await.status, 400);
+        assert_eq!(
+            rig.fetch("shop.test/", "X-Forwarded-Proto: https\r\n").await.status,
+            308,
+            "the peer is not trusted"
+        );
+
+        rig.registry.delete_resource("acme-challenge", "www.test");
+        rig.registry.report().await;
+        assert_eq!(rig.fetch("www.test/.well-known/acme-challenge/t", "").await.status, 308);
+    });
+}

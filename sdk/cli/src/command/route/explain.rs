@@ -1,0 +1,185 @@
+//! The command `route explain`: runs the gateways' matcher on a URL.
+
+use std::fmt;
+
+use kenger_sdk::{Client, Consistency};
+use kenger_types::certificate::{self, CertificateStatus};
+use kenger_types::route::{Action, GroupName, HostPattern, Match, MatchError, Route, RouteKey, RouteTable};
+use kenger_types::{Invalid, NamespaceName};
+use serde::Serialize;
+
+use super::view;
+use crate::clock;
+use crate::command::gateway;
+use crate::error::CommandError;
+use crate::output::{Output, count};
+
+/// Maximum number of other routes that an explanation names.
+const ALTERNATIVES_MAX: usize = 10;
+
+struct Url<'a> {
+    is_https: bool,
+    host: HostPattern,
+    /// Path and query as typed. A URL library would normalize what the gateway rejects.
+    target: &'a str,
+}
+
+impl<'a> Url<'a> {
+    fn parse(text: &'a str) -> Result<Self, Invalid> {
+        let (scheme, rest) = text.split_once("://").filter(|(scheme, _)| !scheme.contains('/')).unwrap_or(("https", text));
+        let schemes = [("https", true), ("http", false), ("wss", true), ("ws", false)];
+        let is_https = kenger_types::parse::keyword(scheme, &schemes)?;
+
+        let (authority, target) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+        let host = with_port.map_or(authority, |(host, _)| host).parse::<HostPattern>();
+        match host {
+            Ok(host) if host.wildcard_suffix().is_none() => Ok(Self { is_https, host, target }),
+            _ => Err(Invalid(format!("{text:?} is not a URL such as https://shop.example.com/cart"))),
+        }
+    }
+
+    fn find<'t, T>(&self, table: &'t RouteTable<T>) -> Result<Match<'t, 'a, T>, MatchError> {
+        table.find(self.host.as_str().as_bytes(), self.target.as_bytes())
+    }
+}
+
+/// Also the JSON output.
+#[derive(Serialize)]
+struct Explanation<'a> {
+    route: String,
+    reason: String,
+    /// Less specific routes that also match.
+    overrides: Vec<String>,
+    /// Gateways redirect the request to HTTPS first.
+    https_redirect: bool,
+    #[serde(flatten)]
+    outcome: Outcome<'a>,
+    spec: &'a Route,
+    certificate: Option<CertificateStatus>,
+    gateways: usize,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "action", rename_all = "snake_case")]
+enum Outcome<'a> {
+    Forward { namespace: &'a NamespaceName, path: String, nodes_online: u64 },
+    Redirect { status: u16, location: String },
+    Hidden,
+}
+
+pub(super) async fn run(client: &Client, url: &str, group: &GroupName, output: Output) -> Result<(), CommandError> {
+    let url = Url::parse(url)?;
+    let routes = view::fetch(client, Some(group), false, output).await?;
+    let table: RouteTable<_> = routes.into_iter().map(|(key, listed)| (key, listed.route)).collect();
+    let found = url.find(&table).map_err(|error| unmatched(error, &table, &url, group))?;
+
+    let gateways = client.gateways_with_diagnostics().await?;
+    let serving: Vec<_> = gateway::serving(&gateways, group).collect();
+    let explanation = Explanation {
+        route: found.key.to_string(),
+        reason: reason(found.key),
+        overrides: overridden(&table, found.key, &url),
+        https_redirect: !url.is_https && !found.value.allow_http && serving.iter().any(|ingress| ingress.https),
+        outcome: outcome(client, &found).await?,
+        spec: found.value,
+        certificate: certificate_of(&url.host, &client.certificates().await?.certificates).cloned(),
+        gateways: serving.len(),
+    };
+    output.answer(&explanation, || explanation.to_string())
+}
+
+fn unmatched(error: MatchError, table: &RouteTable<Route>, url: &Url<'_>, group: &GroupName) -> CommandError {
+    let candidates = table.candidates(url.host.as_str().as_bytes());
+    let names: Vec<_> = candidates.iter().take(ALTERNATIVES_MAX).map(|(key, _)| key.to_string()).collect();
+
+    CommandError::NotFound(match (error, candidates.first()) {
+        (MatchError::UnsafePath(reason), _) => format!("gateways respond with 400: {reason}"),
+        (MatchError::NoRoute, None) => {
+            format!("gateways respond with 404: no route of the group {group:?} matches the host {:?}", url.host)
+        }
+        (MatchError::NoRoute, Some((key, _))) => format!(
+            "gateways respond with 404: only the routes of the most specific host {:?} count, and none matches the path\n  {}",
+            key.host,
+            names.join("\n  ")
+        ),
+    })
+}
+
+fn reason(key: &RouteKey) -> String {
+    let host = match key.host.wildcard_suffix() {
+        None => "the host matches exactly".to_owned(),
+        Some("") => "no more specific host than * matches".to_owned(),
+        Some(_) => format!("{} is the longest matching wildcard", key.host),
+    };
+    let path = if key.exact { "the exact path" } else { "the longest matching prefix" };
+    format!("{host}, and {} is {path}", key.path)
+}
+
+/// Returns the other routes that would match if they were the only one.
+fn overridden(table: &RouteTable<Route>, winner: &RouteKey, url: &Url<'_>) -> Vec<String> {
+    let matches_alone = |key: &RouteKey| url.find(&RouteTable::from_iter([(key.clone(), ())])).is_ok();
+    let others = table.iter().map(|(key, _)| key).filter(|key| *key != winner && matches_alone(key));
+    others.take(ALTERNATIVES_MAX).map(ToString::to_string).collect()
+}
+
+async fn outcome<'a>(client: &Client, found: &Match<'a, '_, Route>) -> Result<Outcome<'a>, CommandError> {
+    let route = found.value;
+    Ok(match route.action() {
+        Action::Forward(namespace) => {
+            let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
+            let online = namespaces.iter().find(|it| it.name == *namespace).and_then(|it| it.online_count);
+            let path = String::from_utf8_lossy(&found.forwarded_target(route.strip_prefix).concat()).into_owned();
+            Outcome::Forward { namespace, path, nodes_online: online.unwrap_or(0) }
+        }
+        Action::Redirect { url, status } => {
+            Outcome::Redirect { status, location: found.redirect_location(url, route.strip_prefix) }
+        }
+        Action::Hidden => Outcome::Hidden,
+    })
+}
+
+/// Returns the certificate that gateways present, or else the order that has not produced one yet.
+fn certificate_of<'a>(host: &HostPattern, all: &'a [CertificateStatus]) -> Option<&'a CertificateStatus> {
+    let issued = all.iter().filter_map(|status| Some((status, status.certificate.clone()?)));
+    let selected = certificate::select(issued, |(_, certificate)| certificate, host.as_str(), clock::now());
+    let ordered = || all.iter().find(|status| status.name.strip_prefix("acme:") == Some(host.as_str()));
+    selected.map(|(status, _)| status).or_else(ordered)
+}
+
+fn describe_certificate(status: Option<&CertificateStatus>) -> String {
+    let Some(status) = status else {
+        return "none, so HTTPS fails; see `kengerctl acme enable` and `kengerctl cert add`".to_owned();
+    };
+
+    let mut parts = vec![format!("{} ({})", status.name, status.state)];
+    parts.extend(status.certificate.iter().map(|it| format!("for {} until {}", it.names.join(", "), it.not_after)));
+    parts.extend(status.detail.clone());
+    parts.extend(status.last_error.iter().map(|error| format!("last error: {error}")));
+    parts.join("; ")
+}
+
+impl fmt::Display for Explanation<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut line = |label: &str, text: &str| if text.is_empty() { Ok(()) } else { writeln!(f, "{label:<13}{text}") };
+        line("route", &self.route)?;
+        line("because", &self.reason)?;
+        line("overrides", &self.overrides.join(", "))?;
+        if self.https_redirect {
+            line("first", "308 to HTTPS, because the route lacks --allow-http")?;
+        }
+
+        match &self.outcome {
+            Outcome::Forward { namespace, path, nodes_online } => {
+                line("namespace", &format!("{namespace}, {} online", count(*nodes_online, "node")))?;
+                line("forwards", path)?;
+            }
+            Outcome::Redirect { status, location } => line("redirects", &format!("{status} to {location}"))?,
+            Outcome::Hidden => line("namespace", "hidden from this token")?,
+        }
+
+        line("options", &self.spec.options().join(", "))?;
+        line("certificate", &describe_certificate(self.certificate.as_ref()))?;
+        line("served by", &count(self.gateways as u64, "gateway"))
+    }
+}

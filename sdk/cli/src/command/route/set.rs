@@ -1,0 +1,141 @@
+//! The command `route set`: reads a route, applies the flags, and writes it back.
+
+use std::collections::BTreeSet;
+
+use kenger_sdk::{Client, Consistency};
+use kenger_types::api::{ResourceBatch, ResourcePut};
+use kenger_types::resource::{ResourceKey, Spec};
+use kenger_types::route::{HeaderEdits, HeaderName, HeaderValue, Route};
+use kenger_types::{Invalid, Namespace, NamespaceName, Revision};
+use serde_json::json;
+
+use super::view;
+use crate::args::{HeaderFlags, LimitFlags, OrDefault, RouteSetArgs};
+use crate::command::{gateway, retry_on_conflict};
+use crate::error::CommandError;
+use crate::output::Output;
+
+const HSTS: &str = "strict-transport-security";
+
+struct Update {
+    before: Option<Route>,
+    after: Route,
+    revision: Revision,
+}
+
+pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) -> Result<(), CommandError> {
+    let key = args.key.parse()?;
+    let name = key.to_string();
+    let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
+
+    let Update { before, after, revision } =
+        retry_on_conflict(args.condition.if_revision, || update(client, &name, args)).await?;
+
+    output.done(&json!({ "name": name, "spec": after, "revision": revision }), || {
+        let (verb, earlier) = match &before {
+            None => ("created", String::new()),
+            Some(before) if *before == after => ("unchanged", String::new()),
+            Some(before) => ("updated", format!("\n  was: {}", summary(before))),
+        };
+        format!("route {name:?} {verb} (revision {revision}){earlier}\n  now: {}", summary(&after))
+    })?;
+
+    if let Some(ns) = &after.namespace {
+        remark_missing_nodes(ns, &namespaces, output);
+    }
+    for (name, value) in args.headers.request_header.iter().chain(&args.headers.response_header) {
+        if value.as_str().starts_with('$') {
+            output.remark(&format!("warning: the value of {name:?} is sent literally; routes have no variables"));
+        }
+    }
+    gateway::confirm_routes(client, args.wait, &[key.group].into(), output).await
+}
+
+async fn update(client: &Client, name: &str, args: &RouteSetArgs) -> Result<Update, CommandError> {
+    let current = client.resource::<Route>(name).await?;
+    let (before, mod_revision) = current.map(|current| (current.spec, current.mod_revision)).unzip();
+
+    let mut after = before.clone().filter(|_| !args.replace).unwrap_or_default();
+    edit(&mut after, args)?;
+
+    let key = ResourceKey::of::<Route>(name)?;
+    let spec = Spec::encode(&after).map_err(|error| Invalid(format!("{key}: {error}")))?;
+    let if_revision = args.condition.if_revision.or(mod_revision).unwrap_or_default();
+    let mut batch = ResourceBatch::default();
+    batch.create_namespaces = true;
+    batch.put.push(ResourcePut::new(key, spec, Some(if_revision)));
+
+    let result = client.write_resources(&batch).await?;
+    let revision = result.resources.first().map_or(result.revision, |written| written.mod_revision);
+    Ok(Update { before, after, revision })
+}
+
+fn edit(route: &mut Route, args: &RouteSetArgs) -> Result<(), Invalid> {
+    if args.ns.is_some() || args.redirect.is_some() {
+        route.namespace.clone_from(&args.ns);
+        route.redirect.clone_from(&args.redirect);
+    }
+    route.status = args.status.or(route.status.filter(|_| route.redirect.is_some()));
+
+    route.strip_prefix = args.strip_prefix.unwrap_or(route.strip_prefix);
+    route.allow_http = args.allow_http.unwrap_or(route.allow_http);
+    route.buffer = args.buffer.unwrap_or(route.buffer);
+    route.compress = args.compress.unwrap_or(route.compress);
+
+    edit_limits(route, &args.limits);
+    edit_headers(route, &args.headers)
+}
+
+fn edit_limits(route: &mut Route, flags: &LimitFlags) {
+    route.body_max = flags.body_max.map_or(route.body_max, OrDefault::value);
+    route.rate = flags.rate.map_or(route.rate, OrDefault::value);
+    route.burst = flags.burst.map_or(route.rate.and(route.burst), OrDefault::value);
+    route.timeout = flags.response_timeout.map_or(route.timeout, OrDefault::value);
+}
+
+fn edit_headers(route: &mut Route, flags: &HeaderFlags) -> Result<(), Invalid> {
+    let mut response = flags.response_header.clone();
+    match flags.hsts {
+        Some(OrDefault::Value(seconds)) => response.push((HSTS.parse()?, format!("max-age={seconds}").parse()?)),
+        Some(OrDefault::Default) => drop(route.response_headers.set.remove(HSTS)),
+        None => {}
+    }
+
+    merge(&mut route.request_headers, &flags.request_header, &flags.remove_request_header, &flags.reset_header)?;
+    merge(&mut route.response_headers, &response, &flags.remove_response_header, &flags.reset_header)
+}
+
+/// Replaces the earlier edits of the named headers.
+fn merge(
+    edits: &mut HeaderEdits,
+    set: &[(HeaderName, HeaderValue)],
+    remove: &[HeaderName],
+    reset: &[HeaderName],
+) -> Result<(), Invalid> {
+    let mut named = BTreeSet::new();
+    if let Some((name, _)) = set.iter().find(|(name, _)| !named.insert(name)) {
+        return Err(Invalid(format!("the header {name:?} is set twice; write one value")));
+    }
+
+    for name in named.into_iter().chain(remove).chain(reset) {
+        edits.set.remove(name);
+        edits.remove.remove(name);
+    }
+    edits.set.extend(set.iter().cloned());
+    edits.remove.extend(remove.iter().cloned());
+    Ok(())
+}
+
+fn summary(route: &Route) -> String {
+    [vec![view::target(route)], route.options()].concat().join(", ")
+}
+
+/// A route may precede its service, but the name may also be a typo.
+fn remark_missing_nodes(ns: &NamespaceName, earlier: &[Namespace], output: Output) {
+    let state = match earlier.iter().find(|namespace| namespace.name == *ns) {
+        None => "did not exist and was created",
+        Some(namespace) if namespace.node_count == Some(0) => "has no nodes",
+        Some(_) => return,
+    };
+    output.remark(&format!("namespace {ns:?} {state}; the route responds with 503 until a node registers"));
+}
