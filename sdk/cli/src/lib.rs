@@ -11,6 +11,7 @@ mod clock;
 mod command;
 mod confirm;
 mod error;
+mod idn;
 mod input;
 mod output;
 

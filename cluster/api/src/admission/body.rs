@@ -24,7 +24,8 @@ pub(super) fn max_bytes(path: &str) -> usize {
 /// Waits for the whole body before the request gets a place among those in progress, so that slow clients
 /// occupy none. `memory` grows with the body. With `needs_type`, a body without a `Content-Type` is refused.
 pub(super) async fn receive(
-    request: Request, max_bytes: usize,
+    request: Request,
+    max_bytes: usize,
     memory: &mut Reservation,
     needs_type: bool,
 ) -> Result<Request, HttpError> {

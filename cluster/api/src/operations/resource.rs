@@ -6,7 +6,9 @@ use kenger_cluster::Committed;
 use kenger_cluster::state::{Command, Output, Proposal, ResourceWrite};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
 use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
-use kenger_types::resource::{KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Scope, Spec};
+use kenger_types::resource::{
+    KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Scope, Spec,
+};
 use kenger_types::{ErrorCode, Invalid, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -36,7 +38,8 @@ pub(crate) async fn list(
     let mut name = query.name;
     let kinds = match query.kind {
         Some(kind) => {
-            let public = PublicKind::find(kind.as_str()).map_err(|error| HttpError::invalid("kind", error))?;
+            let public =
+                PublicKind::find(kind.as_str()).map_err(|error| HttpError::invalid("kind", error))?;
             name = name.map(|name| public.canonical_name(&name).unwrap_or(name));
             vec![kind]
         }
@@ -49,7 +52,7 @@ pub(crate) async fn list(
         let named =
             filter.resources(&state).filter(|it| name.as_ref().is_none_or(|name| it.key.name == *name));
         let listed = named.filter(|record| lists_hidden || !filter.hides_spec(record));
-let resources: Vec<_> = listed.map(|record| filter.view(record)).collect();
+        let resources: Vec<_> = listed.map(|record| filter.view(record)).collect();
         List::new(resources.into_iter())
     }))
 }
@@ -94,11 +97,16 @@ fn checked_write(
     let kind = PublicKind::find(key.kind.as_str()).map_err(|error| invalid("kind", error))?;
     let name = kind.canonical_name(&key.name).map_err(|error| invalid("name", error))?;
     let spec = spec.map(|spec| kind.normalize(spec)).transpose().map_err(|error| invalid("spec", error))?;
-    let write = ResourceWrite { key: ResourceKey { name, ..key.clone() }, descriptor: kind.descriptor, spec, if_revision };
+    let write = ResourceWrite {
+        key: ResourceKey { name, ..key.clone() },
+        descriptor: kind.descriptor,
+        spec,
+        if_revision,
+    };
 
     match write.namespace().map_err(|error| invalid("name", error))? {
         Some(ns) if kind.descriptor.scope == Scope::Namespace => caller.check(&ns)?,
-// With a route, the admin of one namespace could take the traffic of all others.
+        // With a route, the admin of one namespace could take the traffic of all others.
         _ => caller.check_unscoped()?,
     }
     Ok(write)

@@ -1,9 +1,7 @@
 //! Encodes the change feed as server-sent events.
 
 use axum::body::Bytes;
-use kenger_cluster::state::{
-    ConfigEffect, NamespaceRecord, ResourceEffect, State as Registry,
-};
+use kenger_cluster::state::{ConfigEffect, NamespaceRecord, ResourceEffect, State as Registry};
 use kenger_cluster::{FeedEvent, FeedFilter};
 use kenger_types::feed::{
     BookmarkEvent, BookmarkExtension, ChangeEvent, EventName, FeedExtension, LeaderEvent,

@@ -5,6 +5,7 @@ use axum::extract::Request;
 use axum::http::Method;
 use axum::http::request::Parts;
 use kenger_types::ErrorCode;
+use kenger_types::limits::RESOURCE_BATCH_BODY_MAX_BYTES;
 use kenger_types::parse::decode;
 use serde::de::DeserializeOwned;
 
@@ -17,7 +18,7 @@ pub(crate) async fn split(request: Request) -> Result<(Parts, Bytes), HttpError>
         return Ok((head, Bytes::new()));
     }
 
-    let body = to_bytes(body, usize::MAX).await;
+    let body = to_bytes(body, RESOURCE_BATCH_BODY_MAX_BYTES).await;
     let body = body.map_err(|e| HttpError::new(ErrorCode::Internal, format!("reading the body: {e}")))?;
     Ok((head, body))
 }

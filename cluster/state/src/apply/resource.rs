@@ -60,7 +60,9 @@ impl Transition<'_> {
             [only] => (only.key.to_string(), "it"),
             [first, others @ ..] => (format!("{} and {} more", first.key, others.len()), "them"),
         };
-        Err(Rejection::Resource(format!("namespace {ns:?} is used by {users}; delete or change {them} first")))
+        Err(Rejection::Resource(format!(
+            "namespace {ns:?} is used by {users}; delete or change {them} first"
+        )))
     }
 
     pub(super) fn delete_resources_of(&mut self, ns: &NamespaceName) {

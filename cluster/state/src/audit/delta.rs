@@ -92,7 +92,9 @@ impl Value {
     /// Returns the namespace that a resource referred to, by its name at the time.
     pub fn reference(&self) -> Option<NamespaceName> {
         match self {
-            Value::Resource { spec, descriptor } if descriptor.scope == Scope::Reference => spec.reference().ok()?,
+            Value::Resource { spec, descriptor } if descriptor.scope == Scope::Reference => {
+                spec.reference().ok()?
+            }
             _ => None,
         }
     }

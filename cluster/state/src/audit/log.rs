@@ -79,7 +79,9 @@ impl AuditLog {
         for (later, record) in records.take_while(|(later, _)| *later > revision) {
             for delta in &record.deltas {
                 let deletes_namespace = delta.target.subject == Subject::Namespace && delta.after.is_none();
-                if (deletes_namespace && namespaces.contains(&delta.target.ns_id)) || delta.frees_any(&references) {
+                if (deletes_namespace && namespaces.contains(&delta.target.ns_id))
+                    || delta.frees_any(&references)
+                {
                     return Some((record, delta));
                 }
 

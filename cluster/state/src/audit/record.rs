@@ -89,7 +89,9 @@ impl AuditRecord {
             Some(Value::Rollout { .. }) => {
                 Err("it belongs to a rollout; use `kengerctl rollout abort` or `kengerctl split set`")
             }
-            _ => Err("it changed something other than a weight, a split, policies, routes or the configuration"),
+            _ => Err(
+                "it changed something other than a weight, a split, policies, routes or the configuration",
+            ),
         }
     }
 

@@ -12,6 +12,7 @@ mod node;
 mod policy;
 mod resource;
 mod rollout;
+mod route;
 mod split;
 mod tls;
 mod token;
@@ -39,8 +40,9 @@ pub(crate) use gateway::GatewayCommand;
 pub(crate) use namespace::{NsCommand, NsUpdateArgs};
 pub(crate) use node::{NodeCommand, NodeListArgs, NodeRegisterArgs, NodeUpdateArgs};
 pub(crate) use policy::{FieldChange, PolicyCommand, PolicySetArgs};
-pub(crate) use resource::{ApplyArgs, ExportArgs};
+pub(crate) use resource::{ApplyArgs, ApplyOptions, ExportArgs};
 pub(crate) use rollout::{RolloutCommand, RolloutPromoteArgs, RolloutStartArgs, ServiceTarget};
+pub(crate) use route::{HeaderFlags, LimitFlags, RouteCommand, RouteDeleteArgs, RouteListArgs, RouteSetArgs};
 pub(crate) use split::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
 pub(crate) use tls::TlsCommand;
 pub(crate) use token::{TokenCommand, TokenCreateArgs};
@@ -145,6 +147,9 @@ pub(crate) enum Command {
     /// Require TLS of clients, and rotate the cluster's CA
     #[command(subcommand, arg_required_else_help = true)]
     Tls(TlsCommand),
+    /// Route requests to namespaces by host and path
+    #[command(subcommand, arg_required_else_help = true)]
+    Route(RouteCommand),
     /// Manage the certificates that gateways serve
     #[command(subcommand, visible_alias = "certificate", arg_required_else_help = true)]
     Cert(CertCommand),
@@ -163,7 +168,7 @@ pub(crate) enum Command {
     /// Release a new version step by step, and take it back if it fails
     #[command(subcommand, arg_required_else_help = true)]
     Rollout(RolloutCommand),
-    /// Set the health check, timeouts and rollout defaults of a namespace
+    /// Set the protocol, load balancing, health check, timeouts and rollout defaults of a namespace
     #[command(subcommand, arg_required_else_help = true)]
     Policy(PolicyCommand),
     /// Show the gateways
@@ -184,10 +189,10 @@ pub(crate) enum Command {
     /// Show who changed what, when and why
     #[command(after_help = "Example: kengerctl history web --since 1h")]
     History(HistoryArgs),
-    /// Undo a change of a weight, a split, policies or the configuration
+    /// Undo a change of a weight, a split, policies, routes or the configuration
     #[command(after_help = "Example: kengerctl undo 1767323045678")]
     Undo(UndoArgs),
-    /// Print all non-secret resources, such as policies, as TOML
+    /// Print all non-secret resources, such as routes and policies, as TOML
     Export(ExportArgs),
     /// Create and update resources from a TOML file, atomically
     Apply(ApplyArgs),

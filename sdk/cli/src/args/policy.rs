@@ -1,7 +1,9 @@
 //! The command `policy`. Its flags have the names of the gateway settings and rollout flags that they stand for.
 
 use clap::{Args, Subcommand};
-use kenger_types::policy::{Affinity, BalanceMethod, CaBundle, GrpcService, HostHeader, Period, Protocol, StatusSet};
+use kenger_types::policy::{
+    Affinity, BalanceMethod, CaBundle, GrpcService, HostHeader, Period, Protocol, StatusSet,
+};
 use kenger_types::rollout::Steps;
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::{HealthPath, Host, Invalid, NamespaceName, parse};
@@ -239,7 +241,7 @@ fn field<T: Serialize>(
 }
 
 fn ca_bundle(file: &str) -> Result<CaBundle, Invalid> {
-    parse::read_text(file)?.parse()
+    parse::read_pem(file)?.parse()
 }
 
 fn number(text: &str) -> Result<u16, Invalid> {

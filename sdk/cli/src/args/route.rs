@@ -147,7 +147,7 @@ pub(crate) struct LimitFlags {
 #[command(next_help_heading = "Headers")]
 pub(crate) struct HeaderFlags {
     /// Set Strict-Transport-Security, for a year or the given time; or off
-    #[arg(long, switch = hsts_seconds, value_name = "TIME")]
+    #[arg(long, value_parser = hsts_seconds, switch = hsts_seconds, value_name = "TIME")]
     pub(crate) hsts: Option<OrDefault<u32>>,
     /// Set a header of requests; repeatable
     #[arg(long, value_name = "NAME: VALUE", value_parser = header)]
@@ -179,8 +179,16 @@ fn redirect(text: &str) -> Result<RedirectUrl, Invalid> {
 }
 
 /// Returns the parser of a limit that is off by default.
-fn or_off<T>(parse: fn(&str) -> Result<T, Invalid>) -> impl Fn(&str) -> Result<OrDefault<T>, Invalid> + Clone {
-    move |text| if parse::is_keyword(text, "off") { Ok(OrDefault::Default) } else { OrDefault::parse_with(text, parse) }
+fn or_off<T>(
+    parse: fn(&str) -> Result<T, Invalid>,
+) -> impl Fn(&str) -> Result<OrDefault<T>, Invalid> + Clone {
+    move |text| {
+        if parse::is_keyword(text, "off") {
+            Ok(OrDefault::Default)
+        } else {
+            OrDefault::parse_with(text, parse)
+        }
+    }
 }
 
 fn burst(text: &str) -> Result<OrDefault<u32>, Invalid> {

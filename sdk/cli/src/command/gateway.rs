@@ -142,9 +142,13 @@ pub(super) async fn confirm_routes(
 }
 
 /// Returns the listeners of the live gateways that serve the routes of a group.
-pub(super) fn serving<'a>(gateways: &'a [WithDiagnostics<Gateway>], group: &GroupName) -> impl Iterator<Item = &'a Ingress> {
+pub(super) fn serving<'a>(
+    gateways: &'a [WithDiagnostics<Gateway>],
+    group: &GroupName,
+) -> impl Iterator<Item = &'a Ingress> {
     let live = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting);
-    live.filter_map(|gateway| gateway.diagnostics.ingress.as_ref()).filter(move |ingress| ingress.group == *group)
+    live.filter_map(|gateway| gateway.diagnostics.ingress.as_ref())
+        .filter(move |ingress| ingress.group == *group)
 }
 
 /// Returns the number of gateways that have confirmed the present revision. Fails unless all have.
@@ -174,7 +178,12 @@ impl Affected {
         }
     }
 
-    pub(super) async fn confirm(&self, client: &Client, option: WaitOption, output: Output) -> Result<(), CommandError> {
+    pub(super) async fn confirm(
+        &self,
+        client: &Client,
+        option: WaitOption,
+        output: Output,
+    ) -> Result<(), CommandError> {
         for ns in &self.namespaces {
             confirm(client, option, ns, output).await?;
         }

@@ -13,6 +13,7 @@ mod node;
 mod policy;
 mod resource;
 mod rollout;
+mod route;
 mod split;
 mod tls;
 mod token;
@@ -22,11 +23,14 @@ mod watch;
 use std::io::{Write, stdout};
 
 use kenger_sdk::{Answer, Client, Consistency};
-use kenger_types::{Namespace, NamespaceName};
+use kenger_types::{ErrorCode, Namespace, NamespaceName, Revision};
 
 use crate::args::{Cli, Command};
 use crate::error::CommandError;
 use crate::output::Output;
+
+/// An attempt fails only because another writer has succeeded, so this many concurrent commands all succeed.
+const UPDATE_ATTEMPTS_MAX: usize = 16;
 
 /// Runs one command.
 pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), CommandError> {
@@ -47,6 +51,7 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         Command::Cluster(command) => cluster::run(&client?, command, output).await,
         Command::Member(command) => member::run(&client?, command, output).await,
         Command::Tls(command) => tls::run(&client?, command, output).await,
+        Command::Route(command) => route::run(&client?, command, output).await,
         Command::Cert(command) => certificate::run(&client?, command, output).await,
         Command::Acme(command) => acme::run(&client?, command, output).await,
         Command::Ns(command) => namespace::run(&client?, command, output).await,
@@ -61,10 +66,28 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         Command::History(args) => audit::history(&client?, args, output).await,
         Command::Undo(args) => audit::undo(&client?, args, output).await,
         Command::Export(args) => resource::export(&client?, args, output).await,
-        Command::Apply(args) => resource::apply(&client?, args, output).await,
+        Command::Apply(args) => resource::apply(&client?, args.kind, args.options, output).await,
         Command::Top(args) => top::run(&client?, args, output).await,
         Command::Watch(args) => watch::run(&client?, args, output).await,
         Command::Bench(args) => crate::bench::run(&client?, cli.global.credentials()?, args, output).await,
+    }
+}
+
+/// Retries a read-modify-write that lost a race, unless the user has named the revision to change.
+async fn retry_on_conflict<T>(
+    if_revision: Option<Revision>,
+    update: impl AsyncFn() -> Result<T, CommandError>,
+) -> Result<T, CommandError> {
+    let mut retries = if if_revision.is_some() { 0 } else { UPDATE_ATTEMPTS_MAX - 1 };
+    loop {
+        match update().await {
+            Err(CommandError::Registry(error))
+                if error.code() == Some(ErrorCode::RevisionMismatch) && retries > 0 =>
+            {
+                retries -= 1
+            }
+            result => return result,
+        }
     }
 }
 

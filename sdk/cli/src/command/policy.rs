@@ -56,7 +56,8 @@ async fn set(client: &Client, args: &PolicySetArgs, output: Output) -> Result<()
     let if_revision = args.condition.if_revision;
     find_namespace(client, &args.ns, false).await?;
 
-    let (policy, revision) = retry_on_conflict(if_revision, || update(client, &args.ns, &changes, if_revision)).await?;
+    let (policy, revision) =
+        retry_on_conflict(if_revision, || update(client, &args.ns, &changes, if_revision)).await?;
 
     report(&args.ns, &policy, revision, output)?;
     if args.wait.wait && policy.0.keys().any(|section| section != "rollout") {
@@ -152,7 +153,9 @@ async fn show(client: &Client, ns: Option<NamespaceName>, output: Output) -> Res
 
 fn text(value: &Value) -> String {
     match value {
-        Value::String(pem) if pem.starts_with(PEM_BEGIN) => count(pem.matches(PEM_BEGIN).count() as u64, "certificate"),
+        Value::String(pem) if pem.starts_with(PEM_BEGIN) => {
+            count(pem.matches(PEM_BEGIN).count() as u64, "certificate")
+        }
         Value::String(text) if !text.is_empty() => text.clone(),
         Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
         other => other.to_string(),

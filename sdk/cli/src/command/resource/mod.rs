@@ -41,14 +41,21 @@ pub(super) async fn export(client: &Client, args: ExportArgs, output: Output) ->
     output.value(&listed.data, text)
 }
 
-pub(super) async fn apply(client: &Client, kind: Option<KindName>, args: ApplyOptions, output: Output) -> Result<(), CommandError> {
+pub(super) async fn apply(
+    client: &Client,
+    kind: Option<KindName>,
+    args: ApplyOptions,
+    output: Output,
+) -> Result<(), CommandError> {
     let file = input::name(&args.file);
     let text = input::read_up_to(&args.file, manifest::MAX_BYTES)?;
     let wanted = manifest::parse(&text).map_err(|error| CommandError::Usage(format!("{file}: {error}")))?;
     if let Some(kind) = &kind
         && let Some(other) = wanted.keys().find(|key| key.kind != *kind)
     {
-        return Err(CommandError::Usage(format!("{file}: {other} is not a {kind}; `kengerctl apply` accepts all kinds")));
+        return Err(CommandError::Usage(format!(
+            "{file}: {other} is not a {kind}; `kengerctl apply` accepts all kinds"
+        )));
     }
 
     let mut query = ResourceQuery::default();

@@ -26,7 +26,8 @@ struct Url<'a> {
 
 impl<'a> Url<'a> {
     fn parse(text: &'a str) -> Result<Self, Invalid> {
-        let (scheme, rest) = text.split_once("://").filter(|(scheme, _)| !scheme.contains('/')).unwrap_or(("https", text));
+        let (scheme, rest) =
+            text.split_once("://").filter(|(scheme, _)| !scheme.contains('/')).unwrap_or(("https", text));
         let schemes = [("https", true), ("http", false), ("wss", true), ("ws", false)];
         let is_https = kenger_types::parse::keyword(scheme, &schemes)?;
 
@@ -68,7 +69,12 @@ enum Outcome<'a> {
     Hidden,
 }
 
-pub(super) async fn run(client: &Client, url: &str, group: &GroupName, output: Output) -> Result<(), CommandError> {
+pub(super) async fn run(
+    client: &Client,
+    url: &str,
+    group: &GroupName,
+    output: Output,
+) -> Result<(), CommandError> {
     let url = Url::parse(url)?;
     let routes = view::fetch(client, Some(group), false, output).await?;
     let table: RouteTable<_> = routes.into_iter().map(|(key, listed)| (key, listed.route)).collect();
@@ -80,7 +86,9 @@ pub(super) async fn run(client: &Client, url: &str, group: &GroupName, output: O
         route: found.key.to_string(),
         reason: reason(found.key),
         overrides: overridden(&table, found.key, &url),
-        https_redirect: !url.is_https && !found.value.allow_http && serving.iter().any(|ingress| ingress.https),
+        https_redirect: !url.is_https
+            && !found.value.allow_http
+            && serving.iter().any(|ingress| ingress.https),
         outcome: outcome(client, &found).await?,
         spec: found.value,
         certificate: certificate_of(&url.host, &client.certificates().await?.certificates).cloned(),
@@ -96,7 +104,10 @@ fn unmatched(error: MatchError, table: &RouteTable<Route>, url: &Url<'_>, group:
     CommandError::NotFound(match (error, candidates.first()) {
         (MatchError::UnsafePath(reason), _) => format!("gateways respond with 400: {reason}"),
         (MatchError::NoRoute, None) => {
-            format!("gateways respond with 404: no route of the group {group:?} matches the host {:?}", url.host)
+            format!(
+                "gateways respond with 404: no route of the group {group:?} matches the host {:?}",
+                url.host
+            )
         }
         (MatchError::NoRoute, Some((key, _))) => format!(
             "gateways respond with 404: only the routes of the most specific host {:?} count, and none matches the path\n  {}",
@@ -129,7 +140,8 @@ async fn outcome<'a>(client: &Client, found: &Match<'a, '_, Route>) -> Result<Ou
         Action::Forward(namespace) => {
             let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
             let online = namespaces.iter().find(|it| it.name == *namespace).and_then(|it| it.online_count);
-            let path = String::from_utf8_lossy(&found.forwarded_target(route.strip_prefix).concat()).into_owned();
+            let path =
+                String::from_utf8_lossy(&found.forwarded_target(route.strip_prefix).concat()).into_owned();
             Outcome::Forward { namespace, path, nodes_online: online.unwrap_or(0) }
         }
         Action::Redirect { url, status } => {
@@ -153,7 +165,9 @@ fn describe_certificate(status: Option<&CertificateStatus>) -> String {
     };
 
     let mut parts = vec![format!("{} ({})", status.name, status.state)];
-    parts.extend(status.certificate.iter().map(|it| format!("for {} until {}", it.names.join(", "), it.not_after)));
+    parts.extend(
+        status.certificate.iter().map(|it| format!("for {} until {}", it.names.join(", "), it.not_after)),
+    );
     parts.extend(status.detail.clone());
     parts.extend(status.last_error.iter().map(|error| format!("last error: {error}")));
     parts.join("; ")
@@ -161,7 +175,8 @@ fn describe_certificate(status: Option<&CertificateStatus>) -> String {
 
 impl fmt::Display for Explanation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut line = |label: &str, text: &str| if text.is_empty() { Ok(()) } else { writeln!(f, "{label:<13}{text}") };
+        let mut line =
+            |label: &str, text: &str| if text.is_empty() { Ok(()) } else { writeln!(f, "{label:<13}{text}") };
         line("route", &self.route)?;
         line("because", &self.reason)?;
         line("overrides", &self.overrides.join(", "))?;

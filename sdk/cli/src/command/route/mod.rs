@@ -20,7 +20,9 @@ pub(super) async fn run(client: &Client, command: RouteCommand, output: Output) 
         RouteCommand::List(args) => list(client, args, output).await,
         RouteCommand::Delete(args) => delete(client, args, output).await,
         RouteCommand::Explain { url, group } => explain::run(client, &url, &group, output).await,
-        RouteCommand::Apply(options) => resource::apply(client, Some(Route::NAME.parse()?), options, output).await,
+        RouteCommand::Apply(options) => {
+            resource::apply(client, Some(Route::NAME.parse()?), options, output).await
+        }
     }
 }
 
@@ -35,7 +37,12 @@ async fn list(client: &Client, args: RouteListArgs, output: Output) -> Result<()
     let titles = ["ROUTE", "TARGET", "OPTIONS", ">REVISION"];
     let mut table = Table::new(if output.is_wide() { &titles } else { &titles[..3] });
     for (key, view::ListedRoute { route, resource }) in &routes {
-        table.row([key.to_string(), view::target(route), route.options().join(","), resource.mod_revision.to_string()]);
+        table.row([
+            key.to_string(),
+            view::target(route),
+            route.options().join(","),
+            resource.mod_revision.to_string(),
+        ]);
     }
 
     let resources: Vec<_> = routes.values().map(|listed| &listed.resource).collect();

@@ -45,7 +45,9 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
     }
     for (name, value) in args.headers.request_header.iter().chain(&args.headers.response_header) {
         if value.as_str().starts_with('$') {
-            output.remark(&format!("warning: the value of {name:?} is sent literally; routes have no variables"));
+            output.remark(&format!(
+                "warning: the value of {name:?} is sent literally; routes have no variables"
+            ));
         }
     }
     gateway::confirm_routes(client, args.wait, &[key.group].into(), output).await
@@ -96,12 +98,19 @@ fn edit_limits(route: &mut Route, flags: &LimitFlags) {
 fn edit_headers(route: &mut Route, flags: &HeaderFlags) -> Result<(), Invalid> {
     let mut response = flags.response_header.clone();
     match flags.hsts {
-        Some(OrDefault::Value(seconds)) => response.push((HSTS.parse()?, format!("max-age={seconds}").parse()?)),
+        Some(OrDefault::Value(seconds)) => {
+            response.push((HSTS.parse()?, format!("max-age={seconds}").parse()?))
+        }
         Some(OrDefault::Default) => drop(route.response_headers.set.remove(HSTS)),
         None => {}
     }
 
-    merge(&mut route.request_headers, &flags.request_header, &flags.remove_request_header, &flags.reset_header)?;
+    merge(
+        &mut route.request_headers,
+        &flags.request_header,
+        &flags.remove_request_header,
+        &flags.reset_header,
+    )?;
     merge(&mut route.response_headers, &response, &flags.remove_response_header, &flags.reset_header)
 }
 

@@ -31,7 +31,8 @@ pub(super) async fn fetch(
 
     let mut routes = BTreeMap::new();
     for resource in listed.data {
-        let unreadable = |error| CommandError::Other(format!("{}: {error}; upgrade kengerctl", resource.key()));
+        let unreadable =
+            |error| CommandError::Other(format!("{}: {error}; upgrade kengerctl", resource.key()));
         let key: RouteKey = resource.name.as_str().parse().map_err(unreadable)?;
         if group.is_none_or(|group| key.group == *group) {
             let route = resource.spec.decode_known().map_err(unreadable)?;
