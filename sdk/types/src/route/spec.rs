@@ -111,7 +111,7 @@ impl Route {
             self.body_max.map(|size| format!("body-max={size}")),
             self.rate.map(|rate| format!("rate={rate}")),
             self.burst.map(|burst| format!("burst={burst}")),
-            self.timeout.map(|timeout| format!("timeout={timeout}")),
+            self.timeout.map(|timeout| format!("response-timeout={timeout}")),
         ];
 
         let mut options: Vec<_> = scalars.into_iter().flatten().collect();

@@ -3,11 +3,12 @@
 use std::fmt;
 
 use kenger_sdk::{Client, Consistency};
+use kenger_types::NamespaceName;
 use kenger_types::certificate::{self, CertificateStatus};
 use kenger_types::route::{Action, GroupName, HostPattern, Match, MatchError, Route, RouteKey, RouteTable};
-use kenger_types::{Invalid, NamespaceName};
 use serde::Serialize;
 
+use super::url::Url;
 use super::view;
 use crate::clock;
 use crate::command::gateway;
@@ -16,34 +17,6 @@ use crate::output::{Output, count};
 
 /// Maximum number of other routes that an explanation names.
 const ALTERNATIVES_MAX: usize = 10;
-
-struct Url<'a> {
-    is_https: bool,
-    host: HostPattern,
-    /// Path and query as typed. A URL library would normalize what the gateway rejects.
-    target: &'a str,
-}
-
-impl<'a> Url<'a> {
-    fn parse(text: &'a str) -> Result<Self, Invalid> {
-        let (scheme, rest) =
-            text.split_once("://").filter(|(scheme, _)| !scheme.contains('/')).unwrap_or(("https", text));
-        let schemes = [("https", true), ("http", false), ("wss", true), ("ws", false)];
-        let is_https = kenger_types::parse::keyword(scheme, &schemes)?;
-
-        let (authority, target) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-        let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-        let host = with_port.map_or(authority, |(host, _)| host).parse::<HostPattern>();
-        match host {
-            Ok(host) if host.wildcard_suffix().is_none() => Ok(Self { is_https, host, target }),
-            _ => Err(Invalid(format!("{text:?} is not a URL such as https://shop.example.com/cart"))),
-        }
-    }
-
-    fn find<'t, T>(&self, table: &'t RouteTable<T>) -> Result<Match<'t, 'a, T>, MatchError> {
-        table.find(self.host.as_str().as_bytes(), self.target.as_bytes())
-    }
-}
 
 /// Also the JSON output.
 #[derive(Serialize)]
@@ -76,8 +49,7 @@ pub(super) async fn run(
     output: Output,
 ) -> Result<(), CommandError> {
     let url = Url::parse(url)?;
-    let routes = view::fetch(client, Some(group), false, output).await?;
-    let table: RouteTable<_> = routes.into_iter().map(|(key, listed)| (key, listed.route)).collect();
+    let table = RouteTable::from_iter(view::specs(client, group, output).await?);
     let found = url.find(&table).map_err(|error| unmatched(error, &table, &url, group))?;
 
     let gateways = client.gateways_with_diagnostics().await?;
@@ -97,7 +69,7 @@ pub(super) async fn run(
     output.answer(&explanation, || explanation.to_string())
 }
 
-fn unmatched(error: MatchError, table: &RouteTable<Route>, url: &Url<'_>, group: &GroupName) -> CommandError {
+fn unmatched(error: MatchError, table: &RouteTable<Route>, url: &Url, group: &GroupName) -> CommandError {
     let candidates = table.candidates(url.host.as_str().as_bytes());
     let names: Vec<_> = candidates.iter().take(ALTERNATIVES_MAX).map(|(key, _)| key.to_string()).collect();
 
@@ -128,7 +100,7 @@ fn reason(key: &RouteKey) -> String {
 }
 
 /// Returns the other routes that would match if they were the only one.
-fn overridden(table: &RouteTable<Route>, winner: &RouteKey, url: &Url<'_>) -> Vec<String> {
+fn overridden(table: &RouteTable<Route>, winner: &RouteKey, url: &Url) -> Vec<String> {
     let matches_alone = |key: &RouteKey| url.find(&RouteTable::from_iter([(key.clone(), ())])).is_ok();
     let others = table.iter().map(|(key, _)| key).filter(|key| *key != winner && matches_alone(key));
     others.take(ALTERNATIVES_MAX).map(ToString::to_string).collect()

@@ -1,7 +1,9 @@
 //! The command `route`.
 
 mod explain;
+mod loops;
 mod set;
+mod url;
 mod view;
 
 use kenger_sdk::Client;

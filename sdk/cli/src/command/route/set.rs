@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use kenger_sdk::{Client, Consistency};
 use kenger_types::api::{ResourceBatch, ResourcePut};
 use kenger_types::resource::{ResourceKey, Spec};
-use kenger_types::route::{HeaderEdits, HeaderName, HeaderValue, Route};
+use kenger_types::route::{HeaderEdits, HeaderName, HeaderValue, Route, RouteKey};
 use kenger_types::{Invalid, Namespace, NamespaceName, Revision};
 use serde_json::json;
 
-use super::view;
+use super::{loops, view};
 use crate::args::{HeaderFlags, LimitFlags, OrDefault, RouteSetArgs};
 use crate::command::{gateway, retry_on_conflict};
 use crate::error::CommandError;
@@ -29,7 +29,7 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
 
     let Update { before, after, revision } =
-        retry_on_conflict(args.condition.if_revision, || update(client, &name, args)).await?;
+        retry_on_conflict(args.condition.if_revision, || update(client, &key, args, output)).await?;
 
     output.done(&json!({ "name": name, "spec": after, "revision": revision }), || {
         let (verb, earlier) = match &before {
@@ -53,19 +53,30 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
     gateway::confirm_routes(client, args.wait, &[key.group].into(), output).await
 }
 
-async fn update(client: &Client, name: &str, args: &RouteSetArgs) -> Result<Update, CommandError> {
-    let current = client.resource::<Route>(name).await?;
+async fn update(
+    client: &Client,
+    key: &RouteKey,
+    args: &RouteSetArgs,
+    output: Output,
+) -> Result<Update, CommandError> {
+    let name = key.to_string();
+    let current = client.resource::<Route>(&name).await?;
     let (before, mod_revision) = current.map(|current| (current.spec, current.mod_revision)).unzip();
 
     let mut after = before.clone().filter(|_| !args.replace).unwrap_or_default();
     edit(&mut after, args)?;
+    let spec = Spec::encode(&after).map_err(|error| Invalid(format!("route {name:?}: {error}")))?;
 
-    let key = ResourceKey::of::<Route>(name)?;
-    let spec = Spec::encode(&after).map_err(|error| Invalid(format!("{key}: {error}")))?;
+    if after.redirect.is_some() {
+        let mut routes = view::specs(client, &key.group, output).await?;
+        routes.insert(key.clone(), after.clone());
+        loops::check(&routes.into_iter().collect(), key)?;
+    }
+
     let if_revision = args.condition.if_revision.or(mod_revision).unwrap_or_default();
     let mut batch = ResourceBatch::default();
     batch.create_namespaces = true;
-    batch.put.push(ResourcePut::new(key, spec, Some(if_revision)));
+    batch.put.push(ResourcePut::new(ResourceKey::of::<Route>(&name)?, spec, Some(if_revision)));
 
     let result = client.write_resources(&batch).await?;
     let revision = result.resources.first().map_or(result.revision, |written| written.mod_revision);

@@ -42,6 +42,16 @@ pub(super) async fn fetch(
     Ok(routes)
 }
 
+/// Returns the routes that the gateways of a group match requests with.
+pub(super) async fn specs(
+    client: &Client,
+    group: &GroupName,
+    output: Output,
+) -> Result<BTreeMap<RouteKey, Route>, CommandError> {
+    let routes = fetch(client, Some(group), false, output).await?;
+    Ok(routes.into_iter().map(|(key, listed)| (key, listed.route)).collect())
+}
+
 pub(super) fn target(route: &Route) -> String {
     match route.action() {
         Action::Forward(namespace) => namespace.to_string(),

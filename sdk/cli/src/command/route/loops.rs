@@ -1,0 +1,64 @@
+//! Detects redirect loops. Browsers cache a permanent redirect, so a loop outlasts its correction.
+
+use kenger_types::Invalid;
+use kenger_types::route::{Action, Route, RouteKey, RouteTable};
+
+use super::url::Url;
+
+/// The limit of browsers (Fetch Standard, "HTTP-redirect fetch").
+const REDIRECTS_MAX: usize = 20;
+
+/// Fails if a request for the path of `key` is redirected endlessly. `table` already has the route.
+pub(super) fn check(table: &RouteTable<Route>, key: &RouteKey) -> Result<(), Invalid> {
+    let host = key.host.as_str().replace('*', "any-host");
+    let mut url = Url::parse(&format!("{host}{}", key.path))?;
+
+    for _ in 0..REDIRECTS_MAX {
+        let Some(next) = follow(table, &url) else { return Ok(()) };
+        url = next;
+    }
+    Err(Invalid(format!(
+        "route \"{key}\" would redirect in a loop; first give its target a route to a namespace. HTTP is redirected to \
+         HTTPS without --redirect"
+    )))
+}
+
+/// Returns the location of a redirect, unless it may lead to another server: by a port, or by a host without its own routes.
+fn follow(table: &RouteTable<Route>, url: &Url) -> Option<Url> {
+    let found = url.find(table).ok()?;
+    let Action::Redirect { url: base, .. } = found.value.action() else { return None };
+    let location = found.redirect_location(base, found.value.strip_prefix);
+    if location.starts_with('/') {
+        return Some(Url { target: location, ..url.clone() });
+    }
+
+    let next = Url::parse(&location).ok()?;
+    let is_routed = next.port.is_none() && next.find(table).ok()?.key.host == next.host;
+    is_routed.then_some(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_certain_loop_is_rejected() {
+        for (routes, is_loop) in [
+            (&[("a.test", "https://a.test")][..], true),
+            (&[("a.test", "https://b.test"), ("b.test", "http://a.test")], true),
+            (&[("*.a.test/docs", "/docs/latest")], true),
+            (&[("a.test=/", "/app")], false),
+            (&[("a.test", "/app"), ("a.test/app", "https://b.test")], false),
+            (&[("a.test", "https://a.test:8443")], false),
+            (&[("*", "https://elsewhere.test")], false),
+        ] {
+            let redirect = |(key, url): &(&str, &str)| {
+                let mut route = Route::default();
+                route.redirect = Some(url.parse().unwrap());
+                (key.parse().unwrap(), route)
+            };
+            let table = routes.iter().map(redirect).collect();
+            assert_eq!(check(&table, &routes[0].0.parse().unwrap()).is_err(), is_loop, "{routes:?}");
+        }
+    }
+}
