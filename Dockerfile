@@ -12,7 +12,7 @@ WORKDIR /src
 COPY . .
 # Installing rather than building puts the programs into one place for every profile.
 RUN cargo install --locked --path . --root /out --profile "${PROFILE}" --no-track
-# Root certificates for HTTPS webhooks, which the slim image lacks.
+# Root certificates for the ACME CA, HTTPS nodes and webhooks. The slim image has none.
 RUN mkdir /out/certs && if [ -f /etc/ssl/certs/ca-certificates.crt ]; then cp /etc/ssl/certs/ca-certificates.crt /out/certs/; fi
 
 FROM ${RUNTIME_IMAGE}

@@ -1,5 +1,6 @@
-//! Installs Debian packages.
+//! Installs packages from Debian and conda-forge.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -16,6 +17,13 @@ pub(crate) fn can_install() -> bool {
 pub(crate) fn install<'a>(packages: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
     apt_get(["update"])?;
     apt_get(["install", "--yes", "--no-install-recommends"].into_iter().chain(packages))
+}
+
+/// Installs packages into the new directory `prefix`. Needs micromamba.
+pub(crate) fn install_from_conda_forge(prefix: &Path, packages: &[&str]) -> Result<(), String> {
+    let mut command = Command::new("micromamba");
+    command.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]).arg(prefix);
+    process::run(command.args(packages), INSTALL_LIMIT).result
 }
 
 fn apt_get<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Result<(), String> {

@@ -53,8 +53,13 @@ const TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("chromedriver"), package: "chromium-driver", needed_for: "the web page" },
     Tool { probe: Probe::Program("node"), package: "nodejs", needed_for: "Node applications" },
     Tool { probe: Probe::Program("npm"), package: "npm", needed_for: "Node applications" },
-    Tool { probe: Probe::Program("openssl"), package: "openssl", needed_for: "Python clients" },
+    Tool { probe: Probe::Program("openssl"), package: "openssl", needed_for: "TLS clients" },
     Tool { probe: Probe::Program("curl"), package: "curl", needed_for: "the README's commands" },
+    Tool { probe: Probe::Program("pebble"), package: "pebble", needed_for: "ACME" },
+    Tool { probe: Probe::Program("h2load"), package: "nghttp2-client", needed_for: "HTTP/2 clients" },
+    // It depends on dnsutils, without which it does not start.
+    Tool { probe: Probe::Program("testssl"), package: "testssl.sh", needed_for: "the check of ciphers" },
+    Tool { probe: Probe::Program("haproxy"), package: "haproxy", needed_for: "the PROXY protocol" },
     Tool { probe: Probe::Program("faketime"), package: "faketime", needed_for: "clock jumps" },
     Tool { probe: Probe::Program("ip"), package: "iproute2", needed_for: "partitions" },
     Tool { probe: Probe::Program("nft"), package: "nftables", needed_for: "partitions" },
@@ -141,10 +146,7 @@ pub(super) fn cargo_deny(target: &Path) -> Result<PathBuf, String> {
         return Ok(program);
     }
 
-    let mut download = Command::new("micromamba");
-    download.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]).arg(&prefix);
-    download.arg(format!("cargo-deny={CARGO_DENY_VERSION}"));
-    if process::run(&mut download, INSTALL_LIMIT).result.is_err() {
+    if packages::install_from_conda_forge(&prefix, &[&format!("cargo-deny={CARGO_DENY_VERSION}")]).is_err() {
         let mut compile = Command::new("cargo");
         compile.args(["install", "--locked", "--debug", "cargo-deny", "--version", CARGO_DENY_VERSION]);
         process::run(compile.arg("--root").arg(&prefix), INSTALL_LIMIT).result?;
