@@ -155,8 +155,9 @@ impl Signal {
     }
 }
 
+/// Returns the number of requests that have an outcome, or may still get one.
 pub(crate) fn requests(counts: &Counts) -> f64 {
-    counts.get(Counter::Requests) as f64
+    counts.get(Counter::Requests).saturating_sub(counts.get(Counter::Dismissed)) as f64
 }
 
 /// Returns the number of requests that no longer wait for a response head.

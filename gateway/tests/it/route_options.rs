@@ -62,6 +62,21 @@ fn a_body_above_the_limit_is_rejected_and_counts_against_no_version() {
 }
 
 #[test]
+fn a_streamed_body_above_the_limit_does_not_stay_in_flight_for_a_rollout() {
+    run(async {
+        let stable = Service::named("v1").await;
+        let canary = echo().await;
+        let options = json!({"buffer": false, "body_max": "512K"});
+        let rig = TestGateway::with_route(nodes(&stable, &canary), options, |_| ()).await;
+        roll_out(&rig, 100, json!({})).await;
+
+        assert_eq!(post(&rig, &pattern(524_289), true).await.answer().await.status, 413);
+        let counts = canary_counts(&rig).await;
+        assert_eq!([Counter::Requests, Counter::Dismissed].map(|counter| counts.get(counter)), [1, 1]);
+    });
+}
+
+#[test]
 fn a_request_without_a_timeout_is_never_late() {
     run(async {
         let stable = Service::named("v1").await;
@@ -80,6 +95,7 @@ fn a_request_without_a_timeout_is_never_late() {
 
         let mut expected = Counts::ZERO;
         expected.increase(Counter::Requests, 1);
+        expected.increase(Counter::Dismissed, 1);
         assert_eq!(canary_counts(&rig).await, expected);
         assert_eq!(rig.metric("version_late_total", "").await, 0.0);
     });

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How a request to a node ended. Each request has exactly one outcome, whatever its duration.
+/// How a request to a node ended. Each request has one outcome, whatever its duration, or is [dismissed](Counter::Dismissed).
 ///
 /// The classes do not depend on HTTP status codes: another protocol, such as gRPC, maps its final status to them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -69,11 +69,13 @@ pub enum Counter {
     /// Requests, including those in flight, in which the node was silent for longer than the [bound](latency_bound_us)
     /// with this index: before the response head, or between two parts of the body.
     SlowerThan(u8),
+    /// Requests that have ended without saying anything about their version, and so have no outcome.
+    Dismissed,
 }
 
 impl Counter {
     /// Number of counters.
-    pub const COUNT: usize = Self::FIRST_LATENCY + LATENCY_BOUNDS as usize;
+    pub const COUNT: usize = Self::Dismissed.index() + 1;
     const FIRST_LATENCY: usize = 13;
 
     /// Returns the position in the JSON array, which never changes.
@@ -86,6 +88,7 @@ impl Counter {
             Self::FailedOnBoth => 3,
             Self::Ended(outcome) => 4 + outcome as usize,
             Self::SlowerThan(bound) => Self::FIRST_LATENCY + bound as usize,
+            Self::Dismissed => Self::FIRST_LATENCY + LATENCY_BOUNDS as usize,
         }
     }
 }

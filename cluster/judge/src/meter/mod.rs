@@ -163,7 +163,7 @@ enum Path {
     Uncounted,
 }
 
-/// A request in flight. It counts as in flight until [`Attempt::finish`] is called.
+/// A request in flight. It counts as in flight until [`Attempt::finish`] or [`Attempt::dismiss`] is called.
 #[derive(Debug)]
 #[must_use]
 pub struct Attempt {
@@ -228,6 +228,11 @@ impl Attempt {
             self.increment(retry);
         }
         self.increment(Counter::Ended(outcome));
+    }
+
+    /// Ends a request without a response head that is evidence neither of failure nor of success.
+    pub fn dismiss(self) {
+        self.increment(Counter::Dismissed);
     }
 
     /// Adds a new pattern only once the response is known, so that a scanner cannot fill the table with 404s.

@@ -382,3 +382,10 @@ fn a_short_step_that_is_collecting_its_responses_is_not_blocked() {
     while world.run(1) == Running {}
     expect(&mut world, 0, Done, "");
 }
+
+#[test]
+fn dismissed_requests_hold_no_step() {
+    let mut world = shortened(world(Defect::None));
+    world.dismisses_requests = true;
+    expect(&mut world, 60, Done, "");
+}

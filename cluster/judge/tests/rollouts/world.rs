@@ -20,6 +20,8 @@ use crate::workload::{Clients, Defect, Request, Response, Service, Workload};
 pub(crate) struct World {
     pub(crate) workload: Workload,
     pub(crate) requests_per_second: f64,
+    /// Each request is accompanied by one that has no outcome.
+    pub(crate) dismisses_requests: bool,
     pub(crate) rollout: Rollout,
     pub(crate) options: RolloutOptions,
     pub(crate) canary_nodes: u64,
@@ -74,6 +76,7 @@ impl World {
         Self {
             workload: Workload::new(clients, service, defect, &mut random),
             requests_per_second: rate.into(),
+            dismisses_requests: false,
             gateways: (0..2).map(|_| Meter::new(rollout.id, 0, 1)).collect(),
             rollout,
             options,
@@ -119,6 +122,9 @@ impl World {
             let is_canary = rank < self.rollout.share.get() && self.canary_nodes > 0;
             let arm = if is_canary { Arm::Canary } else { Arm::Stable };
             self.send(&request, arm, request.rank.map_or(Client::Independent, Client::Sticky), time);
+            if self.dismisses_requests {
+                self.gateways[0].begin(0, arm, Client::Independent, b"GET", b"/poll").dismiss();
+            }
         }
     }
 

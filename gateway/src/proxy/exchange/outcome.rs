@@ -136,7 +136,9 @@ impl AttemptOutcome {
     /// Ends an attempt that says nothing about its version. It has no outcome, so it is evidence neither of failure nor of success.
     pub(super) fn dismiss(&self) {
         self.is_finished.set(true);
-        self.metered.take();
+        if let Some(metered) = self.metered.take() {
+            metered.attempt.dismiss();
+        }
     }
 
     fn judge(&self, transfer: Outcome) -> Option<Outcome> {
@@ -148,10 +150,10 @@ impl AttemptOutcome {
 /// The task of an evicted client connection is dropped. Its request must not look like one that hangs forever.
 impl Drop for AttemptOutcome {
     fn drop(&mut self) {
-        if let Some(metered) = self.metered.get_mut().take()
-            && let Some(outcome) = self.judge(Outcome::Abandoned)
-        {
-            metered.attempt.finish(outcome, "an unknown node");
+        let Some(metered) = self.metered.get_mut().take() else { return };
+        match self.judge(Outcome::Abandoned) {
+            Some(outcome) => metered.attempt.finish(outcome, "an unknown node"),
+            None => metered.attempt.dismiss(),
         }
     }
 }
