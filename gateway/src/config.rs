@@ -3,6 +3,7 @@
 
 mod listener;
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::thread;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use kenger_sdk::Credentials;
 use kenger_types::policy::{GrpcService, HealthPolicy, HostHeader, Period, StatusSet, TimeoutPolicy};
 use kenger_types::route::GroupName;
-use kenger_types::{GatewayName, HealthPath, Network};
+use kenger_types::{GatewayName, HealthPath, NamespaceName, Network};
 
 pub use self::listener::{ListenerConfig, ListenerKind};
 
@@ -74,6 +75,14 @@ impl Config {
     /// Returns whether a listener serves routes.
     pub fn has_routes(&self) -> bool {
         self.listeners.iter().any(|listener| listener.kind.is_routed())
+    }
+
+    /// Returns the namespaces that only TCP listeners name.
+    pub(crate) fn tcp_namespaces(&self) -> BTreeSet<NamespaceName> {
+        let kinds = || self.listeners.iter().map(|listener| &listener.kind);
+        let has_http =
+            |name| kinds().any(|kind| matches!(kind, ListenerKind::Namespace(other) if other == name));
+        kinds().filter_map(ListenerKind::namespace).filter(|name| !has_http(*name)).cloned().collect()
     }
 }
 

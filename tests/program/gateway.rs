@@ -1,6 +1,7 @@
 //! Tests `kenger gateway`: metrics, a new registry, and new settings without a failed request.
 
 mod decisions;
+mod grpc;
 mod health;
 mod supervision;
 

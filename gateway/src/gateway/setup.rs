@@ -26,7 +26,8 @@ pub(super) fn sources(
     access_log: Option<&access_log::Sender>,
 ) -> Sources {
     let namespaces = config.listeners.iter().filter_map(|listener| listener.kind.namespace().cloned());
-    let mut router = Router::new(namespaces, config.workers, config.health.clone());
+    let mut router = Router::new(namespaces, config.workers, config.health.clone())
+        .with_tcp_namespaces(config.tcp_namespaces());
     if config.has_routes() {
         router = router.with_routes(config.group.clone());
     }

@@ -43,6 +43,8 @@ pub(crate) enum NodeError {
     /// The connection or the stream has ended. The node may have processed the request.
     Disconnected,
     BadResponse,
+    /// The node's protocol cannot express the request, so nothing was sent.
+    Unsendable,
 }
 
 /// The body that an end receives.

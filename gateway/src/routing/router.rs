@@ -111,6 +111,12 @@ impl Router {
         }
     }
 
+    /// Makes `tcp` the default protocol of these namespaces, so that health checks send no HTTP request to a database.
+    pub(crate) fn with_tcp_namespaces(self, namespaces: BTreeSet<NamespaceName>) -> Self {
+        self.lock().namespaces.shared.tcp_namespaces = namespaces;
+        self
+    }
+
     /// Also serves the routes of this group, and the namespaces that they name.
     pub(crate) fn with_routes(self, group: GroupName) -> Self {
         let current = Arc::<CurrentRoutes>::default();

@@ -46,6 +46,7 @@ impl ServedNamespaces {
                 endpoints: Endpoints::new(workers),
                 schedule: CheckSchedule::default(),
                 cluster_id: None,
+                tcp_namespaces: BTreeSet::new(),
             },
             workers,
             fixed,

@@ -225,7 +225,7 @@ impl Target {
     ) -> Option<Duration> {
         match result {
             CheckResult::Status(_) | CheckResult::Grpc(_) | CheckResult::Connected => {
-                self.endpoint.record_success(true)
+                self.endpoint.record_success(true);
             }
             // `NotFound`: the name has no address, so the machine or container may be gone for good.
             CheckResult::TlsFailed(_)

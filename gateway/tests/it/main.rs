@@ -21,6 +21,7 @@ mod grpc_outcomes;
 mod gunicorn;
 mod handover;
 mod health;
+mod http2;
 mod https;
 mod interim_responses;
 mod keep_alive;

@@ -108,6 +108,27 @@ fn only_the_idle_timeout_ends_a_quiet_connection() {
 }
 
 #[test]
+fn health_checks_only_connect_unless_a_policy_names_another_protocol() {
+    run(async {
+        let service = greeter("220 ready\r\n").await;
+        let rig = TestGateway::with(vec![node(service.address, 1), node(dead_address(), 1)], |config| {
+            use_tcp(config);
+            config.health.is_on = true;
+            config.health.interval = Duration::from_millis(20);
+        })
+        .await;
+        let healthy = async || rig.admin_json("/health?ns=demo").await["healthy"].as_u64().unwrap();
+        eventually("the node was checked", async || service.connections() > 3).await;
+        assert_eq!(healthy().await, 1);
+
+        rig.registry.put_policy(json!({"upstream": {"protocol": "http"}}));
+        eventually("it fails HTTP checks", async || healthy().await == 0).await;
+        rig.registry.put_policy(json!({"upstream": {"protocol": "tcp"}}));
+        eventually("it passes again", async || healthy().await == 1).await;
+    });
+}
+
+#[test]
 fn without_a_node_the_connection_is_closed_without_an_http_response() {
     run(async {
         let rig = TestGateway::with(Vec::new(), use_tcp).await;

@@ -151,8 +151,17 @@ impl Check {
             Connection::open(tcp, &endpoint.transport, &endpoint.host).await?.send(request, config).await
         };
         let mut response = timeout(timeouts.response, responding).await.ok()?.ok()?;
-        self.record_status(response.status());
-        Some(self.read_body(&mut response).await)
+        if !response.is_of_call() {
+            self.record_status(response.status());
+            return Some(self.read_body(&mut response).await);
+        }
+
+        // A head with status 200 would count as a success, whatever `grpc-status` follows.
+        let outcome = self.read_body(&mut response).await;
+        if !matches!(outcome, Outcome::ServerError | Outcome::ClientError) || response.status() != 200 {
+            self.record_status(response.status());
+        }
+        Some(outcome)
     }
 
     async fn read_body(&mut self, response: &mut Response) -> Outcome {

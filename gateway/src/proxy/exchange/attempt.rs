@@ -55,6 +55,9 @@ impl From<NodeError> for Failure {
             NodeError::Unprocessed => Failure::Unprocessed,
             NodeError::Disconnected => ProxyError::Disconnected.into(),
             NodeError::BadResponse => ProxyError::BadResponse.into(),
+            NodeError::Unsendable => {
+                ProxyError::BadRequest("the request cannot be sent over HTTP/2; shorten its URL").into()
+            }
         }
     }
 }

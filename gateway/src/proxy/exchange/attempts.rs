@@ -158,11 +158,7 @@ impl<'a> Attempts<'a> {
         let connected = open(usage, timeout).await;
         timer.record_progress();
 
-        match connected {
-            Ok(_) => client.counters().upstream_connections_opened.increment(),
-            Err(_) => outcome.finish(Outcome::NoResponse, &endpoint),
-        }
-        connected
+        connected.inspect_err(|_| outcome.finish(Outcome::NoResponse, &endpoint))
     }
 
     fn retry_on_next<'t>(&mut self, table: &'t Table, reason: RetryReason) -> Option<&'t Backend> {

@@ -110,13 +110,10 @@ async fn send_to(
 ) -> Result<After, Unserved> {
     let context = attempts.context.client;
     let Picked { outcome, connection: mut claimed, side, is_shielded, .. } = picked;
+    let mut is_first = true;
     loop {
-        let was_idle = claimed.is_ok();
-        let connection = match claimed {
-            Ok(connection) => {
-                context.counters().upstream_connections_reused.increment();
-                connection
-            }
+        let (connection, is_new) = match claimed {
+            Ok(connection) => (connection, false),
             Err(usage) => {
                 let open = |usage, timeout| Connection::open(&context.worker, usage, request, timeout);
                 Box::pin(attempts.connect(usage, &outcome, open)).await.map_err(|error| Unserved {
@@ -125,10 +122,13 @@ async fn send_to(
                 })?
             }
         };
+        let counters = context.counters();
+        if is_new { &counters.upstream_connections_opened } else { &counters.upstream_connections_reused }
+            .increment();
 
         let mut attempt = Attempt::new(attempts, request, &outcome, side);
         attempt.is_shielded = is_shielded;
-        attempt.is_new_connection = !was_idle;
+        attempt.is_new_connection = is_new;
         let relayed = match (&mut *client, connection) {
             (Client::Http1(client), Connection::Http1(upstream)) if Relay::serves(&attempt, upload) => {
                 Relay::new(attempt, client, upload, upstream).run().await
@@ -165,7 +165,9 @@ async fn send_to(
         let is_disconnected = error == ProxyError::Disconnected;
         let may_repeat = (!may_have_arrived || (request.is_repeatable && is_disconnected)) && upload.rewind();
         // The node has closed the idle connection, perhaps at the moment when the request was sent.
-        let is_stale = was_idle && is_disconnected;
+        // An HTTP/2 connection is shared, so even a new one may have reached the node's limit of requests.
+        let is_refused = !may_have_arrived && matches!(node, Node::Http2(_));
+        let is_stale = std::mem::take(&mut is_first) && is_disconnected && (!is_new || is_refused);
         if is_stale
             && may_have_arrived
             && let Node::Http1(node) = &node
@@ -175,12 +177,17 @@ async fn send_to(
 
         let usage = node.end().usage();
         if is_stale && may_repeat {
-            context.counters().retries[RetryReason::Stale as usize].increment();
+            counters.retries[RetryReason::Stale as usize].increment();
             claimed = Err(InFlight::new(Arc::clone(&usage.endpoint), context.worker.index));
             continue;
         }
 
-        record_error(error, is_stale, usage, &outcome);
+        // The node need not speak HTTP/1.1. If this counted, any client could take it out of service.
+        if request.asks_upgrade && usage.endpoint.transport.protocol.is_http2() {
+            outcome.dismiss();
+        } else {
+            record_error(error, is_stale, usage, &outcome);
+        }
         return Err(Unserved {
             why: NoResponse::Error(error),
             retry: may_repeat.then_some(RetryReason::Disconnected),

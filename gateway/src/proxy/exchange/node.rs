@@ -35,17 +35,26 @@ impl Connection {
         uses_idle: bool,
     ) -> Result<Self, InFlight> {
         let usage = || InFlight::new(Arc::clone(endpoint), worker.index);
+        if is_multiplexed(endpoint, request) {
+            return worker.pool.http2.take(usage()).map(|stream| Connection::Http2(Box::new(stream)));
+        }
+
         let idle = if uses_idle { worker.pool.take(endpoint.id, request.is_repeatable) } else { None };
         idle.map(Connection::Http1).ok_or_else(usage)
     }
 
+    /// Also returns whether the connection is new. An HTTP/2 stream may get room on one that another request has opened.
     pub(super) async fn open(
         worker: &WorkerContext,
         usage: InFlight,
-        _request: &Request,
+        request: &Request,
         timeout: Duration,
-    ) -> Result<Self, ProxyError> {
-        worker.pool.connect(usage, timeout).await.map(Connection::Http1)
+    ) -> Result<(Self, bool), ProxyError> {
+        if is_multiplexed(&usage.endpoint, request) {
+            let (stream, is_new) = Box::pin(worker.pool.connect_http2(usage, timeout)).await?;
+            return Ok((Connection::Http2(Box::new(stream)), is_new));
+        }
+        Ok((Connection::Http1(worker.pool.connect(usage, timeout).await?), true))
     }
 
     pub(super) fn usage(&mut self) -> &mut InFlight {
@@ -54,6 +63,11 @@ impl Connection {
             Connection::Http2(stream) => stream.usage(),
         }
     }
+}
+
+/// HTTP/2 has no `Upgrade` (RFC 9113, section 8.6), so WebSockets use HTTP/1.1 with any node.
+fn is_multiplexed(endpoint: &Endpoint, request: &Request) -> bool {
+    endpoint.transport.protocol.is_http2() && !request.asks_upgrade
 }
 
 /// A [`Connection`] that exchanges frames.

@@ -4,6 +4,8 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use kenger_types::policy::Protocol;
+
 use super::attempt::{NoResponse, READS_PER_TURN};
 use super::client::Client;
 use super::request_context::RequestContext;
@@ -36,9 +38,10 @@ impl Buffering {
             _ => Buffering::Whole,
         };
 
-        // Streaming calls need HTTP/2.
-        let is_stream =
-            MediaType::of(request.head.as_bytes()).is_stream() && matches!(client, Client::Http2(_));
+        // Streaming calls need HTTP/2 on both sides. The media type alone would let any client occupy a node.
+        let is_stream = matches!(client, Client::Http2(_))
+            && MediaType::of(request.head.as_bytes()).is_stream()
+            && destination.table.load().policy.upstream.protocol.is_some_and(Protocol::is_http2);
         (!is_stream).then_some(buffering)
     }
 

@@ -56,6 +56,7 @@ async fn connect_with_retries(
             .await
         {
             Ok(upstream) => {
+                context.client.counters().upstream_connections_opened.increment();
                 upstream.usage.endpoint.record_success(true);
                 outcome.record_head(Instant::now());
                 outcome.record_status(CONNECTED);

@@ -36,6 +36,6 @@ fn random_replies_pass() {
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..20_000 {
         let bytes: Vec<_> = (0..random.usize(..16)).filter_map(|_| random.choice(ALPHABET)).collect();
-        check_grpc_health(&bytes);
+        super::check_grpc_health(&bytes);
     }
 }

@@ -4,9 +4,8 @@
 //! does nothing here. The owner of the connection keeps a clone, and sends the whole batch after each poll of h2.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
@@ -58,9 +57,10 @@ impl BatchedIo {
     }
 
     /// Runs a future that writes to this connection.
+    #[cfg(test)]
     pub(crate) async fn drive<F: Future>(&self, future: F) -> io::Result<F::Output> {
-        let mut future = pin!(future);
-        poll_fn(|cx| match (future.as_mut().poll(cx), self.poll_sent(cx, || ())) {
+        let mut future = std::pin::pin!(future);
+        std::future::poll_fn(|cx| match (future.as_mut().poll(cx), self.poll_sent(cx, || ())) {
             (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error)),
             (polled, _) => polled.map(Ok),
         })

@@ -25,13 +25,17 @@ pub(super) async fn connect(
     let mut stream = Stream::new(tcp);
     let Some(version) = version.filter(|_| endpoint.transport.protocol.is_tls()) else { return Ok(stream) };
 
-    // `timeout` may be cut short to skip a dead machine. This one is alive, and a handshake waits for a busy process.
-    let timeout = timeout.max(config.connect_timeout);
+    let timeout = handshake_timeout(config, timeout);
     let shaken = Box::pin(tokio::time::timeout(timeout, handshake(&mut stream, endpoint, version))).await;
     shaken
         .unwrap_or_else(|elapsed| Err(elapsed.into()))
         .map_err(|error| tls_error(usage, version, &error))?;
     Ok(stream)
+}
+
+/// The timeout for connecting may be cut short to skip a dead machine. A handshake waits for a process that may only be busy.
+pub(super) fn handshake_timeout(config: &UpstreamConfig, connect_timeout: Duration) -> Duration {
+    connect_timeout.max(config.connect_timeout)
 }
 
 async fn handshake(stream: &mut Stream, endpoint: &Endpoint, version: HttpVersion) -> io::Result<()> {
@@ -72,5 +76,5 @@ pub(super) fn http2_error(usage: &InFlight, error: &io::Error) -> ProxyError {
     usage.fail();
     usage.endpoint.record_failure(FAILURES_MAX);
     tracing::warn!(target: THROTTLED, node = usage.endpoint.authority, %error, "HTTP/2 handshake with a node failed");
-    ProxyError::Http2Failed
+    if error.kind() == ErrorKind::TimedOut { ProxyError::ConnectTimeout } else { ProxyError::Http2Failed }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::connect::{connect, connect_error, http2_error};
+use super::connect::{connect, connect_error, handshake_timeout, http2_error};
 use super::connection::UpstreamConnection;
 use super::http2::{self, Http2Pool, Http2Stream};
 use super::keep_alive::KeepAlive;
@@ -154,6 +154,7 @@ impl Pool {
         let open = async |usage: &InFlight| {
             let stream =
                 connect(&self.dialer, &self.config, usage, Some(HttpVersion::Http2), timeout).await?;
+            let timeout = handshake_timeout(&self.config, timeout);
             let handshake = tokio::time::timeout(timeout, http2::Connection::handshake(stream, &self.config));
             handshake
                 .await

@@ -51,6 +51,8 @@ pub(super) struct SharedState {
     pub(super) schedule: CheckSchedule,
     /// The registry that the gateway follows.
     pub(super) cluster_id: Option<ClusterId>,
+    /// Their default protocol is `tcp`.
+    pub(super) tcp_namespaces: BTreeSet<NamespaceName>,
 }
 
 #[derive(Debug)]

@@ -11,7 +11,8 @@ impl ServedNamespace {
     /// Gives all nodes new endpoints if the transport has changed, and returns whether it has. The old endpoints leave with the
     /// current table, which retires their pooled connections.
     pub(super) fn configure_transport(&mut self, shared: &mut SharedState) -> bool {
-        let transport = Transport::new(&self.policy.upstream, Protocol::Http);
+        let default = if shared.tcp_namespaces.contains(&self.name) { Protocol::Tcp } else { Protocol::Http };
+        let transport = Transport::new(&self.policy.upstream, default);
         if transport == *self.transport {
             return false;
         }

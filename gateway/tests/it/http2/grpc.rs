@@ -6,8 +6,9 @@ use h2::Reason;
 use h2::client::ResponseFuture;
 use http::{HeaderMap, Response};
 
-use super::peers::{Client, h2c_chain, h2c_gateway, read, request};
-use crate::support::{dead_address, run};
+use super::peers::{Client, h2c_chain, h2c_gateway, http1_echo, read, request};
+use crate::buffering::wait_for_buffer;
+use crate::support::{TestGateway, dead_address, node, run};
 
 fn call() -> http::request::Builder {
     request("POST", "/Test/Echo").header("content-type", "application/grpc").header("te", "trailers")
@@ -87,5 +88,25 @@ fn a_stream_whose_node_dies_ends_with_unavailable() {
 
         node.service.kill().await;
         assert_eq!(read(response).await.unwrap().trailers[0], "grpc-status: 14");
+    });
+}
+
+#[test]
+fn only_calls_to_http_2_nodes_bypass_request_buffering() {
+    run(async {
+        let service = http1_echo().await;
+        let rig =
+            TestGateway::with(vec![node(service.address, 1)], |config| config.proxy.buffer.on_listen = true)
+                .await;
+        let (response, mut body) = Client::connect(rig.address).await.open(call());
+        body.send_data("a".into(), false).unwrap();
+        wait_for_buffer(&rig, "memory", |held| held > 0).await;
+        assert_eq!(service.connections(), 0);
+        body.send_data("b".into(), true).unwrap();
+        assert_eq!(read(response).await.unwrap().text(), "ab");
+
+        let (mut node, _rig, client) = h2c_chain(|config| config.proxy.buffer.on_listen = true).await;
+        let _unfinished = client.open(call());
+        assert_eq!(node.accept().await.request.uri().path(), "/Test/Echo");
     });
 }

@@ -1,8 +1,11 @@
 """A gRPC server and its clients. Messages are plain bytes, so no protoc is needed.
 
-serve ADDRESS healthy|broken [CHAIN KEY]   prints its address; stops gracefully when stdin closes
+serve ADDRESS BEHAVIOR [CHAIN KEY]         prints its address; stops gracefully when stdin closes
 check ADDRESS [CA]                         makes all kinds of calls; with a CA, to the host a.test
 load ADDRESS                               calls until stdin closes; prints the statuses that it saw
+
+A `healthy` server has no health service, and neither has a `broken` one, whose Echo fails. The health service
+of `up` and `down` reports that for the whole server, and SERVING for the service Test.
 """
 
 import queue
@@ -14,14 +17,16 @@ from pathlib import Path
 import grpc
 
 PATIENCE = 30
+SERVING = b"\x08\x01"
+NOT_SERVING = b"\x08\x02"
 OPTIONS = [("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0)]
 
 
-def serve(address, health, chain=None, key=None):
+def serve(address, behavior, chain=None, key=None):
     ended = queue.Queue()
 
     def echo(message, context):
-        if health == "broken":
+        if behavior == "broken":
             context.abort(grpc.StatusCode.INTERNAL, "broken")
         metadata = [pair for pair in context.invocation_metadata() if pair[0].startswith("test-")]
         context.send_initial_metadata(metadata)
@@ -37,6 +42,10 @@ def serve(address, health, chain=None, key=None):
         yield str(context.time_remaining()).encode()
         ended.put(done.wait(PATIENCE))
 
+    def report_health(request, context):
+        statuses = {b"": SERVING if behavior == "up" else NOT_SERVING, b"\n\x04Test": SERVING}
+        return statuses.get(request) or context.abort(grpc.StatusCode.NOT_FOUND, "unknown service")
+
     methods = {
         "Echo": grpc.unary_unary_rpc_method_handler(echo),
         "Split": grpc.unary_stream_rpc_method_handler(lambda message, _: iter(message.split())),
@@ -48,6 +57,9 @@ def serve(address, health, chain=None, key=None):
     }
     handler = grpc.method_handlers_generic_handler("Test", methods)
     server = grpc.server(ThreadPoolExecutor(8), [handler], options=OPTIONS)
+    if behavior in ("up", "down"):
+        methods = {"Check": grpc.unary_unary_rpc_method_handler(report_health)}
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("grpc.health.v1.Health", methods)])
     if chain:
         credentials = grpc.ssl_server_credentials([(Path(key).read_bytes(), Path(chain).read_bytes())])
         port = server.add_secure_port(address, credentials)

@@ -7,7 +7,7 @@ use h2::Reason;
 use kenger_types::Weight;
 use tokio::sync::mpsc;
 
-use super::frames::{DATA, END_STREAM, GOAWAY, HEADERS, RawPeer, frame, headers};
+use super::frames::{DATA, END_STREAM, GOAWAY, HEADERS, RST_STREAM, RawPeer, frame, headers};
 use super::peers::{Client, Node, h2c_chain, h2c_gateway, read, read_body, request};
 use crate::support::{self, RawClient, Service, eventually, run};
 
@@ -230,5 +230,39 @@ fn websockets_use_http_1_and_do_not_count_against_a_node_without_it() {
         }
         assert_eq!(rig.metric("node_failures_total", "").await, 0.0);
         node.assert_serves(&client).await;
+    });
+}
+
+#[test]
+fn a_url_that_http_2_cannot_carry_counts_against_no_node() {
+    run(async {
+        let (mut node, rig, client) = h2c_chain(|_| ()).await;
+
+        // Percent-encoding triples its length.
+        let mut http1 = RawClient::connect(rig.address).await;
+        http1.send([&b"GET /"[..], &[0xD6; 30_000], b" HTTP/1.1\r\nHost: a\r\n\r\n"].concat()).await;
+        assert_eq!(http1.answer().await.status, 400);
+        assert_eq!(rig.metric("node_failures_total", "").await, 0.0);
+        node.assert_serves(&client).await;
+    });
+}
+
+/// RFC 9113, section 8.1.
+#[test]
+fn a_reset_after_a_complete_response_only_stops_the_upload() {
+    run(async {
+        let (service, mut peers) = raw_node().await;
+        let rig = h2c_gateway(&[service.address], |_| ()).await;
+        let (response, _unfinished) = Client::connect(rig.address).await.open(request("POST", "/"));
+
+        let mut peer = peers.recv().await.unwrap();
+        peer.until(&[HEADERS]).await.unwrap();
+        let head = headers(1, 0, &[(":status", "413")]);
+        peer.send(
+            &[head, frame(DATA, END_STREAM, 1, b"too large"), frame(RST_STREAM, 0, 1, &[0; 4])].concat(),
+        )
+        .await;
+        assert_eq!(read(response).await.unwrap().text(), "too large");
+        assert_eq!(rig.metric("node_failures_total", "").await, 0.0);
     });
 }

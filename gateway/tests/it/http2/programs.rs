@@ -1,13 +1,14 @@
 //! Real clients and servers: grpcio, curl, nghttp2 and Node.js.
 
 use std::net::SocketAddr;
-use std::process::Stdio;
 
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
+use serde_json::json;
+use tokio::process::Child;
 
 use super::peers::{h2c_gateway, http1_echo, pattern};
-use crate::support::{TestGateway, eventually, node, own_address, run, skip};
+use crate::support::program::{Python, finish, printed_address, start};
+use crate::support::tls::TestCa;
+use crate::support::{TestGateway, eventually, node, own_address, run};
 
 const GRPC_APP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/http2/grpc_app.py");
 const NODE_SERVER: &str = "
@@ -18,53 +19,22 @@ const NODE_CLIENT: &str = "
     const stream = session.request({ ':method': 'POST' }).on('end', () => session.close());
     require('fs').createReadStream(process.argv[2]).pipe(stream).pipe(process.stdout);";
 
-fn start(program: &str, arguments: &[&str]) -> Option<Child> {
-    let mut command = Command::new(program);
-    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    command.spawn().inspect_err(|_| skip("http2", &format!("{program} is not installed"))).ok()
+pub(super) async fn grpcio() -> Option<Python> {
+    Python::find("grpc", GRPC_APP).await
 }
 
-async fn printed_address(server: &mut Child) -> SocketAddr {
-    let line = BufReader::new(server.stdout.as_mut().unwrap()).lines().next_line().await;
-    line.unwrap().unwrap().parse().unwrap()
-}
-
-/// Closes the input of a process, and returns its output.
-async fn finish(process: Child) -> Vec<u8> {
-    let output = process.wait_with_output().await.unwrap();
-    assert!(output.status.success(), "{}", output.status);
-    output.stdout
-}
-
-/// A Python with grpcio.
-struct Grpcio(String);
-
-impl Grpcio {
-    async fn find() -> Option<Self> {
-        let python = std::env::var("KENGER_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned());
-        if !start(&python, &["-c", "import grpc"])?.wait().await.unwrap().success() {
-            skip("http2", "grpcio is not installed");
-            return None;
-        }
-        Some(Self(python))
-    }
-
-    fn start(&self, arguments: &[&str]) -> Child {
-        start(&self.0, &[&[GRPC_APP], arguments].concat()).unwrap()
-    }
-
-    async fn serve(&self, address: SocketAddr, tls_files: &[&str]) -> (Child, SocketAddr) {
-        let mut server = self.start(&[&["serve", &address.to_string(), "healthy"], tls_files].concat());
-        let address = printed_address(&mut server).await;
-        (server, address)
-    }
+/// `arguments` are the server's behavior, and its TLS files.
+pub(super) async fn serve(grpcio: &Python, address: SocketAddr, arguments: &[&str]) -> (Child, SocketAddr) {
+    let mut server = grpcio.start(&[&["serve", &address.to_string()], arguments].concat());
+    let address = printed_address(&mut server).await;
+    (server, address)
 }
 
 #[test]
 fn grpcio_makes_all_kinds_of_calls_in_plaintext() {
     run(async {
-        let Some(grpcio) = Grpcio::find().await else { return };
-        let (_server, address) = grpcio.serve(own_address(), &[]).await;
+        let Some(grpcio) = grpcio().await else { return };
+        let (_server, address) = serve(&grpcio, own_address(), &["healthy"]).await;
         let rig = h2c_gateway(&[address], |_| ()).await;
 
         finish(grpcio.start(&["check", &rig.address.to_string()])).await;
@@ -73,11 +43,35 @@ fn grpcio_makes_all_kinds_of_calls_in_plaintext() {
 }
 
 #[test]
+fn grpcio_makes_all_kinds_of_calls_to_a_node_with_tls() {
+    run(async {
+        let Some(grpcio) = grpcio().await else { return };
+        let ca = TestCa::new();
+        let issued = ca.issue(&["node.test"]);
+        let directory = tempfile::tempdir().unwrap();
+        let [chain, key] = [("chain", issued.chain_pem), ("key", issued.key_pem)].map(|(name, pem)| {
+            let path = directory.path().join(name);
+            std::fs::write(&path, pem).unwrap();
+            path.display().to_string()
+        });
+        let (_server, address) = serve(&grpcio, own_address(), &["healthy", &chain, &key]).await;
+
+        let rig = TestGateway::start(vec![node(address, 1)]).await;
+        rig.registry
+            .put_policy(json!({"upstream": {"protocol": "h2", "server_name": "node.test", "ca": ca.pem()}}));
+        rig.caught_up().await;
+        finish(grpcio.start(&["check", &rig.address.to_string()])).await;
+    });
+}
+
+#[test]
 fn the_gateway_fails_no_call_while_grpcio_nodes_restart() {
     run(async {
-        let Some(grpcio) = Grpcio::find().await else { return };
-        let (first, second) =
-            tokio::join!(grpcio.serve(own_address(), &[]), grpcio.serve(own_address(), &[]));
+        let Some(grpcio) = grpcio().await else { return };
+        let (first, second) = tokio::join!(
+            serve(&grpcio, own_address(), &["healthy"]),
+            serve(&grpcio, own_address(), &["healthy"])
+        );
         let rig = h2c_gateway(&[first.1, second.1], |_| ()).await;
         let load = grpcio.start(&["load", &rig.address.to_string()]);
         let gets_calls = async |address: SocketAddr| {
@@ -90,7 +84,7 @@ fn the_gateway_fails_no_call_while_grpcio_nodes_restart() {
         for (server, address) in [first, second] {
             gets_calls(address).await;
             finish(server).await;
-            restarted.push(grpcio.serve(address, &[]).await);
+            restarted.push(serve(&grpcio, address, &["healthy"]).await);
             gets_calls(address).await;
         }
 

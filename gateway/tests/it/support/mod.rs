@@ -2,6 +2,7 @@
 
 pub(crate) mod client;
 pub(crate) mod load;
+pub(crate) mod program;
 pub(crate) mod registry;
 mod routes;
 pub(crate) mod service;

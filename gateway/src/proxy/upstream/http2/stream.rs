@@ -101,7 +101,7 @@ impl NodeEnd for Http2Stream {
 
     fn send_head(&mut self, request: &Request, first: Frame) -> Result<(), NodeError> {
         let scheme = self.connection.scheme.clone();
-        let request = head::to_request(&request.head, scheme).map_err(|_| NodeError::Unprocessed)?;
+        let request = head::to_request(&request.head, scheme).map_err(|_| NodeError::Unsendable)?;
         self.is_grpc = head::is_grpc(request.headers());
         let timeout = request.headers().get(grpc::TIMEOUT).and_then(|value| grpc::timeout(value.as_bytes()));
         self.grpc_deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
