@@ -4,6 +4,9 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::ops::Range;
 
+/// The header with the address of the client, in requests to nodes.
+pub(crate) const X_REAL_IP: &str = "x-real-ip";
+
 /// Appends a header line.
 pub(crate) fn push_line(head: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     for part in [name, b": ", value, b"\r\n"] {
@@ -106,6 +109,11 @@ impl RequestHead {
     /// Returns the values of all header lines with this name, which must be in lower case.
     pub(crate) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
         values(&self.0, name)
+    }
+
+    /// Returns each cookie as `NAME=VALUE`.
+    pub(crate) fn cookies(&self) -> impl Iterator<Item = &[u8]> {
+        self.values("cookie").flat_map(|line| line.split(|byte| *byte == b';')).map(<[u8]>::trim_ascii)
     }
 
     /// Replaces all header lines with this name, which must be in lower case, by a single one.

@@ -9,14 +9,12 @@ use kenger_types::split::{RequestKey, SplitRule};
 use kenger_types::{FieldName, ServiceVersion, Share, Split};
 use sha2::{Digest, Sha256};
 
+use super::affinity::Session;
 use super::assignment::Assignment;
 use super::release::{Release, Side};
 use super::skew::{SkewProtection, VersionPin};
 use crate::clock::unix_now;
-use crate::head::RequestHead;
-
-/// The header with the address of the client, in requests to nodes.
-pub(crate) const X_REAL_IP: &str = "x-real-ip";
+use crate::head::{RequestHead, X_REAL_IP};
 
 /// The version that a request shall get.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,12 +82,9 @@ impl Key {
     fn value<'a>(&'a self, head: &'a RequestHead) -> Option<&'a [u8]> {
         let value = match self {
             Key::Header(name) => head.values(name).next(),
-            Key::Cookie(name) => {
-                let mut pairs = head.values("cookie").flat_map(|line| line.split(|byte| *byte == b';'));
-                pairs.find_map(|pair| {
-                    pair.trim_ascii().strip_prefix(name.as_str().as_bytes())?.strip_prefix(b"=")
-                })
-            }
+            Key::Cookie(name) => head
+                .cookies()
+                .find_map(|pair| pair.strip_prefix(name.as_str().as_bytes())?.strip_prefix(b"=")),
         };
         value.filter(|value| !value.is_empty())
     }
@@ -187,10 +182,12 @@ impl Chooser {
         self.canary.is_some_and(|canary| canary.share == Share::ALL)
     }
 
-    /// Chooses by rules, the release mark, the sticky key, the version cookie and chance, in this order. `head` is the one for the node.
+    /// Chooses by rules, the release mark, the sticky key, the session, the version cookie and chance, in this order. `head` is the one
+    /// for the node.
     pub(super) fn choose(
         &self,
         head: &RequestHead,
+        session: Option<&mut Session>,
         skew: Option<&SkewProtection>,
         random: &mut fastrand::Rng,
     ) -> (Choice, Option<VersionPin>) {
@@ -206,15 +203,21 @@ impl Chooser {
         let user = self.sticky.as_ref().and_then(|sticky| sticky.value(head));
         let place = user.map(|user| place(self.salt, user));
         let Some(canary) = self.canary.filter(|canary| canary.is_active || skew.is_some()) else {
+            let place = place.or_else(|| Some(session?.place(self.salt)));
             return (place.map_or(Choice::Random, Choice::Place), None);
         };
 
-        let drawn = match place {
+        let known = session.as_deref().filter(|session| !session.is_new());
+        let drawn = match place.or_else(|| Some(known?.place(self.salt))) {
             Some(place) => Assignment::sticky(canary.convert(place), canary.share),
             None => Assignment::random(random, canary.share),
         };
         let (assignment, pin) = skew.map_or((drawn, None), |skew| skew.assign(head, drawn, unix_now()));
-        (Choice::Assigned(assignment, canary.convert(assignment.rank)), pin)
+        let place = canary.convert(assignment.rank);
+        if let Some(session) = session.filter(|session| session.is_new()) {
+            session.set_place(place, self.salt);
+        }
+        (Choice::Assigned(assignment, place), pin)
     }
 }
 
@@ -246,7 +249,9 @@ mod tests {
         lines.iter().for_each(|(name, value)| head.push_line(name.as_bytes(), value.as_bytes()));
         let split = format!(r#"{{"shares":{{"v1":95,"v2":5}},"salt":7,{split}}}"#);
         let mut random = fastrand::Rng::with_seed(1);
-        Chooser::new(&serde_json::from_str(&split).unwrap(), None, None).choose(&head, None, &mut random).0
+        Chooser::new(&serde_json::from_str(&split).unwrap(), None, None)
+            .choose(&head, None, None, &mut random)
+            .0
     }
 
     #[test]
@@ -284,7 +289,7 @@ mod tests {
                 let mut head = RequestHead::default();
                 head.push(b"GET / HTTP/1.1\r\n");
                 head.push_line(X_REAL_IP.as_bytes(), user.as_bytes());
-                split.chooser.choose(&head, None, &mut fastrand::Rng::with_seed(1)).0
+                split.chooser.choose(&head, None, None, &mut fastrand::Rng::with_seed(1)).0
             });
             assert_eq!(choices.each_ref().map(Choice::side), sides.map(Some));
             assert_eq!(choices.each_ref().map(Choice::place), [Some(8_679), Some(829)]);

@@ -7,6 +7,8 @@
 //!
 //! The [`policy`] of a namespace overrides the gateway's health settings and timeouts, and reaches requests with the table.
 //!
+//! A [`group`] of the table picks the node by the policy's method, and [`affinity`] keeps a client there.
+//!
 //! [`outlier`] ejects a node whose responses are much worse than those of the others, whatever its health checks say.
 //!
 //! If the namespace has a split, [`choice`] chooses the version of each request, and the table has the nodes of each
@@ -24,13 +26,16 @@
 //! loads the current table.
 
 mod active_rollout;
+mod affinity;
 mod assignment;
 mod check_history;
 mod check_schedule;
 mod choice;
+mod client_response;
 mod decisions;
 mod endpoint;
 mod failover;
+mod group;
 mod namespace;
 mod outlier;
 mod policy;
@@ -53,11 +58,13 @@ mod version_traffic;
 mod weighted_index;
 
 pub(crate) use active_rollout::final_outcome;
+pub(crate) use affinity::{NodeKey, Session};
 pub(crate) use check_history::CheckResult;
 pub(crate) use check_schedule::{CheckId, DueCheck};
-pub(crate) use choice::{Choice, X_REAL_IP};
+pub(crate) use choice::Choice;
 pub(crate) use decisions::LocalStop;
 pub(crate) use endpoint::{Endpoint, EndpointId, FAILURES_MAX, InFlight};
+pub(crate) use group::Backend;
 pub(crate) use policy::decode_policy;
 pub(crate) use public_origin::PublicOrigin;
 pub(crate) use release::{Mark, Side};
@@ -65,6 +72,6 @@ pub(crate) use router::{CacheScope, FeedUpdate, Router};
 pub(crate) use routes::{CurrentRoutes, NamedRoute, Routes};
 pub(crate) use selection::{NoNodeReason, Serving};
 pub(crate) use skew::VersionPin;
-pub(crate) use table::{Backend, SharedTable, Table};
+pub(crate) use table::{SharedTable, Table};
 pub(crate) use target::NodeHealth;
 pub(crate) use version_traffic::{TrafficCounters, VersionSlot};

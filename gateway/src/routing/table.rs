@@ -9,18 +9,16 @@ use kenger_types::policy::Policy;
 use kenger_types::{Revision, ServiceVersion, Share};
 
 use super::active_rollout::ActiveRollout;
+use super::affinity::{Session, SessionAffinity};
 use super::choice::{Choice, Chooser, RoutingSplit};
 use super::endpoint::{Endpoint, Reachability};
 use super::failover::Selection;
+use super::group::{Backend, Balancing, Group, backends};
 use super::release::{Mark, Side};
-use super::selection::{Candidate, Health, NoNodeReason, Presence, Role, SelectionRule, Serving};
+use super::selection::{Candidate, NoNodeReason, Presence, Role, SelectionRule, Serving};
 use super::skew::{SkewProtection, VersionPin};
-use super::version_traffic::{VersionCounters, VersionSlot};
-use super::weighted_index::WeightedIndex;
+use super::version_traffic::VersionCounters;
 use crate::head::RequestHead;
-
-/// Random picks that may return an unreachable endpoint before the remaining endpoints are searched in order.
-const PICKS_BEFORE_SEARCH: usize = 4;
 
 /// The current table of one namespace, and the counters of its requests.
 pub(crate) type SharedTable = Arc<CurrentTable>;
@@ -46,77 +44,6 @@ impl Deref for CurrentTable {
     }
 }
 
-/// An endpoint in a table.
-#[derive(Debug)]
-pub(crate) struct Backend {
-    pub(crate) endpoint: Arc<Endpoint>,
-    /// The counters for the version of the node.
-    pub(crate) version: VersionSlot,
-    /// Empty if the node has no version.
-    pub(crate) version_name: Arc<str>,
-    /// See [`Candidate::side`].
-    pub(crate) side: Option<Side>,
-    role: Role,
-}
-
-/// Endpoints that get requests by their weights.
-#[derive(Debug)]
-struct Group {
-    backends: Box<[Backend]>,
-    by_weight: WeightedIndex,
-    /// False if the group was built from unreachable endpoints only.
-    skips_unreachable: bool,
-}
-
-impl Group {
-    /// Returns `None` if there are no candidates. All must have a weight.
-    fn new(candidates: &[&Candidate<'_>]) -> Option<Self> {
-        // An ejection never empties a group, which would shift the share of its version to the others.
-        let are_all_ejected = candidates.iter().all(|candidate| candidate.is_ejected);
-        let mut candidates = candidates.to_vec();
-        candidates.retain(|candidate| are_all_ejected || !candidate.is_ejected);
-
-        let weight = |candidate: &&Candidate<'_>| u32::from(candidate.weight) * candidate.share_percent;
-        let weights: Vec<u32> = candidates.iter().map(weight).collect();
-        Some(Self {
-            backends: backends(candidates.iter().copied()),
-            by_weight: WeightedIndex::new(&weights)?,
-            skips_unreachable: candidates.iter().any(|candidate| candidate.health != Health::Unreachable),
-        })
-    }
-
-    fn is_of(&self, side: Side) -> bool {
-        self.backends.first().is_some_and(|backend| backend.side == Some(side))
-    }
-
-    /// Returns `None` if a few random picks have found no usable endpoint.
-    fn pick(&self, random: &mut fastrand::Rng, tried: impl Fn(&Endpoint) -> bool) -> Option<&Backend> {
-        (0..PICKS_BEFORE_SEARCH).map(|_| &self.backends[self.by_weight.pick(random)]).find(
-            |Backend { endpoint, .. }| {
-                !(self.skips_unreachable && endpoint.is_unreachable() || tried(endpoint))
-            },
-        )
-    }
-}
-
-fn backends<'a>(candidates: impl Iterator<Item = &'a Candidate<'a>>) -> Box<[Backend]> {
-    // Neighbours usually have the same version, and share its text.
-    let mut name = Arc::<str>::default();
-    let backend = |it: &Candidate<'_>| {
-        if *name != *it.version {
-            name = it.version.into();
-        }
-        Backend {
-            endpoint: Arc::clone(it.endpoint),
-            version: it.version_slot,
-            version_name: Arc::clone(&name),
-            side: it.side,
-            role: it.role,
-        }
-    };
-    candidates.map(backend).collect()
-}
-
 /// The nodes of a version that a rule of the split names.
 #[derive(Debug)]
 struct DemandedVersion {
@@ -137,6 +64,7 @@ pub(crate) struct Table {
     pub(crate) policy: Arc<Policy>,
     pub(crate) rollout: Option<ActiveRollout>,
     pub(super) skew: Option<SkewProtection>,
+    affinity: Option<SessionAffinity>,
     selection: Selection,
     /// One group for each version with a share, or only one if there is no split. Empty if no node can serve.
     groups: Box<[Group]>,
@@ -164,6 +92,7 @@ impl Table {
             policy: Arc::default(),
             rollout: None,
             skew: None,
+            affinity: None,
             selection: Selection::Nothing,
             sides: Box::default(),
             groups: Box::default(),
@@ -180,6 +109,7 @@ impl Table {
         revision: Revision,
         panic_percent: u16,
         split: Option<&RoutingSplit>,
+        balancing: &Balancing,
         candidates: &[Candidate<'_>],
     ) -> Self {
         let shares = split.map_or_else(|| vec![Share::ALL], RoutingSplit::shares);
@@ -201,18 +131,20 @@ impl Table {
             let position = candidate.position.filter(|_| !ignores_split);
             by_position[position.unwrap_or(0)].push(candidate);
         }
-        let mut groups: Vec<_> = by_position.iter().map(|candidates| Group::new(candidates)).collect();
+        let mut groups: Vec<_> =
+            by_position.iter().map(|candidates| Group::new(candidates, balancing)).collect();
         let places = places(&shares, &groups.iter().map(Option::is_some).collect::<Vec<_>>());
         let spare = |is_held: bool| {
-            backends(candidates.iter().filter(|candidate| {
+            let spare = candidates.iter().filter(|candidate| {
                 let is_usable = candidate.weight > 0 && candidate.presence != Presence::Lost;
                 is_usable
                     && (candidate.is_held() && candidate.role != Role::Stable) == is_held
                     && (candidate.is_ejected || !selection.selects(candidate))
-            }))
+            });
+            backends(spare, balancing)
         };
-        let sides =
-            [Side::Old, Side::New].map(|side| side_group(side, &selection, panic_percent, candidates));
+        let sides = [Side::Old, Side::New]
+            .map(|side| side_group(side, &selection, panic_percent, balancing, candidates));
         Self {
             revision,
             serving: if selection.is_in_panic() { Serving::Panic } else { Serving::Normal },
@@ -221,10 +153,12 @@ impl Table {
             policy: Arc::default(),
             rollout: None,
             skew: None,
+            affinity: balancing.affinity,
             groups: groups.drain(..).flatten().collect(),
             places,
             chooser: split.map(|split| Arc::clone(&split.chooser)),
-            demanded: split.map_or_else(Box::default, |split| demanded(split, panic_percent, candidates)),
+            demanded: split
+                .map_or_else(Box::default, |split| demanded(split, panic_percent, balancing, candidates)),
             reserve: spare(false),
             held: spare(true),
             sides: sides.into_iter().flatten().collect(),
@@ -252,15 +186,22 @@ impl Table {
         self.selection.selects(candidate) || self.demanded.iter().any(is_demanded)
     }
 
-    /// Chooses the version of a request by its head for the node.
+    /// Returns the session of a request, if the namespace has affinity.
+    #[inline]
+    pub(crate) fn session(&self, head: &RequestHead, random: &mut fastrand::Rng) -> Option<Session> {
+        Some(self.affinity.as_ref()?.session(head, random))
+    }
+
+    /// Chooses the version of a request by its head for the node. A new session keeps that choice.
     pub(crate) fn choose(
         &self,
         head: &RequestHead,
+        session: Option<&mut Session>,
         random: &mut fastrand::Rng,
     ) -> (Choice, Option<VersionPin>) {
-        self.chooser
-            .as_ref()
-            .map_or((Choice::Random, None), |chooser| chooser.choose(head, self.skew.as_ref(), random))
+        self.chooser.as_ref().map_or((Choice::Random, None), |chooser| {
+            chooser.choose(head, session, self.skew.as_ref(), random)
+        })
     }
 
     /// Returns the mark of a request to this backend, for gateways of other services that are released together with this one.
@@ -269,23 +210,24 @@ impl Table {
         Some(self.chooser.as_ref()?.release.as_ref()?.mark(backend.side?, place))
     }
 
-    /// Picks an endpoint by weight. Skips endpoints for which `tried` is true, and unreachable endpoints if
+    /// Picks an endpoint. Skips endpoints for which `tried` is true, and unreachable endpoints if
     /// there is another. Returns `None` if all were tried, including the reserve.
     pub(crate) fn pick(
         &self,
         random: &mut fastrand::Rng,
         choice: &Choice,
+        session: Option<&Session>,
         tried: impl Fn(&Endpoint) -> bool,
     ) -> Option<&Backend> {
         let is_demanded = |demanded: &&DemandedVersion| matches!(choice, Choice::Version(version) if *version == demanded.version);
         if let Some(DemandedVersion { group, .. }) = self.demanded.iter().find(is_demanded) {
-            let picked = group.pick(random, &tried);
+            let picked = group.pick(random, session, &tried);
             return picked.or_else(|| find_other(&group.backends, &iter::empty(), random, &tried));
         }
         // Without a share, the old version still serves its open pages, and the retries of a release.
         if choice.side() == Some(Side::Old)
             && self.chooser.as_ref().is_some_and(|chooser| chooser.is_fully_promoted())
-            && let Some(backend) = self.pick_side(random, Side::Old, &tried)
+            && let Some(backend) = self.pick_side(random, Side::Old, session, &tried)
         {
             return Some(backend);
         }
@@ -293,7 +235,7 @@ impl Table {
         let group = self.group(random, choice)?;
         let others = self.groups.iter().filter(|other| !std::ptr::eq(*other, group));
         group
-            .pick(random, &tried)
+            .pick(random, session, &tried)
             .or_else(|| {
                 find_other(&group.backends, &others.flat_map(|group| &group.backends), random, &tried)
             })
@@ -307,11 +249,12 @@ impl Table {
         &self,
         random: &mut fastrand::Rng,
         side: Side,
+        session: Option<&Session>,
         tried: impl Fn(&Endpoint) -> bool,
     ) -> Option<&Backend> {
         let group = self.sides.iter().find(|group| group.is_of(side))?;
         let picked = group
-            .pick(random, &tried)
+            .pick(random, session, &tried)
             .or_else(|| find_other(&group.backends, &iter::empty(), random, &tried));
         picked.filter(|backend| !backend.endpoint.is_unreachable())
     }
@@ -380,12 +323,13 @@ fn side_group(
     side: Side,
     selection: &Selection,
     panic_percent: u16,
+    balancing: &Balancing,
     candidates: &[Candidate<'_>],
 ) -> Option<Group> {
     let nodes = || candidates.iter().filter(|candidate| candidate.side == Some(side));
     let serving: Vec<_> = nodes().filter(|candidate| selection.selects(candidate)).collect();
     if !serving.is_empty() {
-        return Group::new(&serving);
+        return Group::new(&serving, balancing);
     }
 
     // A draining node that does not serve is reported as drained, so it must get no request.
@@ -395,13 +339,14 @@ fn side_group(
         (Side::New, Role::Canary) => SelectionRule::STRICTEST,
         (Side::New, _) => return None,
     };
-    Group::new(&idle.iter().filter(|candidate| rule.selects(candidate)).collect::<Vec<_>>())
+    Group::new(&idle.iter().filter(|candidate| rule.selects(candidate)).collect::<Vec<_>>(), balancing)
 }
 
 /// Returns the nodes of each version that a rule of the split names and that can serve.
 fn demanded(
     split: &RoutingSplit,
     panic_percent: u16,
+    balancing: &Balancing,
     candidates: &[Candidate<'_>],
 ) -> Box<[DemandedVersion]> {
     let of = |version: &ServiceVersion| {
@@ -409,7 +354,7 @@ fn demanded(
         let nodes: Vec<_> = nodes.copied().collect();
         let rule = SelectionRule::new(&nodes, panic_percent);
         let selected: Vec<_> = nodes.iter().filter(|candidate| rule.selects(candidate)).collect();
-        Some(DemandedVersion { version: version.clone(), rule, group: Group::new(&selected)? })
+        Some(DemandedVersion { version: version.clone(), rule, group: Group::new(&selected, balancing)? })
     };
     split.demanded_versions().filter_map(of).collect()
 }

@@ -13,6 +13,7 @@ use super::*;
 use crate::config::HealthConfig;
 use crate::testing::{change, deleted, namespace, node, put, snapshot};
 
+mod affinity;
 mod failover;
 mod outliers;
 mod policy;

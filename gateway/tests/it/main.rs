@@ -8,6 +8,8 @@ mod support;
 mod access_log;
 mod addresses;
 mod admin;
+mod affinity;
+mod balancing;
 mod bodies;
 mod buffering;
 mod compression;

@@ -183,7 +183,11 @@ impl<'a> Attempt<'a> {
     }
 
     pub(super) fn edit_head(&self, status: u16, text: &mut Vec<u8>) {
-        let responder = Responder { pin: self.attempts.pin.as_ref(), side: self.side };
+        let responder = Responder {
+            pin: self.attempts.pin.as_ref(),
+            side: self.side,
+            session: self.attempts.session_node(),
+        };
         response_head::edit(self.context, Some(self.request), Some(responder), status, text);
     }
 

@@ -16,7 +16,7 @@ use crate::head::RequestHead;
 use crate::proxy::dispatch::Destination;
 use crate::proxy::error::{ProxyError, RetryReason};
 use crate::routing::{
-    Backend, Choice, Endpoint, EndpointId, InFlight, Mark, Serving, Side, Table, VersionPin,
+    Backend, Choice, Endpoint, EndpointId, InFlight, Mark, NodeKey, Serving, Session, Side, Table, VersionPin,
 };
 
 /// Longest wait for a connection while there are nodes that were not tried. It limits the delay of the first
@@ -41,6 +41,9 @@ pub(super) struct Attempts<'a> {
     pub(super) destination: Rc<Destination>,
     choice: Choice,
     pub(super) pin: Option<VersionPin>,
+    session: Option<Session>,
+    /// The node of the latest attempt.
+    node_key: NodeKey,
     endpoints: [Option<EndpointId>; ATTEMPTS_MAX],
     count: usize,
     /// Retries that do not count against `attempts_max`.
@@ -56,6 +59,8 @@ impl<'a> Attempts<'a> {
             destination,
             choice: Choice::Random,
             pin: None,
+            session: None,
+            node_key: NodeKey::default(),
             endpoints: [None; ATTEMPTS_MAX],
             count: 0,
             free: 0,
@@ -98,7 +103,18 @@ impl<'a> Attempts<'a> {
     /// Makes the decisions that hold for all attempts in one namespace.
     fn choose(&mut self, table: &Table, head: &RequestHead) {
         self.context.set_timeouts(table.policy.timeouts, self.destination.timeout);
-        (self.choice, self.pin) = table.choose(head, &mut self.context.client.worker.random.borrow_mut());
+
+        let random = &mut self.context.client.worker.random.borrow_mut();
+        self.session = table.session(head, random);
+        (self.choice, self.pin) = table.choose(head, self.session.as_mut(), random);
+    }
+
+    /// Returns the session with the node on which it continues. A detour to the other version of a rollout moves no session.
+    pub(super) fn session_node(&self) -> Option<(&Session, NodeKey)> {
+        let session = self.session.as_ref()?;
+        let is_detour =
+            self.shield == Shield::Retrying || self.pin.as_ref().is_some_and(VersionPin::is_asset);
+        (!is_detour).then_some((session, self.node_key))
     }
 
     /// Sends further attempts to the route's current destination. Returns whether its namespace is still the same.
@@ -190,20 +206,19 @@ impl<'a> Attempts<'a> {
         is_granted
     }
 
-    /// Picks a node that was not tried yet, by weight.
+    /// Picks a node that was not tried yet.
     fn pick<'t>(&self, table: &'t Table) -> Option<&'t Backend> {
         if self.shield == Shield::Retrying {
             return self.pick_stable(table);
         }
-        table.pick(&mut self.context.client.worker.random.borrow_mut(), &self.choice, |endpoint| {
-            self.has_tried(endpoint)
-        })
+
+        let random = &mut self.context.client.worker.random.borrow_mut();
+        table.pick(random, &self.choice, self.session.as_ref(), |endpoint| self.has_tried(endpoint))
     }
 
     fn pick_stable<'t>(&self, table: &'t Table) -> Option<&'t Backend> {
-        table.pick_side(&mut self.context.client.worker.random.borrow_mut(), Side::Old, |endpoint| {
-            self.has_tried(endpoint)
-        })
+        let random = &mut self.context.client.worker.random.borrow_mut();
+        table.pick_side(random, Side::Old, self.session.as_ref(), |endpoint| self.has_tried(endpoint))
     }
 
     fn has_tried(&self, endpoint: &Endpoint) -> bool {
@@ -220,6 +235,7 @@ impl<'a> Attempts<'a> {
             *slot = Some(endpoint.id);
         }
         self.count += 1;
+        self.node_key = backend.key;
         self.context.record_attempt(backend);
         endpoint.counters[worker].requests.increment();
 

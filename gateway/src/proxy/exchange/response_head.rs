@@ -3,7 +3,7 @@
 use super::request_context::RequestContext;
 use crate::clock::unix_now;
 use crate::proxy::message::{Request, request_id};
-use crate::routing::{Side, VersionPin};
+use crate::routing::{NodeKey, Session, Side, VersionPin};
 
 /// Describes the node that has sent a response.
 #[derive(Clone, Copy)]
@@ -11,6 +11,8 @@ pub(super) struct Responder<'a> {
     /// Skew protection of the request.
     pub(super) pin: Option<&'a VersionPin>,
     pub(super) side: Side,
+    /// The client's session, which continues on this node.
+    pub(super) session: Option<(&'a Session, NodeKey)>,
 }
 
 /// Edits the `text` of a head, which ends with its empty line. A local response has no `responder`, and no `request` if that
@@ -33,8 +35,11 @@ pub(super) fn edit(
         text.extend_from_slice(b"\r\n");
     }
 
-    // Last, so that no other edit makes a response with a version cookie cacheable.
-    if let Some(Responder { pin: Some(pin), side }) = responder {
+    // Last, so that no other edit makes a response with one of the gateway's cookies cacheable.
+    if let Some(Responder { pin: Some(pin), side, .. }) = responder {
         pin.respond(side, status, unix_now, text);
+    }
+    if let Some(Responder { session: Some((session, node)), .. }) = responder {
+        session.respond(node, status, text);
     }
 }

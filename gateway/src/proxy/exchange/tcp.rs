@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use super::attempts::{Attempts, Picked};
 use super::context::ClientContext;
 use super::request_context::RequestContext;
-use crate::head::RequestHead;
+use crate::head::{RequestHead, X_REAL_IP};
 use crate::proxy::error::{ProxyError, RetryReason};
 use crate::proxy::upstream::UpstreamConnection;
-use crate::routing::{Endpoint, InFlight, NoNodeReason, X_REAL_IP};
+use crate::routing::{Endpoint, InFlight, NoNodeReason};
 
 /// For the stats of a version, an accepted connection is a successful `CONNECT` request.
 const CONNECTED: u16 = 200;

@@ -8,8 +8,7 @@ use httparse::Header;
 
 use super::field::elements;
 use crate::config::{ClientConfig, ForwardedTrust};
-use crate::head::RequestHead;
-use crate::routing::X_REAL_IP;
+use crate::head::{RequestHead, X_REAL_IP};
 
 const X_FORWARDED_FOR: &str = "x-forwarded-for";
 const X_FORWARDED_HOST: &str = "x-forwarded-host";

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::gateway::IneffectiveCheck;
-use kenger_types::policy::Policy;
+use kenger_types::policy::{BalancePolicy, Policy};
 use kenger_types::resource::Resource;
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
@@ -22,10 +22,12 @@ use kenger_types::{ClusterId, HealthPath, NamespaceName, Revision, ServiceVersio
 use tokio::time::Instant;
 
 pub(super) use self::rebuild::TableUpdate;
+use super::affinity::SessionAffinity;
 use super::check_schedule::CheckSchedule;
 use super::choice::RoutingSplit;
 use super::decisions::{Decisions, LocalStop};
 use super::endpoint::{Address, Endpoints};
+use super::group::Balancing;
 use super::policy::decode_policy;
 use super::registry_view::{NamespaceView, NodeRecord, TouchedNodes};
 use super::release::Release;
@@ -63,6 +65,7 @@ pub(super) struct ServedNamespace {
     exists: bool,
     policy: Arc<Policy>,
     transport: Arc<Transport>,
+    balancing: Balancing,
     /// The gateway's settings with the policy applied.
     health: Arc<HealthConfig>,
     split: Option<RoutingSplit>,
@@ -100,6 +103,7 @@ impl ServedNamespace {
             exists: false,
             policy: Arc::default(),
             transport: Arc::default(),
+            balancing: Balancing::default(),
             health: Arc::new(health),
             split: None,
             targets: BTreeMap::new(),
@@ -181,6 +185,14 @@ impl ServedNamespace {
             let is_new_transport = self.configure_transport(shared);
             self.configure_checks(is_new_transport, shared);
         }
+
+        let BalancePolicy { method, affinity, .. } = self.policy.balance;
+        let affinity = affinity.zip(shared.cluster_id);
+        self.balancing = Balancing {
+            method: method.unwrap_or_default(),
+            affinity: affinity
+                .map(|(source, cluster_id)| SessionAffinity::new(source, cluster_id, &self.name)),
+        };
     }
 
     fn follow_rollout(&mut self, active: Option<&Arc<Rollout>>, options: RolloutOptions) {

@@ -53,7 +53,7 @@ impl ServedNamespace {
             .map(|target| target.candidate(strict, slow_start, split, &self.decisions))
             .collect();
         let mut table = if self.exists {
-            Table::build(revision, config.panic_percent, split, &candidates)
+            Table::build(revision, config.panic_percent, split, &self.balancing, &candidates)
         } else {
             Table::unavailable(revision, NoNodeReason::NoSuchNamespace)
         };

@@ -7,7 +7,7 @@
 //! the version that is known to have them ([`memory`]), and a request that is diverted in this way is no evidence about a version.
 //!
 //! [`path`] and [`request`] classify a request, [`protection`] assigns it to a version, and [`pin`] sets the cookie in the
-//! [`response`].
+//! response.
 
 mod cookie;
 mod memory;
@@ -15,7 +15,6 @@ mod path;
 mod pin;
 mod protection;
 mod request;
-mod response;
 #[cfg(test)]
 mod tests;
 

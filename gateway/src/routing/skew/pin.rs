@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::cookie::{CookieFormat, Page, VersionCookie};
 use super::memory::SiteMemory;
 use super::request::Purpose;
-use super::response::{ClientResponse, Content};
 use crate::head::{RequestHead, remove_fields};
+use crate::routing::client_response::{ClientResponse, Content};
 use crate::routing::release::Side;
 
 /// The state that all steps of a rollout share.
@@ -33,6 +33,11 @@ pub(crate) struct VersionPin {
 }
 
 impl VersionPin {
+    /// Returns whether the request is for an asset, which may follow its page to another version than the client's.
+    pub(crate) fn is_asset(&self) -> bool {
+        self.purpose == Purpose::Asset
+    }
+
     /// Makes a navigation unconditional if it changes the client's version. The validators of two versions are not comparable, and
     /// a 304 would combine the page of one with the assets of the other.
     pub(crate) fn prepare(&self, side: Side, head: &mut RequestHead) {

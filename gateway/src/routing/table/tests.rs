@@ -1,9 +1,11 @@
 //! Tests the selection of nodes, and the choice among them.
 
-use super::Health::{Healthy, Starting, Unhealthy, Unreachable};
 use super::Presence::{Lost, Online, Silent};
 use super::*;
 use crate::routing::endpoint::Endpoints;
+use crate::routing::selection::Health;
+use crate::routing::selection::Health::{Healthy, Starting, Unhealthy, Unreachable};
+use crate::routing::version_traffic::VersionSlot;
 use crate::testing::node;
 
 fn table(nodes: &[(u16, u16, Presence, Health)]) -> Table {
@@ -38,7 +40,7 @@ fn table_with_draining(nodes: &[(u16, u16, Presence, Health)], draining: &[u16])
             accepts_connections: *health != Unreachable,
         });
     let candidates: Vec<_> = candidates.collect();
-    Table::build(Revision(1), 50, None, &candidates)
+    Table::build(Revision(1), 50, None, &Balancing::default(), &candidates)
 }
 
 fn ports(table: &Table) -> Vec<u16> {
@@ -102,7 +104,7 @@ fn draining_nodes_serve_only_while_no_other_node_is_healthy() {
     let without_first = table_with_draining(&nodes, &[1]);
     assert_eq!((without_first.serving, ports(&without_first)), (Serving::Normal, vec![2]));
     let mut random = fastrand::Rng::with_seed(3);
-    let retried = without_first.pick(&mut random, &Choice::Random, |endpoint| endpoint.port.get() != 1);
+    let retried = without_first.pick(&mut random, &Choice::Random, None, |endpoint| endpoint.port.get() != 1);
     assert!(retried.is_some(), "it may still serve if no other node can");
     assert_eq!(ports(&table_with_draining(&nodes, &[1, 2])), [1, 2], "the new node is not ready");
     assert_eq!(ports(&table_with_draining(&nodes[..1], &[1])), [1]);
@@ -114,7 +116,7 @@ fn a_table_without_endpoints_has_the_reason() {
     assert_eq!(table(&[(1, 100, Lost, Healthy)]).serving, Serving::Unavailable(NoNodeReason::AllOffline));
     let weightless = table(&[(1, 0, Online, Healthy), (2, 100, Lost, Healthy)]);
     assert_eq!(weightless.serving, Serving::Unavailable(NoNodeReason::AllWeightsZero));
-    assert!(weightless.pick(&mut fastrand::Rng::with_seed(0), &Choice::Random, |_| false).is_none());
+    assert!(weightless.pick(&mut fastrand::Rng::with_seed(0), &Choice::Random, None, |_| false).is_none());
 }
 
 #[test]
@@ -122,10 +124,10 @@ fn an_endpoint_that_was_tried_is_not_picked_again() {
     let table = table(&[(1, 10_000, Online, Healthy), (2, 1, Online, Healthy)]);
     let mut random = fastrand::Rng::with_seed(3);
     for _ in 0..1_000 {
-        let picked = table.pick(&mut random, &Choice::Random, |endpoint| endpoint.port.get() == 1);
+        let picked = table.pick(&mut random, &Choice::Random, None, |endpoint| endpoint.port.get() == 1);
         assert_eq!(picked.unwrap().endpoint.port.get(), 2);
     }
-    assert!(table.pick(&mut random, &Choice::Random, |_| true).is_none());
+    assert!(table.pick(&mut random, &Choice::Random, None, |_| true).is_none());
 }
 
 #[test]
@@ -137,17 +139,17 @@ fn a_request_that_failed_on_all_healthy_nodes_is_sent_to_another_one() {
         (4, 100, Lost, Healthy),
     ]);
     let mut random = fastrand::Rng::with_seed(3);
-    assert_eq!(table.pick(&mut random, &Choice::Random, |_| false).unwrap().endpoint.port.get(), 1);
+    assert_eq!(table.pick(&mut random, &Choice::Random, None, |_| false).unwrap().endpoint.port.get(), 1);
     assert_eq!(
         table
-            .pick(&mut random, &Choice::Random, |endpoint| endpoint.port.get() == 1)
+            .pick(&mut random, &Choice::Random, None, |endpoint| endpoint.port.get() == 1)
             .unwrap()
             .endpoint
             .port
             .get(),
         2
     );
-    assert!(table.pick(&mut random, &Choice::Random, |endpoint| endpoint.port.get() < 3).is_none());
+    assert!(table.pick(&mut random, &Choice::Random, None, |endpoint| endpoint.port.get() < 3).is_none());
 }
 
 #[test]
@@ -156,8 +158,8 @@ fn an_unreachable_endpoint_is_picked_only_if_there_is_no_other() {
     table.endpoints().next().unwrap().record_connect_error(std::io::ErrorKind::ConnectionRefused);
     let mut random = fastrand::Rng::with_seed(3);
     for _ in 0..1_000 {
-        assert_eq!(table.pick(&mut random, &Choice::Random, |_| false).unwrap().endpoint.port.get(), 2);
-        let last = table.pick(&mut random, &Choice::Random, |endpoint| endpoint.port.get() == 2);
+        assert_eq!(table.pick(&mut random, &Choice::Random, None, |_| false).unwrap().endpoint.port.get(), 2);
+        let last = table.pick(&mut random, &Choice::Random, None, |endpoint| endpoint.port.get() == 2);
         assert_eq!(last.unwrap().endpoint.port.get(), 1);
     }
 }

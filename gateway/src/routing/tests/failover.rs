@@ -48,8 +48,9 @@ impl Sim {
     fn canary_percent(&self) -> u16 {
         let table = self.table("demo");
         let mut random = fastrand::Rng::with_seed(1);
-        let mut port_at =
-            |place| table.pick(&mut random, &Choice::Place(place), |_| false).unwrap().endpoint.port.get();
+        let mut port_at = |place| {
+            table.pick(&mut random, &Choice::Place(place), None, |_| false).unwrap().endpoint.port.get()
+        };
         (0..100).map(|percent| u16::from(port_at(percent * 100) >= 10)).sum()
     }
 
@@ -57,7 +58,7 @@ impl Sim {
         let table = self.table("demo");
         let mut random = fastrand::Rng::with_seed(1);
         [Side::Old, Side::New]
-            .map(|side| Some(table.pick_side(&mut random, side, |_| false)?.endpoint.port.get()))
+            .map(|side| Some(table.pick_side(&mut random, side, None, |_| false)?.endpoint.port.get()))
     }
 }
 
@@ -114,7 +115,8 @@ async fn a_rolled_back_version_is_the_last_resort() {
     let mut sim = Sim::decided(&[1, 10, 100], rollout_in(RolloutState::RolledBack, 0)).await;
     let table = sim.table("demo");
     let retried = || {
-        let backend = table.pick(&mut fastrand::Rng::with_seed(1), &Choice::Random, |it| it.port.get() == 1);
+        let backend =
+            table.pick(&mut fastrand::Rng::with_seed(1), &Choice::Random, None, |it| it.port.get() == 1);
         backend.map(|backend| backend.endpoint.port.get())
     };
 

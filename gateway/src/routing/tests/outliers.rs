@@ -18,7 +18,7 @@ impl Sim {
         let mut errors = 0;
         for _ in 0..requests {
             let table = self.table("demo");
-            let endpoint = &table.pick(&mut random, &Choice::Random, |_| false).unwrap().endpoint;
+            let endpoint = &table.pick(&mut random, &Choice::Random, None, |_| false).unwrap().endpoint;
             let has_failed = fails(endpoint.port.get());
             endpoint.count_response(0, if has_failed { 500 } else { 200 });
             if has_failed {

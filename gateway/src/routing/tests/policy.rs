@@ -6,7 +6,7 @@ use super::*;
 
 impl Sim {
     /// Sets the policy of `demo`. `null` removes it.
-    fn set_policy(&mut self, spec: &Value) {
+    pub(super) fn set_policy(&mut self, spec: &Value) {
         self.revision += 1;
         let mut event = json!(change(self.revision, Vec::new()));
         if spec.is_null() {

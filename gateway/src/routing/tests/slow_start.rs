@@ -7,7 +7,7 @@ impl Sim {
     fn share(&self, port: u16) -> u32 {
         let (table, mut random) = (self.table("demo"), fastrand::Rng::with_seed(1));
         let picks = (0..200_000)
-            .map(|_| table.pick(&mut random, &Choice::Random, |_| false).unwrap().endpoint.port.get());
+            .map(|_| table.pick(&mut random, &Choice::Random, None, |_| false).unwrap().endpoint.port.get());
         let count = u32::try_from(picks.filter(|picked| *picked == port).count()).unwrap();
         (count + 1_000) / 2_000
     }

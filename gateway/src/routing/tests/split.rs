@@ -31,7 +31,7 @@ impl Sim {
         let (table, mut random) = (self.table("demo"), fastrand::Rng::with_seed(1));
         let mut traffic = BTreeMap::new();
         for _ in 0..100_000 {
-            let picked = table.pick(&mut random, choice, |_| false).unwrap();
+            let picked = table.pick(&mut random, choice, None, |_| false).unwrap();
             *traffic.entry(picked.endpoint.port.get()).or_default() += 1;
         }
         traffic
@@ -74,7 +74,7 @@ async fn held_nodes_serve_only_if_no_other_can() {
     // Until the next table, a request that v1 refused may be sent to v2, but not while v1 can be reached.
     let table = sim.table("demo");
     let retried =
-        || table.pick(&mut fastrand::Rng::with_seed(1), &Choice::Random, |tried| tried.port.get() == 1);
+        || table.pick(&mut fastrand::Rng::with_seed(1), &Choice::Random, None, |tried| tried.port.get() == 1);
     assert!(retried().is_none());
     sim.endpoint(1).record_connect_error(ErrorKind::ConnectionRefused);
     assert_eq!(retried().unwrap().endpoint.port.get(), 10);
@@ -112,7 +112,7 @@ async fn rules_reach_held_versions_and_retries_do_not_leave_them() {
     assert_eq!(sim.traffic(&demand("v9")).keys().copied().collect::<Vec<_>>(), [1], "v9 has no node");
     let table = sim.table("demo");
     let tried = |endpoint: &Endpoint| endpoint.port.get() >= 10;
-    assert!(table.pick(&mut fastrand::Rng::with_seed(1), &demand("v2"), tried).is_none());
+    assert!(table.pick(&mut fastrand::Rng::with_seed(1), &demand("v2"), None, tried).is_none());
     assert!(
         table.connected_endpoints().any(|endpoint| endpoint.port.get() == 10),
         "it keeps idle connections"
@@ -175,23 +175,23 @@ async fn a_request_keeps_to_the_new_or_the_old_versions_of_a_release() {
     for (place, port) in [(6_999, 1), (7_000, 10)] {
         // The gateway of the first service.
         let table = sim.table("demo");
-        let picked = table.pick(&mut random, &Choice::Place(place), |_| false).unwrap();
+        let picked = table.pick(&mut random, &Choice::Place(place), None, |_| false).unwrap();
         assert_eq!(picked.endpoint.port.get(), port);
         table.mark(picked, Some(place)).unwrap().write(&mut marked);
         // The gateway of another service has another share for a moment.
         sim.apply(vec![step(r#""v1": 50, "v2": 50"#)]);
-        let (choice, _) = sim.table("demo").choose(&marked, &mut random);
+        let (choice, _) = sim.table("demo").choose(&marked, None, &mut random);
         assert_eq!((choice.is_drawn(), choice.place()), (true, Some(place)));
         assert_eq!(sim.traffic(&choice).into_keys().collect::<Vec<_>>(), [port]);
         sim.apply(vec![step(r#""v1": 70, "v2": 30"#)]);
     }
     // After a rollback, the mark has no effect any more.
     sim.apply(vec![step(r#""v1": 100, "v2": 0"#)]);
-    let (choice, _) = sim.table("demo").choose(&marked, &mut random);
+    let (choice, _) = sim.table("demo").choose(&marked, None, &mut random);
     assert_eq!(sim.traffic(&choice).into_keys().collect::<Vec<_>>(), [1]);
     sim.apply(vec![rollout(r#""v1": 70, "v2": 30"#, "")]);
     assert!(
-        matches!(sim.table("demo").choose(&marked, &mut random).0, Choice::Assigned(..)),
+        matches!(sim.table("demo").choose(&marked, None, &mut random).0, Choice::Assigned(..)),
         "it is not a release"
     );
 }

@@ -53,6 +53,8 @@ pub(super) struct ClientResponse<'a> {
     is_reusable: bool,
     has_no_store: bool,
     has_no_transform: bool,
+    has_private: bool,
+    sets_cookie: bool,
     /// A surrogate must process Edge Side Includes in the body.
     has_includes: bool,
 }
@@ -67,6 +69,8 @@ impl<'a> ClientResponse<'a> {
             is_reusable: false,
             has_no_store: false,
             has_no_transform: false,
+            has_private: false,
+            sets_cookie: false,
             has_includes: false,
         };
         fields(&lines).for_each(|(name, value)| response.read_field(name, value));
@@ -80,6 +84,8 @@ impl<'a> ClientResponse<'a> {
             self.content = Content::of(value);
         } else if is("content-disposition") && starts_with(value, "attachment") {
             self.content = Content::File;
+        } else if is("set-cookie") {
+            self.sets_cookie = true;
         } else if is_cache_header(name) {
             self.has_cache_headers = true;
             self.is_reusable |= is("x-accel-expires") && value != b"0";
@@ -87,6 +93,7 @@ impl<'a> ClientResponse<'a> {
                 let has_lifetime = starts_with(directive, "max-age=") || starts_with(directive, "s-maxage=");
                 self.is_reusable |= has_lifetime && !directive.ends_with(b"=0");
                 self.has_no_store |= directive.eq_ignore_ascii_case(b"no-store");
+                self.has_private |= directive.eq_ignore_ascii_case(b"private");
                 self.has_no_transform |= directive.eq_ignore_ascii_case(b"no-transform");
                 self.has_includes |= starts_with(directive, "content=\"ESI/");
             }
@@ -96,6 +103,11 @@ impl<'a> ClientResponse<'a> {
     /// Returns whether caches would lose something by [`ClientResponse::make_private`].
     pub(super) fn is_cacheable(&self) -> bool {
         self.content == Content::File || (self.is_reusable && !self.has_no_store)
+    }
+
+    /// Returns whether the application means the response for one client.
+    pub(super) fn is_personal(&self) -> bool {
+        self.has_no_store || self.has_private || self.sets_cookie
     }
 
     /// Keeps shared caches from storing the response, and browsers from reusing it without a request.
