@@ -51,7 +51,9 @@ fn config_shows_the_connection_to_the_registry_and_no_token() {
             (&json!(true), &json!(false), &json!(10))
         );
         assert_eq!(config["from_leader"], true, "also known after the first snapshot");
-        assert_eq!(config["listeners"], json!([{ "address": rig.address.to_string(), "namespace": "demo" }]));
+        let listener =
+            json!({"address": rig.address, "namespace": "demo", "kind": "listen", "proxy_protocol": false});
+        assert_eq!(config["listeners"], json!([listener]));
         assert_eq!(config["cluster_id"], "00000000000000000000000000000007");
         assert!(!config.to_string().contains("hidden-token"));
     });

@@ -11,11 +11,11 @@ use http_body_util::BodyExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::service::{channel, full};
-use crate::support::{RawClient, Service, TestGateway, eventually, node, run};
+use crate::support::{RawClient, Service, TestGateway, eventually, node, run, with_both_relays};
 
 #[test]
 fn large_bodies_pass_both_ways() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|request| async move {
             let is_chunked = request.headers().contains_key("transfer-encoding");
             let body = request.into_body().collect().await.unwrap().to_bytes();
@@ -63,7 +63,7 @@ fn large_bodies_pass_both_ways() {
 
 #[test]
 fn a_get_with_a_chunked_body_keeps_its_body() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|request| async move {
             Response::new(full(request.into_body().collect().await.unwrap().to_bytes()))
         })
@@ -79,7 +79,7 @@ fn a_get_with_a_chunked_body_keeps_its_body() {
 
 #[test]
 fn a_body_is_forwarded_while_it_arrives() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|request| async move {
             let (sender, body) = channel(1);
             tokio::spawn(async move {
@@ -106,7 +106,7 @@ fn a_body_is_forwarded_while_it_arrives() {
 
 #[test]
 fn a_response_arrives_although_the_node_closes_before_it_has_read_the_body() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|_| async {
             let mut response = Response::new(full("too large"));
             *response.status_mut() = http::StatusCode::PAYLOAD_TOO_LARGE;
@@ -126,7 +126,7 @@ fn a_response_arrives_although_the_node_closes_before_it_has_read_the_body() {
 
 #[test]
 fn a_client_learns_that_its_connection_ends_when_the_node_does_not_want_the_body() {
-    run(async {
+    with_both_relays(async || {
         // Does not read bodies. With a large one, the client is still sending when the response arrives.
         let refused = || Response::builder().status(400).body(full("no")).unwrap();
         let service = Service::answering(move |_| async move { refused() }).await;
@@ -145,7 +145,7 @@ fn a_client_learns_that_its_connection_ends_when_the_node_does_not_want_the_body
 #[cfg(target_os = "linux")]
 #[test]
 fn a_client_may_read_slowly() {
-    run(async {
+    with_both_relays(async || {
         const BYTES: usize = 20_000_000;
         let service = Service::answering(|_| async { Response::new(full(vec![7; BYTES])) }).await;
         let rig = TestGateway::with(vec![node(service.address, 1)], |config| {
@@ -169,7 +169,7 @@ fn a_client_may_read_slowly() {
 
 #[test]
 fn a_slow_client_slows_the_node_down() {
-    run(async {
+    with_both_relays(async || {
         let sent = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&sent);
         let service = Service::answering(move |_| {
@@ -212,7 +212,7 @@ fn a_slow_client_slows_the_node_down() {
 
 #[test]
 fn when_a_client_disconnects_its_request_to_the_node_ends() {
-    run(async {
+    with_both_relays(async || {
         let gone = Arc::new(AtomicU64::new(0));
         let noted = Arc::clone(&gone);
         let service = Service::raw(move |mut stream| {
@@ -239,7 +239,7 @@ fn when_a_client_disconnects_its_request_to_the_node_ends() {
 
 #[test]
 fn when_a_client_disconnects_the_response_of_the_node_ends() {
-    run(async {
+    with_both_relays(async || {
         let (gone_sender, gone) = tokio::sync::watch::channel(false);
         let service = Service::answering(move |_| {
             let gone = gone_sender.clone();
@@ -290,7 +290,7 @@ fn an_incomplete_response_is_incomplete_for_the_client() {
 
 #[test]
 fn an_incomplete_response_without_a_length_ends_with_a_reset() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             let mut buffer = [0; 4096];
             let _ = stream.read(&mut buffer).await;
@@ -310,7 +310,7 @@ fn an_incomplete_response_without_a_length_ends_with_a_reset() {
 
 #[test]
 fn trailers_are_forwarded_if_the_client_accepts_them() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|request| async move {
             let collected = request.into_body().collect().await.unwrap();
             let sum = collected.trailers().and_then(|trailers| trailers.get("x-sum")).cloned();
@@ -336,7 +336,7 @@ fn trailers_are_forwarded_if_the_client_accepts_them() {
 
 #[test]
 fn a_response_before_the_end_of_the_request_body_reaches_the_client() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             let mut buffer = vec![0; 64 << 10];
             let _ = stream.read(&mut buffer).await;
@@ -365,7 +365,7 @@ fn a_response_before_the_end_of_the_request_body_reaches_the_client() {
 
 #[test]
 fn a_service_can_read_the_rest_of_a_request_that_it_has_accepted() {
-    run(async {
+    with_both_relays(async || {
         let complete = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&complete);
         let service = Service::raw(move |mut stream| {
@@ -393,7 +393,7 @@ fn a_service_can_read_the_rest_of_a_request_that_it_has_accepted() {
 
 #[test]
 fn a_client_that_is_still_sending_learns_where_a_response_without_a_length_ends() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             let _ = stream.read(&mut [0; 4096]).await;
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n").await;
@@ -410,7 +410,7 @@ fn a_client_that_is_still_sending_learns_where_a_response_without_a_length_ends(
 
 #[test]
 fn a_body_without_a_length_may_arrive_later_than_its_head() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             let mut buffer = [0; 4096];
             let _ = stream.read(&mut buffer).await;
@@ -430,7 +430,7 @@ fn a_body_without_a_length_may_arrive_later_than_its_head() {
 
 #[test]
 fn each_pause_of_a_response_has_the_whole_time_limit() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             let mut buffer = [0; 4096];
             let _ = stream.read(&mut buffer).await;

@@ -4,7 +4,7 @@ use kenger_types::{Node, NodeId, Weight};
 use tokio::sync::watch;
 
 use crate::support::service::full;
-use crate::support::{RawClient, Service, TestGateway, node, run};
+use crate::support::{RawClient, Service, TestGateway, node, with_both_relays};
 
 fn draining(node: &Node) -> Node {
     Node { weight: Weight::ZERO, draining_weight: Some(node.weight), ..node.clone() }
@@ -18,7 +18,7 @@ async fn reported(rig: &TestGateway, node: &Node) -> Option<(u64, bool)> {
 
 #[test]
 fn a_draining_node_finishes_its_requests_and_gets_no_new_ones() {
-    run(async {
+    with_both_relays(async || {
         let (release, released) = watch::channel(false);
         let slow = Service::answering(move |_| {
             let mut released = released.clone();
@@ -50,7 +50,7 @@ fn a_draining_node_finishes_its_requests_and_gets_no_new_ones() {
 
 #[test]
 fn a_draining_node_serves_while_there_is_no_other() {
-    run(async {
+    with_both_relays(async || {
         let only = Service::named("only").await;
         let first = node(only.address, 100);
         let rig = TestGateway::start(vec![first.clone()]).await;
@@ -66,7 +66,7 @@ fn a_draining_node_serves_while_there_is_no_other() {
 
 #[test]
 fn a_websocket_keeps_a_draining_node_in_use() {
-    run(async {
+    with_both_relays(async || {
         let (service, other) = (crate::tunnels::echo().await, Service::named("other").await);
         let first = node(service.address, 1);
         let rig = TestGateway::start(vec![first.clone()]).await;
@@ -82,7 +82,7 @@ fn a_websocket_keeps_a_draining_node_in_use() {
 
 #[test]
 fn reports_count_requests_by_version_and_end_with_the_gateway() {
-    run(async {
+    with_both_relays(async || {
         let (v1, v2) = (Service::named("v1").await, Service::named("v2").await);
         let version = |node: Node, version: &str| {
             let pairs = [("version".to_owned(), version.to_owned())];

@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
-use crate::support::{RawClient, Service, TestGateway, node, run};
+use crate::support::{RawClient, Service, TestGateway, node, with_both_relays};
 
 const HINT: &str = "HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n";
 
 #[test]
 fn interim_responses_are_skipped() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             let mut buffer = [0; 4096];
             while matches!(stream.read(&mut buffer).await, Ok(count) if count > 0) {
@@ -34,7 +34,7 @@ fn interim_responses_are_skipped() {
 
 #[test]
 fn endless_interim_responses_are_an_error_and_block_no_other_request() {
-    run(async {
+    with_both_relays(async || {
         let closed = Arc::new(Notify::new());
         let noted = Arc::clone(&closed);
         let service = Service::raw(move |mut stream| {

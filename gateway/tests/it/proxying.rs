@@ -7,11 +7,11 @@ use http_body_util::BodyExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::service::{channel, full};
-use crate::support::{RawClient, Service, TestGateway, node, run};
+use crate::support::{RawClient, Service, TestGateway, node, with_both_relays};
 
 #[test]
 fn a_node_gets_the_address_of_the_client_and_the_requested_host() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::named("v1").await;
         let rig = TestGateway::start(vec![node(service.address, 1)]).await;
         let mut client = RawClient::connect(rig.address).await;
@@ -39,7 +39,7 @@ fn a_node_gets_the_address_of_the_client_and_the_requested_host() {
 
 #[test]
 fn connections_to_clients_and_nodes_are_reused() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::named("v1").await;
         let rig = TestGateway::start(vec![node(service.address, 1)]).await;
         let mut client = RawClient::connect(rig.address).await;
@@ -54,7 +54,7 @@ fn connections_to_clients_and_nodes_are_reused() {
 
 #[test]
 fn responses_to_pipelined_requests_are_in_order() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|request| async move {
             let path = request.uri().path().to_owned();
             // Otherwise the service would have to close the connection.
@@ -83,7 +83,7 @@ fn responses_to_pipelined_requests_are_in_order() {
 
 #[test]
 fn a_client_that_waits_for_100_continue_gets_it() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|request| async move {
             Response::new(full(request.into_body().collect().await.unwrap().to_bytes()))
         })
@@ -100,7 +100,7 @@ fn a_client_that_waits_for_100_continue_gets_it() {
 
 #[test]
 fn an_http_1_0_client_gets_an_http_1_0_response() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|_| async {
             let (sender, body) = channel(2);
             sender.send(Ok(Frame::data(Bytes::from_static(b"of unknown length")))).await.unwrap();
@@ -125,7 +125,7 @@ fn an_http_1_0_client_gets_an_http_1_0_response() {
 
 #[test]
 fn an_http_1_1_client_can_use_an_http_1_0_node() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             let mut buffer = [0; 4096];
             let _ = stream.read(&mut buffer).await;
@@ -143,7 +143,7 @@ fn an_http_1_1_client_can_use_an_http_1_0_node() {
 
 #[test]
 fn responses_without_a_body_keep_their_headers_and_the_connection() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             let mut buffer = [0; 4096];
             while let Ok(count) = stream.read(&mut buffer).await {
@@ -182,7 +182,7 @@ fn responses_without_a_body_keep_their_headers_and_the_connection() {
 
 #[test]
 fn headers_above_the_size_limit_are_refused() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::named("v1").await;
         let rig = TestGateway::with(vec![node(service.address, 1)], |config| {
             config.proxy.client.header_bytes_max = 8192;
@@ -197,7 +197,7 @@ fn headers_above_the_size_limit_are_refused() {
 
 #[test]
 fn many_header_lines_are_forwarded_in_both_directions() {
-    run(async {
+    with_both_relays(async || {
         let lines = |count: usize| (0..count).map(|line| format!("n-{line}: {line}\r\n")).collect::<String>();
         let service = Service::raw(move |mut stream| async move {
             use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -241,7 +241,7 @@ fn many_header_lines_are_forwarded_in_both_directions() {
 
 #[test]
 fn a_client_cannot_forge_the_headers_of_the_gateway() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|request| async move {
             use http_body_util::BodyExt;
             let body = request.into_body().collect().await.unwrap();
@@ -268,7 +268,7 @@ fn a_client_cannot_forge_the_headers_of_the_gateway() {
 
 #[test]
 fn a_client_cannot_remove_the_headers_of_the_gateway() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::named("ok").await;
         let rig = TestGateway::start(vec![node(service.address, 1)]).await;
         let mut client = RawClient::connect(rig.address).await;
@@ -284,7 +284,7 @@ fn a_client_cannot_remove_the_headers_of_the_gateway() {
 
 #[test]
 fn bytes_that_are_not_utf_8_reach_the_node_unchanged() {
-    run(async {
+    with_both_relays(async || {
         // Responds with the head that it has received.
         let service = Service::raw(|mut stream| async move {
             let mut response = b"HTTP/1.1 200 OK\r\n\r\n".to_vec();
@@ -314,7 +314,7 @@ fn long_heads_may_arrive_in_pieces_in_both_directions() {
         }
     }
 
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             send_slowly(&mut stream, "HTTP/1.1 103 Early Hints").await;
             send_slowly(&mut stream, "HTTP/1.1 204 No Content").await;
@@ -333,7 +333,7 @@ fn long_heads_may_arrive_in_pieces_in_both_directions() {
 
 #[test]
 fn a_405_lists_the_allowed_methods() {
-    run(async {
+    with_both_relays(async || {
         let rig = TestGateway::start(Vec::new()).await;
         for (address, allowed) in
             [(rig.address, "GET, HEAD, POST, PUT, DELETE, OPTIONS, PATCH"), (rig.admin, "GET, HEAD")]

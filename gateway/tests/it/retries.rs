@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
 use crate::support::service::full;
-use crate::support::{RawClient, Service, TestGateway, dead_address, eventually, node, run};
+use crate::support::{RawClient, Service, TestGateway, dead_address, eventually, node, with_both_relays};
 
 /// Returns a service that reads a request and closes the connection, and the number of its requests.
 async fn closing() -> (Service, Arc<AtomicU64>) {
@@ -31,7 +31,7 @@ async fn closing() -> (Service, Arc<AtomicU64>) {
 
 #[test]
 fn no_request_fails_if_one_node_refuses_connections() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::answering(|request| async move {
             Response::new(full(request.into_body().collect().await.unwrap().to_bytes()))
         })
@@ -50,7 +50,7 @@ fn no_request_fails_if_one_node_refuses_connections() {
 
 #[test]
 fn a_post_that_was_sent_is_not_repeated() {
-    run(async {
+    with_both_relays(async || {
         let (closing, count) = closing().await;
         let good = Service::named("good").await;
         let rig = TestGateway::start(vec![node(closing.address, 10_000), node(good.address, 1)]).await;
@@ -74,7 +74,7 @@ fn a_post_that_was_sent_is_not_repeated() {
 
 #[test]
 fn a_get_that_fails_is_sent_to_another_node() {
-    run(async {
+    with_both_relays(async || {
         let (closing, count) = closing().await;
         let good = Service::named("good").await;
         let rig = TestGateway::start(vec![node(closing.address, 10_000), node(good.address, 1)]).await;
@@ -94,7 +94,7 @@ fn a_get_that_fails_is_sent_to_another_node() {
 
 #[test]
 fn a_request_is_not_repeated_after_the_response_has_begun() {
-    run(async {
+    with_both_relays(async || {
         let count = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&count);
         let service = Service::raw(move |mut stream| {
@@ -118,7 +118,7 @@ fn a_request_is_not_repeated_after_the_response_has_begun() {
 
 #[test]
 fn no_request_fails_if_the_node_has_closed_an_idle_connection() {
-    run(async {
+    with_both_relays(async || {
         let has_closed = Arc::new(Notify::new());
         let closed = Arc::clone(&has_closed);
         // Responds once and then closes the connection without an announcement.
@@ -145,7 +145,7 @@ fn no_request_fails_if_the_node_has_closed_an_idle_connection() {
 
 #[test]
 fn posts_share_a_connection_after_the_node_has_closed_an_idle_one() {
-    run(async {
+    with_both_relays(async || {
         let (connections, has_closed) = (AtomicU64::new(0), Arc::new(Notify::new()));
         let closed = Arc::clone(&has_closed);
         // Closes the first connection after one response, and the others never.
@@ -179,7 +179,7 @@ fn posts_share_a_connection_after_the_node_has_closed_an_idle_one() {
 
 #[test]
 fn a_request_is_sent_to_as_many_nodes_as_configured() {
-    run(async {
+    with_both_relays(async || {
         let mut services = Vec::new();
         let mut counts = Vec::new();
         for _ in 0..5 {
@@ -198,7 +198,7 @@ fn a_request_is_sent_to_as_many_nodes_as_configured() {
 
 #[test]
 fn retries_are_limited_by_the_retry_budget() {
-    run(async {
+    with_both_relays(async || {
         let nodes = (0..2).map(|_| node(dead_address(), 100)).collect();
         let rig = TestGateway::with(nodes, |config| config.workers = 1).await;
         let mut client = RawClient::connect(rig.address).await;
@@ -216,7 +216,7 @@ fn retries_are_limited_by_the_retry_budget() {
 
 #[test]
 fn no_request_fails_if_the_node_closes_a_connection_when_it_is_reused() {
-    run(async {
+    with_both_relays(async || {
         let requests = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&requests);
         // Responds to the first request of each connection and closes it at the second.
@@ -250,7 +250,7 @@ fn no_request_fails_if_the_node_closes_a_connection_when_it_is_reused() {
 
 #[test]
 fn a_post_that_crosses_the_fin_of_the_node_is_not_retried() {
-    run(async {
+    with_both_relays(async || {
         let close = Arc::new(Notify::new());
         let closing = Arc::clone(&close);
         // Responds to the first request of a connection. Then a packet filter keeps the next request in transit
@@ -299,7 +299,7 @@ fn a_post_that_crosses_the_fin_of_the_node_is_not_retried() {
 
 #[test]
 fn after_a_timeout_the_request_is_not_sent_to_another_node() {
-    run(async {
+    with_both_relays(async || {
         let silent = || {
             Service::raw(|mut stream| async move {
                 let mut buffer = [0; 4096];

@@ -16,7 +16,9 @@ fn route_and_node_are_chosen_after_buffering() {
         let old = Service::named("old").await;
         let new = Service::named("new").await;
         let other = Node { ns: "other".parse().unwrap(), ..node(new.address, 1) };
-        let rig = TestGateway::with_route(vec![node(old.address, 1), other], json!({}), |_| ()).await;
+        let rig = TestGateway::with_route(vec![node(old.address, 1)], json!({}), |_| ()).await;
+        rig.registry.add_namespace("other");
+        rig.registry.put(other);
 
         let mut client = begin(&rig, "POST /", "Content-Length: 2\r\n").await;
         client.send("a").await;

@@ -4,7 +4,7 @@ use http_body_util::BodyExt;
 use tokio::io::AsyncWriteExt;
 
 use crate::support::service::full;
-use crate::support::{RawClient, Service, TestGateway, eventually, node, run};
+use crate::support::{RawClient, Service, TestGateway, eventually, node, with_both_relays};
 
 const INNER_REQUEST: &str = "GET /inner HTTP/1.1\r\nHost: a\r\n\r\n";
 
@@ -36,7 +36,7 @@ async fn assert_refused(name: &str, status: u16, bytes: &[u8]) {
 
 #[test]
 fn ambiguous_requests_get_a_400_and_are_not_forwarded() {
-    run(async {
+    with_both_relays(async || {
         let probes: &[(&str, &[u8])] = &[
             ("length and coding", b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 6\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nX"),
             ("coding and length", b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\nContent-Length: 6\r\n\r\n0\r\n\r\nX"),
@@ -74,7 +74,7 @@ fn ambiguous_requests_get_a_400_and_are_not_forwarded() {
 
 #[test]
 fn an_ambiguous_request_is_also_refused_after_valid_ones() {
-    run(async {
+    with_both_relays(async || {
         let mut bytes = b"GET /1 HTTP/1.1\r\nHost: a\r\n\r\n".to_vec();
         bytes.extend(
             b"POST /2 HTTP/1.1\r\nHost: a\r\nContent-Length: 24\r\n\r\n\r\n\r\nContent-Length: 99\r\n\r\n",
@@ -90,7 +90,7 @@ fn an_ambiguous_request_is_also_refused_after_valid_ones() {
 
 #[test]
 fn bytes_after_a_declined_upgrade_are_a_new_request() {
-    run(async {
+    with_both_relays(async || {
         let (statuses, _, heads) = probe(
             b"GET /1 HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: foo\r\n\r\nGET /2 HTTP/1.1\r\nHost: b\r\n\r\n",
         )
@@ -106,7 +106,7 @@ fn bytes_after_a_declined_upgrade_are_a_new_request() {
 /// A parser that keeps the length of a name in eight bits reads `Content-Length: 0` here (CVE-2021-40346).
 #[test]
 fn a_long_header_name_is_not_truncated() {
-    run(async {
+    with_both_relays(async || {
         let echo = Service::answering(|request| async move {
             http::Response::new(full(request.into_body().collect().await.unwrap().to_bytes()))
         })
@@ -128,7 +128,7 @@ fn a_long_header_name_is_not_truncated() {
 
 #[test]
 fn the_body_that_follows_an_early_response_is_not_a_request() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::named("ok").await;
 
         // First the node responds early, then the gateway.
@@ -151,7 +151,7 @@ fn the_body_that_follows_an_early_response_is_not_a_request() {
 
 #[test]
 fn lines_that_end_with_only_a_line_feed_are_normalized_or_refused() {
-    run(async {
+    with_both_relays(async || {
         let (statuses, _, heads) = probe(b"GET /x HTTP/1.1\nHost: a\n\n").await;
         assert_eq!((statuses, heads[0][0].as_str()), (vec![200], "GET /x"));
         let malformed =
@@ -163,7 +163,7 @@ fn lines_that_end_with_only_a_line_feed_are_normalized_or_refused() {
 
 #[test]
 fn the_host_of_a_complete_url_replaces_the_host_header() {
-    run(async {
+    with_both_relays(async || {
         let (statuses, _, heads) = probe(b"GET http://b.example/p?q HTTP/1.1\r\nHost: a\r\n\r\n").await;
         assert_eq!((statuses, heads[0][0].as_str()), (vec![200], "GET /p?q"));
         assert!(
@@ -174,7 +174,7 @@ fn the_host_of_a_complete_url_replaces_the_host_header() {
 
 #[test]
 fn a_response_with_two_lengths_is_refused() {
-    run(async {
+    with_both_relays(async || {
         let service = Service::raw(|mut stream| async move {
             use tokio::io::AsyncReadExt;
             let mut buffer = [0; 4096];

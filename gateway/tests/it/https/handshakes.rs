@@ -123,7 +123,7 @@ fn stalled_handshakes_lock_nobody_out() {
     run(async {
         let site = Site::with(Service::named("ok").await, |config| {
             config.workers = 1;
-            config.proxy.client.connections_per_worker_max = 32;
+            config.connections_max = 32;
         })
         .await;
         let mut stalled = Vec::new();

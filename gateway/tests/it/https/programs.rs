@@ -1,6 +1,7 @@
 //! curl, OpenSSL and testssl.sh as clients.
 
 use std::fs::{self, File};
+use std::time::Duration;
 
 use rcgen::KeyPair;
 use serde_json::Value;
@@ -8,7 +9,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use super::*;
-use crate::support::{run, skip};
+use crate::support::{run, run_within, skip};
 
 /// A site with an ECDSA and an RSA certificate, and a working directory with `ca.pem`.
 async fn start() -> (Site, TempDir) {
@@ -86,7 +87,8 @@ fn openssl_gets_the_key_type_that_it_supports_and_resumes() {
 
 #[test]
 fn testssl_finds_no_weak_protocol_or_cipher() {
-    run(async {
+    // The shell script starts thousands of processes.
+    run_within(Duration::from_secs(110), async {
         let (site, directory) = start().await;
         let line = format!(
             "testssl --nodns none --warnings off --color 0 -p -s --jsonfile findings.json {}",

@@ -27,11 +27,25 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// Longest wait of [`eventually`].
 const EVENTUALLY: Duration = Duration::from_secs(10);
 
+tokio::task_local! {
+    static USES_FRAME_RELAY: ();
+}
+
 /// Runs a test with a time limit.
 pub(crate) fn run(test: impl Future<Output = ()>) {
+    run_within(TEST_TIMEOUT, test);
+}
+
+/// Runs a test twice. The second time, a filter makes its gateways use the frame relay instead of the byte relay.
+pub(crate) fn with_both_relays(test: impl AsyncFn()) {
+    run(test());
+    println!("now with the frame relay");
+    run(USES_FRAME_RELAY.scope((), test()));
+}
+
+pub(crate) fn run_within(limit: Duration, test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    runtime
-        .block_on(async { tokio::time::timeout(TEST_TIMEOUT, test).await.expect("the test took too long") });
+    runtime.block_on(async { tokio::time::timeout(limit, test).await.expect("the test took too long") });
     runtime.shutdown_background();
 }
 
@@ -85,6 +99,9 @@ impl TestGateway {
         let registry = Registry::start(nodes).await;
         let mut config = config(registry.address());
         change(&mut config);
+        if USES_FRAME_RELAY.try_with(|()| ()).is_ok() {
+            routes::use_frame_relay(&registry, &mut config);
+        }
         let gateway = Gateway::start(config).await.unwrap();
         let (address, admin) = (gateway.listeners()[0], gateway.admin());
         let rig = Self { registry, gateway, address, admin };

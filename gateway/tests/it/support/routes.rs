@@ -5,7 +5,18 @@ use kenger_gateway::config::ListenerKind;
 use kenger_types::Node;
 use serde_json::{Value, json};
 
-use super::{Answer, RawClient, TestGateway};
+use super::{Answer, RawClient, Registry, TestGateway};
+
+/// Replaces the fixed listener by a route that differs only in its filter.
+pub(super) fn use_frame_relay(registry: &Registry, config: &mut Config) {
+    config.listeners[0].kind = ListenerKind::Http;
+    let without_id = json!({"remove": ["x-request-id"]});
+    let route = json!({
+        "namespace": "demo", "compress": true, "buffer": config.proxy.buffer.on_listen,
+        "request_headers": without_id, "response_headers": without_id,
+    });
+    registry.put_route("*", route);
+}
 
 impl TestGateway {
     /// Starts a gateway without routes.

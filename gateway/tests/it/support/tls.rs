@@ -35,7 +35,7 @@ impl TestCa {
 
     /// Issues a P-256 certificate for host names or addresses.
     pub(crate) fn issue(&self, names: &[&str]) -> Issued {
-        self.issue_with(names, &KeyPair::generate().unwrap())
+        self.issue_with(names, &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
     }
 
     pub(crate) fn issue_with(&self, names: &[&str], key: &KeyPair) -> Issued {
