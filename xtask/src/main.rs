@@ -42,7 +42,7 @@ enum Task {
         #[arg(long)]
         built: bool,
     },
-    /// Measure a release build beside etcd, nginx and haproxy.
+    /// Measure a release build beside etcd, nginx, haproxy and Caddy.
     Bench(bench::Options),
     /// A web service for the benchmark.
     #[command(hide = true)]

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 /// Time between two checks of a condition.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
+const RETRY_EVERY: Duration = Duration::from_millis(100);
 
 #[expect(clippy::disallowed_methods, reason = "this program measures real processes, in real time")]
 pub(super) fn now() -> Instant {
@@ -25,4 +26,15 @@ pub(super) fn wait_until(what: &str, limit: Duration, mut is_so: impl FnMut() ->
         pause(LOOK_EVERY);
     }
     Ok(())
+}
+
+/// Repeats `attempt` until it succeeds. After `limit`, returns its last error.
+pub(super) fn retry<T, E>(limit: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    let deadline = now() + limit;
+    loop {
+        match attempt() {
+            Err(_) if now() < deadline => pause(RETRY_EVERY),
+            result => return result,
+        }
+    }
 }

@@ -14,6 +14,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, getppid};
 
 use super::clock::wait_until;
+use crate::suite::process::describe;
 
 /// Time to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(15);
@@ -114,6 +115,17 @@ pub(super) fn end_with_this_process(command: &mut Command) {
             Ok(())
         });
     }
+}
+
+/// Runs a command to its end and returns its standard output. The error has its standard error.
+pub(super) fn output(command: &mut Command) -> Result<Vec<u8>, String> {
+    end_with_this_process(command);
+    let what = describe(command);
+    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{what}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("{what}: {}", String::from_utf8_lossy(&output.stderr).trim()));
+    }
+    Ok(output.stdout)
 }
 
 /// A process that is killed when this value is dropped.

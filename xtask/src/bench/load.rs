@@ -1,10 +1,10 @@
-//! Runs `kengerctl bench` and reads its report.
+//! Runs `kengerctl`, and reads the report of `kengerctl bench`.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::Value;
 
-use super::lab::{Lab, end_with_this_process};
+use super::lab::{Lab, output};
 use super::members::TOKEN;
 
 /// The report of one run.
@@ -19,22 +19,19 @@ pub(super) fn bench(
     pids: &[u32],
     words: &[&str],
 ) -> Result<BenchReport, String> {
-    let mut command = Command::new(&lab.kenger);
-    command.args(["ctl", "bench", "-q", "-o", "json", "--endpoints", &endpoints.join(",")]).args(words);
-    let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
-    if !pids.is_empty() {
-        command.args(["--pids", &pids.join(",")]);
-    }
-    command.env("KENGER_TOKEN", TOKEN).stdin(Stdio::null());
-    end_with_this_process(&mut command);
-    let what = words.join(" ");
-    let output = command.output().map_err(|error| format!("{}: {error}", lab.kenger.display()))?;
-    if !output.status.success() {
-        return Err(format!("kengerctl bench {what}: {}", String::from_utf8_lossy(&output.stderr).trim()));
-    }
-    serde_json::from_slice(&output.stdout)
+    let pids = pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+    let watched: &[&str] = if pids.is_empty() { &[] } else { &["--pids", &pids] };
+    let output = ctl(lab, endpoints, &[&["bench", "-q", "-o", "json"], words, watched].concat())?;
+    serde_json::from_slice(&output)
         .map(BenchReport)
-        .map_err(|error| format!("kengerctl bench {what}: {error}"))
+        .map_err(|error| format!("kengerctl bench {}: {error}", words.join(" ")))
+}
+
+/// Runs `kengerctl` and returns its output.
+pub(super) fn ctl(lab: &Lab, endpoints: &[String], words: &[&str]) -> Result<Vec<u8>, String> {
+    let mut command = Command::new(&lab.kenger);
+    command.arg("ctl").args(words).args(["--endpoints", &endpoints.join(",")]).env("KENGER_TOKEN", TOKEN);
+    output(&mut command)
 }
 
 impl BenchReport {

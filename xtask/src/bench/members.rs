@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::clock::wait_until;
+use super::clock::{retry, wait_until};
 use super::cluster::{Addresses, Cluster, POLL_LIMIT, Product, WRITE_LIMIT};
 use super::http::Server;
 use super::lab::{Lab, Process, free_addresses};
+use super::load;
 
 pub(super) const TOKEN: &str = "token-of-the-benchmark";
 /// A raw key, so that restart times include no key stretching.
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const GATEWAY_START_LIMIT: Duration = Duration::from_secs(60);
 const ROLLOUT_START_LIMIT: Duration = Duration::from_secs(30);
+const CTL_LIMIT: Duration = Duration::from_secs(20);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) struct Kenger;
@@ -75,19 +77,36 @@ impl Members<'_> {
         &self,
         name: &str,
         ns: &str,
-        command: Command,
+        mut command: Command,
     ) -> Result<(Process, SocketAddr), String> {
-        let [listen, admin] = free_addresses()?;
-        let mut command = command;
-        command.args(["gateway", "--registry", &self.endpoints().join(","), "--workers", "1"]);
-        command.args(["--listen", &format!("{listen}={ns}"), "--admin", &admin.to_string(), "--cache-file"]);
+        let [listen] = free_addresses()?;
+        command.args(["gateway", "--listen", &format!("{listen}={ns}")]);
+        Ok((self.start_gateway(name, command, listen)?, listen))
+    }
+
+    /// Completes a `kenger gateway` command for this cluster and one worker, starts it, and waits until it listens.
+    pub(super) fn start_gateway(
+        &self,
+        name: &str,
+        mut command: Command,
+        listen: SocketAddr,
+    ) -> Result<Process, String> {
+        let [first, second] = free_addresses()?;
+        let admin = if first == listen { second } else { first };
+        command.args(["--registry", &self.endpoints().join(","), "--workers", "1"]);
+        command.args(["--admin", &admin.to_string(), "--cache-file"]);
         command.arg(self.lab().path(&format!("{name}.cache"))).env("KENGER_GATEWAY_TOKEN", TOKEN);
         let process = self.lab().start(name, &mut command)?;
         wait_until(&format!("{name} listens"), GATEWAY_START_LIMIT, || {
             std::net::TcpStream::connect(listen).is_ok()
         })
         .map_err(|why| format!("{why}\n{}", self.lab().log_tail(name)))?;
-        Ok((process, listen))
+        Ok(process)
+    }
+
+    /// Runs an idempotent `kengerctl` command. Retries it, because a new cluster needs a moment to raise its schema.
+    pub(super) fn ctl(&self, words: &[&str]) -> Result<(), String> {
+        retry(CTL_LIMIT, || load::ctl(self.lab(), &self.endpoints(), words)).map(drop)
     }
 }
 

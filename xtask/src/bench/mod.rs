@@ -1,5 +1,5 @@
 //! `cargo xtask bench`: measures throughput, latency and processor time of a release build, beside etcd,
-//! nginx and haproxy on the same machine.
+//! nginx, haproxy and Caddy on the same machine.
 //!
 //! All programs are processes of their own. `kengerctl bench` makes the load for members and etcd, and `wrk`
 //! the load for proxies. Runs of the compared programs alternate, and the report has medians, because other
@@ -32,6 +32,7 @@ use cluster::Cluster;
 use etcd::Etcd;
 use lab::Lab;
 use members::Members;
+use parts::front_door::Scenario;
 use rivals::SETTINGS;
 use table::Row;
 
@@ -45,16 +46,25 @@ pub(crate) struct Options {
     /// Run only briefly, to see that everything works; the numbers mean little.
     #[arg(long)]
     quick: bool,
-    /// Install etcd, nginx, haproxy and wrk by apt-get.
+    /// Install etcd, nginx, haproxy and wrk by apt-get, and current nginx and Caddy by micromamba if it is there.
     #[arg(long)]
     install: bool,
     /// Measure only these parts.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
+    /// Measure only these cases of the part `front-door`.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    case: Vec<Scenario>,
+    /// Compare with no other product in the part `front-door`, for profiling.
+    #[arg(long)]
+    alone: bool,
+    /// Number of slices of 100 ms for each proxy and load, in the parts `gateway` and `front-door`.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    proxy_rounds: Option<u16>,
     /// Measure this `kenger` instead of making a release build.
     #[arg(long, value_name = "PROGRAM")]
     program: Option<PathBuf>,
-    /// Compare with this `kenger`, such as an earlier build, in the parts `gateway` and `tls`.
+    /// Compare with this `kenger`, such as an earlier build, in the parts `gateway`, `front-door` and `tls`.
     #[arg(long, value_name = "PROGRAM")]
     earlier: Option<PathBuf>,
     /// Number of killed leaders.
@@ -76,6 +86,8 @@ enum Part {
     Route,
     /// Processor time of the gateway, beside nginx, haproxy, Envoy and Traefik.
     Gateway,
+    /// CPU time and memory with routes, TLS, HTTP/2 and gRPC, beside nginx and Caddy.
+    FrontDoor,
     /// Failed requests when a node dies, beside nginx and haproxy.
     DeadNode,
     /// Failed requests when nodes restart without deregistering.
@@ -89,13 +101,14 @@ enum Part {
 }
 
 /// All parts, in the order in which they run.
-const ALL: [Part; 11] = [
+const ALL: [Part; 12] = [
     Part::Writes,
     Part::Heartbeats,
     Part::Tls,
     Part::Watch,
     Part::Route,
     Part::Gateway,
+    Part::FrontDoor,
     Part::DeadNode,
     Part::Restarts,
     Part::Closing,
@@ -111,6 +124,11 @@ struct Plan {
     tls_rounds: usize,
     /// Slices of each proxy and load.
     proxy_rounds: usize,
+    /// The cases of the part `front-door`; empty for all.
+    scenarios: Vec<Scenario>,
+    /// The directory of nginx and Caddy from conda-forge; `None` compares with no other product.
+    rivals_prefix: Option<PathBuf>,
+    idle_connections: usize,
     watch_changes: u32,
     route_changes: u32,
     loss_rounds: usize,
@@ -123,39 +141,44 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(options: &Options) -> Self {
-        let (full, quick) = (
-            Self {
-                rounds: 3,
-                run_seconds: 5,
-                tls_rounds: 9,
-                proxy_rounds: 40,
-                watch_changes: 1_000,
-                route_changes: 100,
-                loss_rounds: 5,
-                loss_seconds: None,
-                failover_rounds: 20,
-                nodes: 100_000,
-                earlier: None,
-            },
-            Self {
-                rounds: 1,
-                run_seconds: 1,
-                tls_rounds: 1,
-                proxy_rounds: 3,
-                watch_changes: 100,
-                route_changes: 5,
-                loss_rounds: 1,
-                loss_seconds: Some(4),
-                failover_rounds: 2,
-                nodes: 5_000,
-                earlier: None,
-            },
-        );
-        let mut plan = if options.quick { quick } else { full };
-        plan.earlier.clone_from(&options.earlier);
+    fn new(options: &Options, target: &Path) -> Self {
+        let full = Self {
+            rounds: 3,
+            run_seconds: 5,
+            tls_rounds: 9,
+            proxy_rounds: 40,
+            scenarios: options.case.clone(),
+            rivals_prefix: (!options.alone).then(|| tools::conda_prefix(target)),
+            idle_connections: 10_000,
+            watch_changes: 1_000,
+            route_changes: 100,
+            loss_rounds: 5,
+            loss_seconds: None,
+            failover_rounds: 20,
+            nodes: 100_000,
+            earlier: options.earlier.clone(),
+        };
+        let mut plan = if options.quick { full.shortened() } else { full };
+        plan.proxy_rounds = options.proxy_rounds.map_or(plan.proxy_rounds, usize::from);
         plan.failover_rounds = options.failover_rounds.map_or(plan.failover_rounds, usize::from);
         plan
+    }
+
+    fn shortened(self) -> Self {
+        Self {
+            rounds: 1,
+            run_seconds: 1,
+            tls_rounds: 1,
+            proxy_rounds: 3,
+            idle_connections: 200,
+            watch_changes: 100,
+            route_changes: 5,
+            loss_rounds: 1,
+            loss_seconds: Some(4),
+            failover_rounds: 2,
+            nodes: 5_000,
+            ..self
+        }
     }
 
     /// Returns the duration of each load, as an argument of `kengerctl`.
@@ -179,12 +202,12 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
 /// Returns whether no part failed.
 fn measure(root: &Path, options: &Options) -> Result<bool, String> {
     if options.install {
-        tools::install()?;
+        tools::install(&target(root))?;
     }
     let kenger = options.program.clone().map_or_else(|| build(root), Ok)?;
 
     let lab = Lab::open(&target(root), &kenger)?;
-    let mut session = Session::start(&lab, Plan::new(options))?;
+    let mut session = Session::start(&lab, Plan::new(options, &target(root)))?;
     let parts = ALL.iter().filter(|part| options.only.is_empty() || options.only.contains(part));
     for part in parts {
         session.part(*part);
@@ -263,6 +286,10 @@ impl<'a> Session<'a> {
             Part::Gateway => match tools::missing(&["nginx", "haproxy"]) {
                 None => parts::proxy::run(lab, &self.members, plan),
                 Some(why) => Ok(vec![Row::skipped("gateway beside other proxies", why)]),
+            },
+            Part::FrontDoor => match tools::missing(&["openssl"]) {
+                None => parts::front_door::run(lab, plan),
+                Some(why) => Ok(vec![Row::skipped("front door", why)]),
             },
             Part::DeadNode | Part::Restarts | Part::Closing => {
                 let run = match part {

@@ -12,20 +12,29 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// nginx closes a connection after 1000 requests by default, the gateway never does.
 pub(super) const REQUESTS_MAX: &str = "1000000000";
+/// Enough for 1,000 clients and their connections to nodes. nginx allocates memory for all of them at the start.
+pub(super) const CONNECTIONS: usize = 4_096;
+/// The headers that the gateway sets, with nginx's variables for them.
+const FORWARDED: [(&str, &str); 6] = [
+    ("Host", "$http_host"),
+    ("X-Real-IP", "$remote_addr"),
+    ("X-Forwarded-For", "$proxy_add_x_forwarded_for"),
+    ("X-Forwarded-Proto", "$scheme"),
+    ("X-Forwarded-Host", "$http_host"),
+    ("X-Forwarded-Port", "$server_port"),
+];
 
-/// Starts nginx with this `http` configuration and waits until `address` answers.
+/// Starts nginx with this `http` configuration.
 pub(super) fn start(
     lab: &Lab,
     name: &str,
     mut program: Command,
     http: &str,
-    listens: SocketAddr,
+    connections: usize,
 ) -> Result<Process, String> {
-    let config = lab.write(&format!("{name}.conf"), &config(lab, name, http))?;
-    program.arg("-c").arg(config).arg("-p").arg(lab.path(""));
-    let process = lab.start(name, &mut program)?;
-    wait_for_answer(lab, name, listens)?;
-    Ok(process)
+    let config = lab.write(&format!("{name}.conf"), &config(lab, name, http, connections))?;
+    program.args(["-e", "stderr", "-c"]).arg(config).arg("-p").arg(lab.path(""));
+    lab.start(name, &mut program)
 }
 
 /// Waits until a server answers 200. The error has the end of its output.
@@ -37,16 +46,16 @@ pub(super) fn wait_for_answer(lab: &Lab, name: &str, address: SocketAddr) -> Res
 }
 
 /// Returns a configuration with this `http` section: one process without a master, with all files in the
-/// directory of the benchmark.
-fn config(lab: &Lab, name: &str, http: &str) -> String {
+/// directory of the benchmark. Without a master, `user` has no effect, but its default may not exist.
+fn config(lab: &Lab, name: &str, http: &str, connections: usize) -> String {
     let path = |what: &str| lab.path(&format!("{name}-{what}")).display().to_string();
     let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .iter()
         .map(|kind| format!("{kind}_temp_path {};\n", path(kind)))
         .collect();
     format!(
-        "daemon off;\nmaster_process off;\nworker_processes 1;\npid {};\nerror_log {} error;\n\
-         events {{ worker_connections 4096; }}\n\
+        "daemon off;\nuser root root;\nmaster_process off;\nworker_processes 1;\npid {};\nerror_log {} error;\n\
+         events {{ worker_connections {connections}; }}\n\
          http {{\naccess_log off;\nkeepalive_requests {REQUESTS_MAX};\n{temporary}{http}}}\n",
         path("pid"),
         path("error.log"),
@@ -62,12 +71,16 @@ pub(super) fn upstream(nodes: &[String]) -> String {
 /// Returns the configuration of a proxy in front of [`upstream`]. It sets the same headers as the gateway. `location` is added to
 /// its location.
 pub(super) fn server(front: SocketAddr, location: &str) -> String {
+    let forwarding = forwarding("proxy");
     format!(
-        "server {{\nlisten {front} backlog=4096;\nlocation / {{\nproxy_pass http://nodes;\nproxy_http_version 1.1;\n\
-         proxy_set_header Connection \"\";\nproxy_set_header Host $http_host;\n\
-         proxy_set_header X-Real-IP $remote_addr;\n\
-         proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;\n\
-         proxy_set_header X-Forwarded-Proto $scheme;\nproxy_set_header X-Forwarded-Host $http_host;\n\
-         proxy_set_header X-Forwarded-Port $server_port;\n{location}}}\n}}\n"
+        "server {{\nlisten {front} backlog=4096;\nlocation / {{\nproxy_pass http://nodes;\n{forwarding}{location}}}\n}}\n"
     )
+}
+
+/// Returns the directives with which `module`, `proxy` or `grpc`, keeps connections to nodes and sets the gateway's headers.
+pub(super) fn forwarding(module: &str) -> String {
+    let keep_alive =
+        if module == "proxy" { "proxy_http_version 1.1;\nproxy_set_header Connection \"\";\n" } else { "" };
+    let headers = FORWARDED.map(|(name, value)| format!("{module}_set_header {name} {value};\n"));
+    keep_alive.to_owned() + &headers.concat()
 }

@@ -139,7 +139,7 @@ fn nginx(lab: &Lab, name: &str, front: SocketAddr, services: &[SocketAddr]) -> R
     let nodes: Vec<String> =
         services.iter().map(|address| format!("{address} max_fails=1 fail_timeout=1s")).collect();
     let http = nginx::upstream(&nodes) + &nginx::server(front, "proxy_connect_timeout 1s;\n");
-    nginx::start(lab, name, Command::new(program), &http, front)
+    nginx::start(lab, name, Command::new(program), &http, nginx::CONNECTIONS)
 }
 
 /// Starts haproxy, with `command` as its program.

@@ -1,11 +1,25 @@
 //! Finds or installs the compared programs.
 
+use std::path::{Path, PathBuf};
+
 use crate::packages;
 use crate::workspace::find_program;
 
 /// Each program and its Debian package.
-const TOOLS: [(&str, &str); 4] =
-    [("nginx", "nginx-light"), ("haproxy", "haproxy"), ("wrk", "wrk"), ("etcd", "etcd-server")];
+const TOOLS: [(&str, &str); 5] = [
+    ("nginx", "nginx-light"),
+    ("haproxy", "haproxy"),
+    ("wrk", "wrk"),
+    ("etcd", "etcd-server"),
+    ("openssl", "openssl"),
+];
+/// The releases in Debian are years old.
+const CONDA_PACKAGES: [&str; 2] = ["nginx", "caddy"];
+
+/// Returns the directory of the packages from conda-forge.
+pub(super) fn conda_prefix(target: &Path) -> PathBuf {
+    target.join("bench").join("conda-forge")
+}
 
 /// Returns why a part must be skipped, if one of its programs is missing.
 pub(super) fn missing(programs: &[&str]) -> Option<String> {
@@ -18,7 +32,12 @@ pub(super) fn missing(programs: &[&str]) -> Option<String> {
 }
 
 /// Installs missing programs.
-pub(super) fn install() -> Result<(), String> {
+pub(super) fn install(target: &Path) -> Result<(), String> {
+    let prefix = conda_prefix(target);
+    if !prefix.join("bin/caddy").is_file() && find_program("micromamba").is_some() {
+        packages::install_from_conda_forge(&prefix, &CONDA_PACKAGES)?;
+    }
+
     let missing: Vec<&str> = TOOLS
         .iter()
         .filter(|(program, _)| find_program(program).is_none())

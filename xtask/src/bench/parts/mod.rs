@@ -3,6 +3,7 @@
 pub(super) mod capacity;
 pub(super) mod failover;
 pub(super) mod feed;
+pub(super) mod front_door;
 pub(super) mod heartbeats;
 pub(super) mod losses;
 pub(super) mod proxy;

@@ -4,17 +4,13 @@
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
-
-use nix::sched::{CpuSet, sched_setaffinity};
-use nix::unistd::Pid;
 
 use crate::bench::Plan;
 use crate::bench::lab::{Lab, Process, free_addresses};
 use crate::bench::members::Members;
 use crate::bench::nginx;
 use crate::bench::rivals;
-use crate::bench::saturation::{Case, Cost, Load, Proxy};
+use crate::bench::saturation::{Case, Load, Proxy, Traffic, compare, pinned};
 use crate::bench::table::Row;
 use crate::bench::usage::{cores, proportional_mb};
 use crate::workspace::find_program;
@@ -23,17 +19,10 @@ const NAMESPACE: &str = "edge";
 /// Has the same nodes. One of the three is the canary, so at this share they get the same load.
 const ROLLOUT_NAMESPACE: &str = "edge-rollout";
 const CANARY_PERCENT: u8 = 33;
-/// The core of the proxies. Clients and nodes run on the other one.
-const PROXY_CORE: usize = 0;
-const OTHER_CORE: usize = 1;
 const SMALL: usize = 64;
 const LARGE: usize = 64 << 10;
-const CASES: [Case; 4] = [
-    Case { connections: 1, answer_bytes: SMALL },
-    Case { connections: 64, answer_bytes: SMALL },
-    Case { connections: 1_000, answer_bytes: SMALL },
-    Case { connections: 64, answer_bytes: LARGE },
-];
+const CASES: [Case; 4] =
+    [Case::plain(1, SMALL), Case::plain(64, SMALL), Case::plain(1_000, SMALL), Case::plain(64, LARGE)];
 /// With its usual buffers, nginx reads a large answer in many pieces.
 const LARGE_BUFFERS: &str = "proxy_buffer_size 128k;\nproxy_buffers 4 128k;\nproxy_busy_buffers_size 256k;\n";
 
@@ -52,17 +41,9 @@ pub(in crate::bench) fn run(lab: &Lab, members: &Members<'_>, plan: &Plan) -> Re
     for case in CASES {
         let is_large = case.answer_bytes == LARGE;
         let proxies: Vec<Proxy> = started.iter().map(|proxy| proxy.measured(is_large)).collect();
-        let rounds = plan.proxy_rounds;
-        // A thread of its own, so that only the load is bound to the core.
-        let measured = std::thread::scope(|scope| {
-            let measuring = scope.spawn(|| {
-                pin_this_thread()?;
-                load.measure(&proxies, case, rounds)
-            });
-            measuring.join().map_err(|_| "the load has panicked".to_owned())
-        })?;
-        let costs = measured.map_err(|error| error.to_string())?;
-        rows.extend(compare(case, rounds, &proxies, &costs));
+        let costs = load.measure(&proxies, &Traffic::new(case, None)?, plan.proxy_rounds)?;
+        let what = format!("gateway, {} connections, {} bytes", case.connections, case.answer_bytes);
+        rows.extend(compare(&what, &proxies, &costs));
     }
     if !members.is_rolling_out(ROLLOUT_NAMESPACE) {
         return Err("the rollout ended during the measurement".to_owned());
@@ -74,29 +55,6 @@ pub(in crate::bench) fn run(lab: &Lab, members: &Members<'_>, plan: &Plan) -> Re
         }),
     );
     Ok(rows)
-}
-
-/// Returns a row for each proxy except the first, which is compared with it.
-fn compare(case: Case, rounds: usize, proxies: &[Proxy], costs: &[Cost]) -> Vec<Row> {
-    let [ours, theirs @ ..] = costs else { return Vec::new() };
-    let what = format!("gateway, {} connections, {} bytes", case.connections, case.answer_bytes);
-    let cost = |cost: &Cost| format!("{:.1} µs CPU per request", cost.cpu_us());
-    let latency = |cost: &Cost| format!("{:.0} µs / {:.0} µs", cost.latency_us(0.5), cost.latency_us(0.99));
-    let row = |(theirs, proxy): (&Cost, &Proxy)| {
-        let conditions = format!(
-            "ratio: requests per CPU-second; latency (median / p99) {}, {} {}; one worker on core 0, {:.0}% and {:.0}% busy; \
-             {rounds} × 100 ms by turns",
-            latency(ours),
-            proxy.name,
-            latency(theirs),
-            ours.busy() * 100.0,
-            theirs.busy() * 100.0
-        );
-        Row::new(what.as_str(), cost(ours))
-            .compared_with(format!("{} {}", proxy.name, cost(theirs)), ours.requests_for_one_of(theirs))
-            .conditions(conditions)
-    };
-    theirs.iter().zip(&proxies[1..]).map(row).collect()
 }
 
 fn memory(started: &[Started]) -> Result<Row, String> {
@@ -157,7 +115,7 @@ fn start(
                 let http = nginx::upstream(&nodes)
                     + &nginx::server(address, "")
                     + &nginx::server(large, LARGE_BUFFERS);
-                nginx::start(lab, &label, command, &http, address)?
+                nginx::start(lab, &label, command, &http, nginx::CONNECTIONS)?
             }
             "haproxy" => rivals::haproxy(lab, &label, command, address, nodes)?,
             "envoy" => {
@@ -184,19 +142,6 @@ fn start(
     }
     members.start_rollout(ROLLOUT_NAMESPACE, CANARY_PERCENT)?;
     Ok(started)
-}
-
-/// Returns a command that runs on the core of the proxies.
-fn pinned(program: &Path) -> Command {
-    let mut command = Command::new("taskset");
-    command.args(["-c", &PROXY_CORE.to_string()]).arg(program);
-    command
-}
-
-fn pin_this_thread() -> std::io::Result<()> {
-    let mut core = CpuSet::new();
-    core.set(OTHER_CORE)?;
-    Ok(sched_setaffinity(Pid::from_raw(0), &core)?)
 }
 
 fn envoy(front: SocketAddr, nodes: &[SocketAddr]) -> String {
