@@ -9,13 +9,24 @@ use crate::workspace::target;
 ///
 /// The shared build directory saves compiling the dependencies again. `debug=false` keeps the artifacts of the
 /// commit's own crates apart from the work tree's, and `--touch` makes those of another commit stale.
+///
+/// Dependencies are shared only if their features are equal. So the commit gets the work tree's `kenger-features` and lock
+/// file, unless that would change the version of a dependency.
 const BUILD: &str = r#"
     commit=$(git rev-parse --verify --short "$2^{commit}")
     old=$1/old/$commit
     if [ ! -x "$old/debug/kenger" ]; then
         rm -rf "$old" && mkdir -p "$old/source"
         git archive "$commit" | tar --extract --touch --directory "$old/source"
-        CARGO_BUILD_BUILD_DIR=$1 CARGO_INCREMENTAL=0 cargo build --locked --workspace --bin kenger \
+        locked=--locked
+        if ! grep '^checksum' "$old/source/Cargo.lock" | grep -qvxFf Cargo.lock; then
+            locked=
+            cp Cargo.lock "$old/source"
+            ln -s "$PWD" "$old/current"
+            sed -i -e '/^members/s|, "xtask/features"||' -e 's|path = "xtask/features"|path = "../current/xtask/features"|' \
+                "$old/source/Cargo.toml"
+        fi
+        CARGO_BUILD_BUILD_DIR=$1 CARGO_INCREMENTAL=0 cargo build $locked --workspace --bin kenger \
             --config profile.dev.debug=false --manifest-path "$old/source/Cargo.toml" --target-dir "$old" >&2
     fi
     echo "$old/debug/kenger""#;
