@@ -1,45 +1,73 @@
-//! Background steps: they only compute, so they run at the lowest priority beside the tests that measure time. Their
-//! output is shown when they have ended.
+//! Steps that run beside others. Their output is shown when they have ended.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::process::{self, Ended, Output};
 use super::{Done, Outcome, machine, now};
 
+/// When a background step gets the CPU.
+#[derive(Clone, Copy)]
+pub(super) enum Schedule<'a> {
+    /// Like any other step.
+    Normal,
+    /// At the lowest priority, which does not disturb tests that measure time.
+    Idle,
+    /// Also not before this step has ended, if there is one.
+    IdleAfter(Option<&'a BackgroundStep>),
+}
+
 /// A program that runs in the background.
 pub(super) struct BackgroundStep {
-    began: Instant,
     log: PathBuf,
+    ended_at: Arc<OnceLock<Instant>>,
     thread: JoinHandle<(Ended, Duration)>,
 }
 
 impl BackgroundStep {
     /// Starts the program. Its output goes to the file `log`.
-    pub(super) fn start(command: &Command, limit: Duration, log: &Path) -> Result<Self, String> {
+    pub(super) fn start(
+        command: Command,
+        schedule: Schedule<'_>,
+        limit: Duration,
+        log: &Path,
+    ) -> Result<Self, String> {
         let file = log.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create(log));
         let output = Output::File(Arc::new(file.map_err(|error| format!("{}: {error}", log.display()))?));
-        let (mut command, began) = (idle(command), now());
+        let (mut command, previous) = match schedule {
+            Schedule::Normal => (command, None),
+            Schedule::Idle => (idle(&command), None),
+            Schedule::IdleAfter(previous) => {
+                (idle(&command), previous.map(|step| Arc::clone(&step.ended_at)))
+            }
+        };
+
+        let ended_at = Arc::new(OnceLock::new());
+        let announced = Arc::clone(&ended_at);
         let thread = std::thread::spawn(move || {
+            let began = previous.map_or_else(now, |previous| now().max(*previous.wait()));
             let ended = process::run_into(&mut command, limit, &output);
-            (ended, began.elapsed())
+            (ended, *announced.get_or_init(now) - began)
         });
-        Ok(Self { began, log: log.to_owned(), thread })
+        Ok(Self { log: log.to_owned(), ended_at, thread })
     }
 
     /// Waits until the program has ended and prints its output. Returns the outcome, the duration and the output.
     pub(super) fn join(self) -> (Done, Duration, String) {
+        if self.ended_at.get().is_none() {
+            println!("(still running, see {})", self.log.display());
+        }
         let (ended, took) = match self.thread.join() {
             Ok(ended) => ended,
             Err(panic) => std::panic::resume_unwind(panic),
         };
         let printed = fs::read_to_string(&self.log).unwrap_or_default();
         print!("{printed}");
-        println!("(ran beside the other steps, ended {} s ago)", (self.began.elapsed() - took).as_secs());
+        println!("(ran beside the other steps, ended {} s ago)", self.ended_at.wait().elapsed().as_secs());
         (Done { outcome: Outcome::from(ended.result), tally: ended.tally }, took, printed)
     }
 }
@@ -67,19 +95,31 @@ fn idle(command: &Command) -> Command {
 mod tests {
     use super::*;
 
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    fn start(script: &str, schedule: Schedule<'_>, folder: &Path, log: &str) -> BackgroundStep {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).env("X", "y").current_dir(folder);
+        BackgroundStep::start(command, schedule, LIMIT, &folder.join(log)).unwrap()
+    }
+
     #[test]
     fn a_background_step_returns_its_outcome_and_output() {
         let folder = tempfile::tempdir().unwrap();
-        let mut command = Command::new("sh");
-        command.args(["-c", "echo \"here: $X\"; pwd; exit 3"]).env("X", "y").current_dir(folder.path());
-        let background =
-            BackgroundStep::start(&command, Duration::from_secs(60), &folder.path().join("logs/log"))
-                .unwrap();
+        let background = start("echo \"here: $X\"; pwd; exit 3", Schedule::Idle, folder.path(), "logs/log");
         let (done, _, printed) = background.join();
         assert!(matches!(done.outcome, Outcome::Failed(why) if why.contains("exit status: 3")));
         assert!(
             printed.contains("here: y") && printed.contains(folder.path().to_str().unwrap()),
             "{printed}"
         );
+    }
+
+    #[test]
+    fn a_step_waits_for_the_previous_one_even_if_that_fails() {
+        let folder = tempfile::tempdir().unwrap();
+        let first = start("sleep 0.2; touch done; exit 1", Schedule::Normal, folder.path(), "first");
+        let second = start("test -e done", Schedule::IdleAfter(Some(&first)), folder.path(), "second");
+        assert_eq!(second.join().0.outcome, Outcome::Passed);
     }
 }

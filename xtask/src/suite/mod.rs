@@ -5,7 +5,7 @@
 //! the file in `KENGER_SKIP_LOG`; the summary repeats these lines, and with `CI` set an unexpected one fails the
 //! run. The last line is `N passed, N failed, N skipped`.
 //!
-//! Steps that only compute run in the background, see [`background`].
+//! Most tests wait more than they compute, so steps that only compute run beside them, see [`background`].
 
 mod background;
 mod lints;
@@ -14,11 +14,12 @@ pub(crate) mod process;
 mod summary;
 mod tally;
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-use background::BackgroundStep;
+use background::{BackgroundStep, Schedule};
 use summary::{Outcome, Summary};
 use tally::Tally;
 
@@ -35,13 +36,14 @@ const BIN_DIR: &str = "KENGER_BIN_DIR";
 const OLD_BIN: &str = "KENGER_OLD_BIN";
 /// The image that the Docker test starts.
 const TEST_IMAGE: &str = "KENGER_TEST_IMAGE";
+/// The output of `cargo nextest list`, in the target directory.
+const TEST_BINARIES: &str = "suite/test-binaries.json";
 
 const CHECK_LIMIT: Duration = Duration::from_secs(20 * 60);
-const BUILD_LIMIT: Duration = Duration::from_secs(30 * 60);
 const TEST_LIMIT: Duration = Duration::from_secs(50 * 60);
 /// Twice the usual duration on two cores.
 const MIX_LIMIT: Duration = Duration::from_secs(20 * 60);
-/// Background steps have the lowest priority, so their duration depends on the other steps.
+/// Most background steps have the lowest priority, so their duration depends on the other steps.
 const BACKGROUND_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// The simulated seeds. The first `SEEDS_TWICE` run twice, and both histories must be equal.
 const SEEDS: &str = "0..16";
@@ -134,6 +136,9 @@ impl Suite {
     }
 
     fn everything(&mut self, options: &Options) {
+        let build = self.background("build", Schedule::Normal, |_| {
+            Ok(cargo(&["build", "--locked", "--workspace", "--all-targets"]))
+        });
         let engine = !options.no_docker && docker::engine_answers();
         self.step("system packages", |suite| suite.system_packages(engine));
         self.step("python packages", Self::python_packages);
@@ -145,62 +150,73 @@ impl Suite {
             self.step(name, |suite| suite.python(arguments));
         }
 
-        let build = ["build", "--locked", "--workspace", "--all-targets"];
-        let built = self.step("build", |suite| suite.cargo(&build, BUILD_LIMIT));
-        if built {
-            let image = self.background("docker image", |suite| suite.docker_image(options, engine));
-            let simulation = self.background("simulation", |suite| Ok(suite.simulation()));
-            self.step("tests", Self::tests);
-            self.step("doc tests", |suite| {
-                suite.cargo(&["test", "--locked", "--doc", "--workspace"], TEST_LIMIT)
-            });
-            self.step("compatibility", |suite| {
-                suite.python(&["pytest", "-p", "no:cacheprovider", "tests/compatibility"])
-            });
-            self.step("openapi", |suite| {
-                suite.python(&["pytest", "-p", "no:cacheprovider", "tests/openapi"])
-            });
-
-            // These hold cargo's lock, so they overlap the steps that mostly wait and do not call cargo.
-            let clippy = self.background("clippy", |_| lints::clippy());
-            let rustdoc = self.background("rustdoc", |_| Ok(lints::rustdoc()));
-            let release = self.background("build of 0.3", |suite| {
-                suite.require_commit(upgrade::LATEST_RELEASE)?;
-                Ok(upgrade::build_command(&suite.root, upgrade::LATEST_RELEASE))
-            });
-            self.step("clusters under faults", Self::short_mix);
-            self.step("mutants", Self::mutants);
-            self.join("build of 0.3", release);
-            self.step("upgrade under load", Self::upgrade_latest_release);
-            self.join("clippy", clippy);
-            self.join("rustdoc", rustdoc);
-
-            self.step("rollouts with 0.3", Self::mixed_releases);
-            if let Some(name) = self.join("docker image", image) {
-                self.environment.push((TEST_IMAGE, name.into()));
-            }
-            self.step("containers", Self::containers);
-            if options.upgrade {
-                self.step("upgrade from 0.1", Self::upgrade_first_release);
-            }
-            self.join("simulation", simulation);
+        if self.join("build", build).is_some() {
+            self.after_build(options, engine);
         } else {
             let why = "the build failed";
             self.summary.add("tests", Outcome::Failed(why.to_owned()), Tally::default(), Duration::ZERO);
         }
     }
 
+    fn after_build(&mut self, options: &Options, engine: bool) {
+        if has_nextest() {
+            self.step("list of tests", |suite| suite.list_tests().into());
+        }
+        let image =
+            self.background("docker image", Schedule::Idle, |suite| suite.docker_image(options, engine));
+        let simulation = self.background("simulation", Schedule::Idle, |suite| Ok(suite.simulation()));
+
+        // Each of these holds cargo's lock. The one that other steps need comes first.
+        let release = self.background("build of 0.3", Schedule::Idle, |suite| {
+            suite.require_commit(upgrade::LATEST_RELEASE)?;
+            Ok(upgrade::build_command(&suite.root, upgrade::LATEST_RELEASE))
+        });
+        let clippy = self.background("clippy", Schedule::IdleAfter(release.as_ref()), |_| lints::clippy());
+        let rustdoc =
+            self.background("rustdoc", Schedule::IdleAfter(clippy.as_ref()), |_| Ok(lints::rustdoc()));
+        let doc_tests = self.background("doc tests", Schedule::IdleAfter(rustdoc.as_ref()), |_| {
+            Ok(cargo(&["test", "--locked", "--doc", "--workspace"]))
+        });
+
+        self.step("tests", Self::tests);
+        self.step("compatibility", |suite| {
+            suite.python(&["pytest", "-p", "no:cacheprovider", "tests/compatibility"])
+        });
+        self.step("openapi", |suite| suite.python(&["pytest", "-p", "no:cacheprovider", "tests/openapi"]));
+        self.step("clusters under faults", Self::short_mix);
+        self.step("mutants", Self::mutants);
+
+        self.join("build of 0.3", release);
+        if let Some(name) = self.join("docker image", image) {
+            self.environment.push((TEST_IMAGE, name.into()));
+        }
+        // It is a single cluster that mostly waits for Docker.
+        let containers = self.background("containers", Schedule::Normal, |suite| Ok(suite.containers()));
+        self.step("upgrade under load", Self::upgrade_latest_release);
+        self.join("containers", containers);
+        self.step("rollouts with 0.3", Self::mixed_releases);
+
+        self.join("clippy", clippy);
+        self.join("rustdoc", rustdoc);
+        self.join("doc tests", doc_tests);
+        if options.upgrade {
+            self.step("upgrade from 0.1", Self::upgrade_first_release);
+        }
+        self.join("simulation", simulation);
+    }
+
     /// Starts a background step, unless `command` says that this machine cannot run it.
     fn background(
         &mut self,
         name: &str,
+        schedule: Schedule<'_>,
         command: impl FnOnce(&Self) -> Result<Command, Outcome>,
     ) -> Option<BackgroundStep> {
         let log = self.target.join("suite").join(format!("{}.log", name.replace(' ', "-")));
         let started = command(self).and_then(|mut command| {
             let environment = self.environment.iter().map(|(name, value)| (name, value));
             command.current_dir(&self.root).envs(environment);
-            BackgroundStep::start(&command, BACKGROUND_LIMIT, &log).map_err(Outcome::Failed)
+            BackgroundStep::start(command, schedule, BACKGROUND_LIMIT, &log).map_err(Outcome::Failed)
         });
         started.map_err(|outcome| self.summary.add(name, outcome, Tally::default(), Duration::ZERO)).ok()
     }
@@ -210,7 +226,8 @@ impl Suite {
         let background = background?;
         println!("\n── {name}");
         let (Done { outcome, tally }, took, printed) = background.join();
-        let last = printed.lines().last().filter(|_| outcome == Outcome::Passed).map(str::to_owned);
+        let last =
+            (outcome == Outcome::Passed).then(|| printed.lines().last().unwrap_or_default().to_owned());
         self.summary.add(name, outcome, tally, took);
         last
     }
@@ -228,10 +245,6 @@ impl Suite {
         let failed = matches!(outcome, Outcome::Failed(_));
         self.summary.add(name, outcome, tally, started.elapsed());
         !failed
-    }
-
-    fn cargo(&self, arguments: &[&str], limit: Duration) -> Done {
-        self.run(Command::new("cargo").args(arguments), limit)
     }
 
     /// Runs a module of the Python with the pinned packages.
@@ -299,7 +312,7 @@ impl Suite {
     fn tests(&mut self) -> Done {
         if has_nextest() {
             let filter = format!("not ({CONTAINERS} | ({UPGRADE}) | ({MIXED_RELEASES}))");
-            return self.nextest(&filter);
+            return self.run(&mut self.nextest(&filter), TEST_LIMIT);
         }
         println!("cargo-nextest is not installed: running one test at a time with `cargo test`");
         let all = [
@@ -315,20 +328,37 @@ impl Suite {
             "--skip=a_cluster_of_release_0_1",
             "--skip=mixed_releases::",
         ];
-        self.cargo(&all, TEST_LIMIT)
+        self.run(&mut cargo(&all), TEST_LIMIT)
     }
 
-    /// Runs the tests that `filter` selects.
-    fn nextest(&self, filter: &str) -> Done {
-        self.cargo(&["nextest", "run", "--locked", "--workspace", "-E", filter], TEST_LIMIT)
+    /// Saves the list of test binaries, with which nextest does not wait for cargo's lock.
+    fn list_tests(&self) -> Result<(), String> {
+        let path = self.target.join(TEST_BINARIES);
+        let file = File::create(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let mut list = cargo(&["nextest", "list", "--locked", "--workspace"]);
+        list.args(["--list-type=binaries-only", "--message-format=json"])
+            .current_dir(&self.root)
+            .stdout(file);
+        match list.status() {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => Err(format!("`cargo nextest list` failed ({status})")),
+            Err(error) => Err(format!("`cargo nextest list` did not start: {error}")),
+        }
     }
 
-    /// Runs the tests with containers.
-    fn containers(&mut self) -> Done {
+    /// Returns the command that runs the tests that `filter` selects.
+    fn nextest(&self, filter: &str) -> Command {
+        let mut command = cargo(&["nextest", "run", "-E", filter, "--binaries-metadata"]);
+        command.arg(self.target.join(TEST_BINARIES));
+        command
+    }
+
+    /// Returns the command that runs the tests with containers.
+    fn containers(&self) -> Command {
         if has_nextest() {
             return self.nextest(CONTAINERS);
         }
-        self.cargo(&["test", "--locked", "--package", "xtask", "--all-targets"], TEST_LIMIT)
+        cargo(&["test", "--locked", "--package", "xtask", "--all-targets"])
     }
 
     /// Runs clusters under faults. After the tests, so that they have the machine for themselves.
@@ -356,12 +386,9 @@ impl Suite {
 
     fn mixed_releases(&mut self) -> Done {
         self.with_release(upgrade::LATEST_RELEASE, |suite, old| {
-            let mut command = Command::new("cargo");
-            match has_nextest() {
-                true => command.args(["nextest", "run", "--locked", "--workspace", "-E", MIXED_RELEASES]),
-                false => {
-                    command.args(["test", "--locked", "--workspace", "--test=process", "mixed_releases::"])
-                }
+            let mut command = match has_nextest() {
+                true => suite.nextest(MIXED_RELEASES),
+                false => cargo(&["test", "--locked", "--workspace", "--test=process", "mixed_releases::"]),
             };
             suite.run(command.env(OLD_BIN, old), TEST_LIMIT)
         })
@@ -370,7 +397,7 @@ impl Suite {
     fn upgrade_first_release(&mut self) -> Done {
         self.with_release(upgrade::FIRST_RELEASE, |suite, old| {
             suite.environment.push((OLD_BIN, old));
-            suite.nextest(UPGRADE)
+            suite.run(&mut suite.nextest(UPGRADE), TEST_LIMIT)
         })
     }
 
@@ -421,6 +448,12 @@ impl Suite {
             _ => Outcome::Skipped("this is no git clone".to_owned()).into(),
         }
     }
+}
+
+fn cargo(arguments: &[&str]) -> Command {
+    let mut command = Command::new("cargo");
+    command.args(arguments);
+    command
 }
 
 fn has_nextest() -> bool {
