@@ -1,0 +1,12 @@
+//! Tests the keys and specs of routes, and the matcher that gateways share with `kengerctl route explain`.
+
+mod keys;
+mod matching;
+mod properties;
+mod specs;
+
+use kenger_types::route::RouteTable;
+
+fn table<'a>(keys: impl IntoIterator<Item = &'a str>) -> RouteTable<()> {
+    keys.into_iter().map(|key| (key.parse().unwrap(), ())).collect()
+}
