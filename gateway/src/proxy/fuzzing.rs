@@ -5,6 +5,7 @@ mod filters;
 mod grpc_health;
 mod http2;
 mod proxy_header;
+mod routes;
 
 use std::fmt;
 
@@ -13,6 +14,7 @@ pub use self::filters::check_filters;
 pub use self::grpc_health::check_grpc_health;
 pub use self::http2::check_http2_request;
 pub use self::proxy_header::check_proxy_header;
+pub use self::routes::check_routes;
 use super::message::{
     Body, Encoding, Forwarded, Framing, Request, ResponseRules, read_request, read_response,
 };
@@ -238,6 +240,11 @@ mod tests {
     #[test]
     fn http2_requests_can_be_read_in_only_one_way() {
         check_corpus("http2_requests", check_http2_request);
+    }
+
+    #[test]
+    fn a_matched_target_is_forwarded_unchanged() {
+        check_corpus("routes", check_routes);
     }
 
     #[test]
