@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING, USER_AGENT};
 use hyper::{Request, Response, Uri};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
@@ -37,6 +37,10 @@ pub struct HttpClient {
     tls: Option<TlsConnector>,
     uses_proxy: bool,
 }
+
+/// An extension of a response whose connection failed during the body.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Truncated;
 
 /// Returns the root certificates of the system. Blocks.
 pub fn system_roots() -> RootCertStore {
@@ -87,13 +91,22 @@ impl HttpClient {
         let stream = self.connect(authority.host(), authority.port_u16()).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let (head, mut incoming) = sender.send_request(request.map(Full::new)).await?.into_parts();
+        let (mut head, mut incoming) = sender.send_request(request.map(Full::new)).await?.into_parts();
 
-        // An error in the body does not undo the status. Many servers close without TLS close_notify, for example.
+        // An error in the body does not undo the status. If only the end of the connection delimits the body, an error
+        // means nothing: many servers close without TLS close_notify (RFC 9112, section 9.8).
+        let is_delimited =
+            [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| head.headers.contains_key(name));
         let mut body = Vec::new();
         while body.len() < RESPONSE_BYTES_MAX
-            && let Some(Ok(frame)) = incoming.frame().await
+            && let Some(frame) = incoming.frame().await
         {
+            let Ok(frame) = frame else {
+                if is_delimited {
+                    head.extensions.insert(Truncated);
+                }
+                break;
+            };
             body.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
         Ok(Response::from_parts(head, body))

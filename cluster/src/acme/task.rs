@@ -105,7 +105,7 @@ impl Task<'_> {
         let key = OrderKey::generate()?;
         let mut writes = vec![self.seal(&order_key(host), &key)?];
 
-        let replaces = self.host.issued_by(&self.config.value).and_then(|issued| issued.ari_id.as_deref());
+        let replaces = self.host.replaces(&self.config);
         let mut order =
             order::create(account, host, self.config.value.settings.profile.as_deref(), replaces).await?;
         if let Some(challenge) = order::challenge(&mut order, host).await? {

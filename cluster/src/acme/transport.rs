@@ -17,7 +17,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use super::failure::{Cause, Failure};
 use crate::certificates::schedule::RETRY_AFTER_MAX;
 use crate::env::Env;
-use crate::outbound::{HttpClient, system_roots};
+use crate::outbound::{HttpClient, Truncated, system_roots};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between ARI requests if the CA names none (RFC 9773, section 4.3).
@@ -68,6 +68,11 @@ impl Transport {
                 Cause::Transient { retry_after: retry_after.unwrap_or_default() },
                 message,
             ));
+        }
+
+        // A chain that ends after its leaf would look valid.
+        if parts.extensions.get::<Truncated>().is_some() {
+            return Err(Failure::transient(format!("the response of {url} is truncated")));
         }
 
         // instant-acme requires the header for ARI, does not pause at 0, and overflows at huge values.

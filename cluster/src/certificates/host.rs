@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kenger_state::{ResourceWrite, Typed};
 use kenger_types::certificate::Certificate;
-use kenger_types::gateway::{Gateway, WithDiagnostics};
+use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::route::GroupName;
 use kenger_types::{Invalid, Revision, Timestamp};
 
@@ -90,13 +90,21 @@ impl Host {
     }
 
     /// Ignores a certificate of another CA, such as one from a staging environment, which must be replaced.
-    pub(crate) fn issued_by(&self, config: &AcmeConfig) -> Option<&Issued> {
+    fn issued_by(&self, config: &AcmeConfig) -> Option<&Issued> {
         self.record.issued.as_ref().filter(|issued| issued.directory == config.settings.directory)
+    }
+
+    /// Returns the ARI identifier of the certificate that a new order replaces. Every second attempt omits it: if a CA fails
+    /// on the field with a 5xx response, nothing tells that from an outage.
+    pub(crate) fn replaces(&self, config: &Typed<AcmeConfig>) -> Option<&str> {
+        let failures = self.backoff(config).map_or(0, |backoff| backoff.failures);
+        self.issued_by(&config.value)?.ari_id.as_deref().filter(|_| failures.is_multiple_of(2))
     }
 
     /// Returns true if a gateway can respond to the host's challenge.
     pub(crate) fn has_gateway(&self, gateways: &[WithDiagnostics<Gateway>]) -> bool {
-        let mut listeners = gateways.iter().filter_map(|gateway| gateway.diagnostics.ingress.as_ref());
+        let live = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting);
+        let mut listeners = live.filter_map(|gateway| gateway.diagnostics.ingress.as_ref());
         listeners.any(|ingress| ingress.http && self.groups.contains(&ingress.group))
     }
 

@@ -126,14 +126,18 @@ async fn ari_causes_an_early_renewal_and_a_rejected_replaces_is_dropped() {
     })
     .await;
 
-    system.ca.script().rejects_replaces = true;
+    system.ca.script().replaces_status = Some(409);
     system.cluster.json("cert renew shop.test --wait").await;
     assert_ne!(system.reaches(Valid).await.certificate, second.certificate);
+
+    system.ca.script().replaces_status = Some(500);
+    fails(&system.cluster, "cert renew shop.test --wait", 1, "as scripted").await;
+    system.cluster.json("cert renew shop.test --wait").await;
 
     let orders = system.ca.requests(NEW_ORDER);
     assert_eq!(
         orders.iter().map(|order| order["replaces"].is_string()).collect::<Vec<_>>(),
-        [false, true, true, false]
+        [false, true, true, false, true, false]
     );
     assert_eq!(orders[1]["replaces"], json!(system.ca.script().due_id));
     assert!(orders.iter().all(|order| order["profile"] == "shortlived"));
@@ -173,6 +177,38 @@ async fn a_rate_limit_keeps_certificate_and_order_and_outlasts_a_restart() {
     system.cluster.json("route delete shop.test").await;
     system.reaches(Unused).await;
     assert_eq!(system.cluster.json("cert delete shop.test").await["name"], "acme:shop.test");
+}
+
+#[tokio::test]
+async fn a_truncated_chain_is_downloaded_again() {
+    let Some(system) = System::start(1, json!({})).await else { return };
+    system.ca.script().truncates_chain = true;
+    system.enable("").await;
+    let failed = status_when(&system.cluster, HOST, |status| status.state != CertificateState::Pending).await;
+    assert!(failed.last_error.is_some_and(|error| error.contains("truncated")));
+
+    system.ca.script().truncates_chain = false;
+    system.cluster.json("cert renew shop.test --wait").await;
+    system.leaf().await;
+    assert_eq!(system.ca.requests(NEW_ORDER).len(), 1);
+}
+
+#[tokio::test]
+async fn a_restarted_gateway_serves_certificate_and_route_while_the_registry_is_down() {
+    let Some(mut system) = System::start(1, json!({})).await else { return };
+    system.enable("").await;
+    let leaf = system.leaf().await;
+    system.cluster.json("route set shop.test --redirect https://new.test --wait").await;
+
+    // A gateway that stops gracefully writes its cache.
+    let gateway = &mut system.gateways[0];
+    gateway.stop().await;
+    system.cluster.kill(1);
+    gateway.start_again();
+
+    assert_eq!(system.leaf().await, leaf);
+    let response = system.gateways[0].get(HOST, &system.pebble.root).await.unwrap();
+    assert_eq!(response.headers()["location"], "https://new.test/");
 }
 
 #[tokio::test]

@@ -1,13 +1,15 @@
 //! A proxy in front of pebble. It records requests, injects faults, and adds what Debian's pebble lacks: ARI (RFC 9773)
 //! and profiles. Pebble builds its URLs from `Host`, so they lead back here.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use futures_util::{StreamExt, TryFutureExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Body, Bytes, Frame, Incoming};
 use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -35,7 +37,10 @@ pub(super) struct Script {
     pub(super) swallow: Option<&'static str>,
     /// Requests with this path get 429.
     pub(super) rate_limit: Option<&'static str>,
-    pub(super) rejects_replaces: bool,
+    /// Orders with `replaces` get this status.
+    pub(super) replaces_status: Option<u16>,
+    /// The connection ends after the leaf of a chain.
+    pub(super) truncates_chain: bool,
     /// The first certificate that ARI is asked about is due immediately.
     pub(super) has_ari: bool,
     pub(super) due_id: Option<String>,
@@ -63,7 +68,9 @@ impl CaProxy {
 
         let acceptor = pebble.acceptor.clone();
         let handler = Arc::clone(&proxy);
-        let service = service_fn(move |request| Arc::clone(&handler).handle(request));
+        let service = service_fn(move |request| {
+            Arc::clone(&handler).handle(request).map_ok(|response| response.map(stream_body))
+        });
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 stream.set_nodelay(true).unwrap();
@@ -110,6 +117,10 @@ impl CaProxy {
         if self.script().swallow.take_if(|start| path.starts_with(*start)).is_some() {
             return std::future::pending().await;
         }
+        if path.starts_with(CERTIFICATE) && self.script().truncates_chain {
+            let leaf = text.split_inclusive("-----END CERTIFICATE-----\n").next().unwrap();
+            return Ok(response.header(CONTENT_LENGTH, text.len()).body(leaf.to_owned()).unwrap());
+        }
         Ok(response.body(self.extend(path, &payload, text)).unwrap())
     }
 
@@ -140,8 +151,8 @@ impl Script {
                 .body(problem("rateLimited"))
                 .ok();
         }
-        if self.rejects_replaces && payload["replaces"].is_string() {
-            return Response::builder().status(409).body(problem("alreadyReplaced")).ok();
+        if let Some(status) = self.replaces_status.filter(|_| payload["replaces"].is_string()) {
+            return Response::builder().status(status).body(problem("alreadyReplaced")).ok();
         }
 
         let id = path.strip_prefix(RENEWAL_INFO)?.trim_start_matches('/');
@@ -150,6 +161,12 @@ impl Script {
             json!({"start": format!("{year}-01-01T00:00:00Z"), "end": format!("{year}-01-02T00:00:00Z")});
         Some(Response::new(json!({"suggestedWindow": window}).to_string()))
     }
+}
+
+/// Hides the length from hyper, and lets it flush before the end, so that a body can be shorter than its `Content-Length`.
+fn stream_body(text: String) -> impl Body<Data = Bytes, Error = Infallible> {
+    let pause = stream::once(tokio::task::yield_now()).map(|()| Bytes::new());
+    StreamBody::new(stream::iter([text.into()]).chain(pause).map(|data| Ok(Frame::data(data))))
 }
 
 fn payload(jws: &[u8]) -> Option<Value> {

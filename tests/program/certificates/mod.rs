@@ -5,9 +5,12 @@ mod ca_proxy;
 mod upload;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::Command;
 
 use jepsen_tests::harness::{Process, eventually_some, free_ip, http_client};
 use kenger_types::certificate::{CertificateList, CertificateStatus};
+use nix::sys::signal::Signal;
 use reqwest::redirect::Policy;
 use reqwest::tls::TlsInfo;
 
@@ -18,7 +21,9 @@ const HOST: &str = "shop.test";
 struct Gateway {
     http: SocketAddr,
     https: SocketAddr,
-    _process: Process,
+    process: Process,
+    command: Command,
+    log: PathBuf,
 }
 
 impl Gateway {
@@ -29,13 +34,15 @@ impl Gateway {
         let [http, https] = [8080, 8443].map(|port| SocketAddr::from((ip, port)));
         let registry = cluster.endpoints().join(",");
         let line = format!(
-            "gateway --name {name} --registry {registry} --http {http} --https {https} --admin {ip}:8081 --cache-file off"
+            "gateway --name {name} --registry {registry} --http {http} --https {https} --admin {ip}:8081"
         );
 
         let mut command = kenger();
         command.args(line.split_whitespace()).env("KENGER_TOKEN", token["token"].as_str().unwrap());
-        let process =
-            Process::start(name, &mut command, &cluster.directory().join(format!("{name}.log")), None);
+        command.arg("--cache-file").arg(cluster.directory().join(format!("{name}.cache")));
+        let log = cluster.directory().join(format!("{name}.log"));
+        let process = Process::start(name, &mut command, &log, None);
+
         eventually("the gateway reports", async || {
             let all = cluster.json("gateway list").await;
             all.as_array()
@@ -44,25 +51,32 @@ impl Gateway {
                 .any(|gateway| gateway["name"] == name && gateway["ingress"].is_object())
         })
         .await;
-        Self { http, https, _process: process }
+        Self { http, https, process, command, log }
     }
 
-    /// Returns the leaf that the gateway serves for a host, if it is valid under `root`.
-    async fn leaf(&self, host: &str, root: &str) -> Option<Vec<u8>> {
+    async fn stop(&mut self) {
+        self.process.signal(Signal::SIGTERM);
+        eventually("the gateway exits", async || self.process.exit_status().is_some()).await;
+    }
+
+    fn start_again(&mut self) {
+        self.process = Process::start("restarted gateway", &mut self.command, &self.log, None);
+    }
+
+    /// Requests `/` over HTTPS. Returns `None` unless the certificate is valid under `root`.
+    async fn get(&self, host: &str, root: &str) -> Option<reqwest::Response> {
         let root = reqwest::Certificate::from_pem(root.as_bytes()).unwrap();
         let client = http_client()
             .resolve(host, self.https)
             .redirect(Policy::none())
             .tls_certs_only([root])
             .tls_info(true);
-        let response = client
-            .build()
-            .unwrap()
-            .get(format!("https://{host}:{}/", self.https.port()))
-            .send()
-            .await
-            .ok()?;
-        Some(response.extensions().get::<TlsInfo>()?.peer_certificate()?.to_vec())
+        client.build().unwrap().get(format!("https://{host}:{}/", self.https.port())).send().await.ok()
+    }
+
+    /// Returns the leaf that the gateway serves for a host, if it is valid under `root`.
+    async fn leaf(&self, host: &str, root: &str) -> Option<Vec<u8>> {
+        Some(self.get(host, root).await?.extensions().get::<TlsInfo>()?.peer_certificate()?.to_vec())
     }
 }
 
