@@ -7,12 +7,13 @@
 //! Each text stands in the code in English and Chinese. Reasons that gateways and members report are English, as in their logs.
 //!
 //! Modules use each other in one direction: `language` ← `history` ← `model` ← `format`, `link`, `search` ← `drawing` ← `rollout` ← `alerts`,
-//! `changes`, `nodes`, `cluster` ← `view` ← `action` ← `document`.
+//! `certificates`, `changes`, `nodes`, `cluster` ← `view` ← `action` ← `document`.
 
 #[macro_use]
 mod language;
 mod action;
 mod alerts;
+mod certificates;
 mod changes;
 mod cluster;
 mod document;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use kenger_types::api::{RolloutDetails, RolloutNow};
+use kenger_types::certificate::CertificateList;
 use kenger_types::cluster::ClusterStatus;
 use kenger_types::feed::Change;
 use kenger_types::gateway::{Gateway, WithDiagnostics};
@@ -34,6 +35,7 @@ pub struct Figures {
     /// `None` for a moment after the start of the member.
     pub cluster: Option<Arc<ClusterStatus>>,
     pub gateways: Arc<Vec<WithDiagnostics<Gateway>>>,
+    pub certificates: Arc<CertificateList>,
     pub rates: Arc<Rates>,
     pub history: Arc<History>,
     /// The present figures of active rollouts.

@@ -6,6 +6,7 @@ use kenger_types::{Share, Split};
 use maud::{Markup, html};
 
 use crate::alerts::alerts;
+use crate::certificates::certificates;
 use crate::changes::changes;
 use crate::cluster::{gateways, members};
 use crate::drawing::{Series, bar, lines, stacked};
@@ -36,7 +37,7 @@ impl Part {
     }
 }
 
-/// Shows all namespaces, members and gateways. `flagged`: the namespaces that may have silent nodes or a rollout.
+/// Shows all namespaces, members, gateways and certificates. `flagged`: the namespaces that may have silent nodes or a rollout.
 pub fn overview(
     viewer: &Viewer,
     figures: &Figures,
@@ -50,6 +51,7 @@ pub fn overview(
         Part::new("changes", changes(viewer, figures.changes.iter())),
         Part::new("members", members(viewer, figures)),
         Part::new("gateways", gateways(viewer, figures)),
+        Part::new("certificates", certificates(viewer, &figures.certificates)),
     ]
 }
 

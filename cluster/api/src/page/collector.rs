@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use kenger_cluster::{FeedEnd, FeedEvent, FeedFilter, FeedItem, Subscription};
+use kenger_cluster::{FeedEnd, FeedEvent, FeedFilter, FeedItem, Subscription, certificates};
 use kenger_page::{Figures, History, INTERVAL_SECONDS, PastChange};
 use kenger_types::traffic::{LastReports, Rates};
 use tokio::time::{Instant, timeout};
@@ -65,6 +65,7 @@ impl Collector {
                 () = tokio::time::sleep_until(publish_at) => {
                     if Instant::now() >= measure_at {
                         self.measure().await;
+                        self.list_certificates();
                         measured_at = Instant::now();
                         measure_at = measured_at + if latest.has_viewers() { WATCHED_INTERVAL } else { INTERVAL };
                     }
@@ -93,6 +94,15 @@ impl Collector {
             self.figures.changes.push_front(Arc::new(PastChange { at, change: change.clone() }));
         }
         self.figures.changes.truncate(CHANGES_MAX);
+    }
+
+    /// It parses all routes, so it is skipped without a viewer.
+    fn list_certificates(&mut self) {
+        if self.api.latest_figures().has_viewers() {
+            let member = self.api.member();
+            self.figures.certificates =
+                Arc::new(certificates::list(&member.state(), &self.figures.gateways, member.wall_clock()));
+        }
     }
 
     /// Asks the leader and the other members. Without an answer, the earlier figures remain.

@@ -5,7 +5,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{ADMIN, Options, SOON, Server, answer, upgraded};
+use crate::support::{ADMIN, Options, SOON, Server, answer, until, upgraded};
 use crate::tls::remote;
 
 pub(crate) const PEM: &str = include_str!("../../../tls/tests/shop.test.pem");
@@ -103,4 +103,17 @@ async fn repeating_an_upload_leaves_no_audit_record() {
 
     server.post("/api/cert/add", json!({"pem": PEM})).await.data();
     assert_eq!(server.get("/api/audit/list").await.data(), before.data());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_dashboard_shows_the_expiry() {
+    let (server, _) = with_certificate().await;
+    let listed = server.get("/api/cert/list").await;
+    let expiry = format!("datetime={}", listed.data()["certificates"][0]["certificate"]["not_after"]);
+
+    until("the dashboard has the certificate", || async {
+        let html = answer(server.bare(Method::GET, "/ui/").bearer_auth(ADMIN)).await.text;
+        html.contains("<td>shop.test</td>") && html.contains(&expiry)
+    })
+    .await;
 }
