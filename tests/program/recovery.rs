@@ -33,6 +33,8 @@ async fn gateways_and_services_follow_a_cluster_that_was_restored_from_a_backup(
     let listener = free_address();
     let _gateway = Gateway::start(&cluster, listener).await;
     cluster.json("config set colour blue").await;
+    cluster.json("route set shop.test shop").await;
+    let routes = cluster.json("route list").await;
     let file = cluster.directory().join("kenger.backup");
     let file = file.to_str().unwrap();
     let written = cluster.json(&format!("backup {file}")).await;
@@ -71,6 +73,8 @@ async fn gateways_and_services_follow_a_cluster_that_was_restored_from_a_backup(
     assert_eq!(after["replaces"][0], before["cluster_id"]);
     assert!(after["revision"].as_u64() > before["revision"].as_u64(), "{after}");
     assert_eq!(cluster.json("config get colour").await["value"], "blue");
+    assert_eq!(cluster.json("route list").await[0]["spec"], routes[0]["spec"]);
+    assert!(cluster.ctl("ns delete shop --yes").await.2.contains("is used by route"));
     eventually("the service is registered again", async || {
         !cluster.json("node list").await.as_array().unwrap().is_empty()
     })

@@ -11,6 +11,7 @@ mod promote;
 mod registry;
 mod resources;
 mod rollout;
+mod route;
 mod skew;
 mod split;
 mod token;

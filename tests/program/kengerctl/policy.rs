@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::gateway::get;
-use crate::support::{Cluster, free_address};
+use crate::support::{Cluster, encodings, free_address};
 
 async fn spec(registry: &Cluster) -> Value {
     registry.json("policy show web").await[0]["spec"].take()
@@ -89,4 +89,43 @@ async fn rollouts_take_defaults_from_the_policy_unless_a_flag_is_given() {
     assert_eq!(release["steps"], json!([30, 100]));
     assert_eq!(release["settings"]["step_seconds"], 60);
     assert_eq!(release["options"], json!({"checks": [], "allow": [], "no_retry": false, "no_cookie": false}));
+}
+
+#[tokio::test]
+async fn set_stores_protocol_and_balancing_and_no_key_of_the_ca_file() {
+    let registry = Cluster::start(1).await;
+    registry.json("ns add web").await;
+    let ca = rcgen::generate_simple_self_signed(["ca.test".to_owned()]).unwrap();
+    let file = registry.directory().join("ca.pem");
+    let flags =
+        format!("--protocol H2 --server-name api.test --node-ca-file {} --health-grpc", file.display());
+
+    for content in encodings(&(ca.signing_key.serialize_pem() + &ca.cert.pem())) {
+        std::fs::write(&file, content).unwrap();
+        registry.json(&format!("policy set web {flags} --balance least-requests --affinity cookie")).await;
+        let expected = json!({
+            "upstream": {"protocol": "h2", "server_name": "api.test", "ca": ca.cert.pem()},
+            "balance": {"method": "least_requests", "affinity": "cookie"},
+            "health": {"grpc": ""},
+        });
+        assert_eq!(spec(&registry).await, expected);
+    }
+    assert!(registry.ctl("policy show").await.1.contains(" 1 certificate\n"));
+
+    std::fs::write(&file, ca.cert.der()).unwrap();
+    for (flags, exit_code, text) in [
+        (flags.as_str(), 64, "openssl x509 -inform DER"),
+        ("--protocol grpc", 64, "h2c"),
+        ("--protocol http", 65, "upstream"),
+    ] {
+        let (code, _, error) = registry.ctl(&format!("policy set web {flags}")).await;
+        assert!(code == exit_code && error.contains(text), "{flags}: {code}: {error}");
+    }
+
+    let defaults = "--server-name default --node-ca-file default --balance default --affinity default";
+    registry.json(&format!("policy set web --protocol h2c --health-grpc=shop.Cart {defaults}")).await;
+    assert_eq!(
+        spec(&registry).await,
+        json!({"upstream": {"protocol": "h2c"}, "health": {"grpc": "shop.Cart"}})
+    );
 }

@@ -14,7 +14,7 @@ use crate::support::{Cluster, TOKEN};
 
 const FILE: &str = "\u{feff}[policy.web]\r\nhealth = { rise = 2, interval = 90 }\r\n[policy.'shop.prod']\r\n";
 
-async fn with_input(mut command: Command, text: &str) -> Finished {
+pub(super) async fn with_input(mut command: Command, text: &str) -> Finished {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(text.as_bytes()).unwrap();
     file.rewind().unwrap();

@@ -19,6 +19,7 @@ mod registry;
 mod replaces;
 mod resources;
 mod rollout;
+mod routes;
 mod schema;
 mod sessions;
 mod split;

@@ -14,9 +14,9 @@ use crate::support::events::Events;
 use crate::support::{ADMIN, Options, Server, answer, token, upgraded};
 
 /// An admin of the namespace `web`.
-const WEB: &str = "web-token";
+pub(crate) const WEB: &str = "web-token";
 
-async fn start() -> Server {
+pub(crate) async fn start() -> Server {
     let tokens = vec![token(ADMIN, Role::Admin, &[]), token(WEB, Role::Admin, &["web"])];
     upgraded(Options { tokens, ..Options::default() }).await
 }
@@ -32,11 +32,11 @@ async fn put(server: &Server, names: &[&str], rise: u32) -> u64 {
     response.data()["revision"].as_u64().unwrap()
 }
 
-fn names(resources: &Value) -> Vec<&str> {
+pub(crate) fn names(resources: &Value) -> Vec<&str> {
     resources.as_array().into_iter().flatten().map(|resource| resource["name"].as_str().unwrap()).collect()
 }
 
-fn watch(server: &Server, token: &str, kinds: &str) -> RequestBuilder {
+pub(crate) fn watch(server: &Server, token: &str, kinds: &str) -> RequestBuilder {
     server.bare(Method::GET, WATCH).bearer_auth(token).header(header::RESOURCES, kinds)
 }
 
@@ -175,7 +175,7 @@ async fn only_public_kinds_are_visible_and_the_others_leave_no_gap() {
 }
 
 /// Returns the next change, skipping bookmarks.
-async fn change(events: &mut Events) -> Value {
+pub(crate) async fn change(events: &mut Events) -> Value {
     let next = async {
         loop {
             let event = events.next().await.unwrap();

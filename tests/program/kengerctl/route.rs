@@ -1,0 +1,160 @@
+//! Tests `kengerctl route` against members. The tests of the gateway send requests through the routes.
+
+use serde_json::{Value, json};
+
+use super::Finished;
+use super::resources::with_input;
+use crate::support::{Cluster, free_address};
+
+async fn spec(cluster: &Cluster) -> Value {
+    cluster.json("route list").await[0]["spec"].take()
+}
+
+async fn apply(cluster: &Cluster, flags: &str, text: &str) -> Finished {
+    with_input(cluster.command(&format!("route apply - {flags}")), text).await
+}
+
+async fn assert_fails(cluster: &Cluster, line: &str, exit_code: i32, cause: &str) {
+    let (code, _, error) = cluster.ctl(line).await;
+    assert!(code == exit_code && error.contains(cause), "{line}: {code}: {error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn set_changes_only_the_named_options() {
+    let cluster = Cluster::start(1).await;
+    let (_, _, remarks) = cluster.ctl("route set Shop.test/api/ api --wait").await;
+    assert!(remarks.contains("was created") && remarks.contains("no gateway serves"), "{remarks}");
+
+    let set = async |flags| cluster.json(&format!("route set shop.test/api {flags}")).await;
+    tokio::join!(
+        set("--strip-prefix --allow-http --buffer=off --compress"),
+        set("--body-max 10M --rate 50/s --burst 5 --response-timeout off"),
+        set("--hsts --request-header X-Team:shop --remove-response-header Server,X-Powered-By"),
+    );
+    let expected = json!({
+        "namespace": "api", "strip_prefix": true, "allow_http": true, "buffer": false, "compress": true,
+        "body_max": "10MiB", "rate": "50/s", "burst": 5, "timeout": "off",
+        "request_headers": {"set": {"x-team": "shop"}},
+        "response_headers": {"set": {"strict-transport-security": "max-age=31536000"}, "remove": ["server", "x-powered-by"]},
+    });
+    assert_eq!(spec(&cluster).await, expected);
+
+    for (line, exit_code, cause) in [
+        ("set new.test", 64, "needs a namespace or a redirect"),
+        ("set shop.test:443 api", 64, "has a port"),
+        ("set shop.test http://127.0.0.1:3000", 64, "node register"),
+        ("set shop.test/api --rate 50", 64, "such as 50/s"),
+        ("set shop.test/api --request-header Connection:upgrade", 64, "manages framing"),
+        ("set shop.test --redirect https://shop.test", 64, "loop"),
+        ("set shop.test/api web --if-revision 1", 73, "revision"),
+        ("delete shop.test/api --exact", 66, "no route \"shop.test=/api\""),
+    ] {
+        assert_fails(&cluster, &format!("route {line}"), exit_code, cause).await;
+    }
+    assert_eq!(spec(&cluster).await, expected);
+
+    set("--strip-prefix=off --buffer --rate off --body-max off --response-timeout default").await;
+    set("--hsts=off --reset-header x-team,server,x-powered-by").await;
+    assert_eq!(spec(&cluster).await, json!({"namespace": "api", "allow_http": true, "compress": true}));
+    set("--replace --redirect https://bücher.test --status 302").await;
+    assert_eq!(spec(&cluster).await, json!({"redirect": "https://xn--bcher-kva.test", "status": 302}));
+    set("web").await;
+    assert_eq!(spec(&cluster).await, json!({"namespace": "web"}));
+
+    let deleted = cluster.json("route delete shop.test/api").await;
+    assert_eq!(cluster.json("route list").await, json!([]));
+    cluster.json(&format!("undo {} --wait", deleted["revision"])).await;
+    assert_eq!(spec(&cluster).await, json!({"namespace": "web"}));
+}
+
+const FILE: &str = r#"
+[route."shop.test"]
+namespace = "web"
+
+[route."https://Shop.test/api/"]
+namespace = "api"
+strip_prefix = true
+
+[route."*.shop.test"]
+redirect = "https://shop.test"
+
+[route."internal@shop.test=/metrics"]
+namespace = "api"
+"#;
+
+#[tokio::test]
+async fn list_and_explain_show_what_gateways_do() {
+    let cluster = Cluster::start(1).await;
+    assert_eq!(apply(&cluster, "", FILE).await.code, 0);
+    cluster.json(&format!("node register api {} --ttl 600", free_address())).await;
+
+    let (_, table, _) = cluster.ctl("route list --ns api --group default").await;
+    let words: Vec<_> = table.split_whitespace().collect();
+    assert_eq!(words, ["ROUTE", "TARGET", "OPTIONS", "shop.test/api", "api", "strip-prefix"]);
+
+    let (_, text, _) = cluster.ctl("route explain https://SHOP.test:8443/api/cart?id=7").await;
+    let start = "\
+route        shop.test/api
+because      the host matches exactly, and /api is the longest matching prefix
+overrides    shop.test
+namespace    api, 1 node online
+forwards     /cart?id=7
+options      strip-prefix
+certificate  none";
+    assert!(text.starts_with(start), "{text}");
+    assert_eq!(cluster.json("route explain www.shop.test/a?b").await["location"], "https://shop.test/a?b");
+    assert_eq!(cluster.json("route explain shop.test/metrics --group internal").await["namespace"], "api");
+
+    for (url, exit_code, cause) in [
+        ("other.test", 66, "404: no route"),
+        ("shop.test/metrics/ --group internal", 66, "internal@shop.test=/metrics"),
+        ("shop.test/api/%2e%2e/x", 66, "400: the path contains a dot segment"),
+        ("*.shop.test", 64, "not a URL"),
+    ] {
+        assert_fails(&cluster, &format!("route explain {url}"), exit_code, cause).await;
+    }
+}
+
+#[tokio::test]
+async fn apply_is_atomic_and_prunes_only_routes() {
+    let cluster = Cluster::start(1).await;
+    apply(&cluster, "", FILE).await;
+    cluster.json("policy set api --protocol h2c").await;
+    let (_, exported, _) = cluster.ctl("export --kind route").await;
+
+    for text in [FILE, &exported] {
+        assert_eq!(apply(&cluster, "--prune", text).await.out, "no changes\n");
+    }
+    for (entry, exit_code, cause) in [
+        ("[route.'new.test']\nnamespace = 'web'\nrate = 5", 65, "route \"new.test\": rate"),
+        ("[route.'new.test']", 65, "needs a namespace"),
+        ("[route.'shop.test/']\nnamespace = 'web'", 64, "occurs twice"),
+        ("[policy.web]", 64, "is not a route"),
+    ] {
+        let ran = apply(&cluster, "", &(FILE.replace("true", "false") + entry)).await;
+        assert!(ran.code == exit_code && ran.err.contains(cause), "{entry}: {}: {}", ran.code, ran.err);
+    }
+    assert_eq!(cluster.ctl("export --kind route").await.1, exported);
+
+    assert_eq!(apply(&cluster, "--prune", "[route.localhost]\nnamespace = 'web'").await.code, 0);
+    let remaining = cluster.json("export").await;
+    assert_eq!(
+        remaining.as_array().unwrap().iter().map(|it| &it["name"]).collect::<Vec<_>>(),
+        ["api", "localhost"]
+    );
+}
+
+#[tokio::test]
+async fn ten_thousand_routes_are_applied_in_one_revision_and_the_next_one_is_rejected() {
+    let cluster = Cluster::start(1).await;
+    let entry =
+        |number| format!("[route.'customer-{number}.shop.test/{}']\nnamespace = 'web'\n", "a".repeat(80));
+    let file: String = (0..10_000).map(entry).collect();
+
+    let ran = apply(&cluster, "--timeout 50s", &file).await;
+    assert_eq!(ran.code, 0, "{}", ran.err);
+    let routes = cluster.json("route list --timeout 50s").await;
+    assert_eq!(routes[0]["mod_revision"], routes[9_999]["mod_revision"].as_u64().unwrap());
+
+    assert_fails(&cluster, "route set one-more.test web", 73, "the route quota is 10000").await;
+}
