@@ -1,5 +1,7 @@
 //! Settings of `kenger serve`, `kenger gateway` and `kenger run`: flags, variables and file, before anything runs.
 
+mod listeners;
+
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
