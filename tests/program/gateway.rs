@@ -3,6 +3,7 @@
 mod decisions;
 mod grpc;
 mod health;
+mod memory_cap;
 mod supervision;
 
 use std::net::SocketAddr;
