@@ -2,6 +2,7 @@
 
 mod acme;
 mod ca_proxy;
+mod front_door;
 mod upload;
 
 use std::net::SocketAddr;

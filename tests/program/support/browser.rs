@@ -29,6 +29,11 @@ pub(crate) struct Browser {
 impl Browser {
     /// Starts a browser; `None` if it is not installed.
     pub(crate) async fn start() -> Option<Self> {
+        Self::start_with(&["--host-resolver-rules=MAP *.test 127.0.0.1".to_owned()]).await
+    }
+
+    /// The same with these flags of Chromium.
+    pub(crate) async fn start_with(flags: &[String]) -> Option<Self> {
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
         // The browser ends with the group of its driver.
@@ -45,11 +50,11 @@ impl Browser {
             "--disable-gpu",
             "--disable-dev-shm-usage",
             "--no-proxy-server",
-            "--host-resolver-rules=MAP *.test 127.0.0.1",
             "--window-size=1200,1000",
             "--lang=en",
             &format!("--user-data-dir={}", profile.path().display()),
         ];
+        let arguments: Vec<_> = arguments.into_iter().chain(flags.iter().map(String::as_str)).collect();
         let options = json!({"args": arguments});
         let logs = json!({"browser": "ALL"});
         let wanted =

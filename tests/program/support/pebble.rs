@@ -25,6 +25,8 @@ pub(crate) struct Pebble {
     pub(crate) acceptor: TlsAcceptor,
     /// The root of all issued certificates, as PEM.
     pub(crate) root: String,
+    /// The certificate that signs them, as PEM.
+    pub(crate) intermediate: String,
     /// A load balancer that stands for port 80 of every host.
     public: SocketAddr,
     gateways: watch::Sender<Vec<SocketAddr>>,
@@ -69,8 +71,10 @@ impl Pebble {
 
         let trusted = reqwest::Certificate::from_der(server.cert.der()).unwrap();
         let client = http_client().tls_certs_only([trusted]).build().unwrap();
-        let root =
-            client.get(format!("https://{management}/roots/0")).send().await.unwrap().text().await.unwrap();
+        let download =
+            async |path| client.get(format!("https://{management}/{path}/0")).send().await?.text().await;
+        let root = download("roots").await.unwrap();
+        let intermediate = download("intermediates").await.unwrap();
         let tls = ServerConfig::builder_with_provider(kenger_cluster::tls::provider())
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -84,6 +88,7 @@ impl Pebble {
             client,
             acceptor: Arc::new(tls.unwrap()).into(),
             root,
+            intermediate,
             public,
             gateways,
             _processes: processes,
