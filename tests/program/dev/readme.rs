@@ -92,9 +92,15 @@ fn the_quick_start_works_in_a_fresh_clone() {
     let output = terminals.run(&tasks.join("\n"));
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");
-    for expected in
-        [" v1\n", " v2\n", "rolled back to v1", "has weight 90", "3 of 3 reachable", "registered in"]
-    {
+    for expected in [
+        " v1\n",
+        " v2\n",
+        "rolled back to v1",
+        "has weight 90",
+        "3 of 3 reachable",
+        "registered in",
+        r#""route":"shop.localhost/""#,
+    ] {
         assert!(out.contains(expected), "{expected:?} is not in:\n{out}\n{err}");
     }
 }
