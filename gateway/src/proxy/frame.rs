@@ -40,8 +40,10 @@ pub(crate) struct Closed;
 pub(crate) enum NodeError {
     /// The node has certainly not processed the request: nothing was sent, or it says so (RFC 9113, section 8.7).
     Unprocessed,
-    /// The connection or the stream has ended. The node may have processed the request.
+    /// The connection has ended. The node may have processed the request.
     Disconnected,
+    /// The same for a stream, which the node has ended on purpose.
+    Reset,
     BadResponse,
     /// The node's protocol cannot express the request, so nothing was sent.
     Unsendable,

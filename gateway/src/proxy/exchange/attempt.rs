@@ -38,6 +38,8 @@ pub(super) enum Failure {
     /// See [`NodeError::Unprocessed`]. Once the kernel has accepted part of a request, nothing in HTTP/1 proves this: a node
     /// that has sent a FIN may still be reading (RFC 9293, section 3.6.1).
     Unprocessed,
+    /// See [`NodeError::Reset`].
+    Reset,
     NoResponse(NoResponse),
     /// The [shield](super::shield) withholds the response with this head and its unedited text.
     Withheld(Box<(ResponseHead, Vec<u8>)>),
@@ -53,6 +55,7 @@ impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {
         match error {
             NodeError::Unprocessed => Failure::Unprocessed,
+            NodeError::Reset => Failure::Reset,
             NodeError::Disconnected => ProxyError::Disconnected.into(),
             NodeError::BadResponse => ProxyError::BadResponse.into(),
             NodeError::Unsendable => {

@@ -134,10 +134,8 @@ async fn send_to(
                 Relay::new(attempt, client, upload, upstream).run().await
             }
             (client, connection) => {
-                let relayed = Box::pin(
-                    FrameRelay::new(attempt, client.end(), upload, Node::new(&context.worker, connection))
-                        .run(),
-                );
+                let node = Node::new(&context.worker, connection);
+                let relayed = Box::pin(FrameRelay::new(attempt, client.end(), upload, node).run());
                 relayed.await
             }
         };
@@ -146,9 +144,16 @@ async fn send_to(
             Err(failed) => *failed,
         };
 
-        let (error, may_have_arrived) = match failure {
-            Failure::Unprocessed => (ProxyError::Disconnected, false),
-            Failure::NoResponse(NoResponse::Error(error)) => (error, true),
+        // A stale connection says nothing about the node. An HTTP/2 connection is shared, so even a new one may have reached the
+        // node's limit of requests.
+        let (error, may_have_arrived, is_stale) = match failure {
+            Failure::Unprocessed => {
+                (ProxyError::Disconnected, false, !is_new || matches!(node, Node::Http2(_)))
+            }
+            Failure::Reset => (ProxyError::Disconnected, true, false),
+            Failure::NoResponse(NoResponse::Error(error)) => {
+                (error, true, !is_new && error == ProxyError::Disconnected)
+            }
             Failure::NoResponse(why @ NoResponse::ClientGone) => {
                 outcome.finish(Outcome::Abandoned, &node.end().usage().endpoint);
                 return Err(Unserved { why, retry: None });
@@ -162,12 +167,9 @@ async fn send_to(
             }
         };
 
-        let is_disconnected = error == ProxyError::Disconnected;
-        let may_repeat = (!may_have_arrived || (request.is_repeatable && is_disconnected)) && upload.rewind();
-        // The node has closed the idle connection, perhaps at the moment when the request was sent.
-        // An HTTP/2 connection is shared, so even a new one may have reached the node's limit of requests.
-        let is_refused = !may_have_arrived && matches!(node, Node::Http2(_));
-        let is_stale = std::mem::take(&mut is_first) && is_disconnected && (!is_new || is_refused);
+        let is_stale = std::mem::take(&mut is_first) && is_stale;
+        let is_repeatable = request.is_repeatable && error == ProxyError::Disconnected;
+        let may_repeat = (!may_have_arrived || is_repeatable) && upload.rewind();
         if is_stale
             && may_have_arrived
             && let Node::Http1(node) = &node
@@ -182,12 +184,7 @@ async fn send_to(
             continue;
         }
 
-        // The node need not speak HTTP/1.1. If this counted, any client could take it out of service.
-        if request.asks_upgrade && usage.endpoint.transport.protocol.is_http2() {
-            outcome.dismiss();
-        } else {
-            record_error(error, is_stale, usage, &outcome);
-        }
+        record_error(error, is_stale, request, usage, &outcome);
         return Err(Unserved {
             why: NoResponse::Error(error),
             retry: may_repeat.then_some(RetryReason::Disconnected),
@@ -196,8 +193,16 @@ async fn send_to(
 }
 
 /// Records an error before the response head. If the client has caused it, the gateway responds with 4xx.
-fn record_error(error: ProxyError, is_stale: bool, usage: &InFlight, outcome: &AttemptOutcome) {
-    if matches!(error, ProxyError::BodyTooLarge | ProxyError::BufferFull) {
+fn record_error(
+    error: ProxyError,
+    is_stale: bool,
+    request: &Request,
+    usage: &InFlight,
+    outcome: &AttemptOutcome,
+) {
+    // An HTTP/2 node need not speak HTTP/1.1. If this counted, any client could take it out of service.
+    let is_foreign = request.asks_upgrade && usage.endpoint.transport.protocol.is_http2();
+    if is_foreign || matches!(error, ProxyError::BodyTooLarge | ProxyError::BufferFull) {
         return outcome.dismiss();
     }
     if !error.is_node_error() {

@@ -108,6 +108,27 @@ fn a_refused_post_is_retried_and_a_reset_one_is_not() {
     });
 }
 
+/// Go resets the stream when a handler panics.
+#[test]
+fn a_reset_is_a_failure_of_the_node_and_no_stale_connection() {
+    run(async {
+        let (mut node, rig, client) = h2c_chain(|_| ()).await;
+        node.assert_serves(&client).await;
+
+        let reset_all = async {
+            loop {
+                node.accept().await.responder.send_reset(Reason::INTERNAL_ERROR);
+            }
+        };
+        tokio::select! {
+            response = client.get("/") => assert_eq!(response.error_code(), Some("upstream_disconnected")),
+            () = reset_all => {}
+        }
+        assert_eq!(rig.metric("retries_total", "").await, 0.0);
+        assert_eq!(rig.metric("node_failures_total", "").await, 1.0);
+    });
+}
+
 #[test]
 fn only_streams_beyond_goaway_are_retried() {
     run(async {

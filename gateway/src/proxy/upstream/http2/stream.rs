@@ -64,7 +64,9 @@ impl Http2Stream {
             return Err(NodeError::BadResponse);
         }
 
-        let mut headers = self.status_of_reset(error.into()).ok_or(NodeError::Disconnected)?;
+        let aborted = Aborted::from(error);
+        let failure = if aborted.reset.is_some() { NodeError::Reset } else { NodeError::Disconnected };
+        let mut headers = self.status_of_reset(aborted).ok_or(failure)?;
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(grpc::CONTENT_TYPE));
         Ok(headers)
     }
