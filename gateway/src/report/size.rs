@@ -86,7 +86,8 @@ fn keep_worst_paths(report: &mut Report, count: usize) {
 
 /// Returns how many more successes the canary would have at the stable version's success rate.
 fn missing_successes(path: &PathCounts) -> f64 {
-    let requests = |counts: &Counts| counts.get(Counter::Requests) as f64;
+    let requests =
+        |counts: &Counts| counts.get(Counter::Requests).saturating_sub(counts.get(Counter::Dismissed)) as f64;
     let successes = |counts: &Counts| counts.get(Counter::Ended(Outcome::Success)) as f64;
     let stable_rate = (successes(&path.stable) + 1.0) / (requests(&path.stable) + 1.0);
     stable_rate * requests(&path.canary) - successes(&path.canary)
@@ -108,7 +109,7 @@ mod tests {
 
     /// Returns the report about 16 busy services, each with one broken path.
     fn large_release(cohorts: u8) -> Report {
-        let busy = || Counts::from_fn(|_| 123_456);
+        let busy = || Counts::from_fn(|index| if index == Counter::Dismissed.index() { 0 } else { 123_456 });
         let mut step = StepReport::new(Revision(1), 1, 1);
         for cohort in 0..cohorts {
             let mut counts = CohortCounts::default();
