@@ -42,9 +42,13 @@ def chat(address, seconds):
         http = requests.Session()
         http.trust_env = False
         client = socketio.Client(reconnection=False, http_session=http, handle_sigint=False, request_timeout=30)
+        connected = threading.Event()
+        client.on("connect", connected.set)
         try:
-            client.connect(f"http://{address}", transports=["polling"], wait_timeout=float(seconds))
-            return all(client.call("shout", text, timeout=float(seconds)) == text.upper() for text in "abc")
+            # If `connect` itself waited, it would not fail before the end of a long poll.
+            client.connect(f"http://{address}", transports=["polling"], wait=False)
+            replies = (client.call("shout", text, timeout=float(seconds)) == text.upper() for text in "abc")
+            return connected.wait(float(seconds)) and all(replies)
         except socketio.exceptions.SocketIOError:
             return False
 
