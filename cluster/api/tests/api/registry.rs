@@ -178,7 +178,7 @@ async fn long_lists_are_streamed() {
     let server = one(Options::default()).await;
     let padding = "x".repeat(500);
     for port in 1..=400 {
-        let body = json!({"ns": "a", "host": "h", "port": port, "metadata": {"padding": padding}});
+        let body = json!({"ns": "a", "host": "h", "port": port, "ttl_seconds": 3600, "metadata": {"padding": padding}});
         server.post("/api/upstream/node/register", body).await.data();
     }
     let listed = server.get("/api/upstream/node/list").await;

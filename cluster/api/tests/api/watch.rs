@@ -208,7 +208,7 @@ async fn a_subscriber_that_does_not_read_is_disconnected_and_resumes_with_a_snap
         (0..32).map(|i| (format!("k{i}"), json!("x".repeat(500)))).collect();
     let mut last = 0;
     for port in 1..=600 {
-        let body = json!({"ns": "a", "host": "h", "port": port, "metadata": metadata});
+        let body = json!({"ns": "a", "host": "h", "port": port, "ttl_seconds": 3600, "metadata": metadata});
         let registered = server.post("/api/upstream/node/register", body).await;
         last = registered.header("x-kenger-revision").unwrap().parse::<u64>().unwrap();
         assert_eq!(fast.expect("change").await.id, Some(last), "a slow subscriber delayed another one");
