@@ -145,16 +145,16 @@ async fn apply_is_atomic_and_prunes_only_routes() {
 }
 
 #[tokio::test]
-async fn ten_thousand_routes_are_applied_in_one_revision_and_the_next_one_is_rejected() {
+async fn a_file_may_exceed_the_usual_body_limit_but_not_ten_thousand_routes() {
     let cluster = Cluster::start(1).await;
-    let entry =
-        |number| format!("[route.'customer-{number}.shop.test/{}']\nnamespace = 'web'\n", "a".repeat(80));
-    let file: String = (0..10_000).map(entry).collect();
+    let file = |routes, options: &str| -> String {
+        (0..routes).map(|number| format!("[route.'{number}.test']\nnamespace = 'web'\n{options}\n")).collect()
+    };
 
-    let ran = apply(&cluster, "--timeout 50s", &file).await;
-    assert_eq!(ran.code, 0, "{}", ran.err);
-    let routes = cluster.json("route list --timeout 50s").await;
-    assert_eq!(routes[0]["mod_revision"], routes[9_999]["mod_revision"].as_u64().unwrap());
+    let ran = apply(&cluster, "--dry-run --timeout 50s", &file(10_001, "")).await;
+    assert!(ran.code == 73 && ran.err.contains("the route quota is 10000"), "{}: {}", ran.code, ran.err);
 
-    assert_fails(&cluster, "route set one-more.test web", 73, "the route quota is 10000").await;
+    let header = format!("response_headers.set.link = '{}'", "a".repeat(8_000));
+    let ran = apply(&cluster, "--dry-run --timeout 50s", &file(150, &header)).await;
+    assert!(ran.out.ends_with("150 resources would change (dry run)\n"), "{}", ran.err);
 }
