@@ -1,5 +1,7 @@
 //! Tests the keys and specs of routes, and the matcher that gateways share with `kengerctl route explain`.
 
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a step that fails is a test that fails")]
+
 mod keys;
 mod matching;
 mod properties;
