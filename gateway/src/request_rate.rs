@@ -35,6 +35,7 @@ impl RequestRates {
     /// Must be called every [`SAMPLE_INTERVAL`].
     pub(crate) fn sample(&self, traffic: BTreeMap<NamespaceName, NamespaceTraffic>, now: Instant) {
         let mut history = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        history.retain(|name, _| traffic.contains_key(name));
         for (name, traffic) in traffic {
             let samples = history.entry(name).or_default();
             if samples.len() == SAMPLES_MAX {

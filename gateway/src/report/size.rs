@@ -14,12 +14,19 @@ const FEW_COHORTS: usize = 16;
 
 /// Outside of rollouts, this many namespaces keep their stats in a report that is too large.
 const BUSIEST_NAMESPACES: usize = 128;
+const MANY_NAMESPACES: usize = 1_024;
 /// Leaves room for everything else.
 const NAMESPACES_BYTES_MAX: usize = REPORT_MAX_BYTES * 3 / 4;
 
 /// Each drops more important data than the one before.
-const REDUCTIONS: [fn(&mut Report); 12] = [
+const REDUCTIONS: [fn(&mut Report); 13] = [
     keep_busiest_stats,
+    // If the names alone are too long, dropping anything else first would not help.
+    |report| {
+        if report.namespaces.len() > MANY_NAMESPACES {
+            drop_long_namespace_list(report);
+        }
+    },
     |report| steps(report).for_each(|step| step.paths.retain(|path| !path.details.is_empty())),
     |report| report.inner.nodes.retain(|node| node.problem.is_some()),
     |report| keep_worst_paths(report, 16),

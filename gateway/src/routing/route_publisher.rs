@@ -6,6 +6,7 @@
 //!    namespaces without a route can be removed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,7 +100,10 @@ impl RoutePublisher {
     }
 
     /// The tables of `served` must be up to date. Returns whether routes were published.
-    pub(super) fn publish_if_due(&mut self, served: &ServedNamespaces) -> bool {
+    pub(super) fn publish_if_due(&mut self, served: &mut ServedNamespaces) -> bool {
+        if mem::take(&mut served.has_new_tables) {
+            self.deadline.get_or_insert_with(Instant::now);
+        }
         let Some(deadline) = self.deadline else { return false };
         self.unchecked.retain(|name| !served.get(name).is_none_or(ServedNamespace::is_assessed));
         if !self.unchecked.is_empty() && Instant::now() < deadline {

@@ -8,7 +8,7 @@ use std::mem;
 use std::sync::Arc;
 
 use kenger_types::gateway::DrainingNode;
-use kenger_types::{NamespaceName, Revision};
+use kenger_types::{ClusterId, NamespaceId, NamespaceName, Revision};
 use tokio::time::Instant;
 
 use super::check_history::CheckResult;
@@ -28,6 +28,10 @@ pub(super) struct ServedNamespaces {
     /// Those that listeners name.
     fixed: BTreeSet<NamespaceName>,
     retiring: BTreeSet<NamespaceName>,
+    /// What each routed name stood for when it last existed.
+    ids: BTreeMap<NamespaceName, (Option<ClusterId>, NamespaceId)>,
+    /// A routed name has got a new table, so the routes must be published again.
+    pub(super) has_new_tables: bool,
     /// Their tables may be stale.
     changed: BTreeSet<NamespaceName>,
     /// See [`ServedNamespace::rebuild_at`].
@@ -51,6 +55,8 @@ impl ServedNamespaces {
             workers,
             fixed,
             retiring: BTreeSet::new(),
+            ids: BTreeMap::new(),
+            has_new_tables: false,
             changed: BTreeSet::new(),
             rebuild_at: BTreeMap::new(),
         }
@@ -90,9 +96,7 @@ impl ServedNamespaces {
         self.retiring.remove(name);
         let is_new = !self.by_name.contains_key(name);
         if is_new {
-            let namespace =
-                ServedNamespace::new(name.clone(), unknown_table(self.workers), self.shared.config.clone());
-            self.by_name.insert(name.clone(), namespace);
+            self.insert(name);
         }
 
         self.update_one(name, &TouchedNodes::All, view);
@@ -114,16 +118,34 @@ impl ServedNamespaces {
         for name in mem::take(&mut self.retiring) {
             if self.fixed.contains(&name) {
                 self.update_one(&name, &TouchedNodes::All, view);
-            } else if self.get(&name).is_some_and(|it| it.node_uses().any(|node| node.in_flight > 0)) {
+            } else if view.namespace(&name).is_some() && self.has_requests(&name) {
+                // Nothing waits for a name that is gone. After a rename, the new name counts the same requests.
                 self.retiring.insert(name);
-            } else if let Some(mut namespace) = self.by_name.remove(&name) {
-                namespace.update(None, &TouchedNodes::All, &mut self.shared);
+            } else if let Some(mut namespace) = self.remove(&name) {
                 updates.extend(namespace.rebuild_table(view.revision()));
-                self.shared.schedule.remove_namespace(&name);
-                self.rebuild_at.remove(&name);
             }
         }
         updates
+    }
+
+    fn has_requests(&self, name: &NamespaceName) -> bool {
+        self.get(name).is_some_and(|namespace| namespace.node_uses().any(|node| node.in_flight > 0))
+    }
+
+    fn insert(&mut self, name: &NamespaceName) {
+        let namespace =
+            ServedNamespace::new(name.clone(), unknown_table(self.workers), self.shared.config.clone());
+        self.by_name.insert(name.clone(), namespace);
+    }
+
+    /// Ends the health checks of a namespace. Its table remains as it is.
+    fn remove(&mut self, name: &NamespaceName) -> Option<ServedNamespace> {
+        let mut namespace = self.by_name.remove(name)?;
+        namespace.update(None, &TouchedNodes::All, &mut self.shared);
+        self.shared.schedule.remove_namespace(name);
+        self.rebuild_at.remove(name);
+        self.ids.remove(name);
+        Some(namespace)
     }
 
     /// Applies changes of the registry.
@@ -146,6 +168,7 @@ impl ServedNamespaces {
     }
 
     fn update_one(&mut self, name: &NamespaceName, nodes: &TouchedNodes, view: &RegistryView) {
+        let nodes = if self.follow_name(name, view) { &TouchedNodes::All } else { nodes };
         let Some(namespace) = self.by_name.get_mut(name) else { return };
         // After a rename, the last table of the old name serves until all workers have the new routes.
         if view.namespace(name).is_none() && self.retiring.contains(name) {
@@ -155,6 +178,21 @@ impl ServedNamespaces {
         self.shared.cluster_id = view.cluster_id();
         namespace.update(view.namespace(name), nodes, &mut self.shared);
         self.changed.insert(name.clone());
+    }
+
+    /// Gives a routed name a new table if renames have passed it to another namespace. The routes that workers still have keep
+    /// the previous table, and with it their own service. Returns whether the table is new.
+    fn follow_name(&mut self, name: &NamespaceName, view: &RegistryView) -> bool {
+        let Some(listed) = view.namespace(name).filter(|_| !self.fixed.contains(name)) else { return false };
+        let (cluster_id, id) = (view.cluster_id(), listed.namespace.id);
+        let is_other = self.ids.get(name).is_some_and(|known| known.0 == cluster_id && known.1 != id);
+        if is_other {
+            self.remove(name);
+            self.insert(name);
+        }
+        self.ids.insert(name.clone(), (cluster_id, id));
+        self.has_new_tables |= is_other;
+        is_other
     }
 
     pub(super) fn take_due_checks(&mut self, mut places: usize) -> Vec<DueCheck> {

@@ -17,6 +17,7 @@ mod affinity;
 mod failover;
 mod outliers;
 mod policy;
+mod renames;
 mod silent;
 mod slow_start;
 mod split;
