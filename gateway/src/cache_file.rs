@@ -12,13 +12,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 const BYTES_MAX: u64 = 512 << 20;
+/// The files have private keys, and the headers that routes set, which may be credentials.
+const FILE_MODE: u32 = 0o600;
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
 pub(crate) struct Format {
     /// Begins the first line.
     pub(crate) name: &'static str,
-    /// The permissions of a new file, before the umask.
-    pub(crate) mode: u32,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -82,7 +82,7 @@ impl Format {
     fn write(&self, path: &Path, body: &[u8]) -> io::Result<()> {
         // An existing file would keep its permissions, and a symbolic link would be followed.
         let _ = fs::remove_file(path);
-        let mut file = File::options().write(true).create_new(true).mode(self.mode).open(path)?;
+        let mut file = File::options().write(true).create_new(true).mode(FILE_MODE).open(path)?;
         writeln!(file, "{} {:08x}", self.name, crc32c::crc32c(body))?;
         file.write_all(body)?;
         file.sync_all()

@@ -25,7 +25,6 @@ use crate::health::{self, run_synthetic_checks};
 use crate::open_files;
 use crate::report::{self, Reporter};
 use crate::request_rate::RequestRates;
-use crate::routing::Router;
 use crate::sockets::{Offer, Sockets};
 
 /// Longest wait for the registry before the first request is accepted from inherited sockets.
@@ -55,7 +54,7 @@ pub struct Gateway {
     close: CancellationToken,
     /// See [`ProxyConfig::shutdown_grace`](crate::config::ProxyConfig::shutdown_grace).
     shutdown_grace: Duration,
-    /// When cancelled, the admin API ends, because another process serves it at the same address.
+    /// When cancelled, the admin API and the cache of keys end, because another process has taken them over.
     stop_admin: CancellationToken,
     workers: JoinSet<()>,
     /// Discovery, health checks, cache and admin API. A task returns its name if it ends.
@@ -137,7 +136,9 @@ impl Gateway {
         for setup in setup::workers(&config, &sockets, &sources, &dialer, log_sender, [&stop, &close])? {
             workers.spawn(setup.start().map_err(RunError::Worker)?);
         }
-        spawn_synthetic_checks(&mut tasks, &config, &router, &dialer, &stop);
+        // A replaced process may live on for hours, and would double the rate of the checks.
+        let checks = run_synthetic_checks(Arc::clone(&router), dialer, config.proxy.clone());
+        spawn_until(&mut tasks, "the synthetic checks", &stop, checks);
         let cache_file = config.cache_file.clone();
         let shutdown = stop_admin.clone().cancelled_owned();
         let admin_listener = tokio::net::TcpListener::from_std(admin_listener).map_err(RunError::Worker)?;
@@ -160,7 +161,12 @@ impl Gateway {
             (spawn(&mut tasks, "the cache", writing), last_write)
         });
         if let Some((path, store)) = cache_file.zip(reporter.certificates.clone()) {
-            spawn(&mut tasks, "the cache of keys", certificates::cache::write_on_change(path, store));
+            spawn_until(
+                &mut tasks,
+                "the cache of keys",
+                &stop_admin,
+                certificates::cache::write_on_change(path, store),
+            );
         }
         // Not earlier either: the registry takes the first report of a process as the end of the one before.
         let (judging, reporting) = (Arc::clone(&reporter), Arc::clone(&reporter));
@@ -287,6 +293,21 @@ fn spawn(
     })
 }
 
+/// Spawns a task that runs until `end`.
+fn spawn_until(
+    tasks: &mut JoinSet<&'static str>,
+    name: &'static str,
+    end: &CancellationToken,
+    task: impl Future<Output = ()> + Send + 'static,
+) {
+    let running = end.clone().run_until_cancelled_owned(task);
+    spawn(tasks, name, async move {
+        if running.await.is_none() {
+            std::future::pending::<()>().await;
+        }
+    });
+}
+
 fn default_name(admin: SocketAddr) -> GatewayName {
     let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
     GatewayName::lossy(&format!("{}:{}", host.as_deref().unwrap_or("gateway"), admin.port()))
@@ -337,23 +358,6 @@ async fn check_successor(sources: &Sources, dialer: &Dialer) -> Result<(), &'sta
         return Err("the name server does not respond, so that nodes have no address");
     }
     Ok(())
-}
-
-/// The checks end at `stop`: a replaced process may live on for hours, and would double their rate.
-fn spawn_synthetic_checks(
-    tasks: &mut JoinSet<&'static str>,
-    config: &Config,
-    router: &Arc<Router>,
-    dialer: &Arc<Dialer>,
-    stop: &CancellationToken,
-) {
-    let checks = run_synthetic_checks(Arc::clone(router), Arc::clone(dialer), config.proxy.clone());
-    let running = stop.clone().run_until_cancelled_owned(checks);
-    spawn(tasks, "the synthetic checks", async move {
-        if running.await.is_none() {
-            std::future::pending::<()>().await;
-        }
-    });
 }
 
 fn spawn_tasks(reporter: &Reporter, sources: &Sources, dialer: &Arc<Dialer>) -> JoinSet<&'static str> {

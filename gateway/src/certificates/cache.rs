@@ -1,6 +1,4 @@
 //! Keeps the served certificates and their keys in a file, so that HTTPS works after a restart without the registry.
-//!
-//! The file is separate from the cache of the registry's state, and only its owner can read it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +13,7 @@ use super::index::{Entry, Index, Key};
 use super::store::CertificateStore;
 use crate::cache_file::{CacheError, Format, prepare_directory};
 
-const FORMAT: Format = Format { name: "kenger-gateway-keys 1", mode: 0o600 };
+const FORMAT: Format = Format { name: "kenger-gateway-keys 1" };
 const RETRY_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use kenger_types::certificate::{CertificateKey, Fingerprint};
 use tokio::time::{Instant, sleep};
 
 use super::index::Key;
-use super::store::{CertificateStore, FetchError};
+use super::store::{Cause, CertificateStore, FetchError};
 
 /// The pause after a failed fetch doubles between these bounds. The first is short, because a follower may just lag.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -47,15 +47,16 @@ pub(crate) async fn fetch_keys(store: Arc<CertificateStore>, client: Client, rep
     }
 }
 
-/// Waits until some version of every certificate can be served. Returns `false` if that fails; the log says why.
+/// Waits until some version of every certificate can be served, except those that the previous process lacked, too. Returns `false` if that fails; the log says why.
 pub(crate) async fn wait_for_keys(store: &CertificateStore) -> bool {
     let deadline = Instant::now() + STARTUP_WAIT_MAX;
     loop {
         let status = store.status();
-        if status.unserved == 0 {
+        let cause = status.error.map(|error| error.cause);
+        if status.unserved == 0 || (cause == Some(Cause::NoKey) && store.has_loaded_cache) {
             return true;
         }
-        if status.error.is_some_and(|error| error.is_denied) || Instant::now() >= deadline {
+        if cause == Some(Cause::Denied) || Instant::now() >= deadline {
             return false;
         }
         sleep(STARTUP_POLL_INTERVAL).await;
@@ -67,9 +68,11 @@ async fn fetch(client: &Client, missing: &[Fingerprint]) -> (Vec<Arc<Key>>, Opti
     let received = match client.certificate_keys(missing).await {
         Ok(received) => received,
         Err(error) => {
-            let is_denied =
-                matches!(error.code(), Some(ErrorCode::PermissionDenied | ErrorCode::Unauthenticated));
-            return (Vec::new(), Some(FetchError { message: error.to_string(), is_denied }));
+            let cause = match error.code() {
+                Some(ErrorCode::PermissionDenied | ErrorCode::Unauthenticated) => Cause::Denied,
+                _ => Cause::Other,
+            };
+            return (Vec::new(), Some(FetchError { message: error.to_string(), cause }));
         }
     };
 
@@ -79,7 +82,7 @@ async fn fetch(client: &Client, missing: &[Fingerprint]) -> (Vec<Arc<Key>>, Opti
     let message = error.or_else(|| {
         Some(format!("the registry has no key for certificate {}; see `kengerctl cert list`", absent?))
     });
-    (keys, message.map(|message| FetchError { message, is_denied: false }))
+    (keys, message.map(|message| FetchError { message, cause: Cause::NoKey }))
 }
 
 /// One unusable key does not hold back the others.
@@ -98,7 +101,7 @@ fn parse(received: Vec<CertificateKey>) -> (Vec<Arc<Key>>, Option<String>) {
 fn log(fetched: usize, error: Option<&FetchError>) {
     match error {
         None => tracing::info!(count = fetched, "serving new certificates"),
-        Some(FetchError { message, is_denied: true }) => tracing::error!(
+        Some(FetchError { message, cause: Cause::Denied }) => tracing::error!(
             error = message,
             "this gateway may not fetch certificate keys, so it cannot serve new certificates; give it a token from \
              `kengerctl token create NAME --role gateway --keys`"

@@ -27,6 +27,8 @@ pub(crate) struct CertificateStore {
     index: ArcSwap<Index>,
     state: Mutex<State>,
     has_been_ready: AtomicBool,
+    /// So the store has the keys of the previous process.
+    pub(super) has_loaded_cache: bool,
     changed: watch::Sender<()>,
     /// A clone sees whether the index has changed since it was loaded from the cache.
     pub(super) changes: watch::Receiver<()>,
@@ -54,8 +56,16 @@ pub(crate) struct Status {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FetchError {
     pub(super) message: String,
-    /// Only an operator can fix it.
-    pub(super) is_denied: bool,
+    pub(super) cause: Cause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The token lacks the grant. Only an operator can fix it.
+    Denied,
+    /// A member has responded, but without a usable key.
+    NoKey,
+    Other,
 }
 
 impl CertificateStore {
@@ -71,6 +81,7 @@ impl CertificateStore {
 
         let (changed, changes) = watch::channel(());
         let store = Self {
+            has_loaded_cache: !cached.is_empty(),
             index: ArcSwap::from_pointee(Index::new(cached)),
             state: Mutex::new(State { listing, unlisted, status: Status::default() }),
             has_been_ready: AtomicBool::default(),

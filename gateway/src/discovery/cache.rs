@@ -17,7 +17,7 @@ use crate::cache_file::{CacheError, Format, prepare_directory};
 use crate::clock::wall_clock_now;
 use crate::routing::{LocalStop, Router};
 
-const FORMAT: Format = Format { name: "kenger-gateway-cache 1", mode: 0o666 };
+const FORMAT: Format = Format { name: "kenger-gateway-cache 1" };
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// Shortest pause before each write.
 const WRITE_INTERVAL_MIN: Duration = Duration::from_secs(1);

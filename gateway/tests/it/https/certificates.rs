@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use kenger_gateway::{Gateway, Outcome};
 use kenger_types::Timestamp;
-use kenger_types::certificate::Source;
+use kenger_types::certificate::{Fingerprint, Source};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -176,5 +176,28 @@ fn a_new_gateway_is_not_ready_before_it_has_keys() {
 
         site.rig.registry.deny_keys(false);
         eventually("it is ready", async || get(second.admin(), "/readyz").await.status == 200).await;
+    });
+}
+
+#[test]
+fn a_key_that_nobody_has_blocks_no_reload() {
+    run(async {
+        let (_directory, path) = cache_file();
+        let site =
+            Site::with(Service::named("ok").await, |config| config.cache_file = Some(path.clone())).await;
+        let lost = site.ca.issue(&["lost.test"]);
+        site.rig.registry.put_certificate("lost", &lost, |it| it.fingerprint = Fingerprint::of(["lost"]));
+        eventually("both are cached", async || {
+            path.with_added_extension("keys").exists()
+                && fs::read_to_string(&path).is_ok_and(|text| text.contains("lost.test"))
+        })
+        .await;
+
+        let TestGateway { registry, gateway, address, admin } = site.rig;
+        tokio::spawn(gateway.run(std::future::pending(), CancellationToken::new()));
+        let mut config = Config { admin, cache_file: Some(path), ..https_config(registry.address()) };
+        config.listeners[0].address = address;
+        let _successor = Gateway::start(config).await.unwrap();
+        assert!(serves(&site.ca, address, HOST, &site.issued).await);
     });
 }
