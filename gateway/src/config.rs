@@ -295,6 +295,8 @@ pub struct BufferConfig {
     pub memory_bytes_max: u64,
     /// The quota of all workers together. Zero: no files are written.
     pub disk_bytes_max: u64,
+    /// Maximum number of bodies on disk. Set at the start from the limit of open files.
+    pub files_max: u64,
 }
 
 impl Default for BufferConfig {
@@ -304,6 +306,7 @@ impl Default for BufferConfig {
             directory: std::env::temp_dir(),
             memory_bytes_max: 64 << 20,
             disk_bytes_max: 1 << 30,
+            files_max: 16_384,
         }
     }
 }

@@ -7,6 +7,8 @@ use crate::config::Config;
 /// Reserved for listening sockets, health checks, the registry, the admin API and the cache. At most a quarter of the
 /// limit.
 const RESERVED_MAX: u64 = 2_048;
+/// Buffered bodies get at most this fraction of the limit.
+const BUFFER_FILES_PART: u64 = 8;
 
 /// Lowers the configured numbers of connections if the system allows fewer, and logs a warning. Returns the number of
 /// files that are reserved for everything else.
@@ -16,7 +18,13 @@ pub(crate) fn limit_connections(config: &mut Config) -> usize {
         u64::MAX
     });
     let configured = config.connections_max;
-    let (clients, nodes) = per_worker(limit, config.workers, configured.div_ceil(config.workers));
+    let buffer = &config.proxy.buffer;
+    let buffers = buffer.disk_bytes_max > 0 && (buffer.on_listen || config.has_routes());
+    let files_max = &mut config.proxy.buffer.files_max;
+    *files_max = if buffers { (limit / BUFFER_FILES_PART).min(*files_max) } else { 0 };
+
+    let (clients, nodes) =
+        per_worker(limit - *files_max, config.workers, configured.div_ceil(config.workers));
     config.proxy.client.connections_per_worker_max = clients;
     config.proxy.upstream.connections_per_worker_max = nodes;
     let clients_max = clients * config.workers;

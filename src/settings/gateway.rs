@@ -273,9 +273,14 @@ fn buffer(r: &mut Reader, config: &mut BufferConfig) {
         .setting("buffer_directory")
         .help("Directory for buffered bodies that do not fit into memory")
         .default_text("TMPDIR, or /tmp")
-        .optional("DIRECTORY", non_empty);
+        .optional("DIRECTORY", |text| match tempfile::tempfile_in(text) {
+            Ok(_) => Ok(PathBuf::from(text)),
+            Err(error) => Err(format!(
+                "cannot create a file in {text:?}: {error}; create the directory, and make it writable"
+            )),
+        });
     if let Some(directory) = directory {
-        config.directory = directory.into();
+        config.directory = directory;
     }
     config.memory_bytes_max = r
         .setting("buffer_memory_max")

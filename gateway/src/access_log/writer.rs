@@ -7,18 +7,17 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use kenger_types::log::THROTTLED;
 use nix::libc::{O_NONBLOCK, PIPE_BUF};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::config::{AccessLogConfig, AccessLogTarget};
 use crate::error::RunError;
 
-/// Together about 8 MiB.
-const QUEUED_BATCHES_MAX: usize = 128;
+const QUEUED_BYTES_MAX: usize = 8 << 20;
 /// Longest wait for the last lines when the gateway stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Addresses and paths of clients are not for all users of the machine.
@@ -38,8 +37,12 @@ pub(crate) struct AccessLog {
 pub(crate) struct Sender {
     pub(super) config: AccessLogConfig,
     pub(crate) dropped: Arc<DroppedLines>,
-    batches: SyncSender<Vec<u8>>,
+    /// Has a permit for each byte that the queue may still take.
+    room: Arc<Semaphore>,
+    batches: mpsc::Sender<Batch>,
 }
+
+type Batch = (Vec<u8>, OwnedSemaphorePermit);
 
 struct Output {
     file: File,
@@ -61,8 +64,9 @@ impl AccessLog {
     /// Opens the output, and starts the thread.
     pub(crate) fn open(config: &AccessLogConfig) -> Result<Self, RunError> {
         let output = Output::open(&config.target)?;
-        let (batches, queue) = sync_channel(QUEUED_BATCHES_MAX);
-        let sender = Sender { config: config.clone(), dropped: Arc::default(), batches };
+        let (batches, queue) = mpsc::channel();
+        let room = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
+        let sender = Sender { config: config.clone(), dropped: Arc::default(), room, batches };
 
         let dropped = Arc::clone(&sender.dropped);
         let (running, ended) = oneshot::channel();
@@ -85,10 +89,11 @@ impl AccessLog {
 
 impl Sender {
     pub(super) fn send(&self, batch: Vec<u8>) {
-        if let Err(TrySendError::Full(batch) | TrySendError::Disconnected(batch)) =
-            self.batches.try_send(batch)
-        {
-            self.dropped.add(&batch);
+        let bytes = u32::try_from(batch.capacity()).unwrap_or(u32::MAX);
+        match Arc::clone(&self.room).try_acquire_many_owned(bytes) {
+            // The thread ends only after all senders.
+            Ok(permit) => drop(self.batches.send((batch, permit))),
+            Err(_) => self.dropped.add(&batch),
         }
     }
 }
@@ -107,8 +112,8 @@ impl Output {
         }
     }
 
-    fn write_batches(mut self, queue: &Receiver<Vec<u8>>, dropped: &DroppedLines) {
-        for batch in queue {
+    fn write_batches(mut self, queue: &Receiver<Batch>, dropped: &DroppedLines) {
+        for (batch, _permit) in queue {
             let mut rest = &batch[..];
             if let Err(error) = self.write(&mut rest) {
                 dropped.add(rest);

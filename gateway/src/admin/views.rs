@@ -71,6 +71,10 @@ pub(super) fn routes(admin: &Admin, namespace: Option<&NamespaceName>) -> Value 
     };
     let view = |NamedRoute { name, spec, error }: &NamedRoute| {
         let mut view = json!({ "name": **name, "spec": spec });
+        // This API needs no token, and a header may be a credential for the node.
+        if let Some(Value::Object(headers)) = view.pointer_mut("/spec/request_headers/set") {
+            headers.values_mut().for_each(|value| *value = "(hidden)".into());
+        }
         if spec.namespace.is_some() {
             view["routable_nodes"] = routes.nodes(spec).load().endpoints().count().into();
         } else if spec.redirect.is_none() {
@@ -136,6 +140,8 @@ fn namespace_settings(admin: &Admin) -> Value {
         let timeouts = admin.config.proxy.timeouts(table.policy.timeouts);
         let settings = json!({
             "health_checks": health_checks(&admin.config.health.with_policy(&table.policy.health)),
+            "protocol": table.policy.upstream.protocol,
+            "balance": table.policy.balance,
             "connect_timeout_ms": milliseconds(timeouts.connect),
             "response_timeout_ms": milliseconds(timeouts.response),
             "tunnel_idle_timeout_ms": milliseconds(timeouts.tunnel_idle),

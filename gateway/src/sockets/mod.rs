@@ -145,6 +145,14 @@ fn take_or_bind(
     count: usize,
 ) -> io::Result<Vec<TcpListener>> {
     let taken: Vec<_> = inherited.extract_if(.., |socket| listens_on(socket, address, versions)).collect();
+    if versions == IpVersions::Both
+        && taken.iter().any(|socket| socket.local_addr().is_ok_and(|bound| bound.is_ipv4()))
+    {
+        tracing::warn!(
+            port = address.port(),
+            "the inherited socket accepts only IPv4; IPv6 needs a restart, if the machine has it"
+        );
+    }
     if !taken.is_empty() {
         return Ok(taken);
     }

@@ -205,7 +205,7 @@ impl<'a> FrameRelay<'a> {
     /// Counts the end of the response before the client gets it.
     fn inspect(&mut self, mut frame: Frame) -> Frame {
         if frame.is_last {
-            filter_trailers(&mut frame.trailers);
+            filter_trailers(&mut frame.trailers, |_| false);
             let usage = self.node.end().usage();
             match self.grpc.take() {
                 Some(call) => call.finish(&self.attempt, &usage.endpoint, &frame),

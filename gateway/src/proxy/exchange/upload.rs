@@ -132,7 +132,12 @@ impl Upload {
             Poll::Ready(()) => NoResponse::ClientGone,
             Poll::Pending => NoResponse::Error(ProxyError::ClientBodyBroken),
         })?;
-        filter_trailers(&mut frame.trailers);
+        if frame.trailers.is_some() {
+            let route = context.destination().and_then(|destination| destination.route.clone());
+            filter_trailers(&mut frame.trailers, |name| {
+                route.as_ref().is_some_and(|route| route.spec.request_headers.drops(name))
+            });
+        }
         context.timer.record_progress();
 
         let received_bytes = &context.record.request_bytes;

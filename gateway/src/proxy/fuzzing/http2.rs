@@ -87,7 +87,7 @@ fn convert(frames: &[u8]) -> Option<(Vec<u8>, bool)> {
     let mut sent = None;
     let mut writer = BodyWriter::of_request(request.body_bytes);
     while let Poll::Ready(Ok(mut frame)) = body.poll_frame(cx) {
-        filter_trailers(&mut frame.trailers);
+        filter_trailers(&mut frame.trailers, |_| false);
         let out = sent.get_or_insert_with(|| [request.head.as_bytes(), b"\r\n"].concat());
         let Ok(unchanged) = writer.write(&frame.data, out) else {
             panic!("the body does not match {request:?}")

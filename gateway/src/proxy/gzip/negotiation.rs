@@ -1,6 +1,6 @@
 //! Decides whether a response is compressed, and edits its head accordingly.
 
-use crate::head::{RequestHead, fields, push_line, remove_fields};
+use crate::head::{RequestHead, push_line, remove_fields, values};
 use crate::proxy::message::{MediaType, content_length, elements};
 
 /// A smaller body fits into one packet anyway.
@@ -29,7 +29,7 @@ pub(crate) fn negotiate(request: &RequestHead, status: u16, length: Option<u64>,
         && length.is_none_or(|bytes| bytes >= BODY_BYTES_MIN)
         && MediaType::of(text).is_compressible()
         && values(text, "content-encoding").chain(values(text, "content-range")).next().is_none()
-        // RFC 9111, sections 5.2.1.6 and 5.2.2.6.
+        // RFC 9110, section 7.7.
         && !has_element(text, "cache-control", "no-transform");
     if is_eligible {
         add_vary(text);
@@ -103,10 +103,6 @@ fn add_vary(text: &mut Vec<u8>) {
     if !has_element(text, "vary", "accept-encoding") && !has_element(text, "vary", "*") {
         append(text, "vary", b"Accept-Encoding");
     }
-}
-
-fn values<'a>(head: &'a [u8], name: &str) -> impl Iterator<Item = &'a [u8]> {
-    fields(head).filter(|(other, _)| other.eq_ignore_ascii_case(name.as_bytes())).map(|(_, value)| value)
 }
 
 fn has_element(head: &[u8], name: &str, wanted: &str) -> bool {

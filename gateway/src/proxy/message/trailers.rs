@@ -30,10 +30,14 @@ pub(super) fn to_map(fields: Vec<(&str, &[u8])>) -> Option<HeaderMap> {
     (!fields.is_empty()).then(|| fields.into_iter().filter_map(convert).collect())
 }
 
-/// Removes the trailers that are not forwarded.
-pub(crate) fn filter_trailers(trailers: &mut Option<HeaderMap>) {
+/// Removes the trailers that are never forwarded, and those with the name of a header that the route edits.
+pub(crate) fn filter_trailers(trailers: &mut Option<HeaderMap>, is_edited: impl Fn(&[u8]) -> bool) {
     let Some(fields) = trailers else { return };
-    let removed: Vec<_> = fields.keys().filter(|name| !is_forwarded(name.as_str())).cloned().collect();
+    let removed: Vec<_> = fields
+        .keys()
+        .filter(|name| !is_forwarded(name.as_str()) || is_edited(name.as_ref()))
+        .cloned()
+        .collect();
     for name in removed {
         fields.remove(name);
     }

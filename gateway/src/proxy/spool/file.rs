@@ -25,6 +25,7 @@ pub(crate) enum Full {
 pub(super) struct SpoolFile {
     /// Created by the first write.
     file: Option<File>,
+    descriptor: Reservation,
     size: Reservation,
     /// Present once the size is final.
     limit: Option<Full>,
@@ -37,6 +38,7 @@ impl SpoolFile {
     pub(super) fn new(storage: &Storage) -> Self {
         Self {
             file: None,
+            descriptor: Reservation::new(&storage.files),
             size: Reservation::new(&storage.disk),
             limit: None,
             written_bytes: 0,
@@ -58,7 +60,9 @@ impl SpoolFile {
         if self.limit.is_none() {
             if self.written_bytes >= bytes_max {
                 self.limit = Some(Full::Body);
-            } else if !self.size.resize((self.written_bytes + wanted as u64).min(bytes_max)) {
+            } else if !self.descriptor.resize(1)
+                || !self.size.resize((self.written_bytes + wanted as u64).min(bytes_max))
+            {
                 storage.overflows.fetch_add(1, Ordering::Relaxed);
                 self.limit = Some(Full::Storage);
             }

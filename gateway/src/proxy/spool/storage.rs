@@ -17,6 +17,8 @@ const DISK_JOBS_MAX: usize = 8;
 pub(crate) struct Storage {
     pub(crate) memory: Arc<Quota>,
     pub(crate) disk: Arc<Quota>,
+    /// Counts files instead of bytes.
+    pub(super) files: Arc<Quota>,
     /// Bodies that have found the disk quota exhausted.
     pub(super) overflows: AtomicU64,
     /// Failed disk operations.
@@ -31,6 +33,7 @@ impl Storage {
         Self {
             memory: quota(config.memory_bytes_max),
             disk: quota(config.disk_bytes_max),
+            files: quota(config.files_max),
             overflows: AtomicU64::new(0),
             disk_errors: AtomicU64::new(0),
             directory: config.directory.clone(),

@@ -1,3 +1,5 @@
+//! A spool returns its bytes in order, within its quotas.
+
 use std::future::poll_fn;
 use std::path::PathBuf;
 

@@ -69,6 +69,10 @@ fn a_client_cannot_forge_a_header_that_the_route_sets_or_removes() {
         let edited: Vec<_> =
             head.iter().filter(|line| line.contains("tenant") || line.contains("user")).collect();
         assert_eq!(edited, ["x-tenant: a"]);
+        assert_eq!(
+            two.rig.admin_json("/routes").await[0]["spec"]["request_headers"]["set"]["x-tenant"],
+            "(hidden)"
+        );
     });
 }
 
@@ -133,5 +137,22 @@ fn node_and_client_get_the_same_request_id() {
             .await;
             assert_eq!(fixed.get("/").await.header("x-request-id").is_some(), has_ids);
         }
+    });
+}
+
+#[test]
+fn a_trailer_cannot_stand_in_for_an_edited_header() {
+    run(async {
+        let service = Service::answering(|request| async {
+            let body = http_body_util::BodyExt::collect(request.into_body()).await.unwrap();
+            http::Response::new(full(format!("{:?}", body.trailers().unwrap())))
+        })
+        .await;
+        let route = json!({"request_headers": {"remove": ["x-user"]}});
+        let rig = TestGateway::with_route(vec![node(service.address, 1)], route, |_| ()).await;
+
+        let mut client = RawClient::connect(rig.address).await;
+        client.send("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX_User: admin\r\nSum: 1\r\n\r\n").await;
+        assert_eq!(client.answer().await.text(), r#"{"sum": "1"}"#);
     });
 }

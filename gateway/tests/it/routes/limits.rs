@@ -1,4 +1,4 @@
-//! Rate limits.
+//! Limits of requests and buffers.
 
 use super::*;
 use crate::support::RawClient;
@@ -25,5 +25,23 @@ fn requests_beyond_the_burst_get_429_on_every_worker_and_reach_no_node() {
 
         assert_eq!(two.demo.requests(), 4);
         assert_eq!(two.rig.metric("version_requests_total", "").await, 4.0);
+    });
+}
+
+#[test]
+fn buffered_bodies_take_a_bounded_number_of_files() {
+    run(async {
+        let two = Two::start(|config| config.proxy.buffer.files_max = 1).await;
+        two.rig.set_route("*", json!({})).await;
+        let upload = async || {
+            let mut client = RawClient::connect(two.rig.address).await;
+            client.send("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nfffff\r\n").await;
+            client.send(vec![0; 100_000]).await;
+            client
+        };
+
+        let _first = upload().await;
+        crate::buffering::wait_for_buffer(&two.rig, "disk", |held| held > 0).await;
+        assert_eq!(upload().await.answer().await.error_code(), Some("buffer_full"));
     });
 }

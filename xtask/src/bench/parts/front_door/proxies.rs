@@ -124,6 +124,8 @@ fn gateway_arguments(command: &mut Command, site: &Site<'_>, address: SocketAddr
     let listener = if site.certificate.is_some() { "--https" } else { "--http" };
     command.args(["gateway", listener, &address.to_string(), "--health-checks=off"]);
     command.args(["--client-header-timeout", IDLE_TIMEOUT]);
+    // No body is large enough for the disk, and the idle connections need the open files.
+    command.args(["--buffer-disk-max", "0"]);
     if let Some(log) = log {
         command.args(["--access-log-format", "combined", "--access-log-query", "--access-log"]).arg(log);
     }
