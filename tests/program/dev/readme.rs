@@ -99,7 +99,7 @@ fn the_quick_start_works_in_a_fresh_clone() {
         "has weight 90",
         "3 of 3 reachable",
         "registered in",
-        r#""route":"shop.localhost/""#,
+        r#""route":"shop.localhost""#,
     ] {
         assert!(out.contains(expected), "{expected:?} is not in:\n{out}\n{err}");
     }

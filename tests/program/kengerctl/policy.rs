@@ -128,4 +128,6 @@ async fn set_stores_protocol_and_balancing_and_no_key_of_the_ca_file() {
         spec(&registry).await,
         json!({"upstream": {"protocol": "h2c"}, "health": {"grpc": "shop.Cart"}})
     );
+    let off = registry.json("policy set web --health-grpc=off").await;
+    assert!(!off.to_string().contains("grpc"), "{off}");
 }

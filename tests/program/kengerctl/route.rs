@@ -41,6 +41,9 @@ async fn set_changes_only_the_named_options() {
 
     for (line, exit_code, cause) in [
         ("set new.test", 64, "needs a namespace or a redirect"),
+        ("set shop.test/api --buffer off", 64, "--buffer=off"),
+        ("set shop.test/api --hsts 30d", 64, "--hsts=30d"),
+        ("set _ api", 64, "write '*'"),
         ("set shop.test:443 api", 64, "has a port"),
         ("set shop.test http://127.0.0.1:3000", 64, "node register"),
         ("set shop.test/api --rate 50", 64, "such as 50/s"),

@@ -34,6 +34,7 @@ fn a_wrong_listener_is_rejected_with_the_remedy() {
             "--http :80 --proxy-protocol 443 --trusted-proxies 10.0.0.0/8",
             "not the port or address of a listener",
         ),
+        ("--http :80 --buffer-directory /dev/null/missing", "create the directory"),
         ("--http :80 --access-log-format xml", "json, combined"),
     ] {
         let output = check(&arguments(line), &[], &[]);

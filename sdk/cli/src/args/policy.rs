@@ -94,8 +94,8 @@ struct HealthFlags {
     /// The only statuses that pass, such as 200, 2xx or 200-204,401
     #[arg(long, value_name = "STATUS,…", value_parser = field(str::parse::<StatusSet>))]
     health_statuses: Option<Value>,
-    /// Use the gRPC health protocol, for the whole server or one service
-    #[arg(long, switch = field(str::parse::<GrpcService>), value_name = "SERVICE", default_missing_value = "")]
+    /// Use the gRPC health protocol, for the whole server or one service; or off
+    #[arg(long, switch = grpc_service, value_name = "SERVICE")]
     health_grpc: Option<Value>,
     /// Interval between checks of a node
     #[arg(long, value_name = "TIME", value_parser = field(str::parse::<Period>))]
@@ -238,6 +238,14 @@ fn field<T: Serialize>(
     parse: fn(&str) -> Result<T, Invalid>,
 ) -> impl Fn(&str) -> Result<Value, Invalid> + Clone {
     move |text| Ok(json!(OrDefault::parse_with(text, parse)?.value()))
+}
+
+/// `on` is the whole server, whose name is empty.
+fn grpc_service(text: &str) -> Result<Value, Invalid> {
+    match parse::boolean(text) {
+        Ok(is_on) => Ok(json!(is_on.then_some(""))),
+        Err(_) => field(str::parse::<GrpcService>)(text),
+    }
 }
 
 fn ca_bundle(file: &str) -> Result<CaBundle, Invalid> {

@@ -58,7 +58,9 @@ fn binary_format(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
     let [SEQUENCE, length, rest @ ..] = bytes else { return None };
     let length_bytes = usize::from(length.saturating_sub(0x80));
     match rest.get(length_bytes..)? {
-        [INTEGER, 1, 3, ..] => Some(("PKCS #12 (PFX)", "pkcs12 -nodes")),
+        [INTEGER, 1, 3, ..] => {
+            Some(("PKCS #12 (PFX; OpenSSL 3 needs -legacy for an old one)", "pkcs12 -nodes"))
+        }
         [INTEGER, 1, ..] | [SEQUENCE, _, OBJECT_IDENTIFIER, ..] => Some(("a DER key", "pkey -inform DER")),
         [OBJECT_IDENTIFIER, ..] => Some(("PKCS #7", "pkcs7 -inform DER -print_certs")),
         [SEQUENCE, ..] => Some(("a DER certificate", "x509 -inform DER")),

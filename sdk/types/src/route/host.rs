@@ -33,6 +33,9 @@ fn read_pattern(text: &str) -> Result<String, Invalid> {
     let pattern = match text.strip_prefix("*.") {
         Some(suffix) => domain(suffix).map(|suffix| format!("*.{suffix}")),
         None if text == "*" => Some(text.to_owned()),
+        None if text == "_" => {
+            return Err(Invalid("\"_\" is not a host; write '*' for all hosts".to_owned()));
+        }
         None => canonical_host(text),
     };
 

@@ -126,14 +126,16 @@ async fn outcome<'a>(client: &Client, found: &Match<'a, '_, Route>) -> Result<Ou
 /// Returns the certificate that gateways present, or else the order that has not produced one yet.
 fn certificate_of<'a>(host: &HostPattern, all: &'a [CertificateStatus]) -> Option<&'a CertificateStatus> {
     let issued = all.iter().filter_map(|status| Some((status, status.certificate.clone()?)));
-    let selected = certificate::select(issued, |(_, certificate)| certificate, host.as_str(), clock::now());
+    // Clients send no server name for an IP address (RFC 6066, section 3).
+    let server_name = host.dns_name().unwrap_or_default();
+    let selected = certificate::select(issued, |(_, certificate)| certificate, server_name, clock::now());
     let ordered = || all.iter().find(|status| status.name.strip_prefix("acme:") == Some(host.as_str()));
-    selected.map(|(status, _)| status).or_else(ordered)
+    selected.map(|(status, _)| status).or_else(|| host.dns_name().and_then(|_| ordered()))
 }
 
 fn describe_certificate(status: Option<&CertificateStatus>) -> String {
     let Some(status) = status else {
-        return "none, so HTTPS fails; see `kengerctl acme enable` and `kengerctl cert add`".to_owned();
+        return "none, so HTTPS fails; see `kengerctl acme enable` and `kengerctl cert add` (with --default for an IP address)".to_owned();
     };
 
     let mut parts = vec![format!("{} ({})", status.name, status.state)];

@@ -6,7 +6,7 @@ use kenger_sdk::{Client, Consistency};
 use kenger_types::api::{ResourceBatch, ResourcePut};
 use kenger_types::resource::{ResourceKey, Spec};
 use kenger_types::route::{HeaderEdits, HeaderName, HeaderValue, Route, RouteKey};
-use kenger_types::{Invalid, Namespace, NamespaceName, Revision};
+use kenger_types::{Invalid, Namespace, NamespaceName, Revision, parse};
 use serde_json::json;
 
 use super::{loops, view};
@@ -27,6 +27,7 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
     let key = args.key.parse()?;
     let name = key.to_string();
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
+    reject_stray_value(args, &namespaces)?;
 
     let Update { before, after, revision } =
         retry_on_conflict(args.condition.if_revision, || update(client, &key, args, output)).await?;
@@ -51,6 +52,20 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
         }
     }
     gateway::confirm_routes(client, args.wait, &[key.group].into(), output).await
+}
+
+/// In `route set HOST --buffer off`, the value is read as the namespace. Creating it would take the site down.
+fn reject_stray_value(args: &RouteSetArgs, namespaces: &[Namespace]) -> Result<(), Invalid> {
+    let Some(ns) = args.ns.as_ref().filter(|ns| namespaces.iter().all(|known| known.name != **ns)) else {
+        return Ok(());
+    };
+    if parse::boolean(ns.as_str()).is_err() && parse::seconds(ns.as_str()).is_err() {
+        return Ok(());
+    }
+    Err(Invalid(format!(
+        "there is no namespace {ns:?}; if it is the value of a flag, attach it with =, as in --buffer=off or --hsts=30d, \
+         and otherwise run `kengerctl ns add {ns}` first"
+    )))
 }
 
 async fn update(
