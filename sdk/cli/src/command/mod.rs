@@ -84,7 +84,7 @@ async fn retry_on_conflict<T>(
             Err(CommandError::Registry(error))
                 if error.code() == Some(ErrorCode::RevisionMismatch) && retries > 0 =>
             {
-                retries -= 1
+                retries -= 1;
             }
             result => return result,
         }

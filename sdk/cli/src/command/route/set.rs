@@ -125,7 +125,7 @@ fn edit_headers(route: &mut Route, flags: &HeaderFlags) -> Result<(), Invalid> {
     let mut response = flags.response_header.clone();
     match flags.hsts {
         Some(OrDefault::Value(seconds)) => {
-            response.push((HSTS.parse()?, format!("max-age={seconds}").parse()?))
+            response.push((HSTS.parse()?, format!("max-age={seconds}").parse()?));
         }
         Some(OrDefault::Default) => drop(route.response_headers.set.remove(HSTS)),
         None => {}
