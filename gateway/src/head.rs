@@ -139,7 +139,8 @@ fn lines(head: &[u8]) -> impl Iterator<Item = Range<usize>> {
 
 /// Splits a header line into name and value.
 fn field(line: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (name, rest) = line.split_at(memchr::memchr(b':', line)?);
+    // Names are too short for `memchr` to pay off.
+    let (name, rest) = line.split_at(line.iter().position(|byte| *byte == b':')?);
     Some((name, rest.strip_prefix(b": ")?.strip_suffix(b"\r\n")?))
 }
 

@@ -11,6 +11,7 @@ use httparse::{EMPTY_HEADER, Header};
 
 use super::grpc;
 use crate::head::{RequestHead, fields};
+use crate::proxy::message::request_id::REQUEST_ID;
 
 /// Header lines for which there is room on the stack.
 const USUAL_LINES_MAX: usize = 32;
@@ -21,6 +22,9 @@ const CACHED_NAME_BYTES_MAX: usize = 64;
 /// RFC 9113, section 8.2.2.
 const CONNECTION_SPECIFIC: [&[u8]; 5] =
     [b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"];
+
+/// Their values rarely repeat. In an HPACK table they would evict useful entries, and be searched for each message.
+const NEVER_INDEXED: [&str; 2] = [REQUEST_ID, "grpc-timeout"];
 
 thread_local! {
     /// Recent names, by hash. The `http` crate allocates for each name that is not standard, such as `x-forwarded-for`.
@@ -96,7 +100,9 @@ fn to_headers(text: &Bytes, mut keeps_host: impl FnMut(&[u8]) -> bool) -> http::
         let value = value.trim_ascii();
         let is_shared = text.len() <= SHARED_HEAD_BYTES_MAX;
         let value = if is_shared { text.slice_ref(value) } else { Bytes::copy_from_slice(value) };
-        headers.try_append(name, HeaderValue::from_maybe_shared(value)?)?;
+        let mut value = HeaderValue::from_maybe_shared(value)?;
+        value.set_sensitive(NEVER_INDEXED.contains(&name.as_str()));
+        headers.try_append(name, value)?;
     }
     Ok(headers)
 }
