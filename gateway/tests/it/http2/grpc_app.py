@@ -39,8 +39,10 @@ def serve(address, behavior, chain=None, key=None):
     def hang(_message, context):
         done = threading.Event()
         context.add_callback(done.set)
+        # grpcio may not resume the generator of a cancelled call, so only a callback can report its end.
+        context.add_callback(lambda: ended.put(True))
         yield str(context.time_remaining()).encode()
-        ended.put(done.wait(PATIENCE))
+        done.wait(2 * PATIENCE)
 
     def report_health(request, context):
         statuses = {b"": SERVING if behavior == "up" else NOT_SERVING, b"\n\x04Test": SERVING}
