@@ -11,7 +11,7 @@ use crate::suite::process;
 
 const SUITE: &str = "bookworm";
 const MIRROR: &str = "http://deb.debian.org/debian";
-const BOOTSTRAP_LIMIT: Duration = Duration::from_secs(15 * 60);
+const BOOTSTRAP_LIMIT: Duration = Duration::from_secs(30 * 60);
 const VENDOR_LIMIT: Duration = Duration::from_secs(10 * 60);
 /// Directory of the dependencies' sources in the builder image.
 const VENDOR_DIRECTORY: &str = "/usr/local/cargo/vendor";

@@ -162,8 +162,9 @@ impl Suite {
         if has_nextest() {
             self.step("list of tests", |suite| suite.list_tests().into());
         }
+        // debootstrap starts thousands of short processes, and hardly advances at the lowest priority.
         let image =
-            self.background("docker image", Schedule::Idle, |suite| suite.docker_image(options, engine));
+            self.background("docker image", Schedule::Normal, |suite| suite.docker_image(options, engine));
         let simulation = self.background("simulation", Schedule::Idle, |suite| Ok(suite.simulation()));
 
         // Each of these holds cargo's lock. The one that other steps need comes first.
