@@ -15,7 +15,7 @@ use self::entry::Formatter;
 pub(crate) use self::writer::{AccessLog, DroppedLines, Sender};
 use crate::clock::wall_clock_now;
 
-/// A batch is passed on at this size, or this long after its first line.
+/// A batch is sent to the writer at this size, or this long after its first line.
 const BATCH_BYTES: usize = 64 << 10;
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 
@@ -51,7 +51,7 @@ impl WorkerLog {
         }
     }
 
-    /// Passes on incomplete batches. Runs as long as the worker, and sets no timer while it is idle.
+    /// Sends incomplete batches. Runs as long as the worker, and sets no timer while it is idle.
     pub(crate) async fn flush_regularly(&self) {
         loop {
             self.first_line.notified().await;

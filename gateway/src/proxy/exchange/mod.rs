@@ -2,7 +2,7 @@
 //!
 //! Each module uses only those after it:
 //!
-//! * [`handle`], [`tcp`]: the entry points, and the steps of a request;
+//! * [`handle`](mod@handle), [`tcp`]: the entry points, and the steps of a request;
 //! * [`forward`]: tries one node after another;
 //! * [`relay`] moves unfiltered bytes between HTTP/1 connections, [`frame_relay`] serves all other combinations;
 //! * [`request_buffer`], [`upload`], [`download`]: the two bodies and their filters;

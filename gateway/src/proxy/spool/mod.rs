@@ -1,4 +1,4 @@
-//! A queue for the frames of one body, in memory and then in a [`file`], within the quotas of the [`storage`].
+//! A queue for the frames of one body, in memory and then in a [`file`](mod@file), within the quotas of the [`storage`].
 //!
 //! Disk operations run on other threads, one at a time for each spool. A failed write loses nothing: the spool is then full.
 
