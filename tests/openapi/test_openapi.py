@@ -131,7 +131,7 @@ def test_the_requests_of_the_access_matrix_and_their_responses_match(member: Sys
     matrix = (ROOT / "cluster/api/tests/api/access.txt").read_text()
     matrix = matrix.replace("$NODE", '"ns":"shop","host":"127.0.0.1","port":1')
     matrix = matrix.replace("$CLUSTER", member.call("cluster/status")["cluster_id"])
-    matrix = matrix.replace("$PEM", (ROOT / "cluster/tls/tests/shop.test.pem").read_text().replace("\n", " "))
+    matrix = matrix.replace("$PEM", (ROOT / "sdk/internal/tls/tests/shop.test.pem").read_text().replace("\n", " "))
     revision = "0"
     statuses = {}
 

@@ -32,7 +32,8 @@ async fn pin(cluster: &Cluster) -> Option<Pin> {
 
 /// Uploads a certificate under this name.
 async fn upload(member: &Member, name: &str) -> Result<Fingerprint, CertificateError> {
-    let mut request = CertificateAdd::new(include_str!("../../tls/tests/shop.test.pem").to_owned());
+    let mut request =
+        CertificateAdd::new(include_str!("../../../sdk/internal/tls/tests/shop.test.pem").to_owned());
     request.name = name.parse().ok();
     barrier(member).await;
     Ok(member.add_certificate(&request, Actor::Leader).await?.1.certificate.fingerprint)

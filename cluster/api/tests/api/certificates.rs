@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::support::{ADMIN, Options, SOON, Server, answer, until, upgraded};
 use crate::tls::remote;
 
-pub(crate) const PEM: &str = include_str!("../../../tls/tests/shop.test.pem");
+pub(crate) const PEM: &str = include_str!("../../../../sdk/internal/tls/tests/shop.test.pem");
 
 fn has_key(text: &str) -> bool {
     text.contains(PEM.lines().skip_while(|line| !line.contains("PRIVATE KEY")).nth(1).unwrap())

@@ -13,7 +13,7 @@ use crate::source::{find_literals, read_literals};
 
 /// A file or the files of a folder, and a string in the first line of each item or statement that words reasons.
 const PRODUCERS: &[(&str, &str)] = &[
-    ("cluster/judge/src", "fn "),
+    ("sdk/internal/judge/src", "fn "),
     ("cluster/src/rollout", "reason: "),
     ("cluster/src/rollout", "let reason = "),
     ("cluster/src/rollout", "const AUTO_ROLLOUT_AUTHOR"),
