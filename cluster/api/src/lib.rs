@@ -6,12 +6,13 @@
 //! [`adapter`] offers the same operations to the protocols of other registries.
 //!
 //! Modules import each other in one direction: `token`, `fold`, `figures`, `tls` ← `error` ← `access`, `wire` ← `registration`,
-//! `metrics` ← `api` ← `admission`, `operations` ← `adapter`, `endpoint` ← `handlers`, `page` ← `routes` ← `server`.
+//! `metrics` ← `api` ← `admission`, `operations` ← `adapter`, `endpoint` ← `handlers`, `dashboard` ← `routes` ← `server`.
 
 mod access;
 pub mod adapter;
 mod admission;
 mod api;
+mod dashboard;
 mod endpoint;
 mod error;
 mod figures;
@@ -19,7 +20,6 @@ mod fold;
 mod handlers;
 mod metrics;
 mod operations;
-mod page;
 mod registration;
 mod routes;
 mod server;

@@ -15,6 +15,7 @@ use crate::access::RequestKind::{Heartbeat, Poll, Probe, Read, Write};
 use crate::adapter::{self, HttpAdapter};
 use crate::admission::{self, Admission};
 use crate::api::Api;
+use crate::dashboard;
 use crate::endpoint::openapi::Document;
 use crate::endpoint::{Endpoint, Ignored, get, post, undocumented};
 use crate::error::HttpError;
@@ -23,7 +24,6 @@ use crate::operations::{
     self, Authorized, audit, certificate, cluster, config, gateway, invitation, namespace, node, resource,
     role, rollout, split, tls, token,
 };
-use crate::page;
 use crate::token::Role;
 
 const VIEWER: Access = Access::Role(Role::Read);
@@ -111,18 +111,18 @@ fn api_endpoints() -> Vec<Endpoint> {
 }
 
 fn dashboard_endpoints() -> Vec<Endpoint> {
-    let sections =
-        Tab::ALL.map(|tab| undocumented(Method::GET, tab.path(), page::access(tab), Read, page::show));
+    let sections = Tab::ALL
+        .map(|tab| undocumented(Method::GET, tab.path(), dashboard::access(tab), Read, dashboard::show));
     let others = [
-        undocumented(Method::GET, "/", Access::Open, Probe, page::root),
-        undocumented(Method::GET, "/ui/ns/{name}", VIEWER, Read, page::show),
-        undocumented(Method::GET, "/ui/action", VIEWER, Read, page::action),
+        undocumented(Method::GET, "/", Access::Open, Probe, dashboard::root),
+        undocumented(Method::GET, "/ui/ns/{name}", VIEWER, Read, dashboard::show),
+        undocumented(Method::GET, "/ui/action", VIEWER, Read, dashboard::action),
         // Admission bounds the bodies of polls, but not those of reads.
-        undocumented(Method::POST, page::PREVIEW, VIEWER, Poll, page::action),
-        undocumented(Method::POST, "/ui/login", VIEWER, Read, page::login),
-        undocumented(Method::POST, "/ui/logout", Access::Open, Read, page::logout),
-        undocumented(Method::GET, "/ui/page.js", Access::Open, Read, page::script),
-        undocumented(Method::GET, "/ui/page.css", Access::Open, Read, page::style),
+        undocumented(Method::POST, dashboard::PREVIEW, VIEWER, Poll, dashboard::action),
+        undocumented(Method::POST, "/ui/login", VIEWER, Read, dashboard::login),
+        undocumented(Method::POST, "/ui/logout", Access::Open, Read, dashboard::logout),
+        undocumented(Method::GET, "/ui/page.js", Access::Open, Read, dashboard::script),
+        undocumented(Method::GET, "/ui/page.css", Access::Open, Read, dashboard::style),
     ];
     sections.into_iter().chain(others).collect()
 }
@@ -147,8 +147,9 @@ pub(crate) fn router(api: Api, adapters: Vec<Arc<dyn HttpAdapter>>) -> Router {
         let admission = Admission::new(&api, path, access, kind);
         let handler = handler.fallback(method_not_allowed);
         let route = handler.layer(from_fn_with_state(admission, admission::admit));
-        let is_page = path.starts_with(page::ROOT);
-        router = router.route(path, if is_page { route.layer(from_fn(page::explain_errors)) } else { route });
+        let is_page = path.starts_with(dashboard::ROOT);
+        router =
+            router.route(path, if is_page { route.layer(from_fn(dashboard::explain_errors)) } else { route });
     }
     let unmatched = from_fn_with_state(Admission::unmatched(&api), admission::admit);
     router.fallback(path_not_found.layer(unmatched)).with_state(api)

@@ -35,7 +35,7 @@ use crate::access::Client;
 use crate::adapter::{Connection, HttpAdapter};
 use crate::api::Api;
 use crate::tls::{Protocol, Security};
-use crate::{page, routes};
+use crate::{dashboard, routes};
 
 /// A connection is closed if no complete request head arrives within this time, also if it is idle. Longer than
 /// the interval of heartbeats, so that clients keep their connections.
@@ -104,7 +104,7 @@ pub async fn serve(listener: impl Listener, api: Api) {
 /// As [`serve`], with the protocols of other registries beside the API.
 pub async fn serve_with_adapters(listener: impl Listener, api: Api, adapters: Vec<Arc<dyn HttpAdapter>>) {
     let router = routes::router(api.clone(), adapters);
-    let _collecting = AbortOnDropHandle::new(tokio::spawn(page::collect(api.clone())));
+    let _collecting = AbortOnDropHandle::new(tokio::spawn(dashboard::collect(api.clone())));
     let authenticator = Arc::clone(api.authenticator());
     let _replicating =
         AbortOnDropHandle::new(tokio::spawn(async move { authenticator.sessions().replicate().await }));
@@ -246,7 +246,7 @@ async fn connection(stream: BoxStream, client: Client, router: Router, api: Api)
         client.activity.touch();
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(client.clone());
-        page::as_client_request(&mut request, api.member().cluster_id());
+        dashboard::as_client_request(&mut request, api.member().cluster_id());
         request
     });
     let service = TowerToHyperService::new(service);

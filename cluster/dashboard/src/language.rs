@@ -82,7 +82,7 @@ mod tests {
             "web page",
         ];
 
-        let folders = ["cluster/page/src", "cluster/page/src/action", "cluster/api/src/page"];
+        let folders = ["cluster/dashboard/src", "cluster/dashboard/src/action", "cluster/api/src/dashboard"];
         let mut texts: Vec<_> = folders.iter().flat_map(|folder| read_literals(folder, "fn ")).collect();
         texts.retain(|text| PARAPHRASES.iter().any(|paraphrase| text.to_lowercase().contains(paraphrase)));
         assert_eq!(texts, [""; 0]);
