@@ -1,7 +1,6 @@
 //! `kenger`: one program for members, gateways and the command line.
 
 mod child;
-mod deploy;
 mod dev;
 mod doctor;
 mod exit;
@@ -14,7 +13,6 @@ mod notify;
 mod pin;
 mod process;
 mod restore;
-mod run;
 mod serve;
 mod settings;
 mod webhook;
@@ -145,7 +143,7 @@ enum Task {
     /// The program must listen on the port in the variable PORT. The version that loses is stopped automatically, even if
     /// this command is interrupted.
     #[command(after_help = DEPLOY_EXAMPLES)]
-    Deploy(Box<deploy::DeployCommand>),
+    Deploy(Box<machine::deploy::DeployCommand>),
     /// Print the command that adds another machine, and open this one for it.
     #[command(after_help = INVITE_EXAMPLES)]
     Invite(machine::invite::InviteCommand),
@@ -169,7 +167,7 @@ enum Task {
     /// Each setting is a flag (--port 8080), an environment variable (KENGER_REGISTRY_PORT=8080) and a line of
     /// a TOML file (port = 8080). Flags override variables, which override the file.
     #[command(after_help = RUN_EXAMPLES)]
-    Run(Box<run::RunCommand>),
+    Run(Box<machine::run::RunCommand>),
     /// Create a new cluster from a backup.
     ///
     /// Run it on the member with the lowest id, before the members are started. It takes all settings of `kenger serve`, from
@@ -259,12 +257,12 @@ fn parse<T: FromArgMatches>(definition: Command) -> Result<T, ExitCode> {
 fn run(cli: Cli) -> ExitCode {
     match cli.task {
         Task::Init(command) => machine::init::run(&command),
-        Task::Deploy(command) => deploy::run(&command),
+        Task::Deploy(command) => machine::deploy::run(&command),
         Task::Invite(command) => machine::invite::run(&command),
         Task::Join(command) => machine::join::run(&command),
         Task::Serve(args) => serve::main(*args),
         Task::Gateway(args) => gateway::run(&args),
-        Task::Run(command) => run::run(&command),
+        Task::Run(command) => machine::run::run(&command),
         Task::Ctl(cli) => kengerctl::run(*cli, Cli::command()),
         Task::Restore(command) => restore::restore(&command),
         Task::Recover(command) => restore::recover(&command),

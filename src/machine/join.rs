@@ -13,7 +13,7 @@ use super::network::{self, CLOSED};
 use super::setup::{MachineArgs, Setup};
 use super::terminal::{say, warn};
 use super::{CommandError, Result};
-use crate::run::address::source_addresses;
+use crate::machine::run::address::source_addresses;
 
 #[derive(Args)]
 pub(crate) struct JoinCommand {

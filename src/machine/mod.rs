@@ -1,20 +1,22 @@
-//! Sets up a machine for production: `kenger init`, `invite` and `join`. The result is ordinary settings files, which the
-//! operator may edit.
+//! What Kenger does on a server: `kenger run` keeps a program registered, `init`, `invite` and `join` set the machine up, and
+//! `deploy` starts versions as systemd units. The result is ordinary settings files, which the operator may edit.
 //!
-//! Modules use each other in one direction: [`terminal`], [`layout`] ← [`systemd`], [`settings_file`], [`network`] ← [`firewall`],
-//! [`foreground`] ← [`setup`] ← [`init`], [`join`], [`invite`].
+//! Modules use each other in one direction: [`run`], [`terminal`], [`layout`] ← [`systemd`], [`settings_file`], [`network`] ←
+//! [`firewall`], [`foreground`] ← [`setup`] ← [`init`], [`join`], [`invite`], [`deploy`].
 
-pub(crate) mod firewall;
+pub(crate) mod deploy;
+mod firewall;
 mod foreground;
 pub(crate) mod init;
 pub(crate) mod invite;
 pub(crate) mod join;
-pub(crate) mod layout;
+mod layout;
 mod network;
+pub(crate) mod run;
 mod settings_file;
 mod setup;
-pub(crate) mod systemd;
-pub(crate) mod terminal;
+mod systemd;
+mod terminal;
 
 use std::process::ExitCode;
 use std::time::Duration;

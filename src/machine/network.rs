@@ -7,7 +7,7 @@ use kenger_types::parse;
 
 use super::layout::{Access, Layout};
 use super::{CommandError, Result};
-use crate::run::address::source_address_for;
+use crate::machine::run::address::source_address_for;
 use crate::settings::read_host;
 
 /// The address of a machine that no other one may reach.

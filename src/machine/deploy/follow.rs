@@ -15,9 +15,9 @@ use super::names;
 use super::registry::Registry;
 use super::release::{Release, Snapshot};
 use super::unit::{STATE_INTERVAL, UnitState};
+use crate::machine::run::standing::defeat;
 use crate::machine::terminal::{remark, say, warn};
 use crate::machine::{CommandError, Result, eventually, systemd, unix_seconds};
-use crate::run::standing::defeat;
 
 const ROLLOUT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the registry may be unavailable, or a rollout blocked, before the command gives up watching.

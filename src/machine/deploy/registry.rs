@@ -16,8 +16,8 @@ use kengerctl::shared::retry_on_conflict;
 
 use super::names;
 use crate::machine::layout::{Access, Layout, failed, share_with_group};
+use crate::machine::run::standing::defeat;
 use crate::machine::{CommandError, Result, TokenFile, systemd};
-use crate::run::standing::defeat;
 
 pub(super) struct Registry {
     pub(super) client: Client,
