@@ -15,7 +15,6 @@ mod process;
 mod restore;
 mod serve;
 mod settings;
-mod webhook;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -25,9 +25,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::process::{self, Control};
 use crate::settings::{self, Arguments, Discovery, Loaded, ServeConfig, Setting};
-use crate::webhook::{Dispatcher, Webhook};
 use crate::{exit, notify};
 use join::{Join, Joined};
+use kenger_cluster::webhook::{Dispatcher, Webhook};
 use rescue::Rescue;
 
 /// Files that are reserved for the member itself: about 50 connections to four other members and as many from them,

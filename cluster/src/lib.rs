@@ -4,7 +4,7 @@
 //! receives heartbeats and serves the change feed. Types of openraft, sled and redb do not appear in public
 //! signatures.
 //!
-//! Modules import each other in one direction: `member` → `membership`, `lease`, `rollout`, `acme` → `gateways` → `leader` → `raft` → `backup`
+//! Modules import each other in one direction: `webhook` → `member` → `membership`, `lease`, `rollout`, `acme` → `gateways` → `leader` → `raft` → `backup`
 //! → `peer`, `certificates` → `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
 //!
 //! Data also flows in one direction: `leader` (propose) → `storage` (log) → `raft` (apply) → `lease` and
@@ -35,6 +35,7 @@ mod rollout;
 mod secret;
 mod storage;
 mod trust;
+pub mod webhook;
 
 pub use kenger_state as state;
 pub use kenger_tls as tls;

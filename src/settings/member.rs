@@ -23,9 +23,9 @@ use kenger_types::{Host, MemberId, Weight};
 use super::program::Program;
 use super::reader::source::Source;
 use super::reader::{Reader, is_off, non_empty, parse};
-use crate::webhook::Webhook;
 use address::MemberTable;
 pub(crate) use discovery::Discovery;
+use kenger_cluster::webhook::Webhook;
 use secret::Secrets;
 
 /// A follower asks to lead after it missed at least this many heartbeats of the leader.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use kenger_cluster::state::outbox::Outbox;
+pub use kenger_cluster::webhook::WebhookMetrics;
 use kenger_cluster::{Member, MemberStats};
 use kenger_types::exposition::prometheus_text;
 use prometheus_client::collector::Collector;
@@ -51,27 +52,14 @@ pub(crate) struct Metrics {
     pub(crate) webhook: WebhookMetrics,
 }
 
-/// Counters for the task that delivers webhook events.
-#[derive(Debug, Clone, Default)]
-pub struct WebhookMetrics {
-    pub delivered: Counter,
-    pub dropped: Counter,
-    pub failed_requests: Counter,
-}
-
-impl WebhookMetrics {
-    fn register(registry: &mut Registry) -> Self {
-        let mut counter = |name: &str, help: &str| {
-            let counter = Counter::default();
-            registry.register(name, help, counter.clone());
-            counter
-        };
-        Self {
-            delivered: counter("webhook_events_delivered", "Events that the receiver accepted"),
-            dropped: counter("webhook_events_dropped", "Events that were rejected or have expired"),
-            failed_requests: counter("webhook_requests_failed", "Failed delivery attempts"),
-        }
-    }
+fn register_webhook(registry: &mut Registry) -> WebhookMetrics {
+    let metrics = WebhookMetrics::default();
+    let mut register =
+        |name: &str, help: &str, counter: &Counter| registry.register(name, help, counter.clone());
+    register("webhook_events_delivered", "Events that the receiver accepted", &metrics.delivered);
+    register("webhook_events_dropped", "Events that were rejected or have expired", &metrics.dropped);
+    register("webhook_requests_failed", "Failed delivery attempts", &metrics.failed_requests);
+    metrics
 }
 
 #[derive(Clone)]
@@ -117,7 +105,7 @@ impl Metrics {
         registry.register_collector(Box::new(MemberCollector { member, watch_streams }));
         tls.register(&mut registry);
         let unmatched = route_metrics(UNMATCHED, &requests, &durations);
-        let webhook = WebhookMetrics::register(&mut registry);
+        let webhook = register_webhook(&mut registry);
         Self { registry, requests, durations, connections, unmatched, webhook }
     }
 

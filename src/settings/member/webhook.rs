@@ -3,7 +3,7 @@
 use kenger_types::parse::trim;
 
 use crate::settings::reader::{Reader, is_off, non_empty};
-use crate::webhook::{Endpoint, Format, Webhook, parse_url, read_ca_file};
+use kenger_cluster::webhook::{Endpoint, Format, Webhook, parse_url, read_ca_file};
 
 const URL: &str = "webhook_url";
 const SECRET: &str = "webhook_secret";
@@ -54,5 +54,5 @@ pub(super) fn read(r: &mut Reader) -> Option<Webhook> {
     }
     let endpoint =
         Endpoint::new(url, roots).map_err(|error| r.conflict(URL, "webhook_ca_file", &error)).ok()?;
-    Some(Webhook { endpoint, format, secret })
+    Some(Webhook::new(endpoint, format, secret))
 }

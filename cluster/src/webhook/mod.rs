@@ -1,6 +1,6 @@
 //! Reports the events of rollouts to a webhook.
 //!
-//! Events wait in the replicated [`Outbox`](kenger_cluster::state::outbox::Outbox), so decisions never wait for the
+//! Events wait in the replicated [`Outbox`](crate::state::outbox::Outbox), so decisions never wait for the
 //! receiver, and a new leader continues where the last one stopped. Delivery is in order and at least once.
 //!
 //! Modules import each other in one direction: `endpoint` (HTTP and TLS), `message` (the content) ← `format` (the
@@ -12,6 +12,6 @@ mod format;
 mod message;
 mod retry;
 
-pub(crate) use dispatcher::{Dispatcher, Webhook};
-pub(crate) use endpoint::{Endpoint, parse_url, read_ca_file};
-pub(crate) use format::Format;
+pub use dispatcher::{Dispatcher, Webhook, WebhookMetrics};
+pub use endpoint::{Endpoint, parse_url, read_ca_file};
+pub use format::Format;

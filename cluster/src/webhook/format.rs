@@ -7,16 +7,17 @@ use hmac::digest::Output;
 use hmac::{Hmac, Mac};
 use hyper::Response;
 use hyper::header::RETRY_AFTER;
-use kenger_cluster::state::outbox::Event;
 use kenger_types::Timestamp;
 use serde_json::{Value, json};
 use sha2::Sha256;
 
 use super::endpoint::Post;
 use super::message;
+use crate::state::outbox::Event;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Format {
+#[non_exhaustive]
+pub enum Format {
     Json,
     /// An incoming webhook of Slack.
     Slack,
@@ -47,7 +48,7 @@ impl Failure {
 }
 
 impl Format {
-    pub(crate) fn for_host(host: &str) -> Self {
+    pub fn for_host(host: &str) -> Self {
         match host {
             "hooks.slack.com" => Self::Slack,
             "open.feishu.cn" | "open.larksuite.com" => Self::Feishu,

@@ -1,9 +1,9 @@
 //! Requests and responses of each format. The expected signatures were computed with Python's `hmac`.
 
-use kenger_cluster::state::outbox::{EventId, EventKind, Service};
 use kenger_types::Revision;
 
 use super::*;
+use crate::state::outbox::{EventId, EventKind, Service};
 
 const TEXT: &str = "Kenger rollout rolled back at step 1 of 3: web v1 to v2\n\
                     GET /＜!here＞ returned 500\n\

@@ -8,20 +8,21 @@ use std::time::Duration;
 use hyper::body::Bytes;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, Uri};
-use kenger_cluster::Env;
-use kenger_cluster::outbound::{HttpClient, system_roots};
 use kenger_types::parse;
-use reqwest::Url;
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
+use url::Url;
+
+use crate::Env;
+use crate::outbound::{HttpClient, system_roots};
 
 /// Timeout of one request, from name resolution to the end of the response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const URL_BYTES_MAX: usize = 4 << 10;
 
 /// Parses the URL of a webhook. Errors do not quote it.
-pub(crate) fn parse_url(text: &str) -> Result<Url, String> {
+pub fn parse_url(text: &str) -> Result<Url, String> {
     if text.len() > URL_BYTES_MAX {
         return Err(format!("must not be longer than {URL_BYTES_MAX} bytes"));
     }
@@ -42,7 +43,7 @@ pub(crate) fn parse_url(text: &str) -> Result<Url, String> {
 }
 
 /// Reads CA certificates from a PEM file.
-pub(crate) fn read_ca_file(path: &str) -> Result<RootCertStore, String> {
+pub fn read_ca_file(path: &str) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(parse::read_text(path)?.as_bytes()) {
         let certificate = certificate.map_err(|_| format!("{path} is not a valid PEM file"))?;
@@ -63,14 +64,14 @@ pub(super) struct Post {
 }
 
 /// The URL of a webhook. It is displayed without path and query.
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     url: Url,
     client: HttpClient,
 }
 
 impl Endpoint {
     /// An HTTPS endpoint trusts `roots` and the root certificates of the system.
-    pub(crate) fn new(url: Url, roots: Option<RootCertStore>) -> Result<Self, String> {
+    pub fn new(url: Url, roots: Option<RootCertStore>) -> Result<Self, String> {
         if url.scheme() == "http" {
             return Ok(Self { url, client: HttpClient::plain(Env::system()) });
         }

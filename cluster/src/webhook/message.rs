@@ -1,7 +1,8 @@
 //! The content of a notification: a JSON object for programs, and plain text for chats.
 
-use kenger_cluster::state::outbox::{Event, EventKind, Service};
 use serde_json::{Value, json};
+
+use crate::state::outbox::{Event, EventKind, Service};
 
 /// Maximum length of each of the three lines of a message. Slack accepts 3,000 characters in a section.
 const LINE_CHARS_MAX: usize = 900;

@@ -4,29 +4,33 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_api::WebhookMetrics;
-use kenger_cluster::Member;
-use kenger_cluster::state::outbox::{Event, EventId};
-use kenger_cluster::state::{Actor, Command, Schema};
 use kenger_types::Timestamp;
+use prometheus_client::metrics::counter::Counter;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::endpoint::Endpoint;
 use super::format::{Failure, Format};
 use super::retry::{EVENT_AGE_MAX, Retries};
+use crate::Member;
+use crate::state::outbox::{Event, EventId};
+use crate::state::{Actor, Command, Schema};
 
 /// Interval between looks at the outbox, and the minimum pause between requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The settings of a webhook.
-pub(crate) struct Webhook {
-    pub(crate) endpoint: Endpoint,
-    pub(crate) format: Format,
-    pub(crate) secret: Option<String>,
+pub struct Webhook {
+    endpoint: Endpoint,
+    format: Format,
+    secret: Option<String>,
 }
 
 impl Webhook {
+    pub fn new(endpoint: Endpoint, format: Format, secret: Option<String>) -> Self {
+        Self { endpoint, format, secret }
+    }
+
     async fn send(&self, event: &Event, now: Timestamp) -> Result<(), Failure> {
         let request = self.format.request(event, self.secret.as_deref(), now);
         let response = self.endpoint.post(request).await.map_err(Failure::transient)?;
@@ -41,6 +45,14 @@ impl fmt::Debug for Webhook {
     }
 }
 
+/// The counters of the webhook, which the API exports.
+#[derive(Debug, Clone, Default)]
+pub struct WebhookMetrics {
+    pub delivered: Counter,
+    pub dropped: Counter,
+    pub failed_requests: Counter,
+}
+
 /// The progress with one event.
 #[derive(Default)]
 struct Delivery {
@@ -50,7 +62,7 @@ struct Delivery {
     is_settled: bool,
 }
 
-pub(crate) struct Dispatcher {
+pub struct Dispatcher {
     member: Member,
     metrics: WebhookMetrics,
     /// Since when this process has had a webhook.
@@ -59,16 +71,12 @@ pub(crate) struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub(crate) fn new(member: Member, metrics: WebhookMetrics) -> Self {
+    pub fn new(member: Member, metrics: WebhookMetrics) -> Self {
         Self { enabled_at: member.wall_clock(), member, metrics, delivery: Delivery::default() }
     }
 
     /// Runs until `stop` is cancelled. A request in flight is completed, so that the next leader does not repeat it.
-    pub(crate) async fn run(
-        mut self,
-        mut settings: watch::Receiver<Option<Arc<Webhook>>>,
-        stop: CancellationToken,
-    ) {
+    pub async fn run(mut self, mut settings: watch::Receiver<Option<Arc<Webhook>>>, stop: CancellationToken) {
         while !stop.is_cancelled() {
             let webhook = settings.borrow_and_update().clone();
             let pause = match &webhook {
