@@ -18,7 +18,7 @@ use kenger_types::{
     ClusterId, Extended, FeedDigest, HealthPath, Namespace, NamespaceName, Node, NodeStatus, Revision,
 };
 
-use super::endpoint::Address;
+use super::nodes::endpoint::Address;
 use super::resource_view::{ResourceChange, ResourceView};
 
 /// The state of a node in the registry.

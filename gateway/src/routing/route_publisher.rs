@@ -15,11 +15,11 @@ use kenger_types::resource::{Kind, Resource};
 use kenger_types::route::{GroupName, Route, RouteKey};
 use tokio::time::Instant;
 
-use super::namespace::ServedNamespace;
 use super::registry_view::RegistryView;
 use super::resource_view::ResourceChange;
 use super::routes::{CurrentRoutes, NamedRoute, Routes};
-use super::served::ServedNamespaces;
+use super::tables::namespace::ServedNamespace;
+use super::tables::served::ServedNamespaces;
 
 /// Longest delay of new routes by health checks. Reports wait as well, so it must be well below `report::ALONE_AFTER`.
 const FIRST_CHECKS_WAIT_MAX: Duration = Duration::from_secs(1);

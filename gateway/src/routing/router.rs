@@ -14,17 +14,17 @@ use kenger_types::{ClusterId, Extended, FeedDigest, NamespaceName, Revision};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::check_history::CheckResult;
-use super::check_schedule::{CheckId, DueCheck};
-use super::decisions::LocalStop;
-use super::namespace::{ServedNamespace, TableUpdate};
+use super::nodes::check_history::CheckResult;
+use super::nodes::check_schedule::{CheckId, DueCheck};
 use super::registry_view::{ApplyError, RegistryView, Touched, TouchedNodes, ViewCopy};
 use super::resource_view::{Decoded, ResourceChange};
 use super::route_publisher::RoutePublisher;
 use super::routes::CurrentRoutes;
-use super::selection::NoNodeReason;
-use super::served::ServedNamespaces;
-use super::table::{SharedTable, Table};
+use super::tables::decisions::LocalStop;
+use super::tables::namespace::{ServedNamespace, TableUpdate};
+use super::tables::selection::NoNodeReason;
+use super::tables::served::ServedNamespaces;
+use super::tables::table::{SharedTable, Table};
 use crate::config::HealthConfig;
 
 /// The router looks this often whether a namespace without routes still has requests.

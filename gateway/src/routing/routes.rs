@@ -8,8 +8,8 @@ use kenger_types::NamespaceName;
 use kenger_types::route::{Route, RouteKey, RouteTable};
 use tokio::sync::watch;
 
-use super::served::unknown_table;
-use super::table::SharedTable;
+use super::tables::served::unknown_table;
+use super::tables::table::SharedTable;
 
 /// Readers load routes and challenges without a lock.
 #[derive(Debug, Default)]

@@ -8,8 +8,8 @@ use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, No
 use kenger_types::step_report::StepReport;
 
 use super::Router;
-use crate::routing::namespace::ServedNamespace;
-use crate::routing::target::NodeHealth;
+use crate::routing::tables::namespace::ServedNamespace;
+use crate::routing::tables::target::NodeHealth;
 
 impl Router {
     /// Returns the draining nodes that are still in use.

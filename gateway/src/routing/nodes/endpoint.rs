@@ -1,0 +1,444 @@
+//! An endpoint is an address that requests are sent to. All tables and workers share one value for each
+//! address and transport, so that all stop using it as soon as one of them finds it unreachable. The counters
+//! belong to the address, so requests in flight remain counted when the transport changes.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::{Add, Sub};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use kenger_types::{Host, Port};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+
+use super::public_origin::PublicOrigin;
+use crate::counters::{Counter, Padded};
+use crate::dial::{DialError, Dialer, Transport};
+use crate::head::RequestHead;
+
+/// The host and port of a node.
+pub(in crate::routing) type Address = (Host, Port);
+
+/// An endpoint is unreachable after this many requests in a row without a response. One refused connection
+/// has the same effect.
+pub(crate) const FAILURES_MAX: u32 = 3;
+/// This bit of [`Endpoint::failures`] marks an endpoint that does not respond.
+const UNRESPONSIVE: u32 = 1 << 30;
+/// These bits mark an endpoint that has refused a connection.
+const REFUSING: u32 = 3 << 30;
+
+/// The result of the last requests and checks of an endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::routing) enum Reachability {
+    /// It responds, or has not been used yet.
+    Reachable,
+    /// It does not respond. Its process, its machine or the network may recover.
+    Unresponsive,
+    /// It refuses connections: the process has ended.
+    Refusing,
+}
+
+/// Identifies an endpoint. If all nodes at an address are removed and another one is added later, the new
+/// endpoint has a new id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct EndpointId(pub(crate) u64);
+
+/// Counts the requests of one worker to one endpoint.
+#[derive(Debug, Default)]
+pub(crate) struct EndpointCounters {
+    /// All requests, including those for which no connection could be made.
+    pub(crate) requests: Counter,
+    /// Requests without a response.
+    pub(crate) failures: Counter,
+    /// Responses with a status of 500 or more.
+    errors: Counter,
+    /// All other responses.
+    successes: Counter,
+    /// Uses of the endpoint that have begun, see [`InFlight`].
+    begun: Counter,
+    ended: Counter,
+}
+
+/// Numbers of responses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::routing) struct Responses {
+    /// With a status below 500.
+    pub(super) successes: u64,
+    pub(in crate::routing) errors: u64,
+}
+
+impl Responses {
+    pub(in crate::routing) fn total(self) -> u64 {
+        self.successes + self.errors
+    }
+
+    /// Returns 0 if there are no responses.
+    pub(super) fn error_rate(self) -> f64 {
+        self.errors as f64 / self.total().max(1) as f64
+    }
+}
+
+impl Add for Responses {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { successes: self.successes + other.successes, errors: self.errors + other.errors }
+    }
+}
+
+impl Sub for Responses {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self { successes: self.successes - other.successes, errors: self.errors - other.errors }
+    }
+}
+
+/// Counts a request or a tunnel as in flight. Dropping it ends that, too.
+#[derive(Debug)]
+pub(crate) struct InFlight {
+    pub(crate) endpoint: Arc<Endpoint>,
+    worker: usize,
+    is_counted: bool,
+}
+
+impl InFlight {
+    pub(crate) fn new(endpoint: Arc<Endpoint>, worker: usize) -> Self {
+        let mut new = Self { endpoint, worker, is_counted: false };
+        new.begin();
+        new
+    }
+
+    /// Must be called when an idle connection to the endpoint is used again.
+    #[inline]
+    pub(crate) fn begin(&mut self) {
+        self.endpoint.counters[self.worker].begun.increment();
+        self.is_counted = true;
+    }
+
+    /// Must be called before the client gets the end of the response, if possible: it may then ask whether the node is in use.
+    #[inline]
+    pub(crate) fn end(&mut self) {
+        if std::mem::take(&mut self.is_counted) {
+            self.endpoint.counters[self.worker].ended.increment();
+        }
+    }
+
+    /// Counts a request without a response.
+    pub(crate) fn fail(&self) {
+        self.endpoint.counters[self.worker].failures.increment();
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Endpoint {
+    pub(crate) id: EndpointId,
+    pub(crate) host: Host,
+    pub(crate) port: Port,
+    pub(crate) transport: Arc<Transport>,
+    /// `None` if the host is a name, which is resolved for each connection.
+    pub(crate) address: Option<SocketAddr>,
+    /// `host:port`, used as the `Host` header if the client has sent none.
+    pub(crate) authority: String,
+    /// That of the first successful request with a host name.
+    pub(crate) public_origin: OnceLock<PublicOrigin>,
+    /// By worker, because a counter has only one writer.
+    pub(crate) counters: Arc<[Padded<EndpointCounters>]>,
+    /// The number of current tables that contain this endpoint.
+    tables: AtomicU32,
+    /// Counts the requests without a response and the checks without a connection since the last success.
+    /// From [`UNRESPONSIVE`] on, the endpoint gets requests only if no other node can serve.
+    failures: AtomicU32,
+    /// Notified when [`Endpoint::reachability`] changes.
+    reachability_changed: Arc<Notify>,
+    /// Notified at each 5xx response.
+    error_counted: Arc<Notify>,
+}
+
+impl Endpoint {
+    /// Returns whether a current table contains it. If not, idle connections to it are useless.
+    #[inline]
+    pub(crate) fn is_live(&self) -> bool {
+        self.tables.load(Ordering::Acquire) > 0
+    }
+
+    pub(crate) async fn connect(&self, dialer: &Dialer, timeout: Duration) -> Result<TcpStream, DialError> {
+        match self.address {
+            Some(address) => dialer.connect(address, timeout).await,
+            None => dialer.connect_by_name(&self.host, self.port, timeout).await,
+        }
+    }
+
+    /// Must be called before a table that contains this endpoint becomes current.
+    pub(in crate::routing) fn enter_table(&self) {
+        self.tables.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Must be called after a table with this endpoint was replaced. Returns whether it was the last one.
+    pub(in crate::routing) fn leave_table(&self) -> bool {
+        self.tables.fetch_sub(1, Ordering::AcqRel) == 1
+    }
+
+    /// Returns whether it refuses connections, breaks them or does not respond.
+    #[inline]
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.failures.load(Ordering::Relaxed) >= UNRESPONSIVE
+    }
+
+    pub(in crate::routing) fn reachability(&self) -> Reachability {
+        match self.failures.load(Ordering::Relaxed) {
+            REFUSING.. => Reachability::Refusing,
+            UNRESPONSIVE.. => Reachability::Unresponsive,
+            _ => Reachability::Reachable,
+        }
+    }
+
+    /// Counts a response to a proxied request, for metrics and outlier detection.
+    #[inline]
+    pub(crate) fn count_response(&self, worker: usize, status: u16) {
+        if status < 500 {
+            self.counters[worker].successes.increment();
+        } else {
+            self.counters[worker].errors.increment();
+            self.error_counted.notify_one();
+        }
+    }
+
+    /// Must be called with each request that the node has responded to successfully.
+    #[inline]
+    pub(crate) fn learn_public_origin(&self, head: &RequestHead) {
+        if self.public_origin.get().is_none()
+            && let Some(origin) = PublicOrigin::of(head)
+        {
+            self.public_origin.get_or_init(|| origin);
+        }
+    }
+
+    /// Returns the responses of all workers.
+    pub(in crate::routing) fn responses(&self) -> Responses {
+        self.counters.iter().fold(Responses::default(), |sum, counters| {
+            sum + Responses { successes: counters.successes.get(), errors: counters.errors.get() }
+        })
+    }
+
+    /// Records a response. Makes an unreachable endpoint reachable only if the connection was new: a process
+    /// that is shutting down still responds over its open connections, but refuses new ones.
+    #[inline]
+    pub(crate) fn record_success(&self, over_new_connection: bool) {
+        let failures = self.failures.load(Ordering::Relaxed);
+        if failures != 0 && (over_new_connection || failures < UNRESPONSIVE) {
+            self.reset_failures();
+        }
+    }
+
+    #[cold]
+    fn reset_failures(&self) {
+        if self.failures.swap(0, Ordering::Relaxed) >= UNRESPONSIVE {
+            self.reachability_changed.notify_one();
+        }
+    }
+
+    /// Records a request without a response, or a check without a connection. After `limit` failures in a
+    /// row, the endpoint is unreachable.
+    #[cold]
+    pub(crate) fn record_failure(&self, limit: u32) {
+        if !self.is_unreachable() && self.failures.fetch_add(1, Ordering::Relaxed) + 1 >= limit {
+            self.mark(UNRESPONSIVE);
+        }
+    }
+
+    /// Records that no connection could be made. Ignores errors of this machine, such as a lack of file
+    /// descriptors or free ports.
+    #[cold]
+    pub(crate) fn record_connect_error(&self, why: ErrorKind) {
+        match why {
+            ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => self.mark(REFUSING),
+            // `NotFound`: the name has no address.
+            ErrorKind::TimedOut | ErrorKind::NotFound => self.record_failure(FAILURES_MAX),
+            _ if is_remote_error(why) => self.mark(UNRESPONSIVE),
+            _ => {}
+        }
+    }
+
+    fn mark(&self, mark: u32) {
+        if self.failures.fetch_or(mark, Ordering::Relaxed) < mark {
+            self.reachability_changed.notify_one();
+        }
+    }
+
+    /// Returns the number of requests and tunnels in flight, of all workers.
+    pub(in crate::routing) fn in_flight(&self) -> u64 {
+        let sum = |counter: fn(&EndpointCounters) -> &Counter| -> u64 {
+            self.counters.iter().map(|counters| counter(counters).get()).sum()
+        };
+        // In this order, a request that begins or ends meanwhile is counted rather than missed.
+        let ended = sum(|counters| &counters.ended);
+        std::sync::atomic::fence(Ordering::SeqCst);
+        sum(|counters| &counters.begun).saturating_sub(ended)
+    }
+
+    /// Returns the requests, failures and errors of all workers.
+    pub(crate) fn totals(&self) -> [u64; 3] {
+        let sum = |counter: fn(&EndpointCounters) -> &Counter| {
+            self.counters.iter().map(|counters| counter(counters).get()).sum()
+        };
+        [
+            sum(|counters| &counters.requests),
+            sum(|counters| &counters.failures),
+            sum(|counters| &counters.errors),
+        ]
+    }
+}
+
+/// Returns whether the node or the network is the cause of a failed connection, and not this machine.
+pub(super) fn is_remote_error(why: ErrorKind) -> bool {
+    matches!(
+        why,
+        ErrorKind::ConnectionRefused
+            | ErrorKind::ConnectionReset
+            | ErrorKind::HostUnreachable
+            | ErrorKind::NetworkUnreachable
+            | ErrorKind::TimedOut
+    )
+}
+
+/// The endpoints of all nodes that the served namespaces have.
+#[derive(Debug)]
+pub(crate) struct Endpoints {
+    /// One endpoint for each transport, with its number of nodes: several namespaces may have a node at an address.
+    by_address: HashMap<Address, Vec<(Arc<Endpoint>, usize)>>,
+    next_id: u64,
+    workers: usize,
+    reachability_changed: Arc<Notify>,
+    error_counted: Arc<Notify>,
+}
+
+impl Endpoints {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            by_address: HashMap::new(),
+            next_id: 0,
+            workers,
+            reachability_changed: Arc::default(),
+            error_counted: Arc::default(),
+        }
+    }
+
+    /// Notified when an endpoint has become unreachable or reachable. Wakes only one waiting task.
+    pub(in crate::routing) fn reachability_changed(&self) -> Arc<Notify> {
+        Arc::clone(&self.reachability_changed)
+    }
+
+    /// Notified when an endpoint has returned a 5xx response. Wakes only one waiting task.
+    pub(in crate::routing) fn error_counted(&self) -> Arc<Notify> {
+        Arc::clone(&self.error_counted)
+    }
+
+    /// Returns the endpoint of a new node. All nodes with the same address and transport share it.
+    pub(crate) fn acquire(&mut self, host: &Host, port: Port, transport: &Arc<Transport>) -> Arc<Endpoint> {
+        let known = self.by_address.entry((host.clone(), port)).or_default();
+        if let Some((endpoint, nodes)) =
+            known.iter_mut().find(|(endpoint, _)| endpoint.transport == *transport)
+        {
+            *nodes += 1;
+            return Arc::clone(endpoint);
+        }
+
+        let counters = match known.first() {
+            Some((other, _)) => Arc::clone(&other.counters),
+            None => (0..self.workers).map(|_| Padded::default()).collect(),
+        };
+        let endpoint = Arc::new(Endpoint {
+            id: EndpointId(self.next_id),
+            host: host.clone(),
+            port,
+            transport: Arc::clone(transport),
+            address: host.as_str().parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port.get())),
+            authority: host.authority(port),
+            public_origin: OnceLock::new(),
+            counters,
+            tables: AtomicU32::new(0),
+            failures: AtomicU32::new(0),
+            reachability_changed: Arc::clone(&self.reachability_changed),
+            error_counted: Arc::clone(&self.error_counted),
+        });
+        self.next_id += 1;
+        known.push((Arc::clone(&endpoint), 1));
+        endpoint
+    }
+
+    /// Must be called when a node no longer uses this endpoint.
+    pub(crate) fn release(&mut self, endpoint: &Endpoint) {
+        if let Entry::Occupied(mut known) = self.by_address.entry((endpoint.host.clone(), endpoint.port)) {
+            known.get_mut().retain_mut(|(other, nodes)| {
+                *nodes -= usize::from(other.id == endpoint.id);
+                *nodes > 0
+            });
+            if known.get().is_empty() {
+                known.remove();
+            }
+        }
+    }
+
+    /// Returns one endpoint for each address that a current table contains, in no particular order.
+    pub(crate) fn live(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
+        self.by_address.values().filter_map(|known| {
+            known.iter().map(|(endpoint, _)| endpoint).find(|endpoint| endpoint.is_live())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::node;
+
+    fn endpoint() -> Arc<Endpoint> {
+        let node = node("demo", 1, 1);
+        Endpoints::new(1).acquire(&node.host, node.port, &Arc::default())
+    }
+
+    #[test]
+    fn one_refused_connection_or_several_failures_in_a_row_make_an_endpoint_unreachable() {
+        let refused = endpoint();
+        refused.record_connect_error(ErrorKind::ConnectionRefused);
+        assert!(refused.is_unreachable());
+        let broken = endpoint();
+        for _ in 0..10 {
+            (1..FAILURES_MAX).for_each(|_| broken.record_failure(FAILURES_MAX));
+            assert!(!broken.is_unreachable());
+            broken.record_success(false);
+        }
+        (0..FAILURES_MAX).for_each(|_| broken.record_failure(FAILURES_MAX));
+        assert!(broken.is_unreachable());
+    }
+
+    #[test]
+    fn errors_of_this_machine_do_not_make_an_endpoint_unreachable() {
+        let endpoint = endpoint();
+        for why in [ErrorKind::AddrNotAvailable, ErrorKind::PermissionDenied, ErrorKind::Other] {
+            (0..10).for_each(|_| endpoint.record_connect_error(why));
+        }
+        assert!(!endpoint.is_unreachable());
+    }
+
+    #[test]
+    fn responses_over_old_connections_do_not_make_an_endpoint_reachable() {
+        let endpoint = endpoint();
+        endpoint.record_connect_error(ErrorKind::ConnectionRefused);
+        endpoint.record_success(false);
+        assert!(endpoint.is_unreachable());
+        endpoint.record_success(true);
+        assert!(!endpoint.is_unreachable());
+    }
+}

@@ -1,0 +1,20 @@
+//! The routing table of each namespace, built from its nodes and versions.
+//!
+//! [`target`] combines what the registry, the health checks and the requests report about one node. [`selection`] selects the
+//! nodes that serve, and [`failover`] moves shares when nodes fail, without overriding the [`decisions`] of rollouts. [`table`]
+//! divides the requests among the versions, and a [`group`] picks the node by the method of the [`policy`]. [`namespace`] rebuilds
+//! its table when a target has changed, and [`served`] has the namespaces that listeners or routes name.
+//!
+//! A node without heartbeats is *silent*. It may still serve, because perhaps only its connection to the registry is broken. If
+//! the gateway cannot reach it either, it is *lost* and gets no requests. See [`selection::Presence`].
+
+pub(super) mod decisions;
+mod failover;
+pub(super) mod group;
+pub(super) mod namespace;
+pub(super) mod policy;
+pub(super) mod selection;
+pub(super) mod served;
+pub(super) mod table;
+pub(super) mod target;
+mod weighted_index;

@@ -1,0 +1,324 @@
+//! A namespace that the gateway serves: its nodes, and the table that is built from them.
+//!
+//! This file applies the changes of the registry. [`checks`] and [`ejections`] add what the gateway observes, [`rebuild`] makes
+//! a table of both, and [`reports`] only reads.
+
+mod checks;
+mod ejections;
+mod rebuild;
+mod reports;
+mod transport;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kenger_types::gateway::IneffectiveCheck;
+use kenger_types::policy::{BalancePolicy, Policy};
+use kenger_types::resource::Resource;
+use kenger_types::rollout::Rollout;
+use kenger_types::rollout_options::RolloutOptions;
+use kenger_types::{ClusterId, HealthPath, NamespaceName, Revision, ServiceVersion};
+use tokio::time::Instant;
+
+pub(in crate::routing) use self::rebuild::TableUpdate;
+use super::decisions::{Decisions, LocalStop};
+use super::group::Balancing;
+use super::policy::decode_policy;
+use super::selection::Serving;
+use super::table::{SharedTable, Table};
+use super::target::{StrictVersions, TableInput, Target};
+use crate::clock::unix_now;
+use crate::config::HealthConfig;
+use crate::dial::Transport;
+use crate::routing::nodes::affinity::SessionAffinity;
+use crate::routing::nodes::check_schedule::CheckSchedule;
+use crate::routing::nodes::endpoint::{Address, Endpoints};
+use crate::routing::registry_view::{NamespaceView, NodeRecord, TouchedNodes};
+use crate::routing::versions::choice::RoutingSplit;
+use crate::routing::versions::release::Release;
+use crate::routing::versions::rollout_step::RolloutStep;
+use crate::routing::versions::skew::SkewProtection;
+use crate::routing::versions::version_traffic::VersionSlots;
+
+/// When a gateway starts, it distributes the first checks of all nodes over this part of the check interval.
+const FIRST_CHECKS_PART: u32 = 4;
+
+/// The state that all served namespaces share.
+#[derive(Debug)]
+pub(in crate::routing) struct SharedState {
+    /// The gateway's settings, which the policy of a namespace may override.
+    pub(in crate::routing) config: HealthConfig,
+    pub(in crate::routing) endpoints: Endpoints,
+    pub(in crate::routing) schedule: CheckSchedule,
+    /// The registry that the gateway follows.
+    pub(in crate::routing) cluster_id: Option<ClusterId>,
+    /// Their default protocol is `tcp`.
+    pub(in crate::routing) tcp_namespaces: BTreeSet<NamespaceName>,
+}
+
+#[derive(Debug)]
+pub(in crate::routing) struct ServedNamespace {
+    name: NamespaceName,
+    table: SharedTable,
+    /// The registry has a namespace with this name.
+    exists: bool,
+    policy: Arc<Policy>,
+    transport: Arc<Transport>,
+    balancing: Balancing,
+    /// The gateway's settings with the policy applied.
+    health: Arc<HealthConfig>,
+    split: Option<RoutingSplit>,
+    /// The nodes, with everything that is known about their health.
+    targets: BTreeMap<Address, Target>,
+    /// The versions whose nodes must respond to health checks with the expected status, and not only with any
+    /// status below 500. Determined again for each table.
+    strict_versions: StrictVersions,
+    /// The checks that nodes of the other versions pass with an unexpected status.
+    ineffective_checks: BTreeSet<IneffectiveCheck>,
+    /// The table must be rebuilt.
+    needs_rebuild: bool,
+    has_logged_stretch: bool,
+    /// The table must be rebuilt at this time, even without a change: the weight of a lost node then no
+    /// longer counts (see [`Target::counts_as_silent_until`]), a new node gets a larger share, or an ejection ends.
+    rebuild_at: Option<Instant>,
+    /// The nodes that have become [lost](super::selection::Presence::Lost) since the last call of
+    /// [`ServedNamespace::take_lost`].
+    lost: Vec<Address>,
+    /// The draining nodes among `targets`.
+    draining: BTreeSet<Address>,
+    /// Replaced tables that a request may still read.
+    replaced: Vec<Arc<Table>>,
+    versions: VersionSlots,
+    /// The present step of the active rollout.
+    step: Option<RolloutStep>,
+    decisions: Decisions,
+    skew: Option<SkewProtection>,
+}
+
+impl ServedNamespace {
+    pub(in crate::routing) fn new(name: NamespaceName, table: SharedTable, health: HealthConfig) -> Self {
+        Self {
+            name,
+            table,
+            exists: false,
+            policy: Arc::default(),
+            transport: Arc::default(),
+            balancing: Balancing::default(),
+            health: Arc::new(health),
+            split: None,
+            targets: BTreeMap::new(),
+            strict_versions: StrictVersions::new(),
+            ineffective_checks: BTreeSet::new(),
+            needs_rebuild: false,
+            has_logged_stretch: false,
+            rebuild_at: None,
+            lost: Vec::new(),
+            draining: BTreeSet::new(),
+            replaced: Vec::new(),
+            versions: VersionSlots::default(),
+            step: None,
+            decisions: Decisions::default(),
+            skew: None,
+        }
+    }
+
+    pub(in crate::routing) fn table(&self) -> &SharedTable {
+        &self.table
+    }
+
+    pub(super) fn needs_rebuild(&self) -> bool {
+        self.needs_rebuild
+    }
+
+    /// Applies changes of the registry. `view` is `None` if the registry does not have the namespace.
+    pub(in crate::routing) fn update(
+        &mut self,
+        view: Option<&NamespaceView>,
+        touched: &TouchedNodes,
+        shared: &mut SharedState,
+    ) {
+        match touched {
+            TouchedNodes::Some(addresses) => {
+                for address in addresses {
+                    self.update_node(view, address, shared);
+                }
+            }
+            TouchedNodes::All => {
+                self.set_policy(view.and_then(|view| view.policy.as_ref()), shared);
+
+                let before = self.targets.keys().cloned();
+                let now = view.into_iter().flat_map(|view| view.nodes.keys().cloned());
+                for address in &before.chain(now).collect::<BTreeSet<_>>() {
+                    self.update_node(view, address, shared);
+                }
+                self.needs_rebuild = true;
+            }
+        }
+        self.exists = view.is_some();
+        let rollout = view.and_then(|view| view.namespace.rollout.as_ref());
+        self.decisions.set_rollout(rollout);
+        let active = rollout.filter(|rollout| rollout.state.is_active());
+        let release = active.and_then(|rollout| Release::new(shared.cluster_id?, rollout));
+        let split =
+            view.and_then(|view| Some(self.decisions.effective_split(view.namespace.split.as_ref()?)));
+        self.set_split(
+            split.as_ref().map(|split| RoutingSplit::new(split, rollout.map(Arc::as_ref), release)),
+        );
+
+        let options = view.map(NamespaceView::rollout_options).cloned().unwrap_or_default();
+        self.skew = rollout.filter(|_| !options.no_cookie).and_then(|rollout| {
+            SkewProtection::new(
+                shared.cluster_id?,
+                &self.name,
+                rollout,
+                &split?.shares,
+                self.skew.as_ref(),
+                unix_now(),
+            )
+        });
+        self.follow_rollout(active, options);
+    }
+
+    /// An unreadable policy leaves the previous one in effect. Discovery logs it.
+    fn set_policy(&mut self, resource: Option<&Resource>, shared: &mut SharedState) {
+        if let Ok(policy) = resource.map(decode_policy).transpose() {
+            self.policy = Arc::new(policy.unwrap_or_default());
+            let is_new_transport = self.configure_transport(shared);
+            self.configure_checks(is_new_transport, shared);
+        }
+
+        let BalancePolicy { method, affinity, .. } = self.policy.balance;
+        let affinity = affinity.zip(shared.cluster_id);
+        self.balancing = Balancing {
+            method: method.unwrap_or_default(),
+            affinity: affinity
+                .map(|(source, cluster_id)| SessionAffinity::new(source, cluster_id, &self.name)),
+        };
+    }
+
+    fn follow_rollout(&mut self, active: Option<&Arc<Rollout>>, options: RolloutOptions) {
+        match (active, &mut self.step) {
+            (None, _) => self.step = None,
+            (Some(rollout), Some(step)) if step.is_of(rollout) => step.update(rollout, options),
+            (Some(rollout), _) => {
+                let counters = &self.table.traffic;
+                let before = self.versions.traffic(counters).versions;
+                counters.begin_step();
+                self.step =
+                    Some(RolloutStep::begin(rollout, options, counters.workers, before, self.step.take()));
+            }
+        }
+    }
+
+    /// Replaces the split. Versions that get a share before they run are awaited, if other nodes serve meanwhile.
+    fn set_split(&mut self, split: Option<RoutingSplit>) {
+        let before = std::mem::replace(&mut self.split, split);
+        let Some(split) = &self.split else { return self.decisions.awaited.clear() };
+        if before.is_some_and(|before| before.split.shares == split.split.shares) {
+            return;
+        }
+
+        self.decisions.awaited.clear();
+        if !self.is_unavailable() {
+            let running = self.targets.values().filter(|target| target.is_running());
+            let started: BTreeSet<_> =
+                running.filter_map(|target| split.position(target.version_name())).collect();
+            self.decisions
+                .awaited
+                .extend((0..split.shares().len()).filter(|position| !started.contains(position)));
+        }
+    }
+
+    pub(super) fn update_node(
+        &mut self,
+        view: Option<&NamespaceView>,
+        address: &Address,
+        shared: &mut SharedState,
+    ) {
+        let before = self.table_input(address);
+        match view.and_then(|view| Some((view, view.nodes.get(address)?))) {
+            Some((view, known)) => self.put(known, view.health_path(&known.node), address, shared),
+            None => {
+                if let Some(removed) = self.targets.remove(address) {
+                    self.versions.release(removed.version_slot);
+                    shared.schedule.remove(removed.check);
+                    shared.endpoints.release(&removed.endpoint);
+                }
+            }
+        }
+        match self.targets.get(address).is_some_and(Target::is_draining) {
+            true => self.draining.insert(address.clone()),
+            false => self.draining.remove(address),
+        };
+        let after = self.table_input(address);
+        let has_weight = |input: Option<TableInput>| input.is_some_and(|input| input.weight > 0);
+        // A table without endpoints has the reason why no node can serve. The reason also depends on nodes
+        // with a weight of 0.
+        let affects_table = has_weight(before) || has_weight(after) || self.is_unavailable();
+        self.needs_rebuild |= before != after && (affects_table || !self.ineffective_checks.is_empty());
+        if self.targets.get(address).is_some_and(Target::is_lost) {
+            self.lost.push(address.clone());
+        }
+    }
+
+    fn put(&mut self, known: &NodeRecord, path: &HealthPath, address: &Address, shared: &mut SharedState) {
+        let SharedState { endpoints, schedule, .. } = shared;
+        let config = &self.health;
+        let path = config.path(path);
+        if let Some(target) = self.targets.get_mut(address) {
+            let before = target.node.metadata.clone();
+            let is_changed = target.update(known, path, config);
+            if before.version() != target.node.metadata.version() {
+                self.versions.release(target.version_slot);
+                target.version_slot = self.versions.acquire(target.version_name(), &self.table.traffic);
+            }
+            if is_changed && target.next_check_after(config, &self.strict_versions).is_some() {
+                schedule.plan_earlier(target.check, Duration::ZERO);
+            }
+            return;
+        }
+        let endpoint = endpoints.acquire(&address.0, address.1, &self.transport);
+        let check = schedule.add(&self.name, address);
+        let version = known.node.metadata.version().unwrap_or_default();
+        let version_slot = self.versions.acquire(version, &self.table.traffic);
+        let target = Target::new(known, path, (endpoint, version_slot), check, config);
+        if self.is_unavailable() && config.is_on {
+            // The first nodes of a namespace serve before their first check, so that it is not urgent.
+            schedule.spread(check, config.interval / FIRST_CHECKS_PART);
+        } else if target.next_check_after(config, &self.strict_versions).is_some() {
+            schedule.plan_first(check);
+        }
+        self.targets.insert(address.clone(), target);
+    }
+
+    /// Returns the nodes that were lost since the last call. A node may appear more than once.
+    pub(super) fn take_lost(&mut self) -> Vec<Address> {
+        std::mem::take(&mut self.lost)
+    }
+
+    fn table_input(&self, address: &Address) -> Option<TableInput> {
+        self.targets.get(address).map(|target| target.table_input(&self.strict_versions))
+    }
+
+    fn is_unavailable(&self) -> bool {
+        matches!(self.table.load().serving, Serving::Unavailable(_))
+    }
+
+    /// Adds the requests of the last second to the judgement of the active rollout. Returns its id and a reason if the new version
+    /// fails.
+    pub(in crate::routing) fn judge(&mut self) -> Option<(Revision, String)> {
+        let step = self.step.as_mut()?;
+        Some((step.rollout.id, format!("{}: {}", self.name, step.judge()?)))
+    }
+
+    /// Stops the canary of a rollout from the next [`ServedNamespace::update`] on. Returns the version, unless it is already
+    /// stopped or the rollout is not active.
+    pub(in crate::routing) fn stop_canary(&mut self, stop: &LocalStop) -> Option<ServiceVersion> {
+        self.decisions.stop_canary(stop)
+    }
+
+    pub(in crate::routing) fn local_stop(&self) -> Option<&LocalStop> {
+        self.decisions.stop()
+    }
+}

@@ -1,0 +1,178 @@
+//! Builds and publishes the table of a namespace.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kenger_types::gateway::IneffectiveCheck;
+use kenger_types::{NamespaceName, Revision};
+use tokio::time::Instant;
+
+use super::ServedNamespace;
+use crate::clock::unix_now;
+use crate::routing::tables::selection::{Candidate, NoNodeReason, Serving};
+use crate::routing::tables::table::Table;
+use crate::routing::tables::target::{NodeHealth, Target};
+use crate::routing::versions::rollout_step::RolloutStep;
+
+/// The share of a new node grows in this many steps.
+const SLOW_START_STEPS: u32 = 20;
+/// When the health of many nodes changes at once, at most this many are logged.
+const LOGGED_MAX: usize = 10;
+
+impl ServedNamespace {
+    /// Returns the time at which the table must be rebuilt, even without a change.
+    pub(in crate::routing) fn rebuild_at(&self) -> Option<Instant> {
+        self.rebuild_at
+    }
+
+    /// Returns true if no request reads an earlier table any more. Each request that has picked its node by one is then
+    /// counted as in flight to that node.
+    pub(in crate::routing) fn has_settled(&mut self) -> bool {
+        self.replaced.retain_mut(|table| Arc::get_mut(table).is_none());
+        self.replaced.is_empty()
+    }
+
+    /// Replaces the table if it is stale.
+    pub(in crate::routing) fn rebuild_table(&mut self, revision: Revision) -> Option<TableUpdate> {
+        let now = Instant::now();
+        if !std::mem::take(&mut self.needs_rebuild) && self.rebuild_at.is_none_or(|at| now < at) {
+            return None;
+        }
+        let counted = self.targets.values().filter_map(Target::counts_as_silent_until);
+        self.rebuild_at = counted.filter(|until| now < *until).min();
+        self.expire_skew_protection(now);
+        self.strict_versions = self.targets.values().filter_map(Target::strict_version).collect();
+        let strict = &self.strict_versions;
+        let config = &self.health;
+        // Nodes that begin to serve together need no protection from each other.
+        let slow_start = if self.is_unavailable() { Duration::ZERO } else { config.slow_start };
+        let split = self.split.as_ref();
+        let candidates: Vec<_> = self
+            .targets
+            .values()
+            .map(|target| target.candidate(strict, slow_start, split, &self.decisions))
+            .collect();
+        let mut table = if self.exists {
+            Table::build(revision, config.panic_percent, split, &self.balancing, &candidates)
+        } else {
+            Table::unavailable(revision, NoNodeReason::NoSuchNamespace)
+        };
+        table.rollout = self.step.as_ref().map(RolloutStep::active);
+        table.skew.clone_from(&self.skew);
+        table.policy = Arc::clone(&self.policy);
+        let verdict = |candidate: &Candidate<'_>| (candidate.health, table.selects(candidate));
+        let verdicts: Vec<_> = candidates.iter().map(verdict).collect();
+        self.decisions.awaited.retain(|position| {
+            !candidates
+                .iter()
+                .any(|candidate| candidate.position == Some(*position) && table.selects(candidate))
+        });
+        let checks = self.targets.values().filter_map(|target| target.ineffective_check(strict, config));
+        let known_checks = std::mem::replace(&mut self.ineffective_checks, checks.collect());
+        let mut update = TableUpdate {
+            namespace: self.name.clone(),
+            has_removed_endpoint: false,
+            needs_draining_node: false,
+            changed: 0,
+            logged: Vec::new(),
+            ignores_split: None,
+            ineffective_checks: self
+                .ineffective_checks
+                .difference(&known_checks)
+                .take(LOGGED_MAX)
+                .cloned()
+                .collect(),
+        };
+        for (target, (health, is_selected)) in self.targets.values_mut().zip(verdicts) {
+            // A node that serves because it is fit, and not because of panic mode, counts as healthy until it fails a
+            // check.
+            if is_selected && table.serving == Serving::Normal {
+                target.set_trusted();
+            }
+            if is_selected && target.set_serving(slow_start) {
+                let next_share = now + slow_start / SLOW_START_STEPS;
+                self.rebuild_at = Some(self.rebuild_at.map_or(next_share, |at| at.min(next_share)));
+            }
+            if !is_selected {
+                target.outlier.discard_samples();
+            }
+            update.needs_draining_node |= target.is_needed_again(is_selected);
+            if target.must_log(health) {
+                update.changed += 1;
+                if update.changed <= LOGGED_MAX {
+                    update.logged.push(target.node_health(strict, split, config));
+                }
+            }
+        }
+        // The new table is counted first, or an endpoint that is in both would seem unused for a moment.
+        table.connected_endpoints().for_each(|endpoint| endpoint.enter_table());
+        let ignores_split = table.ignores_split;
+        let before = self.table.swap(Arc::new(table));
+        update.ignores_split = (ignores_split != before.ignores_split).then_some(ignores_split);
+        let removed = before.connected_endpoints().filter(|endpoint| endpoint.leave_table());
+        update.has_removed_endpoint = removed.count() > 0;
+        // Releases the earlier ones: the next report may come much later.
+        self.has_settled();
+        self.replaced.push(before);
+        if self.targets.values().any(Target::is_ejected) {
+            self.review_ejections(now);
+        }
+        Some(update)
+    }
+
+    /// Removes skew protection after its grace period, or schedules a rebuild for that time.
+    fn expire_skew_protection(&mut self, now: Instant) {
+        match self.skew.as_ref().and_then(|skew| skew.remaining(unix_now())) {
+            Some(Duration::ZERO) => self.skew = None,
+            Some(remaining) => self.rebuild_at = self.rebuild_at.into_iter().chain([now + remaining]).min(),
+            None => {}
+        }
+    }
+}
+
+/// The effects of a new table.
+#[derive(Debug)]
+pub(in crate::routing) struct TableUpdate {
+    namespace: NamespaceName,
+    /// An endpoint is in no table any more.
+    pub(in crate::routing) has_removed_endpoint: bool,
+    /// A draining node begins to serve.
+    pub(in crate::routing) needs_draining_node: bool,
+    /// The number of nodes that have become healthy or unhealthy.
+    changed: usize,
+    /// The first [`LOGGED_MAX`] of them.
+    logged: Vec<NodeHealth>,
+    /// The new value of [`Table::ignores_split`], if it has changed.
+    ignores_split: Option<bool>,
+    /// Checks that were not known to be ineffective before, at most [`LOGGED_MAX`].
+    ineffective_checks: Vec<IneffectiveCheck>,
+}
+
+impl TableUpdate {
+    /// Logs the changes of health and of the split. Must not be called under a lock, because writing the log may block.
+    pub(in crate::routing) fn log(&self) {
+        let Self { namespace, changed, logged, ignores_split, .. } = self;
+        match ignores_split {
+            Some(true) => {
+                tracing::warn!(%namespace, "no version with a share has a node that can serve: held nodes serve");
+            }
+            Some(false) => tracing::info!(%namespace, "the shares of the versions are in effect"),
+            None => {}
+        }
+        for check in &self.ineffective_checks {
+            tracing::warn!(%namespace, status = check.status, "{check}");
+        }
+        for NodeHealth { node, is_healthy, is_ejected, reason, .. } in logged {
+            let (node, reason) = (node.host.authority(node.port), reason.as_deref().unwrap_or_default());
+            if *is_ejected {
+                tracing::warn!(%namespace, node, reason, "outlier detection has ejected a node");
+            } else {
+                tracing::info!(%namespace, node, is_healthy, reason, "the health of a node has changed");
+            }
+        }
+        if *changed > logged.len() {
+            let others = changed - logged.len();
+            tracing::info!(%namespace, others, "the health of more nodes has changed; see /health of the admin API");
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Selects the nodes that serve among those of one version, or of a namespace without a split.
+
+use std::sync::Arc;
+
+use kenger_types::silence::are_silent_nodes_candidates;
+
+use crate::routing::nodes::endpoint::Endpoint;
+use crate::routing::versions::release::Side;
+use crate::routing::versions::version_traffic::VersionSlot;
+
+/// The mode in which a namespace is served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Serving {
+    /// Healthy nodes serve.
+    Normal,
+    /// Unhealthy nodes serve, too, because too little of the weight is healthy (Envoy's panic mode). A broken
+    /// check must not take a service down, and a few healthy nodes must not get all of its traffic.
+    Panic,
+    /// No node can serve.
+    Unavailable(NoNodeReason),
+}
+
+/// The reason why no node can serve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NoNodeReason {
+    /// The gateway has received no state yet, neither from the registry nor from the cache.
+    NothingKnown,
+    /// The registry has no such namespace.
+    NoSuchNamespace,
+    NoNodes,
+    AllOffline,
+    /// Each online node has a weight of 0.
+    AllWeightsZero,
+}
+
+/// The state of a node's heartbeats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// The registry receives heartbeats.
+    Online,
+    /// The heartbeats have stopped, but the node may be alive: perhaps it only cannot reach the registry.
+    Silent,
+    /// The heartbeats have stopped, and afterwards the gateway could not reach the node either. It gets no
+    /// traffic until the registry receives heartbeats again: another process may have its address.
+    Lost,
+}
+
+/// The health of a node according to checks and traffic, from the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Health {
+    /// It passes its checks, or was in service before its first check.
+    Healthy,
+    /// It accepts connections but fails its checks.
+    Unhealthy,
+    /// It has passed no check since it was registered or was last unreachable.
+    Starting,
+    /// It refuses connections or breaks them.
+    Unreachable,
+}
+
+/// The part of a version in the last rollout. Held versions are a fallback in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Role {
+    /// The old version of an active rollout.
+    Stable,
+    /// The new version of an active rollout.
+    Canary,
+    /// The old version of a rollout that has ended, or the new one if it is done.
+    Proven,
+    Other,
+    /// It was rolled back, aborted, or stopped by this gateway.
+    Rejected,
+}
+
+impl Role {
+    pub(in crate::routing) const ALL: [Self; 5] =
+        [Self::Stable, Self::Canary, Self::Proven, Self::Other, Self::Rejected];
+}
+
+/// A node that may become a part of a table.
+#[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "the properties are independent")]
+pub(crate) struct Candidate<'a> {
+    pub(crate) endpoint: &'a Arc<Endpoint>,
+    pub(crate) weight: u16,
+    pub(crate) presence: Presence,
+    pub(crate) health: Health,
+    /// Also true if it is unreachable only because requests got no response.
+    pub(crate) accepts_connections: bool,
+    /// It serves only if no other candidate can, because it is about to stop.
+    pub(crate) is_draining: bool,
+    /// It is an [outlier](crate::routing::nodes::outlier). It is selected as usual, but the other nodes of its group get its requests.
+    pub(crate) is_ejected: bool,
+    /// The part of its weight by which it gets requests. Below 100 while it is new.
+    pub(crate) share_percent: u32,
+    /// The version of its service; empty if it has none.
+    pub(crate) version: &'a str,
+    /// The position of its version in the split. `None`: the split *holds* it, because its version has no share.
+    pub(crate) position: Option<usize>,
+    /// The counters of its version.
+    pub(crate) version_slot: VersionSlot,
+    /// The side of its version in the last rollout, which may have ended.
+    pub(crate) side: Option<Side>,
+    pub(crate) role: Role,
+    /// Its version got a share before it was started, and has not served since. It takes over when it is ready.
+    pub(crate) is_awaited: bool,
+}
+
+impl Candidate<'_> {
+    pub(super) fn is_held(&self) -> bool {
+        self.position.is_none()
+    }
+}
+
+/// Selects the candidates that serve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SelectionRule {
+    pub(in crate::routing) serving: Serving,
+    do_silent_nodes_serve: bool,
+    /// Candidates with a worse health do not serve.
+    worst: Health,
+    do_draining_nodes_serve: bool,
+}
+
+impl SelectionRule {
+    /// Only healthy online nodes serve.
+    pub(super) const STRICTEST: Self = Self {
+        serving: Serving::Normal,
+        do_silent_nodes_serve: false,
+        worst: Health::Healthy,
+        do_draining_nodes_serve: false,
+    };
+
+    /// While another node is healthy, draining nodes do not serve.
+    pub(in crate::routing) fn new(candidates: &[Candidate<'_>], panic_percent: u16) -> Self {
+        let all = Self::of(candidates, panic_percent);
+        if candidates.iter().any(|candidate| candidate.is_draining) {
+            let staying: Vec<_> =
+                candidates.iter().filter(|candidate| !candidate.is_draining).copied().collect();
+            let rule = Self::of(&staying, panic_percent);
+            // Draining nodes are no better while all wait for their first check, for instance after the start of the gateway.
+            if rule.worst <= Health::Unhealthy || (rule.is_untested() && all.is_untested()) {
+                return rule;
+            }
+        }
+        Self { do_draining_nodes_serve: true, ..all }
+    }
+
+    /// Returns whether only nodes without a passed check serve.
+    fn is_untested(&self) -> bool {
+        (self.serving, self.worst) == (Serving::Normal, Health::Starting)
+    }
+
+    /// If less than `panic_percent` of the weight is healthy, unhealthy nodes serve, too. If no node is healthy, `worst` is
+    /// worse than [`Health::Unhealthy`].
+    fn of(candidates: &[Candidate<'_>], panic_percent: u16) -> Self {
+        let weight = |counts: fn(&&Candidate<'_>) -> bool| -> u64 {
+            candidates.iter().filter(counts).map(|candidate| u64::from(candidate.weight)).sum()
+        };
+        let online = weight(|candidate| {
+            candidate.presence == Presence::Online && candidate.health != Health::Unreachable
+        });
+        let silent = weight(|candidate| candidate.presence != Presence::Online);
+        let do_silent_nodes_serve = are_silent_nodes_candidates(online, silent);
+        let mut rule = Self { do_silent_nodes_serve, ..Self::STRICTEST };
+        let mut weight_by_health = [0_u64; 4];
+        for candidate in candidates.iter().filter(|candidate| rule.is_present(candidate)) {
+            weight_by_health[candidate.health as usize] += u64::from(candidate.weight);
+        }
+        let [healthy, unhealthy, starting, _] = weight_by_health;
+        (rule.serving, rule.worst) = if healthy > 0 {
+            let is_enough = healthy * 100 >= (healthy + unhealthy) * u64::from(panic_percent);
+            if is_enough { (Serving::Normal, Health::Healthy) } else { (Serving::Panic, Health::Unhealthy) }
+        } else if unhealthy > 0 {
+            // If no node passes its check, the check itself is probably broken, also for new nodes.
+            (Serving::Panic, Health::Starting)
+        } else if starting > 0 {
+            (Serving::Normal, Health::Starting)
+        } else {
+            (Serving::Panic, Health::Unreachable)
+        };
+        rule
+    }
+
+    fn is_present(&self, candidate: &Candidate<'_>) -> bool {
+        match candidate.presence {
+            Presence::Online => true,
+            Presence::Silent => self.do_silent_nodes_serve,
+            Presence::Lost => false,
+        }
+    }
+
+    pub(in crate::routing) fn selects(&self, candidate: &Candidate<'_>) -> bool {
+        candidate.weight > 0
+            && candidate.health <= self.worst
+            && self.is_present(candidate)
+            && (self.do_draining_nodes_serve || !candidate.is_draining)
+    }
+}

@@ -1,0 +1,545 @@
+//! A target of the health checks: one node of a served namespace. Combines what the registry, the checks and
+//! the requests report about it.
+
+use std::collections::HashSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kenger_types::gateway::{IneffectiveCheck, NodeUse};
+use kenger_types::{HealthPath, Node, NodeStatus};
+use tokio::time::Instant;
+
+use super::decisions::Decisions;
+use super::selection::{Candidate, Health, Presence};
+use crate::config::HealthConfig;
+use crate::routing::nodes::check_history::{CheckHistory, CheckResult};
+use crate::routing::nodes::check_schedule::CheckId;
+use crate::routing::nodes::endpoint::{Endpoint, Reachability};
+use crate::routing::nodes::outlier::OutlierState;
+use crate::routing::registry_view::NodeRecord;
+use crate::routing::versions::choice::RoutingSplit;
+use crate::routing::versions::version_traffic::VersionSlot;
+
+/// The wait before the next check of a node that has failed a check or has become unreachable. It doubles
+/// until the node is fit to serve.
+const RECHECK_MIN: Duration = Duration::from_millis(100);
+/// The longest such wait for a node that responds at once, even if it refuses the connection: it may be ready
+/// at any moment, and the check costs little.
+const QUICK_RECHECK_MAX: Duration = Duration::from_secs(1);
+/// Limits the exponent. [`RECHECK_MIN`] reaches the configured interval earlier.
+const DOUBLINGS_MAX: u32 = 16;
+/// A silent node that does not respond for longer is lost: another process may use its address by now.
+const UNRESPONSIVE_MAX: Duration = Duration::from_secs(30);
+/// A new node gets at least this part of its share.
+const SHARE_PERCENT_MIN: u32 = 10;
+/// A lost node counts as silent for this time. Many silent nodes at once mean that services and registry are
+/// disconnected, but nodes that die one by one in the course of a day do not.
+const LOST_COUNTS_FOR: Duration = Duration::from_secs(600);
+
+/// Identifies a version of a service with its health path, as a hash. Nodes with the same key should respond
+/// alike to health checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct VersionKey(u64);
+
+impl VersionKey {
+    fn new(node: &Node, path: &HealthPath) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (path, node.metadata.version()).hash(&mut hasher);
+        Self(hasher.finish())
+    }
+}
+
+/// The versions of which at least one node has responded to a check with the expected status. All nodes of
+/// these versions must do so.
+pub(super) type StrictVersions = HashSet<VersionKey>;
+
+/// The properties of a node that the routing table depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct TableInput {
+    accepts_connections: bool,
+    pub(in crate::routing) weight: u16,
+    is_draining: bool,
+    presence: Presence,
+    health: Health,
+    is_ejected: bool,
+    version: VersionKey,
+}
+
+/// The health of a node as the admin API and the log show it.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeHealth {
+    pub(crate) node: Arc<Node>,
+    pub(crate) health_path: HealthPath,
+    pub(crate) is_healthy: bool,
+    /// The reason why the node gets no traffic, or may soon get none.
+    pub(crate) reason: Option<String>,
+    pub(crate) is_ejected: bool,
+    /// The status of the response to its last health check.
+    pub(crate) check_status: Option<u16>,
+    pub(crate) ineffective_check: Option<IneffectiveCheck>,
+}
+
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(in crate::routing) node: Arc<Node>,
+    pub(in crate::routing) path: HealthPath,
+    pub(in crate::routing) endpoint: Arc<Endpoint>,
+    /// The counters of its version.
+    pub(super) version_slot: VersionSlot,
+    pub(in crate::routing) check: CheckId,
+    pub(in crate::routing) outlier: OutlierState,
+    /// Copied from `node`, because a table is built from thousands of targets. For a draining node, the weight that it has
+    /// if no other node can serve.
+    weight: u16,
+    is_draining: bool,
+    version: VersionKey,
+    presence: Presence,
+    presence_since: Instant,
+    history: CheckHistory,
+    /// The state of the endpoint at the last call of [`Target::update_reachability`].
+    reachability: Reachability,
+    /// The node became reachable or unreachable at this time.
+    reachability_since: Instant,
+    /// The node counts as healthy until it fails a check, because it has served since it was registered or
+    /// was last unreachable, or because checks are off.
+    is_trusted: bool,
+    /// It has not served since it was registered or was last unreachable. Then the first requests may take longer,
+    /// because caches are empty and code is not compiled yet.
+    is_new: bool,
+    /// The current table of the namespace selects it. It may be ejected.
+    is_serving: bool,
+    /// It began to serve beside others at this time, and gets its full share later.
+    joined_at: Option<Instant>,
+    /// The node has failed a check since its heartbeats stopped.
+    has_failed_while_silent: bool,
+    /// Counts checks in a row after which the node was not fit to serve, and quick changes to unreachable.
+    /// The wait before the next check grows with it.
+    misses: u32,
+    /// The last log line about the node said that it is unhealthy.
+    is_logged_as_unhealthy: bool,
+}
+
+impl Target {
+    pub(in crate::routing) fn new(
+        known: &NodeRecord,
+        path: &HealthPath,
+        (endpoint, version_slot): (Arc<Endpoint>, VersionSlot),
+        check: CheckId,
+        config: &HealthConfig,
+    ) -> Self {
+        let mut new = Self {
+            node: Arc::clone(&known.node),
+            path: path.clone(),
+            check,
+            outlier: OutlierState::default(),
+            weight: weight(&known.node),
+            is_draining: known.node.draining_weight.is_some(),
+            version: VersionKey::new(&known.node, path),
+            presence: Presence::Online,
+            presence_since: Instant::now(),
+            history: CheckHistory::default(),
+            reachability: endpoint.reachability(),
+            reachability_since: Instant::now(),
+            is_trusted: !config.is_on,
+            is_new: true,
+            is_serving: false,
+            joined_at: None,
+            has_failed_while_silent: false,
+            misses: 0,
+            is_logged_as_unhealthy: false,
+            endpoint,
+            version_slot,
+        };
+        new.update_presence(known);
+        new
+    }
+
+    /// Applies the state of the registry. Returns whether the node has changed.
+    pub(in crate::routing) fn update(
+        &mut self,
+        known: &NodeRecord,
+        path: &HealthPath,
+        config: &HealthConfig,
+    ) -> bool {
+        let before = self.presence;
+        self.update_presence(known);
+        if before == Presence::Online && self.node.id != known.node.id {
+            // It deregistered and registered again: this is a new process, which may not be ready.
+            (self.history, self.is_trusted) = (CheckHistory::default(), !config.is_on);
+            self.is_new = true;
+            self.outlier = OutlierState::default();
+        }
+        if *path != self.path {
+            // Results for the old path say nothing about the new one.
+            (self.path, self.history) = (path.clone(), CheckHistory::default());
+        } else if self.presence == before && self.node == known.node {
+            return false;
+        }
+        if self.node.metadata.version() != known.node.metadata.version() {
+            self.outlier = OutlierState::default();
+        } else if self.weight != weight(&known.node) {
+            self.outlier.discard_samples();
+        }
+        self.node = Arc::clone(&known.node);
+        (self.weight, self.version) = (weight(&self.node), VersionKey::new(&self.node, path));
+        self.is_draining = self.node.draining_weight.is_some();
+        true
+    }
+
+    fn update_presence(&mut self, known: &NodeRecord) {
+        if known.is_online() {
+            (self.presence, self.has_failed_while_silent) = (Presence::Online, false);
+        } else if self.presence == Presence::Online {
+            (self.presence, self.presence_since) = (Presence::Silent, Instant::now());
+            self.update_lost();
+        }
+    }
+
+    /// Marks a silent node as lost if another process may use its address by now.
+    fn update_lost(&mut self) {
+        let is_gone = match self.reachability {
+            Reachability::Reachable => false,
+            Reachability::Unresponsive => self.reachability_since.elapsed() > UNRESPONSIVE_MAX,
+            Reachability::Refusing => true,
+        };
+        if is_gone && self.presence == Presence::Silent {
+            (self.presence, self.presence_since) = (Presence::Lost, Instant::now());
+        }
+    }
+
+    /// Must be called when the transport changes. Failures with the old one no longer make the node unreachable.
+    pub(super) fn set_endpoint(&mut self, endpoint: Arc<Endpoint>, config: &HealthConfig) {
+        self.endpoint = endpoint;
+        self.misses = 0;
+        self.update_reachability(config);
+    }
+
+    /// Must be called when the request or the accepted statuses of checks change.
+    pub(super) fn restart_checks(&mut self, strict: &StrictVersions) {
+        self.history.restart(strict.contains(&self.version));
+    }
+
+    /// Records the result of a check. Returns the same as [`Target::next_check_after`].
+    pub(in crate::routing) fn record_check(
+        &mut self,
+        result: CheckResult,
+        config: &HealthConfig,
+        strict: &StrictVersions,
+    ) -> Option<Duration> {
+        match result {
+            CheckResult::Status(_) | CheckResult::Grpc(_) | CheckResult::Connected => {
+                self.endpoint.record_success(true);
+            }
+            // `NotFound`: the name has no address, so the machine or container may be gone for good.
+            CheckResult::TlsFailed(_)
+            | CheckResult::NoConnection(ErrorKind::TimedOut)
+            | CheckResult::LocalError(ErrorKind::NotFound) => {
+                self.endpoint.record_failure(config.fall);
+            }
+            CheckResult::NoConnection(why) => self.endpoint.record_connect_error(why),
+            CheckResult::Barred(..) => self.endpoint.record_connect_error(ErrorKind::ConnectionRefused),
+            // Perhaps only the health path hangs. If requests get no response either, they are counted there.
+            CheckResult::NoResponse(_) | CheckResult::TlsTimeout | CheckResult::LocalError(_) => {}
+        }
+        self.update_reachability(config);
+        let has_failed = self.history.add(result, config);
+        self.has_failed_while_silent |= has_failed && self.presence == Presence::Silent;
+        if self.health(strict) >= Health::Starting {
+            self.misses += 1;
+        }
+        self.next_check_after(config, strict)
+    }
+
+    /// Reads the state of the endpoint. Returns whether the state of the node has changed.
+    pub(in crate::routing) fn update_reachability(&mut self, config: &HealthConfig) -> bool {
+        let presence_before = self.presence;
+        let before = std::mem::replace(&mut self.reachability, self.endpoint.reachability());
+        if (before == Reachability::Reachable) != (self.reachability == Reachability::Reachable) {
+            let was_steady = self.reachability_since.elapsed() >= config.interval;
+            self.reachability_since = Instant::now();
+            (self.is_trusted, self.is_new) = (!config.is_on, true);
+            if before == Reachability::Reachable {
+                self.misses = if was_steady { 1 } else { self.misses + 1 };
+                // When the address responds again, it may belong to another process.
+                let last = self.history.last.take();
+                self.history = CheckHistory { last, ..CheckHistory::default() };
+            }
+        }
+        self.update_lost();
+        (before, presence_before) != (self.reachability, self.presence)
+    }
+
+    /// Returns the wait before the next check, or `None` if no check is needed.
+    pub(super) fn next_check_after(
+        &self,
+        config: &HealthConfig,
+        strict: &StrictVersions,
+    ) -> Option<Duration> {
+        // If active checks are off, only unreachable and silent nodes are checked.
+        let is_fine = self.presence == Presence::Online && self.reachability == Reachability::Reachable;
+        if self.presence == Presence::Lost || (is_fine && !config.is_on) {
+            return None;
+        }
+        let doubled = RECHECK_MIN * (1 << self.misses.saturating_sub(1).min(DOUBLINGS_MAX));
+        let doubled = doubled.min(config.interval);
+        Some(match self.health(strict) {
+            Health::Healthy | Health::Unhealthy if self.history.is_settled() => config.interval,
+            Health::Healthy | Health::Unhealthy => RECHECK_MIN.min(config.interval),
+            Health::Unreachable if self.reachability == Reachability::Unresponsive => doubled,
+            Health::Starting | Health::Unreachable => doubled.min(QUICK_RECHECK_MAX),
+        })
+    }
+
+    /// Returns whether nothing suggests a problem, so that the next check is mere routine.
+    pub(super) fn is_steady(&self, strict: &StrictVersions) -> bool {
+        self.presence == Presence::Online
+            && self.health(strict) == Health::Healthy
+            && self.history.is_settled()
+    }
+
+    pub(super) fn is_reachable(&self) -> bool {
+        self.reachability == Reachability::Reachable
+    }
+
+    /// A connection that is closed without a response to a check does not count: a port forwarder does that for a dead process.
+    fn accepts_connections(&self) -> bool {
+        match (self.reachability, &self.history.last) {
+            (Reachability::Reachable, _)
+            | (_, Some(CheckResult::NoResponse(ErrorKind::TimedOut) | CheckResult::TlsTimeout)) => true,
+            (Reachability::Unresponsive, last) => {
+                matches!(last, Some(CheckResult::Status(_) | CheckResult::Grpc(_) | CheckResult::Connected))
+            }
+            (Reachability::Refusing, _) => false,
+        }
+    }
+
+    /// Returns whether a process is known to listen at the node's address.
+    pub(super) fn is_running(&self) -> bool {
+        self.is_reachable() && (self.is_trusted || self.history.last.is_some())
+    }
+
+    /// Returns why the node is no evidence that its version is healthy. Unlike routing, this never trusts an unchecked node.
+    pub(in crate::routing) fn problem(
+        &self,
+        strict: &StrictVersions,
+        config: &HealthConfig,
+    ) -> Option<String> {
+        let passes = self.history.passes(strict.contains(&self.version));
+        match self.health(strict) {
+            Health::Healthy if self.is_lost() => Some("no heartbeats".to_owned()),
+            Health::Healthy if self.weight == 0 => Some("its weight is 0".to_owned()),
+            Health::Healthy if config.is_on && passes.is_none() => self.failure(Health::Starting),
+            health => self.failure(health),
+        }
+    }
+
+    /// Returns whether it is known if the node can serve.
+    pub(in crate::routing) fn is_assessed(&self, config: &HealthConfig) -> bool {
+        !config.is_on || self.presence == Presence::Lost || !self.is_reachable() || self.history.is_settled()
+    }
+
+    /// Returns its version if the node has ever responded to a check with the expected status.
+    pub(super) fn strict_version(&self) -> Option<VersionKey> {
+        self.history.had_expected_status().then_some(self.version)
+    }
+
+    /// Nodes of strict versions must respond with the expected status. For all others, any status below 500
+    /// is good, because their service may not have the health path.
+    fn health(&self, strict: &StrictVersions) -> Health {
+        match self.history.passes(strict.contains(&self.version)) {
+            _ if self.reachability != Reachability::Reachable => Health::Unreachable,
+            Some(false) if self.is_trusted => Health::Unhealthy,
+            None if !self.is_trusted => Health::Starting,
+            Some(false) => Health::Starting,
+            _ if self.has_failed_while_silent => Health::Unhealthy,
+            Some(true) | None => Health::Healthy,
+        }
+    }
+
+    pub(super) fn table_input(&self, strict: &StrictVersions) -> TableInput {
+        TableInput {
+            accepts_connections: self.accepts_connections(),
+            weight: self.weight,
+            is_draining: self.is_draining,
+            presence: self.presence,
+            health: self.health(strict),
+            is_ejected: self.is_ejected(),
+            version: self.version,
+        }
+    }
+
+    /// Returns the node for the next table. `slow_start` is zero if no other node serves yet.
+    pub(super) fn candidate(
+        &self,
+        strict: &StrictVersions,
+        slow_start: Duration,
+        split: Option<&RoutingSplit>,
+        decisions: &Decisions,
+    ) -> Candidate<'_> {
+        let TableInput { weight, is_draining, presence, health, is_ejected, .. } = self.table_input(strict);
+        let counts = self.counts_as_silent_until().is_none_or(|until| Instant::now() < until);
+        let weight = if counts { weight } else { 0 };
+        let share_percent = self.share_percent(slow_start);
+        let version = self.version_name();
+        let position = split.map_or(Some(0), |split| split.position(version));
+        let (endpoint, version_slot) = (&self.endpoint, self.version_slot);
+        Candidate {
+            endpoint,
+            weight,
+            presence,
+            health,
+            is_draining,
+            is_ejected,
+            share_percent,
+            version,
+            position,
+            version_slot,
+            accepts_connections: self.accepts_connections(),
+            side: decisions.side(version),
+            role: decisions.role(version),
+            is_awaited: position.is_some_and(|position| decisions.awaited.contains(&position)),
+        }
+    }
+
+    /// Returns the part of its weight by which the node gets requests. It grows with the time.
+    fn share_percent(&self, slow_start: Duration) -> u32 {
+        let served = match self.joined_at {
+            _ if self.is_new => Duration::ZERO,
+            None => return 100,
+            Some(joined_at) => joined_at.elapsed(),
+        };
+        if served >= slow_start {
+            return 100;
+        }
+        let percent = served.as_millis() * 100 / slow_start.as_millis().max(1);
+        u32::try_from(percent).unwrap_or(100).clamp(SHARE_PERCENT_MIN, 100)
+    }
+
+    /// Must be called when the node serves. Returns true if it gets its full share later.
+    pub(super) fn set_serving(&mut self, slow_start: Duration) -> bool {
+        if std::mem::take(&mut self.is_new) {
+            self.joined_at = (!slow_start.is_zero()).then(Instant::now);
+        }
+        self.joined_at = self.joined_at.filter(|joined_at| joined_at.elapsed() < slow_start);
+        self.joined_at.is_some()
+    }
+
+    pub(super) fn is_ejected(&self) -> bool {
+        self.outlier.ejection().is_some()
+    }
+
+    /// Returns the status of the response to the last health check.
+    pub(super) fn check_status(&self) -> Option<u16> {
+        if let Some(CheckResult::Status(status)) = self.history.last { Some(status) } else { None }
+    }
+
+    /// Returns the node's check if it passes only because any status below 500 is accepted.
+    pub(super) fn ineffective_check(
+        &self,
+        strict: &StrictVersions,
+        config: &HealthConfig,
+    ) -> Option<IneffectiveCheck> {
+        let expected = config.expected_status;
+        let status =
+            self.check_status().filter(|status| !config.expects(*status) && config.tolerates(*status))?;
+        let is_lenient = self.is_reachable() && !strict.contains(&self.version);
+        is_lenient.then(|| IneffectiveCheck::new(self.node.ns.clone(), self.path.clone(), status, expected))
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.is_draining
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.is_serving
+    }
+
+    /// Records whether the new table contains the node. Returns true if it is a draining node that did not serve before.
+    pub(super) fn is_needed_again(&mut self, is_serving: bool) -> bool {
+        !std::mem::replace(&mut self.is_serving, is_serving) && is_serving && self.is_draining
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.presence == Presence::Lost
+    }
+
+    /// Returns the end of the time in which a lost node counts as silent; `None` if the node is not lost.
+    pub(super) fn counts_as_silent_until(&self) -> Option<Instant> {
+        self.is_lost().then(|| self.presence_since + LOST_COUNTS_FOR)
+    }
+
+    /// Must be called when the node serves because it is fit to.
+    pub(super) fn set_trusted(&mut self) {
+        self.is_trusted = true;
+    }
+
+    pub(super) fn node_health(
+        &self,
+        strict: &StrictVersions,
+        split: Option<&RoutingSplit>,
+        config: &HealthConfig,
+    ) -> NodeHealth {
+        let health = self.health(strict);
+        let silence = match (self.presence, self.node.status) {
+            (Presence::Online, _) => None,
+            (_, NodeStatus::Offline) => Some(format!("no heartbeats since {}", self.node.updated_at)),
+            (_, NodeStatus::Online) => Some("not registered yet with the new registry".to_owned()),
+        };
+        let failure = self.failure(health);
+        let is_held = split.is_some_and(|split| split.position(self.version_name()).is_none());
+        let held = is_held.then(|| "held: the split has no share for its version".to_owned());
+        let reasons: Vec<_> = [held, silence, failure].into_iter().flatten().collect();
+        NodeHealth {
+            node: Arc::clone(&self.node),
+            health_path: self.path.clone(),
+            is_healthy: health == Health::Healthy && !self.is_lost() && !self.is_ejected(),
+            reason: (!reasons.is_empty()).then(|| reasons.join("; ")),
+            is_ejected: self.is_ejected(),
+            check_status: self.check_status(),
+            ineffective_check: self.ineffective_check(strict, config),
+        }
+    }
+
+    /// Returns the reason why a node with this health is not fit to serve.
+    fn failure(&self, health: Health) -> Option<String> {
+        if let Some(ejection) = self.outlier.ejection() {
+            return Some(ejection.to_string());
+        }
+        (health != Health::Healthy).then(|| match &self.history.last {
+            None | Some(CheckResult::Status(_) | CheckResult::Grpc(_)) if health == Health::Unreachable => {
+                "requests get no connection or no response".to_owned()
+            }
+            None => "not checked yet".to_owned(),
+            Some(_) if self.has_failed_while_silent => "it has failed a check since then".to_owned(),
+            Some(last) => last.describe(&self.path, self.endpoint.transport.protocol).to_string(),
+        })
+    }
+
+    /// Returns how the gateway uses the node; `None` if the registry can assume it: the node is idle, and fit to serve or lost.
+    pub(super) fn node_use(&self, strict: &StrictVersions) -> Option<NodeUse> {
+        let in_flight = self.endpoint.in_flight();
+        let problem =
+            if self.presence == Presence::Online { self.failure(self.health(strict)) } else { None };
+        let is_notable = in_flight > 0 || problem.is_some() || self.presence == Presence::Silent;
+        is_notable.then(|| NodeUse { id: self.node.id, in_flight, problem })
+    }
+
+    /// Returns the version in the node's metadata; empty if it has none.
+    pub(super) fn version_name(&self) -> &str {
+        self.node.metadata.version().unwrap_or_default()
+    }
+
+    /// Returns whether the node has become healthy or unhealthy since the last log line about it. The caller
+    /// must log the change.
+    pub(super) fn must_log(&mut self, health: Health) -> bool {
+        let is_unchecked = health == Health::Starting && self.history.last.is_none();
+        let is_unhealthy = self.is_ejected() || (health != Health::Healthy && !is_unchecked);
+        is_unhealthy != std::mem::replace(&mut self.is_logged_as_unhealthy, is_unhealthy)
+    }
+}
+/// Returns the weight of a node, also of a draining one.
+fn weight(node: &Node) -> u16 {
+    node.draining_weight.unwrap_or(node.weight).get()
+}

@@ -1,0 +1,67 @@
+//! What requests and synthetic checks need to know about an active rollout. It is part of the routing table.
+
+use std::sync::Arc;
+
+use kenger_judge::{Arm, Attempt, Client, Meter};
+use kenger_types::outcome::Outcome;
+use kenger_types::rollout::Rollout;
+use kenger_types::rollout_options::RolloutOptions;
+
+use super::choice::Choice;
+use super::release::Side;
+use crate::head::RequestHead;
+
+#[derive(Debug)]
+pub(crate) struct ActiveRollout {
+    pub(crate) rollout: Arc<Rollout>,
+    pub(crate) options: RolloutOptions,
+    /// The meter of the current step.
+    pub(in crate::routing) meter: Arc<Meter>,
+}
+
+impl ActiveRollout {
+    /// Counts the first attempt of a request, which goes to a node of this side. Returns `None` if the split did not draw it.
+    pub(crate) fn begin(
+        &self,
+        worker: usize,
+        choice: &Choice,
+        side: Side,
+        head: &RequestHead,
+    ) -> Option<Attempt> {
+        // A request may fall back to this side because its own cannot serve.
+        let client = choice.client().filter(|_| choice.side() == Some(side))?;
+        Some(self.begin_attempt(worker, client, side, head))
+    }
+
+    /// Counts a synthetic check.
+    pub(crate) fn begin_check(&self, side: Side, head: &RequestHead) -> Attempt {
+        self.begin_attempt(0, Client::Check, side, head)
+    }
+
+    fn begin_attempt(&self, worker: usize, client: Client, side: Side, head: &RequestHead) -> Attempt {
+        let arm = if side == Side::New { Arm::Canary } else { Arm::Stable };
+        let (method, target) = head.method_and_target();
+        self.meter.begin(worker, arm, client, method, target)
+    }
+
+    /// Returns whether a request may be retried on the stable version if the canary fails it.
+    ///
+    /// A request that arrives with a release mark may not: its caller needs the new version. The first gateway retries the
+    /// whole call chain on the old versions instead.
+    pub(crate) fn shields(&self, choice: &Choice, head: &RequestHead) -> bool {
+        !self.options.no_retry
+            && matches!(choice, Choice::Assigned(..))
+            && matches!(head.method_and_target().0, b"GET" | b"HEAD")
+    }
+}
+
+/// Returns the outcome of a request from the status of its response, if any, and from how the `transfer` ended: `Success` if it is
+/// complete, `Abandoned` if the client left at any time, or the kind of failure.
+pub(crate) fn final_outcome(status: Option<u16>, transfer: Outcome) -> Outcome {
+    match (status.map(Outcome::of_status), transfer) {
+        (Some(Outcome::Success), Outcome::Abandoned) => Outcome::Interrupted,
+        (Some(class @ (Outcome::ClientError | Outcome::ServerError)), _)
+        | (Some(class), Outcome::Success | Outcome::Abandoned) => class,
+        (_, failure) => failure,
+    }
+}

@@ -1,0 +1,113 @@
+//! The present step of a rollout as this gateway sees it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kenger_judge::{Analysis, Meter};
+use kenger_types::gateway::{BadUsers, StepTraffic, VersionTraffic};
+use kenger_types::rollout::Rollout;
+use kenger_types::rollout_options::RolloutOptions;
+use kenger_types::step_report::StepReport;
+use kenger_types::{ProcessId, ServiceVersion};
+use tokio::time::Instant;
+
+use super::active_rollout::ActiveRollout;
+
+/// Counts the requests since the step took effect, and judges the canary by them.
+#[derive(Debug)]
+pub(in crate::routing) struct RolloutStep {
+    /// Its state and share can change within the step.
+    pub(in crate::routing) rollout: Arc<Rollout>,
+    options: RolloutOptions,
+    began: Instant,
+    /// The requests before the step, by version.
+    before: BTreeMap<String, VersionTraffic>,
+    meter: Arc<Meter>,
+    analysis: Analysis,
+}
+
+impl RolloutStep {
+    /// `last` is the step before this one.
+    pub(in crate::routing) fn begin(
+        rollout: &Arc<Rollout>,
+        options: RolloutOptions,
+        workers: usize,
+        before: BTreeMap<String, VersionTraffic>,
+        last: Option<Self>,
+    ) -> Self {
+        let (meter, analysis) = match last.filter(|last| last.rollout.id == rollout.id) {
+            Some(last) => (last.meter.next_step(rollout.step), last.analysis),
+            None => (Meter::new(rollout.id, rollout.step, workers), Analysis::default()),
+        };
+        Self {
+            rollout: Arc::clone(rollout),
+            options,
+            began: Instant::now(),
+            before,
+            meter: Arc::new(meter),
+            analysis,
+        }
+    }
+
+    /// Returns whether this is the present step of the rollout.
+    pub(in crate::routing) fn is_of(&self, rollout: &Rollout) -> bool {
+        (self.rollout.id, self.rollout.step) == (rollout.id, rollout.step)
+    }
+
+    /// Takes a later state of the same step. The options differ if the earlier ones came from a cache of release 0.3.
+    pub(in crate::routing) fn update(&mut self, rollout: &Arc<Rollout>, options: RolloutOptions) {
+        self.rollout = Arc::clone(rollout);
+        self.options = options;
+    }
+
+    /// Returns the rollout for the next routing table.
+    pub(in crate::routing) fn active(&self) -> ActiveRollout {
+        ActiveRollout {
+            rollout: Arc::clone(&self.rollout),
+            options: self.options.clone(),
+            meter: Arc::clone(&self.meter),
+        }
+    }
+
+    /// Returns the outcomes so far, without the health of the versions.
+    pub(in crate::routing) fn report(&self) -> StepReport {
+        self.meter.report(self.seconds())
+    }
+
+    /// Returns the requests in this step for leaders of release 0.3. `now` has those since the start of the gateway, and `users`
+    /// returns those that got bad responses from a version.
+    pub(in crate::routing) fn traffic(
+        &self,
+        now: &BTreeMap<String, VersionTraffic>,
+        users: impl Fn(&str) -> BadUsers,
+    ) -> StepTraffic {
+        let of = |version: &ServiceVersion| {
+            let now = now.get(version.as_str()).cloned().unwrap_or_default();
+            let mut step =
+                self.before.get(version.as_str()).map_or_else(|| now.clone(), |before| now.since(before));
+            // A stream may have begun in an earlier step and failed in this one.
+            step.requests = step.requests.max(step.failed().saturating_add(step.refusals));
+            step
+        };
+        StepTraffic {
+            rollout: self.rollout.id,
+            step: self.rollout.step,
+            seconds: self.seconds(),
+            canary: of(&self.rollout.to),
+            stable: of(&self.rollout.from),
+            canary_users: users(self.rollout.to.as_str()),
+            stable_users: users(self.rollout.from.as_str()),
+            has_stopped: false,
+        }
+    }
+
+    /// Judges the canary by this gateway's requests alone. Must be called once a second. Returns how the canary fails, if it does.
+    pub(in crate::routing) fn judge(&mut self) -> Option<String> {
+        self.analysis.observe(&self.rollout, &self.options, [(ProcessId(0), self.report())]);
+        self.analysis.failure()
+    }
+
+    fn seconds(&self) -> u32 {
+        u32::try_from(self.began.elapsed().as_secs()).unwrap_or(u32::MAX)
+    }
+}

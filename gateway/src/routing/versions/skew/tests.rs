@@ -1,0 +1,388 @@
+//! Clients of a site with hashed assets, without connections or clocks.
+
+use kenger_judge::Client;
+use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::{ClusterId, Share, Shares};
+
+use super::SkewProtection;
+use super::cookie::CookieFormat;
+use super::memory::ASSETS_PER_PAGE;
+use super::protection::{
+    ASSET_PIN_SECONDS, CALL_PIN_SECONDS, END_GRACE_SECONDS, PAGE_LOAD_SECONDS, START_GRACE_SECONDS,
+};
+use super::request::{ClientRequest, Purpose};
+use crate::head::RequestHead;
+use crate::routing::versions::assignment::Assignment;
+use crate::routing::versions::release::Side::{self, New, Old};
+use crate::testing::rollout;
+
+const NAVIGATION: &str = "Sec-Fetch-Dest: document|Sec-Fetch-Mode: navigate";
+const SCRIPT: &str = "Sec-Fetch-Dest: script|Sec-Fetch-Site: same-origin";
+const FETCH: &str = "Sec-Fetch-Dest: empty|Sec-Fetch-Site: same-origin";
+const PLAIN_HTTP: &str = "User-Agent: Mozilla/5.0|Referer: http://shop/";
+const HTML: &str = "Content-Type: text/html";
+
+fn protect(
+    state: RolloutState,
+    share: Share,
+    previous: Option<&SkewProtection>,
+    now: u32,
+) -> Option<SkewProtection> {
+    let rollout = Rollout { state, ..rollout("v1", "v2") };
+    let shares = Shares::between(rollout.to.clone(), share, rollout.from.clone());
+    SkewProtection::new(ClusterId(1), &"web".parse().unwrap(), &rollout, &shares, previous, now)
+}
+
+fn format(namespace: &str, with: &[&str]) -> CookieFormat {
+    let with = with.iter().map(|name| name.parse().unwrap()).collect();
+    CookieFormat::new(ClusterId(1), &namespace.parse().unwrap(), &Rollout { with, ..rollout("v1", "v2") })
+}
+
+/// Converts lines that are separated by `|`.
+fn lines(text: &str) -> Vec<u8> {
+    text.split('|').filter(|line| !line.is_empty()).flat_map(|line| [line, "\r\n"]).collect::<String>().into()
+}
+
+fn head(request: &str, headers: &str) -> RequestHead {
+    let mut head = RequestHead::default();
+    head.push(&lines(&format!("{request} HTTP/1.1|Host: shop|{headers}")));
+    head
+}
+
+fn site(path: &str, side: Side) -> (u16, &'static str) {
+    match (path, side) {
+        ("/" | "/cart", _) => (200, HTML),
+        ("/api", _) => (200, "Content-Type: application/json"),
+        ("/app.js" | "/vendor.3f9a.js", _) | ("/main.v1.js" | "/logo.png", Old) | ("/main.v2.js", New) => {
+            (200, "")
+        }
+        _ => (404, HTML),
+    }
+}
+
+fn script_of(side: Side) -> &'static str {
+    if side == New { "/main.v2.js" } else { "/main.v1.js" }
+}
+
+#[derive(Default)]
+struct User {
+    cookie: String,
+    /// The rank by a sticky key.
+    key: Option<u16>,
+}
+
+struct Response {
+    side: Side,
+    client: Option<Client>,
+    status: u16,
+    headers: Vec<String>,
+}
+
+struct Gateway {
+    protection: SkewProtection,
+    share: Share,
+    now: u32,
+    random: fastrand::Rng,
+}
+
+impl Gateway {
+    fn at(percent: u16) -> Self {
+        let share = Share::percent(percent);
+        let protection = protect(RolloutState::Running, share, None, 0).unwrap();
+        Self { protection, share, now: 0, random: fastrand::Rng::with_seed(1) }
+    }
+
+    fn step(&mut self, state: RolloutState, percent: u16) {
+        self.share = Share::percent(percent);
+        self.protection = protect(state, self.share, Some(&self.protection), self.now).unwrap();
+    }
+
+    fn get(&mut self, user: &mut User, path: &str, headers: &str) -> Response {
+        self.exchange(user, path, headers, |side| site(path, side))
+    }
+
+    fn exchange<'a>(
+        &mut self,
+        user: &mut User,
+        path: &str,
+        headers: &str,
+        respond: impl Fn(Side) -> (u16, &'a str),
+    ) -> Response {
+        let head = head(&format!("GET {path}"), &format!("{headers}|Cookie: a=1; {}; b=2", user.cookie));
+        let drawn = match user.key {
+            Some(rank) => Assignment::sticky(rank, self.share),
+            None => Assignment::random(&mut self.random, self.share),
+        };
+        let (Assignment { side, client, .. }, pin) = self.protection.assign(&head, drawn, self.now);
+
+        let (status, headers) = respond(side);
+        let mut out = lines(&format!("HTTP/1.1 {status} X|{headers}"));
+        out.extend_from_slice(b"\r\n");
+        if let Some(pin) = pin {
+            pin.respond(side, status, || self.now, &mut out);
+        }
+
+        let text = str::from_utf8(&out).unwrap().strip_suffix("\r\n\r\n").unwrap();
+        if let Some(cookie) = text.lines().find_map(|line| line.strip_prefix("set-cookie: ")) {
+            user.cookie = cookie.split(';').next().unwrap().to_owned();
+        }
+        Response { side, client, status, headers: text.lines().skip(1).map(str::to_owned).collect() }
+    }
+}
+
+/// Returns a user with a page of the stable version, and a gateway whose share has grown to 100% since.
+fn after_a_step() -> (Gateway, User) {
+    let mut gateway = Gateway::at(0);
+    let mut user = User::default();
+    gateway.get(&mut user, "/", NAVIGATION);
+    gateway.get(&mut user, "/main.v1.js", SCRIPT);
+    gateway.step(RolloutState::Running, 100);
+    (gateway, user)
+}
+
+#[test]
+fn requests_are_classified_with_and_without_fetch_metadata() {
+    let frame = "Sec-Fetch-Dest: iframe|Sec-Fetch-Mode: navigate|Sec-Fetch-Site";
+    for (request, headers, purpose) in [
+        ("GET /blob/a.js", NAVIGATION, Purpose::Navigation),
+        ("POST /cart", &format!("{PLAIN_HTTP}|Accept: text/html,*/*"), Purpose::Navigation),
+        ("GET /", "Sec-Fetch-Dest: empty|Sec-Fetch-Mode: navigate", Purpose::Navigation),
+        ("GET /", &format!("{frame}: same-site"), Purpose::Navigation),
+        ("GET /", &format!("{frame}: same-origin"), Purpose::Embedded),
+        ("GET /", &format!("{PLAIN_HTTP}|Accept: text/html|Sec-Purpose: prefetch"), Purpose::Embedded),
+        ("GET /cart", &format!("{FETCH}|Accept: text/html"), Purpose::Embedded),
+        ("GET /bundle", SCRIPT, Purpose::Asset),
+        ("GET /a.wasm", FETCH, Purpose::Asset),
+        ("GET /a.js", "Accept: text/html, image/gif", Purpose::Asset),
+        ("GET /avatar", &format!("{PLAIN_HTTP}|Accept: image/avif,*/*"), Purpose::Asset),
+        ("GET /", FETCH, Purpose::Call),
+        ("GET /orders/", PLAIN_HTTP, Purpose::Call),
+        ("PUT /a.png", "", Purpose::Call),
+        ("GET /orders", "Accept: application/json", Purpose::Call),
+        ("GET /cart", "Accept: */*|Sec-Fetch-Mode: cors", Purpose::Unknown),
+        ("GET /a.html", "User-Agent: Wget|Referer: http://shop/", Purpose::Unknown),
+    ] {
+        let head = head(request, headers);
+        assert_eq!(ClientRequest::read(&head, &format("web", &[])).purpose, purpose, "{request} {headers}");
+    }
+}
+
+#[test]
+fn clients_move_forward_at_pages_and_get_their_assets_from_any_gateway() {
+    for (page, script) in [(NAVIGATION, SCRIPT), ("Accept: text/html", PLAIN_HTTP), ("Accept: */*", "")] {
+        let mut users: Vec<_> = (0..400).map(|_| (User::default(), Old)).collect();
+        for (percent, next_percent) in [(5, 25), (25, 50), (50, 100), (100, 100)] {
+            let mut gateway = Gateway::at(percent);
+            let mut ahead = Gateway::at(next_percent);
+            for (user, side) in &mut users {
+                let response = gateway.get(user, "/", page);
+                assert_eq!(response.client == Some(Client::Independent), percent == 5);
+                assert_ne!((*side, response.side), (New, Old));
+                *side = response.side;
+
+                ahead.get(user, "/api", script);
+                for path in [script_of(*side), "/app.js"] {
+                    let asset = ahead.get(user, path, script);
+                    assert_eq!((asset.side, asset.headers.len()), (*side, 0));
+                    assert!(matches!(asset.client, Some(Client::Sticky(_))));
+                }
+            }
+            let moved = users.iter().filter(|(_, side)| *side == New).count();
+            assert!(moved.abs_diff(usize::from(percent) * 4) < 30, "{moved} at {percent}%");
+        }
+    }
+}
+
+#[test]
+fn only_valid_cookies_of_this_release_are_read() {
+    let (_, user) = after_a_step();
+    let (name, _) = user.cookie.split_once('=').unwrap();
+    let is_valid = |value: &str| format("web", &[]).find(format!("{name}={value}").as_bytes()).is_some();
+
+    assert!(
+        is_valid("7.270f.new") && is_valid("7.0.old.1.2.moved") && is_valid(&format!("x; {name}=7.0.old"))
+    );
+    for value in
+        ["", "7.", "8.0.new", "77.0.new", "7.2710.new", "7.0.v2", "7.0.new.1", "7.0.new.1.2.3", "7.é.new"]
+    {
+        assert!(!is_valid(value), "{value}");
+    }
+    assert_eq!(format("orders", &[]).find(user.cookie.as_bytes()), None);
+    assert_eq!(format("orders", &["web"]), format("web", &["orders"]));
+}
+
+#[test]
+fn a_cookie_does_not_reach_a_stopped_canary() {
+    let (mut gateway, mut user) = after_a_step();
+    assert_eq!(gateway.get(&mut user, "/", NAVIGATION).side, New);
+
+    gateway.step(RolloutState::Running, 0);
+    for (path, headers) in [("/main.v2.js", SCRIPT), ("/api", FETCH), ("/", NAVIGATION)] {
+        assert_eq!(gateway.get(&mut user, path, headers).side, Old);
+    }
+    for state in [RolloutState::RolledBack, RolloutState::Aborted, RolloutState::Done] {
+        assert!(protect(state, Share::NONE, None, 0).is_none());
+    }
+}
+
+#[test]
+fn only_a_new_page_moves_a_client() {
+    let (mut gateway, mut user) = after_a_step();
+    for response in [(302, HTML), (204, ""), (200, "Content-Disposition: attachment|Content-Type: text/html")]
+    {
+        gateway.exchange(&mut user, "/link", NAVIGATION, |_| response);
+        assert_eq!(gateway.get(&mut user, "/app.js", SCRIPT).side, Old, "{response:?}");
+    }
+    gateway.exchange(&mut user, "/", NAVIGATION, |_| (304, ""));
+    assert_eq!(gateway.get(&mut user, "/app.js", SCRIPT).side, New);
+}
+
+#[test]
+fn clients_that_never_navigate_reach_the_canary() {
+    let (mut gateway, mut user) = after_a_step();
+    for (now, sides) in [(0, [Old, Old]), (CALL_PIN_SECONDS, [New, Old]), (ASSET_PIN_SECONDS, [New, New])] {
+        gateway.now = now;
+        assert_eq!(["/api", "/app.js"].map(|path| gateway.get(&mut user, path, FETCH).side), sides);
+    }
+
+    let mut program = User::default();
+    Gateway::at(0).get(&mut program, "/api", "Accept: application/json");
+    let response = gateway.get(&mut program, "/api", "Accept: application/json");
+    assert!(matches!((response.side, response.client), (New, Some(Client::Sticky(_)))));
+}
+
+#[test]
+fn pages_from_before_the_start_and_the_end_get_their_assets() {
+    for (path, headers) in [("/main.v1.js", ""), ("/app.js", PLAIN_HTTP), ("/api", FETCH)] {
+        let response = Gateway::at(100).get(&mut User::default(), path, headers);
+        assert_eq!((response.side, response.client), (Old, None), "{path}");
+    }
+
+    let (mut gateway, mut user) = after_a_step();
+    gateway.step(RolloutState::Done, 100);
+    assert_eq!(gateway.get(&mut user, "/app.js", SCRIPT).side, Old);
+    for (path, headers) in [("/api", FETCH), ("/", NAVIGATION), ("/app.js", SCRIPT)] {
+        assert_eq!(gateway.get(&mut user, path, headers).side, New);
+    }
+    assert_eq!(gateway.get(&mut User::default(), "/", NAVIGATION).headers, [HTML]);
+    assert_eq!(gateway.get(&mut User::default(), "/main.v2.js", SCRIPT).status, 200);
+    assert!(protect(RolloutState::Done, Share::ALL, None, END_GRACE_SECONDS).is_none());
+}
+
+#[test]
+fn an_older_tab_gets_its_assets() {
+    let (mut gateway, mut user) = after_a_step();
+    gateway.get(&mut user, "/", NAVIGATION);
+    assert_eq!(gateway.get(&mut user, "/main.v1.js", PLAIN_HTTP).status, 200, "just moved");
+
+    gateway.get(&mut user, "/cart", NAVIGATION);
+    assert_eq!(gateway.get(&mut user, "/main.v1.js", PLAIN_HTTP).status, 200, "another referrer");
+
+    gateway.now += PAGE_LOAD_SECONDS;
+    assert_eq!(gateway.get(&mut user, "/main.v1.js", SCRIPT).status, 200, "long after the page");
+}
+
+#[test]
+fn a_missing_asset_of_its_own_page_counts_against_the_canary() {
+    let (mut gateway, _) = after_a_step();
+    let mut user = User::default();
+    gateway.get(&mut user, "/", NAVIGATION);
+    let mut counted = |now, path| {
+        gateway.now = now;
+        let responses = (0..10).map(|_| gateway.get(&mut user, path, PLAIN_HTTP));
+        responses.filter(|it| (it.side, it.status) == (New, 404) && it.client.is_some()).count()
+    };
+
+    assert_eq!(["/main.v1.js", "/logo.png", "/lost.v2.js"].map(|path| counted(0, path)), [10; 3]);
+    assert_eq!(counted(PAGE_LOAD_SECONDS, "/lazy.v2.js"), 9);
+}
+
+#[test]
+fn clients_without_cookies_miss_a_new_asset_once_and_it_does_not_count() {
+    for headers in ["", SCRIPT] {
+        let mut gateway = Gateway::at(25);
+        gateway.now = START_GRACE_SECONDS;
+        let mut missed = Vec::new();
+        for _ in 0..1_000 {
+            let page = gateway.get(&mut User::default(), "/", "");
+            let asset = gateway.get(&mut User::default(), script_of(page.side), headers);
+            missed.extend((asset.status != 200).then_some((asset.side, asset.client)));
+        }
+        assert_eq!(missed, [(Old, None)]);
+    }
+}
+
+#[test]
+fn an_asset_that_both_versions_lack_counts_against_the_page_of_a_client_without_cookies() {
+    let mut gateway = Gateway::at(25);
+    let mut get = |path| gateway.get(&mut User::default(), path, "");
+    assert_eq!([get("/lost.v2.js").side, get("/lost.v2.js").side], [Old, New]);
+
+    let mut repeated_on_canary = 0_u32;
+    for _ in 0..400 {
+        if get("/").side == New {
+            let asset = get("/lost.v2.js");
+            assert_eq!((asset.side, asset.client), (New, Some(Client::Independent)));
+            repeated_on_canary += u32::from(get("/lost.v2.js").side == New);
+        }
+    }
+    assert!(repeated_on_canary.abs_diff(25) < 15, "{repeated_on_canary}");
+}
+
+#[test]
+fn requests_without_a_cookie_or_a_page_are_split_by_the_shares() {
+    for (path, headers, now, diverted) in [
+        ("/", "", 0, 0),
+        ("/api", "", 0, 0),
+        ("/app.js", "", 0, 0),
+        ("/api", "Sec-Fetch-Dest: empty|Sec-Fetch-Site: cross-site", 0, 0),
+        ("/api", FETCH, START_GRACE_SECONDS, 0),
+        ("/vendor.3f9a.js", SCRIPT, START_GRACE_SECONDS, ASSETS_PER_PAGE),
+    ] {
+        let mut gateway = Gateway::at(25);
+        gateway.now = now;
+        let responses = (0..2_000 + diverted).map(|_| gateway.get(&mut User::default(), path, headers));
+        let counted: Vec<_> = responses.filter(|it| it.client == Some(Client::Independent)).collect();
+        let on_canary = counted.iter().filter(|it| it.side == New).count();
+        assert!(counted.len() == 2_000 && on_canary.abs_diff(500) < 60, "{path} {headers}: {on_canary}");
+    }
+}
+
+#[test]
+fn a_sticky_key_decides_except_for_the_assets_of_an_earlier_page() {
+    let mut gateway = Gateway::at(25);
+    let keyed = |rank| User { key: Some(rank), ..User::default() };
+    let mut user = keyed(3_000);
+    assert_eq!(gateway.get(&mut user, "/", NAVIGATION).side, Old);
+
+    gateway.step(RolloutState::Running, 50);
+    assert_eq!(gateway.get(&mut user, "/api", FETCH).side, New);
+    assert_eq!(gateway.get(&mut user, "/app.js", SCRIPT).side, Old);
+    assert_eq!(gateway.get(&mut keyed(3_000), "/main.v1.js", SCRIPT).status, 200);
+
+    assert_eq!(gateway.get(&mut user, "/", NAVIGATION).side, New);
+    assert_eq!(gateway.get(&mut keyed(3_000), "/main.v2.js", SCRIPT).status, 200);
+
+    user.key = Some(9_000);
+    assert_eq!(gateway.get(&mut user, "/main.v2.js", SCRIPT).status, 200);
+    assert_eq!(gateway.get(&mut user, "/app.js", SCRIPT).side, Old);
+    assert_eq!(gateway.get(&mut user, "/", NAVIGATION).client, Some(Client::Sticky(9_000)));
+}
+
+#[test]
+fn shared_caches_store_neither_the_cookie_nor_a_missing_asset() {
+    let mut gateway = Gateway::at(100);
+    let mut headers = |path, response| {
+        gateway.exchange(&mut User::default(), path, "X-Forwarded-Proto: https", |_| response).headers
+    };
+    let page = "Content-Type: text/html|Cache-Control: public, s-maxage=9|cache-control: no-transform|Set-Cookie: a=1|\
+                CDN-Cache-Control: max-age=9|X-Accel-Expires: 9|Surrogate-Control: max-age=9|Last-Modified: x";
+    let mut page = headers("/", (200, page));
+    assert!(page.pop().unwrap().ends_with("; Path=/; Max-Age=86400; HttpOnly; SameSite=Lax; Secure"));
+    assert_eq!(page, [HTML, "Set-Cookie: a=1", "cache-control: private, no-cache, no-transform"]);
+
+    let public = "Cache-Control: max-age=9";
+    assert_eq!(headers("/main.v1.js", (200, public)), [public]);
+    assert_eq!(headers("/prices", (200, public)), [public]);
+    assert_eq!(headers("/main.v2.js", (404, public)), ["cache-control: private, no-cache"]);
+}
