@@ -11,7 +11,6 @@
 pub mod actors;
 pub mod check;
 pub mod deploys;
-pub mod harness;
 pub mod history;
 pub mod mutants;
 pub mod nemesis;
@@ -19,3 +18,5 @@ pub mod releases;
 pub mod report;
 pub mod run;
 pub mod workload;
+
+pub use kenger_harness as harness;

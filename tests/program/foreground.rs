@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use jepsen_tests::harness::{free_ip, http_client};
+use kenger_harness::{free_ip, http_client};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use tempfile::TempDir;

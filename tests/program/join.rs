@@ -167,7 +167,7 @@ async fn a_replacement_on_another_machine_updates_both_addresses_despite_an_outd
         [1, 2, 3].map(|id| format!("{id}={}@{}", cluster.peer_address(id), cluster.api_address(id)));
     let mut command = new.command("serve");
     command.args(["--member-id", "3", "--members", &old_list.join(",")]);
-    command.env("KENGER_PEER_SECRET", jepsen_tests::harness::Settings::default().peer_secret);
+    command.env("KENGER_PEER_SECRET", kenger_harness::Settings::default().peer_secret);
     let _replacement = Running::start(command);
     let replace = format!("member replace 3 --peer {}", new.peer);
     eventually("the member is replaced", async || cluster.ctl(&replace).await.0 == 0).await;

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
-use jepsen_tests::harness::http_client;
 use kenger_api::token;
+use kenger_harness::http_client;
 use tokio::net::TcpListener;
 
 use crate::join::{Place, SECRET};

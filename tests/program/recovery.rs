@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use jepsen_tests::harness::Settings;
+use kenger_harness::Settings;
 use tokio::process::Command;
 
 use crate::gateway::{Gateway, serves};

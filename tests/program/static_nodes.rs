@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
-use jepsen_tests::harness::{Settings, http_client};
+use kenger_harness::{Settings, http_client};
 use tempfile::TempDir;
 
 use crate::gateway::get;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
-use jepsen_tests::harness::{Process, eventually_some, http_client};
+use kenger_harness::{Process, eventually_some, http_client};
 use serde_json::Value;
 use tokio::net::TcpStream;
 

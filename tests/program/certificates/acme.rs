@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use jepsen_tests::harness::eventually_some;
 use kenger_cluster::Env;
+use kenger_harness::eventually_some;
 use kenger_types::certificate::CertificateState::{Failing, Ineligible, Unused, Valid};
 use kenger_types::certificate::{CertificateState, CertificateStatus};
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use jepsen_tests::harness::{Process, eventually_some, free_ip, http_client};
+use kenger_harness::{Process, eventually_some, free_ip, http_client};
 use kenger_types::certificate::{CertificateList, CertificateStatus};
 use nix::sys::signal::Signal;
 use reqwest::redirect::Policy;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use jepsen_tests::harness::run;
+use kenger_harness::run;
 
 use super::{Gateway, HOST, assert_metric, fails, status_when};
 use crate::support::{Cluster, EXIT_USAGE, encodings, eventually};

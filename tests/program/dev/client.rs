@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use jepsen_tests::harness::http_client;
+use kenger_harness::http_client;
 use kenger_testkit::Poller;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;

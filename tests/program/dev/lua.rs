@@ -13,7 +13,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use jepsen_tests::harness::{Network, Service, Settings, run, within_namespaces};
+use kenger_harness::{Network, Service, Settings, run, within_namespaces};
 use serde_json::json;
 use tempfile::TempDir;
 

@@ -2,7 +2,7 @@
 
 use std::process::{Child, Command, Stdio};
 
-use jepsen_tests::harness::http_client;
+use kenger_harness::http_client;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 

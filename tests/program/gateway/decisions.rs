@@ -4,7 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use jepsen_tests::harness::{ANSWERED_BY, Process, Service};
+use kenger_harness::{ANSWERED_BY, Process, Service};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use jepsen_tests::harness::python;
+use kenger_harness::python;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use jepsen_tests::harness::{self, Process};
+use kenger_harness::{self as harness, Process};
 use nix::sys::signal::Signal;
 
 use super::{get, serves};

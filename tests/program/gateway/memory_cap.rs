@@ -7,7 +7,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::routing::any;
 use futures_util::StreamExt;
-use jepsen_tests::harness::{self, Process, free_ip};
+use kenger_harness::{self as harness, Process, free_ip};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::process::Command;

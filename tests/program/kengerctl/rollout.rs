@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::HeaderMap;
 use axum::routing::get;
-use jepsen_tests::harness::http_client;
+use kenger_harness::http_client;
 
 use super::registry::gateway;
 use super::split::service;

@@ -10,7 +10,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, Uri};
 use axum::response::Html;
 use axum::routing::get;
-use jepsen_tests::harness::http_client;
+use kenger_harness::http_client;
 use tokio::net::TcpListener;
 
 use super::registry::gateway;

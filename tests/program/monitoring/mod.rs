@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use jepsen_tests::harness::http_client;
+use kenger_harness::http_client;
 use serde_json::{Value, json};
 
 use crate::support::{Pebble, skip, text};

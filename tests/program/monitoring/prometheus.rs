@@ -4,7 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use jepsen_tests::harness::{Process, eventually_some, http_client};
+use kenger_harness::{Process, eventually_some, http_client};
 use serde_json::{Value, json};
 
 use super::path;

@@ -4,8 +4,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use jepsen_tests::harness::{Process, http_client};
 use kenger_cluster::Env;
+use kenger_harness::{Process, http_client};
 use nix::sys::signal::Signal;
 use tokio_util::task::AbortOnDropHandle;
 

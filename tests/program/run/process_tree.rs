@@ -3,8 +3,7 @@
 use std::process::Command;
 use std::thread;
 
-use jepsen_tests::deploys::Program;
-use jepsen_tests::harness::python;
+use kenger_harness::python;
 use nix::sys::signal::Signal;
 
 use super::{Running, Service};
@@ -76,8 +75,8 @@ fn sigint_also_stops_background_jobs_which_ignore_it() {
 
 #[test]
 fn a_server_started_by_npm_receives_sigterm_once() {
-    if let Some(reason) = Program::Node.missing() {
-        return skip("a_server_started_by_npm_receives_sigterm_once", &reason);
+    if Command::new("npm").arg("--version").output().is_err() {
+        return skip("a_server_started_by_npm_receives_sigterm_once", "no npm");
     }
     // npm forwards the signal to its child, which is a shell or the server.
     for_each(&["$SERVER && true", "exec $SERVER"], |script| {

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use jepsen_tests::harness::free_ip;
+use kenger_harness::free_ip;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use jepsen_tests::harness::http_client;
+use kenger_harness::http_client;
 use reqwest::redirect::Policy;
 use tokio::time::MissedTickBehavior;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::{Json, Router};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use jepsen_tests::harness::http_client;
+use kenger_harness::http_client;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};

@@ -3,7 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::process::Stdio;
 
-use jepsen_tests::harness::{self, Settings};
+use kenger_harness::{self as harness, Settings};
 use serde_json::Value;
 use tokio::process::Command;
 

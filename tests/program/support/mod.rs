@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use jepsen_tests::harness;
+use kenger_harness as harness;
 use kenger_testkit::Poller;
 
 pub(crate) use browser::Browser;
 pub(crate) use cluster::{Cluster, TOKEN};
-pub(crate) use jepsen_tests::harness::skip;
+pub(crate) use kenger_harness::skip;
 pub(crate) use member::{Member, line, lines_of};
 pub(crate) use pebble::Pebble;
 

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;
 
-use jepsen_tests::harness::{Process, free_ip, http_client};
+use kenger_harness::{Process, free_ip, http_client};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};

@@ -4,7 +4,7 @@ mod receiver;
 
 use std::fs;
 
-use jepsen_tests::harness::http_client;
+use kenger_harness::http_client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use jepsen_tests::harness::{self, Process, eventually_some, http_client};
+use kenger_harness::{self as harness, Process, eventually_some, http_client};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_json::json;

@@ -10,7 +10,7 @@ const ROOT: &str = "Cargo.toml";
 /// Selects features of dependencies; the tests of every crate may depend on it.
 const FEATURES: &str = "kenger-features";
 /// Starts members as processes; the tests of every crate may depend on it.
-const HARNESS: &str = "jepsen-tests";
+const HARNESS: &str = "kenger-harness";
 /// Skips, polls and finds a Python; the tests of every crate may depend on it.
 const TESTKIT: &str = "kenger-testkit";
 
@@ -44,7 +44,8 @@ const GRAPH: &[(&str, &[&str])] = &[
         ],
     ),
     ("kengerctl", &["kenger-sdk", "kenger-types"]),
-    ("jepsen-tests", &["kenger-types", "kenger-mutant", TESTKIT]),
+    (HARNESS, &["kenger-types", "kenger-mutant", TESTKIT]),
+    ("jepsen-tests", &[HARNESS, "kenger-types", "kenger-mutant"]),
     (
         "kenger",
         &[

@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 
 use super::forward::forward;
 use super::link::{Link, LinkState};
-use crate::harness::client::Api;
-use crate::harness::member::MemberId;
-use crate::harness::network::links::{Cut, Impairment, PROBE_LIMIT};
+use crate::client::Api;
+use crate::member::MemberId;
+use crate::network::links::{Cut, Impairment, PROBE_LIMIT};
 
 /// The connections between services and members. The proxies end when this is dropped.
 #[derive(Debug)]

@@ -20,11 +20,11 @@ use tempfile::TempDir;
 use super::interface::Network;
 use super::links::{ActiveFaults, LinkFault, LinkFaultsId, LinkId, ProbeResult};
 use super::probe::PacketCounter;
-use crate::harness::cluster::Cluster;
-use crate::harness::member::{MemberHost, MemberId};
-use crate::harness::process::Process;
-use crate::harness::settings::Settings;
-use crate::harness::skip;
+use crate::cluster::Cluster;
+use crate::member::{MemberHost, MemberId};
+use crate::process::Process;
+use crate::settings::Settings;
+use crate::skip;
 
 const PROBE_PORT: u16 = 5009;
 /// The burst that a rate limit allows. The kernel passes TCP data on in pieces of up to this size, and drops those

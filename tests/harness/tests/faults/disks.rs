@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::PathBuf;
 
-use jepsen_tests::harness::{Disks, skip};
+use kenger_harness::{Disks, skip};
 
 /// Runs `test` on a thread of its own, which enters a new mount namespace. Returns the directory of the
 /// disks, and whether the test panicked; `None` if this machine has no such disks.

@@ -5,9 +5,8 @@ mod sse;
 mod tls;
 mod transport;
 
-pub(crate) use api::parse_response;
-pub use api::{Api, Reply, Response};
+pub use api::{Api, Reply, Response, parse_response};
 pub use sse::{SseEvent, SseParser, SseStream};
-pub(super) use tls::Tls;
+pub use tls::Tls;
 pub(super) use transport::TcpTransport;
 pub use transport::{BoxFuture, Chunks, Transport, TransportError, TransportResponse, http_client};

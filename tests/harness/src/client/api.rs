@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::transport::{TcpTransport, Transport, TransportError, TransportResponse};
-use crate::harness::member::MemberId;
+use crate::member::MemberId;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -224,7 +224,7 @@ fn expected<T>(reply: Reply<T>) -> Reply<T> {
     }
 }
 
-pub(crate) fn parse_response<T: DeserializeOwned>(status: u16, body: &str) -> Reply<T> {
+pub fn parse_response<T: DeserializeOwned>(status: u16, body: &str) -> Reply<T> {
     if status == 200 {
         return match serde_json::from_str::<Envelope<T>>(body) {
             Ok(envelope) if envelope.code == 0 => Reply::Acknowledged(envelope.data),

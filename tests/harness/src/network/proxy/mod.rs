@@ -30,9 +30,9 @@ use super::interface::Network;
 use super::links::{
     ActiveFaults, LinkFault, LinkFaultsId, LinkId, PROBE_BYTES, PROBE_LIMIT, ProbeResult, all_links,
 };
-use crate::harness::cluster::Cluster;
-use crate::harness::member::{MemberHost, MemberId, free_ip};
-use crate::harness::settings::Settings;
+use crate::cluster::Cluster;
+use crate::member::{MemberHost, MemberId, free_ip};
+use crate::settings::Settings;
 use forward::forward;
 use link::{Link, LinkState};
 pub use services::ServiceLinks;

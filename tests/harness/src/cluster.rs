@@ -95,7 +95,7 @@ impl Cluster {
         self.wait_until_all_ready().await;
     }
 
-    pub(crate) fn tls(&self) -> Option<&Tls> {
+    pub fn tls(&self) -> Option<&Tls> {
         self.tls.as_ref()
     }
 

@@ -40,7 +40,7 @@ pub fn kenger_command() -> Command {
 }
 
 /// As [`kenger_command`], for another `kenger`.
-pub(crate) fn command_of(program: &Path) -> Command {
+pub fn command_of(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("KENGER_") && name != VARIABLE {

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
-use crate::harness::member::MemberId;
+use crate::member::MemberId;
 
 /// A process that has just started may be missing in the first readings.
 const READINGS_MAX: u32 = 5;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::harness::member::MemberId;
+use crate::member::MemberId;
 
 /// The direction from one member to another. The opposite direction is a link of its own.
 pub type LinkId = (MemberId, MemberId);

@@ -15,7 +15,7 @@ use nix::errno::Errno;
 use nix::sched::{CloneFlags, unshare};
 use tempfile::TempDir;
 
-use crate::harness::member::MemberId;
+use crate::member::MemberId;
 
 /// Small, so that a disk is full within a second.
 const DISK_MEGABYTES: u64 = 192;

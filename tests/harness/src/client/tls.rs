@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 /// A client configuration whose only root is the cluster's CA.
 #[derive(Debug, Clone)]
-pub(crate) struct Tls {
+pub struct Tls {
     pub(crate) pin: Pin,
     pub(super) config: ClientConfig,
 }
@@ -36,7 +36,7 @@ impl Tls {
         Some(Self { pin, config })
     }
 
-    pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = self.pin.server_name().try_into().expect("a valid server name");
         TlsConnector::from(Arc::new(self.config.clone())).connect(name, stream).await
     }

@@ -1,4 +1,8 @@
 //! Starts members as processes of their own, and injects faults into their processes, networks and machines.
+//!
+//! Its errors panic, because they fail the test.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "errors of the harness fail the test")]
 
 mod binary;
 mod client;
@@ -11,12 +15,10 @@ mod service;
 mod settings;
 mod wait;
 
-pub(crate) use binary::command_of;
-pub use binary::{kenger, kenger_command, old_kenger};
-pub(crate) use client::parse_response;
+pub use binary::{command_of, kenger, kenger_command, old_kenger};
 pub use client::{
-    Api, BoxFuture, Chunks, Reply, Response, SseEvent, SseParser, SseStream, Transport, TransportError,
-    TransportResponse, http_client,
+    Api, BoxFuture, Chunks, Reply, Response, SseEvent, SseParser, SseStream, Tls, Transport, TransportError,
+    TransportResponse, http_client, parse_response,
 };
 pub use cluster::Cluster;
 pub use kenger_testkit::{python, repository, run, skip};

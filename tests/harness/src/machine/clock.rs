@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::harness::member::MemberId;
+use crate::member::MemberId;
 
 /// The paths at which distributions install the library.
 const LIBRARIES: [&str; 4] = [

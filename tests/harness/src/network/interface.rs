@@ -6,9 +6,9 @@ use std::fmt;
 use futures_util::future::LocalBoxFuture;
 
 use super::links::{LinkFault, LinkFaultsId, LinkId, ProbeResult};
-use crate::harness::cluster::Cluster;
-use crate::harness::member::MemberId;
-use crate::harness::settings::Settings;
+use crate::cluster::Cluster;
+use crate::member::MemberId;
+use crate::settings::Settings;
 
 /// The links between the members of one cluster. Link faults do not affect clients.
 pub trait Network: fmt::Debug {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jepsen_tests::harness::{
+use kenger_harness::{
     Cut, Impairment, LinkFault, LinkId, Namespaces, Network, Proxies, Settings, all_links, eventually,
     links_between, within_namespaces,
 };
