@@ -4,7 +4,6 @@
 //! or a field.
 
 use std::fmt;
-use std::sync::Arc;
 
 use kenger_types::api::NodeAddress;
 use kenger_types::config::ConfigValue;
@@ -20,6 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::actor::Actor;
 use crate::audit::{AuditEvent, Retention};
 use crate::outbox::EventId;
+pub use crate::record::Declared;
 use crate::record::NodeRecord;
 use crate::resource::{self, ResourceWrite};
 use crate::schema::Schema;
@@ -224,22 +224,6 @@ pub struct NodeSpec {
     pub is_static: bool,
     #[serde(with = "since::v4")]
     pub declared: Declared,
-}
-
-/// The properties of a node that only the adapters for other registries' protocols set.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Declared {
-    /// The node is alive, but must get no requests: its weight in effect is 0.
-    pub is_not_serving: bool,
-    /// What the node's protocol has no property for. The state machine never reads it.
-    pub opaque: Option<Arc<str>>,
-}
-
-impl Declared {
-    /// Returns the size that counts as metadata in quotas.
-    pub fn bytes(&self) -> u64 {
-        self.opaque.as_ref().map_or(0, |opaque| opaque.len() as u64)
-    }
 }
 
 impl NodeSpec {

@@ -18,8 +18,6 @@ use kenger_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::command::Declared;
-
 /// A namespace. All times are in milliseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceRecord {
@@ -123,6 +121,22 @@ pub struct NodeRecord {
     pub updated_at_ms: u64,
     /// The revision that last changed the node.
     pub mod_revision: Revision,
+}
+
+/// The properties of a node that only the adapters for other registries' protocols set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declared {
+    /// The node is alive, but must get no requests: its weight in effect is 0.
+    pub is_not_serving: bool,
+    /// What the node's protocol has no property for. The state machine never reads it.
+    pub opaque: Option<Arc<str>>,
+}
+
+impl Declared {
+    /// Returns the size that counts as metadata in quotas.
+    pub fn bytes(&self) -> u64 {
+        self.opaque.as_ref().map_or(0, |opaque| opaque.len() as u64)
+    }
 }
 
 impl NodeRecord {

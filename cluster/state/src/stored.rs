@@ -20,9 +20,8 @@ use serde::ser::{SerializeSeq, SerializeStruct};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::audit::AuditLog;
-use crate::command::Declared;
 use crate::outbox::Outbox;
-use crate::record::{ConfigRecord, NamespaceRecord, NodeRecord};
+use crate::record::{ConfigRecord, Declared, NamespaceRecord, NodeRecord};
 use crate::schema::Schema;
 use crate::since;
 use crate::state::{Departed, Resources, State, StateAge};

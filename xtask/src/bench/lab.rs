@@ -16,6 +16,7 @@ use nix::unistd::{Pid, getpid, getppid};
 use super::clock::wait_until;
 use crate::suite::process::describe;
 
+pub(super) const TOKEN: &str = "token-of-the-benchmark";
 /// Time to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(15);
 /// Variables that the processes must not inherit: their command lines have all settings.

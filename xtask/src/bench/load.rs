@@ -4,8 +4,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 
-use super::lab::{Lab, end_with_this_process, output};
-use super::members::TOKEN;
+use super::lab::{Lab, TOKEN, end_with_this_process, output};
 
 const BENCH: &[&str] = &["bench", "-q", "-o", "json"];
 

@@ -9,10 +9,9 @@ use serde_json::{Value, json};
 use super::clock::{retry, wait_until};
 use super::cluster::{Addresses, Cluster, POLL_LIMIT, Product, WRITE_LIMIT};
 use super::http::Server;
-use super::lab::{Lab, Process, free_addresses};
+use super::lab::{Lab, Process, TOKEN, free_addresses};
 use super::load;
 
-pub(super) const TOKEN: &str = "token-of-the-benchmark";
 /// A raw key, so that restart times include no key stretching.
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const GATEWAY_START_LIMIT: Duration = Duration::from_secs(60);

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use crate::bench::Plan;
 use crate::bench::clock::{pause, retry, wait_until};
-use crate::bench::lab::{Lab, Process, free_addresses, output};
+use crate::bench::lab::{Lab, Process, TOKEN, free_addresses, output};
 use crate::bench::load::quantile;
-use crate::bench::members::{Members, TOKEN};
+use crate::bench::members::Members;
 use crate::bench::table::Row;
 
 const NAMESPACES: u16 = 500;

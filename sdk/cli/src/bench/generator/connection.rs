@@ -12,11 +12,9 @@ use hyper_util::rt::TokioIo;
 use kenger_sdk::{Client, Endpoint};
 use serde::Serialize;
 
+use super::exchange::{Outcome, PreparedRequest};
 use super::grpc::Channel;
 use crate::error::CommandError;
-
-/// A request that can be cloned and sent repeatedly.
-pub(crate) type PreparedRequest = Request<Bytes>;
 
 /// The time limit for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -79,21 +77,6 @@ pub(crate) fn anonymous_client(servers: &[Endpoint]) -> Result<Client, CommandEr
         .endpoints(servers.iter().map(ToString::to_string))
         .connect_timeout(CONNECT_TIMEOUT)
         .build()?)
-}
-
-/// The outcome of a request.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) enum Outcome {
-    /// An answer with this HTTP status.
-    Answered(u16),
-    /// A call has ended with this gRPC status.
-    Grpc(u8),
-    /// No answer, for this reason.
-    Broken(&'static str),
-}
-
-impl Outcome {
-    pub(super) const NOT_CONNECTED: Self = Self::Broken("not connected");
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use hyper::{HeaderMap, Request};
 use kenger_sdk::Endpoint;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::connection::{Outcome, PreparedRequest};
+use super::exchange::{Outcome, PreparedRequest};
 use crate::error::CommandError;
 
 /// A compression flag and the length precede each message (gRPC over HTTP/2, "Length-Prefixed-Message").

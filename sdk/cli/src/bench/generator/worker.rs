@@ -11,7 +11,8 @@ use kenger_sdk::{Client, Endpoint};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::connection::{Connection, Outcome, PreparedRequest, Protocol};
+use super::connection::{Connection, Protocol};
+use super::exchange::{Outcome, PreparedRequest};
 use crate::error::CommandError;
 
 /// The upper limit of measured latencies in microseconds.
