@@ -4,23 +4,23 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::suite::process;
+use crate::process;
 use crate::workspace::find_program;
 
-pub(crate) const INSTALL_LIMIT: Duration = Duration::from_secs(15 * 60);
+pub const INSTALL_LIMIT: Duration = Duration::from_secs(15 * 60);
 
 /// Returns whether packages can be installed: this needs root and apt-get.
-pub(crate) fn can_install() -> bool {
+pub fn can_install() -> bool {
     nix::unistd::geteuid().is_root() && find_program("apt-get").is_some()
 }
 
-pub(crate) fn install<'a>(packages: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
+pub fn install<'a>(packages: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
     apt_get(["update"])?;
     apt_get(["install", "--yes", "--no-install-recommends"].into_iter().chain(packages))
 }
 
 /// Installs packages into the new directory `prefix`. Needs micromamba.
-pub(crate) fn install_from_conda_forge(prefix: &Path, packages: &[&str]) -> Result<(), String> {
+pub fn install_from_conda_forge(prefix: &Path, packages: &[&str]) -> Result<(), String> {
     let mut command = Command::new("micromamba");
     command.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]).arg(prefix);
     process::run(command.args(packages), INSTALL_LIMIT).result

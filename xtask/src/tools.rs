@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::packages;
-use crate::suite::process;
+use crate::process;
 
 /// The suite compiles tools at the lowest priority, so they may wait for as long as the tests run.
 const COMPILE_LIMIT: Duration = Duration::from_secs(60 * 60);

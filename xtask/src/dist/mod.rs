@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
-use crate::suite::process;
+use crate::process;
 use crate::{docker, workspace};
 use stage::Stage;
 

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::engine::Engine;
-use crate::suite::process;
+use crate::process;
 
 const SUITE: &str = "bookworm";
 const MIRROR: &str = "http://deb.debian.org/debian";

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::suite::process;
+use crate::process;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(50 * 60);
 /// The smallest share of the processors that Docker accepts; the default is 1024.

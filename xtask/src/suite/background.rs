@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::process::{self, Ended, Output};
 use super::{Done, Outcome, machine, now};
+use crate::process::{self, Ended, Output};
 
 /// When a background step gets the CPU.
 #[derive(Clone, Copy)]

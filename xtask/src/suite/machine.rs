@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::process;
 use crate::packages::{self, INSTALL_LIMIT};
+use crate::process;
 use crate::workspace::find_program;
 
 /// A program or module of the system that tests use.

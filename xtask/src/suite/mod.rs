@@ -11,23 +11,21 @@ mod artifacts;
 mod background;
 mod lints;
 mod machine;
-pub(crate) mod process;
 mod summary;
-mod tally;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
+use kenger_testkit::{SKIP_LOG, TEST_PYTHON};
+
+use crate::tally::Tally;
+use crate::workspace::{find_program, target};
+use crate::{docker, process, tools, upgrade};
 use artifacts::can_build_images;
 use background::{BackgroundStep, Schedule};
-use kenger_testkit::{SKIP_LOG, TEST_PYTHON};
 use summary::{Outcome, Summary};
-use tally::Tally;
-
-use crate::workspace::{find_program, target};
-use crate::{docker, tools, upgrade};
 
 /// The directory of the built programs.
 const BIN_DIR: &str = "KENGER_BIN_DIR";

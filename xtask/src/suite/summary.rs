@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::tally::Tally;
+use crate::tally::Tally;
 
 /// The outcome of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,8 @@ const UNFINISHED_MACROS: &[&str] = &["dbg", "todo", "unimplemented"];
 /// Macros that write to the terminal.
 const PRINT_MACROS: &[&str] = &["print", "println", "eprint", "eprintln"];
 /// Paths that may print to the terminal. All other code is a library and uses `tracing`.
-const PROGRAMS: &[&str] = &["src/", "jepsen-tests/src/cli/", "jepsen-tests/sim/src/", "xtask/src/"];
+const PROGRAMS: &[&str] =
+    &["src/", "jepsen-tests/src/cli/", "jepsen-tests/sim/src/", "xtask/src/", "xtask/bench/src/"];
 
 pub(super) fn nothing_is_left_over(tree: &Tree, report: &mut Report) {
     // Written in two halves, so that the rule does not find this line.

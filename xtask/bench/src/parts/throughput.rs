@@ -1,0 +1,140 @@
+//! Measures durable writes and heartbeats of 64 clients, beside etcd's JSON gateway and its gRPC API.
+
+use crate::Plan;
+use crate::cluster::Cluster;
+use crate::etcd::Etcd;
+use crate::grpc::{field, hex, varint};
+use crate::lab::Lab;
+use crate::load::{BenchReport, bench, median, quantile};
+use crate::members::Members;
+use crate::table::Row;
+
+/// As long as a registration.
+const VALUE: &str = r#"{"ns":"bench","host":"127.128.0.0","port":20000,"version":"v1"}"#;
+/// A put of [`VALUE`], in Base64. `kengerctl bench` replaces `{n}` by another number in each request.
+const JSON_PUT: &str = r#"{"key":"{n}","value":"eyJucyI6ImJlbmNoIiwiaG9zdCI6IjEyNy4xMjguMC4wIiwicG9ydCI6MjAwMDAsInZlcnNpb24iOiJ2MSJ9"}"#;
+/// The tag and length of the field `key` of etcd's `PutRequest`, followed by twelve digits.
+const GRPC_KEY: &str = "0a0c{n}";
+/// The tag of the field `ID` of etcd's `LeaseKeepAliveRequest`.
+const GRPC_LEASE_ID: &str = "08";
+
+/// The id of the first lease in etcd. It is the first number that `kengerctl bench` puts in place of `{n}`.
+const FIRST_LEASE: u64 = 100_000_000_000;
+const LEASES: u64 = 64;
+
+/// The arguments of `kengerctl bench` for each server.
+struct Loads<'a> {
+    what: &'static str,
+    conditions: &'static str,
+    kenger: &'a [&'a str],
+    etcd_json: &'a [&'a str],
+    etcd_grpc: &'a [&'a str],
+}
+
+pub(crate) fn writes(
+    lab: &Lab,
+    members: &Members<'_>,
+    etcd: Option<&Cluster<'_, Etcd>>,
+    plan: &Plan,
+) -> Result<Vec<Row>, String> {
+    let put = format!("{GRPC_KEY}{}", hex(&field(2, VALUE)));
+    let loads = Loads {
+        what: "durable writes",
+        conditions: "registrations of new nodes; etcd: puts",
+        kenger: &["register"],
+        etcd_json: &["http", "--path", "/v3/kv/put", "--body", JSON_PUT],
+        etcd_grpc: &["grpc", "--method", "etcdserverpb.KV/Put", "--message", &put],
+    };
+    loads.compare(lab, members, etcd, plan)
+}
+
+pub(crate) fn heartbeats(
+    lab: &Lab,
+    members: &Members<'_>,
+    etcd: Option<&Cluster<'_, Etcd>>,
+    plan: &Plan,
+) -> Result<Vec<Row>, String> {
+    let leases = FIRST_LEASE..FIRST_LEASE + LEASES;
+    if let Some(etcd) = etcd {
+        leases.clone().try_for_each(|lease| etcd.grant(lease))?;
+    }
+
+    let count = LEASES.to_string();
+    let messages: Vec<String> =
+        leases.map(|lease| format!("--message={GRPC_LEASE_ID}{}", hex(&varint(lease)))).collect();
+    let mut grpc =
+        vec!["grpc", "--method", "etcdserverpb.Lease/LeaseKeepAlive", "--stream", "--numbers", &count];
+    grpc.extend(messages.iter().map(String::as_str));
+
+    let loads = Loads {
+        what: "heartbeats",
+        conditions: "1,000 nodes, one per request; etcd: keep-alives of 64 leases, with gRPC in one stream per connection",
+        kenger: &["heartbeat", "--nodes", "1000"],
+        etcd_json: &[
+            "http",
+            "--path",
+            "/v3/lease/keepalive",
+            "--body",
+            r#"{"ID":"{n}"}"#,
+            "--numbers",
+            &count,
+        ],
+        etcd_grpc: &grpc,
+    };
+    loads.compare(lab, members, etcd, plan)
+}
+
+impl Loads<'_> {
+    fn compare(
+        &self,
+        lab: &Lab,
+        members: &Members<'_>,
+        etcd: Option<&Cluster<'_, Etcd>>,
+        plan: &Plan,
+    ) -> Result<Vec<Row>, String> {
+        let duration = plan.run_time();
+        let run = |pids: &[u32], words: &[&str]| {
+            bench(lab, &members.endpoints(), pids, &[words, &["--duration", &duration]].concat())
+        };
+
+        let mut ours = Vec::new();
+        let mut theirs = [("JSON", self.etcd_json, Vec::new()), ("gRPC", self.etcd_grpc, Vec::new())];
+        for _ in 0..plan.rounds {
+            ours.push(run(&members.pids(), self.kenger)?);
+            let Some(etcd) = etcd else { continue };
+            let targets = etcd.endpoints().join(",");
+            for (_, words, runs) in &mut theirs {
+                runs.push(run(&etcd.pids(), &[words, &["--targets", &targets][..]].concat())?);
+            }
+        }
+
+        let conditions = format!(
+            "64 connections, spread over three members; {}; {} × {duration}, interleaved",
+            self.conditions, plan.rounds
+        );
+        let row = || Row::new(self.what, rate(&ours));
+        let Some(etcd) = etcd else { return Ok(vec![row().cpu(cpu(&ours)).conditions(conditions)]) };
+
+        let compared = |(api, _, runs): &(&str, _, Vec<BenchReport>)| {
+            let ratios =
+                || ours.iter().zip(runs).map(|(ours, theirs)| ours.per_second() / theirs.per_second());
+            let range =
+                format!("ratios from {:.2} to {:.2}", quantile(ratios(), 0.0), quantile(ratios(), 1.0));
+            row()
+                .compared_with(format!("etcd {} {api} {}", etcd.version(), rate(runs)), median(ratios()))
+                .cpu(format!("{}; etcd {}", cpu(&ours), cpu(runs)))
+                .conditions(format!("{conditions}; {range}"))
+        };
+        Ok(theirs.iter().map(compared).collect())
+    }
+}
+
+fn rate(runs: &[BenchReport]) -> String {
+    let p99_ms = median(runs.iter().map(|run| run.latency_ms("p99")));
+    format!("{:.0}/s, p99 {p99_ms:.1} ms", median(runs.iter().map(BenchReport::per_second)))
+}
+
+/// Formats the CPU time of all members per operation.
+fn cpu(runs: &[BenchReport]) -> String {
+    format!("{:.0} µs", median(runs.iter().map(BenchReport::cpu_us)))
+}
