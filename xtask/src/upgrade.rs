@@ -7,8 +7,8 @@ use crate::workspace::target;
 
 /// Builds `kenger` of the commit `$2` below the target directory `$1`, and prints its path.
 ///
-/// The shared build directory saves compiling the dependencies again. `debug=false` keeps the artifacts of the
-/// commit's own crates apart from the work tree's, and `--touch` makes those of another commit stale.
+/// The shared build directory saves compiling the dependencies again. The wrapper does nothing, but keeps the artifacts of
+/// the commit's own crates apart from the work tree's, and `--touch` makes those of another commit stale.
 ///
 /// Dependencies are shared only if their features are equal. So the commit gets the work tree's `kenger-features` and lock
 /// file, unless that would change the version of a dependency. `base2histogram` has no checksum there, because it is patched.
@@ -26,7 +26,8 @@ const BUILD: &str = r#"
             sed -i -e '/^members/s|, "xtask/features"||' -e 's|path = "xtask/features"|path = "../current/xtask/features"|' \
                 "$old/source/Cargo.toml"
         fi
-        CARGO_BUILD_BUILD_DIR=$1 CARGO_INCREMENTAL=0 cargo build $locked --workspace --bin kenger \
+        CARGO_BUILD_BUILD_DIR=$1 CARGO_INCREMENTAL=0 RUSTC_WORKSPACE_WRAPPER=$(command -v env) \
+            cargo build $locked --workspace --bin kenger \
             --config profile.dev.debug=false --manifest-path "$old/source/Cargo.toml" --target-dir "$old" >&2
     fi
     echo "$old/debug/kenger""#;

@@ -102,10 +102,11 @@ impl Manifest<'_> {
             .collect()
     }
 
-    /// Returns whether a dependency is part of the built program, not only of tests.
+    /// Returns whether a dependency is part of the released program, not only of tests or of an optional feature.
     fn ships(&self, dependency: &str) -> bool {
         let dependencies = self.table.get("dependencies").and_then(Value::as_table);
-        dependencies.is_some_and(|dependencies| dependencies.contains_key(dependency))
+        let specification = dependencies.and_then(|dependencies| dependencies.get(dependency));
+        specification.is_some_and(|it| it.get("optional").and_then(Value::as_bool) != Some(true))
     }
 
     /// Returns the line that begins with `key`, or 1.
