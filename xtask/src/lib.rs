@@ -1,4 +1,4 @@
-//! Kenger's development tasks: `cargo xtask test | fix | tidy | sim | upgrade | image | dist | bench`.
+//! Kenger's development tasks: `cargo xtask test | lint | fix | tidy | sim | upgrade | image | dist | bench`.
 //!
 //! `test` and `tidy` never change a file of the repository; `fix` does. The public modules are shared with the benchmark.
 
@@ -30,8 +30,10 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Run all tests, and install the packages that they need.
+    /// Run lints and tests, and install the packages that they need.
     Test(suite::Options),
+    /// Check formatting, house rules and clippy.
+    Lint,
     /// Format the code and apply clippy's automatic fixes.
     Fix,
     /// Check the house rules: layers, module headers, leftovers, lengths, manifests, texts.
@@ -62,6 +64,7 @@ pub fn run() -> ExitCode {
         Task::Sim(options) => sim::run(&root, &options),
         Task::Upgrade(options) => upgrade::run(&root, &options),
         Task::Dist(options) => exit(dist::run(&root, &options)),
+        Task::Lint => suite::lint(&root),
         Task::Fix => fix::run(&root),
         Task::Tidy => exit(suite::tidy_step(&root)),
         Task::Image { built } => {

@@ -15,9 +15,9 @@ use crate::tally::Tally;
 
 /// Time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(20);
-/// Output is read for this time after the program has ended: a process that it left behind could keep the pipe open for
-/// ever.
+/// Output is read for this time after the program has ended: a process that it left behind could keep the pipe open forever.
 const DRAIN: Duration = Duration::from_secs(5);
+pub const MEMORY_BYTES_MAX: usize = 4 << 20;
 
 /// The outcome of a program, and the tests that it reported.
 #[derive(Debug)]
@@ -25,6 +25,8 @@ pub struct Ended {
     /// `Err` has the reason of the failure.
     pub result: Result<(), String>,
     pub tally: Tally,
+    /// A process that the program has started still has its output open.
+    pub has_leaked: bool,
 }
 
 /// The destination of a program's output.
@@ -34,6 +36,8 @@ pub enum Output {
     Terminal,
     /// An open file.
     File(Arc<File>),
+    /// A buffer that keeps the first [`MEMORY_BYTES_MAX`].
+    Memory(Arc<Mutex<Vec<u8>>>),
 }
 
 impl Output {
@@ -43,6 +47,11 @@ impl Output {
             Output::Terminal if is_error => io::stderr().write_all(line),
             Output::Terminal => io::stdout().write_all(line),
             Output::File(file) => file.as_ref().write_all(line),
+            Output::Memory(buffer) => {
+                let mut buffer = buffer.lock().unwrap_or_else(PoisonError::into_inner);
+                let room = MEMORY_BYTES_MAX - buffer.len();
+                buffer.write_all(&line[..line.len().min(room)])
+            }
         };
     }
 }
@@ -54,22 +63,38 @@ pub fn run(command: &mut Command, limit: Duration) -> Ended {
 
 /// Runs `command` as [`run`] does, and writes its output to `output`.
 pub fn run_into(command: &mut Command, limit: Duration, output: &Output) -> Ended {
+    let name = describe(command);
+    let mut child = match command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn() {
+        Ok(child) => child,
+        Err(error) => {
+            let result = Err(format!("`{name}` did not start: {error}"));
+            return Ended { result, tally: Tally::default(), has_leaked: false };
+        }
+    };
+
     let tally = Arc::new(Mutex::new(Tally::default()));
-    let result = run_counting(command, limit, output, &tally);
+    let closed = forward_output(&mut child, output, &tally);
+    let pid = child.id();
+    let (sender, exited) = channel();
+    std::thread::spawn(move || sender.send(child.wait()));
+
+    let result = match exited.recv_timeout(limit) {
+        Ok(Ok(status)) if status.success() => Ok(()),
+        Ok(Ok(status)) => Err(format!("`{name}` failed ({status})")),
+        Ok(Err(error)) => Err(format!("`{name}` could not be waited for: {error}")),
+        Err(_) => {
+            end(pid, &closed);
+            Err(format!("`{name}` was ended after {} minutes", limit.as_secs() / 60))
+        }
+    };
+
+    let has_leaked = !wait_closed(&closed, DRAIN);
     let tally = tally.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    Ended { result, tally }
+    Ended { result, tally, has_leaked }
 }
 
-fn run_counting(
-    command: &mut Command,
-    limit: Duration,
-    output: &Output,
-    tally: &Arc<Mutex<Tally>>,
-) -> Result<(), String> {
-    let name = describe(command);
-    let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = spawned.map_err(|error| format!("`{name}` did not start: {error}"))?;
-
+/// Copies the program's output in the background. The returned channel closes when both pipes have closed.
+fn forward_output(child: &mut Child, output: &Output, tally: &Arc<Mutex<Tally>>) -> Receiver<()> {
     let (done, closed) = channel::<()>();
     let pipes: [(Option<Box<dyn Read + Send>>, bool); 2] = [
         (child.stdout.take().map(|pipe| Box::new(pipe) as _), false),
@@ -84,18 +109,7 @@ fn run_counting(
             drop(done);
         });
     }
-    drop(done);
-
-    let in_time = wait_closed(&closed, limit);
-    if !in_time {
-        end(&child, &closed);
-    }
-    let status = child.wait().map_err(|error| format!("`{name}` could not be waited for: {error}"))?;
-    wait_closed(&closed, DRAIN);
-    if !in_time {
-        return Err(format!("`{name}` was ended after {} minutes", limit.as_secs() / 60));
-    }
-    if status.success() { Ok(()) } else { Err(format!("`{name}` failed ({status})")) }
+    closed
 }
 
 /// Waits until both pipes are closed. Returns false if they are still open after `limit`.
@@ -115,8 +129,8 @@ fn show(pipe: impl Read, is_error: bool, output: &Output, tally: &Mutex<Tally>) 
 }
 
 /// Ends the program and its descendants: SIGTERM first, then SIGKILL.
-fn end(child: &Child, closed: &Receiver<()>) {
-    let Ok(pid) = i32::try_from(child.id()) else { return };
+fn end(pid: u32, closed: &Receiver<()>) {
+    let Ok(pid) = i32::try_from(pid) else { return };
     let mut family = descendants(pid);
     family.push(pid);
     send(&family, Signal::SIGTERM);
@@ -178,7 +192,7 @@ mod tests {
     #[test]
     fn counts_are_read_from_both_streams() {
         let script = "echo 'test result: ok. 2 passed; 0 failed; 0 ignored';\
-                      echo '     Summary [   0.1s] 3 tests run: 2 passed, 1 failed, 0 skipped' >&2";
+                      echo '=== 2 passed, 1 failed in 0.1s ===' >&2";
         let ended = run(&mut shell(script), LONG);
         assert_eq!(ended.result, Ok(()));
         assert_eq!((ended.tally.passed, ended.tally.failed), (4, 1));
@@ -199,7 +213,7 @@ mod tests {
 
     #[test]
     fn output_that_a_lost_child_holds_open_does_not_hang_the_suite() {
-        let script = "(sleep 3; true) & exit 0";
+        let script = "(sleep 1; true) & exit 0";
         assert_eq!(run(&mut shell(script), LONG).result, Ok(()));
     }
 }

@@ -1,61 +1,69 @@
-//! Reads how many tests ran from the closing lines of the test runners.
+//! Reads from the output of test runners how many tests ran, which were skipped or failed, and how long they took.
 
-/// Numbers of tests that the runners have reported so far.
+use std::time::Duration;
+
+/// What the runners have reported so far.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Tally {
     pub passed: u64,
     pub failed: u64,
-    /// Tests with `#[ignore]`.
-    pub ignored: u64,
+    pub skipped: u64,
+    /// Why tests could not run, as `name: reason`.
+    pub skips: Vec<String>,
     /// The first failed tests and their causes, for the summary: of a long output, often only the end is kept.
     pub failures: Vec<String>,
+    pub durations: Vec<(Duration, String)>,
 }
 
-/// Most lines about failed tests, and most characters of each.
+/// Maximum number of lines about failed tests, and of characters in each.
 const FAILURES_MAX: usize = 40;
 const FAILURE_LENGTH_MAX: usize = 400;
 
 impl Tally {
-    /// Reads one line of output. Most lines report no numbers.
+    /// Reads one line of output. Most lines report nothing.
     pub fn read_line(&mut self, line: &str) {
         let line = without_colours(line);
-        // nextest repeats the output of failed tests with an indentation. It has counted them already.
-        let counted = nextest(line.trim()).or_else(|| libtest(&line)).or_else(|| pytest(line.trim_end()));
-        if let Some(counted) = counted {
-            self.add(&counted);
+        if let Some(counted) = libtest(&line).or_else(|| pytest(line.trim_end())) {
+            self.passed += counted.passed;
+            self.failed += counted.failed;
+            self.skipped += counted.skipped;
         }
-        if let Some(text) = failure(&line).or_else(|| cause(&line))
-            && self.failures.len() < FAILURES_MAX
-        {
-            let text = text.chars().take(FAILURE_LENGTH_MAX).collect();
-            if !self.failures.contains(&text) {
-                self.failures.push(text);
-            }
+        if let Some(text) = failure(&line).or_else(|| cause(&line)) {
+            self.note_failure(text);
         }
+        self.skips.extend(skip(&line).map(str::to_owned));
+        self.durations.extend(duration(&line));
     }
 
-    /// Adds the numbers of another run.
-    pub fn add(&mut self, other: &Self) {
-        self.passed += other.passed;
-        self.failed += other.failed;
-        self.ignored += other.ignored;
+    /// Adds a line about a failed test.
+    pub fn note_failure(&mut self, text: &str) {
+        let text = text.chars().take(FAILURE_LENGTH_MAX).collect();
+        if self.failures.len() < FAILURES_MAX && !self.failures.contains(&text) {
+            self.failures.push(text);
+        }
     }
 }
 
-/// Returns the name of a failed test: from `FAIL [   1.082s] (1/2) CRATE TEST` of nextest, which prints it twice; from
-/// `test NAME ... FAILED`; from `FAILED FILE::TEST - ERROR` of pytest; or from `- run 6, UNKNOWN: REASON` of `jepsen-tests`.
+/// Returns the name of a failed test: from `test NAME ... FAILED`; from `FAILED FILE::TEST - ERROR` of pytest; or from
+/// `- run 6, UNKNOWN: REASON` of `jepsen-tests`.
 fn failure(line: &str) -> Option<&str> {
-    let nextest = || {
-        let (state, rest) = line.trim().split_once(" [")?;
-        let (_, name) = rest.split_once("] ")?;
-        matches!(state, "FAIL" | "TIMEOUT" | "SIGABRT" | "SIGSEGV" | "LEAK-FAIL").then_some(name)
-    };
     let libtest = || line.strip_prefix("test ")?.trim_end().strip_suffix(" ... FAILED");
     let run = || line.strip_prefix("- run ").map(str::trim_end);
     let pytest = || line.strip_prefix("FAILED ")?.split_whitespace().next();
-    let name = nextest().or_else(libtest).or_else(pytest).or_else(run)?;
-    // Without the number of the test among all, which differs between the two lines.
-    Some(name.split_once(") ").filter(|(number, _)| number.starts_with('(')).map_or(name, |(_, name)| name))
+    libtest().or_else(pytest).or_else(run)
+}
+
+/// Reads `SKIPPED: NAME: REASON`, or pytest's `SKIPPED [2] FILE:LINE: REASON`.
+fn skip(line: &str) -> Option<&str> {
+    let pytest = || Some(line.strip_prefix("SKIPPED [")?.split_once("] ")?.1);
+    // Other output of a test may precede it on the line.
+    line.split_once("SKIPPED: ").map(|(_, skip)| skip).or_else(pytest).map(str::trim_end)
+}
+
+/// Reads pytest's `12.34s call     FILE::TEST`.
+fn duration(line: &str) -> Option<(Duration, String)> {
+    let (seconds, test) = line.split_once("s call ")?;
+    Some((Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?, test.trim().to_owned()))
 }
 
 /// Returns a line of a pytest traceback: a place such as `tests/test_a.py:12: in test_b`, or the error after `E`.
@@ -65,28 +73,13 @@ fn cause(line: &str) -> Option<&str> {
     (is_place || line.starts_with("E   ")).then_some(line.trim_end())
 }
 
-/// Reads `Summary [   0.005s] 3/4 tests run: 2 passed (1 slow), 1 timed out, 0 skipped`. A test that ran and did not pass
-/// has failed, whatever nextest calls it.
-fn nextest(line: &str) -> Option<Tally> {
-    let (_, rest) = line.strip_prefix("Summary [")?.split_once(']')?;
-    let (ran, results) = rest.split_once(" run:")?;
-    let ran: u64 = ran.trim().split([' ', '/']).next()?.parse().ok()?;
-    let passed = count(results, "passed");
-    Some(Tally {
-        passed,
-        failed: ran.saturating_sub(passed),
-        ignored: count(results, "skipped"),
-        ..Tally::default()
-    })
-}
-
 /// Reads `test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s`.
 fn libtest(line: &str) -> Option<Tally> {
     let results = line.strip_prefix("test result:")?.split_once('.')?.1;
     Some(Tally {
         passed: count(results, "passed"),
         failed: count(results, "failed"),
-        ignored: count(results, "ignored"),
+        skipped: count(results, "ignored"),
         ..Tally::default()
     })
 }
@@ -99,7 +92,7 @@ fn pytest(line: &str) -> Option<Tally> {
     is_summary.then(|| Tally {
         passed: count(results, "passed"),
         failed,
-        ignored: count(results, "skipped"),
+        skipped: count(results, "skipped"),
         ..Tally::default()
     })
 }
@@ -133,29 +126,27 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn reads(line: &str, passed: u64, failed: u64, ignored: u64) {
+    fn reads(line: &str, passed: u64, failed: u64, skipped: u64) {
         let mut tally = Tally::default();
         tally.read_line(line);
-        assert_eq!(tally, Tally { passed, failed, ignored, failures: Vec::new() });
+        assert_eq!(tally, Tally { passed, failed, skipped, ..Tally::default() });
     }
 
     #[test]
-    fn the_summary_of_nextest_is_read() {
-        reads("     Summary [   1.205s] 30 tests run: 30 passed (2 slow), 4 skipped", 30, 0, 4);
-        reads(
-            "     Summary [   1.205s] 5 tests run: 2 passed, 1 failed, 1 timed out, 1 exec failed, 0 skipped",
-            2,
-            3,
-            0,
-        );
-        reads("     Summary [   1.205s] 3/30 tests run: 2 passed, 1 failed, 0 skipped", 2, 1, 0);
-        reads("     Summary [   0.005s] 1 test run: 1 passed, 0 skipped", 1, 0, 0);
-        reads(
-            "\u{1b}[32;1m     Summary\u{1b}[0m [   1.2s] \u{1b}[1m3\u{1b}[0m tests run: \u{1b}[1m3\u{1b}[0m passed",
-            3,
-            0,
-            0,
-        );
+    fn skips_and_durations_are_read() {
+        let mut tally = Tally::default();
+        for line in [
+            "SKIPPED: power cut: no root\n",
+            "test page ... SKIPPED: page: no browser\n",
+            "\u{1b}[33mSKIPPED\u{1b}[0m [2] tests/test_a.py:7: no java\n",
+            "1.50s call     tests/test_a.py::test_b\n",
+            "0.20s setup    tests/test_a.py::test_b\n",
+        ] {
+            tally.read_line(line);
+        }
+
+        assert_eq!(tally.skips, ["power cut: no root", "page: no browser", "tests/test_a.py:7: no java"]);
+        assert_eq!(tally.durations, [(Duration::from_millis(1500), "tests/test_a.py::test_b".to_owned())]);
     }
 
     #[test]
@@ -178,16 +169,13 @@ mod tests {
     fn failed_tests_are_named_once() {
         let mut tally = Tally::default();
         for line in [
-            "        FAIL [   1.082s] (123/235) gateway::it admin::metrics",
-            "    test admin::metrics ... FAILED",
-            "        FAIL [   1.082s] (  1/235) gateway::it admin::metrics",
-            "        PASS [   1.082s] (  2/235) gateway::it admin::other",
+            "test doc.rs - (line 1) ... FAILED",
             "test doc.rs - (line 1) ... FAILED",
             "- run 6, UNKNOWN: coverage/no_evidence",
         ] {
             tally.read_line(line);
         }
-        let names = ["gateway::it admin::metrics", "doc.rs - (line 1)", "6, UNKNOWN: coverage/no_evidence"];
+        let names = ["doc.rs - (line 1)", "6, UNKNOWN: coverage/no_evidence"];
         assert_eq!(tally.failures, names);
     }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::packages;
 use crate::process;
 
-/// The suite compiles tools at the lowest priority, so they may wait for as long as the tests run.
 const COMPILE_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 pub(crate) fn actionlint(target: &Path) -> Result<PathBuf, String> {
@@ -19,8 +18,7 @@ pub(crate) fn traefik(target: &Path) -> Result<PathBuf, String> {
 }
 
 pub(crate) fn cargo_deny(target: &Path) -> Result<PathBuf, String> {
-    let tool = Tool { name: "cargo-deny", version: "0.19.0", target };
-    tool.download().or_else(|_| tool.compile(&[]))
+    Tool { name: "cargo-deny", version: "0.19.0", target }.download()
 }
 
 /// conda-forge does not have it. Without its default features it uses the system's `xz` and `gzip`, and compiles no C.

@@ -32,8 +32,11 @@ const BUILD: &str = r#"
     fi
     echo "$old/debug/kenger""#;
 
+/// The variable that names the `kenger` of an earlier release.
+pub(crate) const OLD_BIN: &str = "KENGER_OLD_BIN";
 /// Release 0.1.
 pub(crate) const FIRST_RELEASE: &str = "288a8dc";
+pub(crate) const RELEASE_0_3: &str = "57e6473";
 /// Release 0.3.
 pub(crate) const LATEST_RELEASE: &str = "57e6473";
 /// Long enough to upgrade three members.
@@ -50,16 +53,10 @@ pub(crate) struct Options {
     seconds: u32,
 }
 
-/// Returns the command that builds `kenger` of a commit, unless it is built already, and prints its path.
-pub(crate) fn build_command(root: &Path, commit: &str) -> Command {
+/// Builds `kenger` of a commit, unless it is built already, and returns its path.
+pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf, String> {
     let mut command = Command::new("sh");
     command.args(["-ec", BUILD, "sh"]).arg(target(root)).arg(commit).current_dir(root);
-    command
-}
-
-/// Builds `kenger` of a commit and returns its path.
-pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf, String> {
-    let mut command = build_command(root, commit);
     let built = command.stderr(Stdio::inherit()).output().map_err(|error| error.to_string())?;
     if !built.status.success() {
         return Err(format!("`kenger` of commit {commit} could not be built"));
@@ -67,11 +64,11 @@ pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf, String> {
     Ok(PathBuf::from(String::from_utf8_lossy(&built.stdout).trim()))
 }
 
-/// Makes `jepsen_tests` start a cluster of the binary `old` and upgrade it under load.
-pub(crate) fn under_load(jepsen_tests: &mut Command, old: &Path, seconds: u32) {
+/// Makes `jepsen_tests` start a cluster of the program in [`OLD_BIN`] and upgrade it under load.
+pub(crate) fn under_load(jepsen_tests: &mut Command, seconds: u32) {
     jepsen_tests.args(["run", "--nodes", "3", "--nemesis", "upgrade"]);
     jepsen_tests.args(["--workload", "register,feed,heartbeat,gateway"]);
-    jepsen_tests.args(["--time-limit", &seconds.to_string()]).env("KENGER_OLD_BIN", old);
+    jepsen_tests.args(["--time-limit", &seconds.to_string()]);
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
@@ -89,7 +86,7 @@ fn upgrade(root: &Path, options: &Options) -> Result<u8, String> {
 
     let mut tests = Command::new("cargo");
     tests.args(["run", "--quiet", "--locked", "-p", "jepsen-tests", "--"]).current_dir(root);
-    under_load(&mut tests, &old, options.seconds);
+    under_load(tests.env(OLD_BIN, old), options.seconds);
     let status = tests.status().map_err(|error| error.to_string())?;
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }

@@ -16,9 +16,6 @@ pub(super) struct MutantsArgs {
     /// Only these mutants: names from `--list`, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
-    /// Only the mutants that `cargo xtask test` runs
-    #[arg(long)]
-    suite: bool,
     /// Print the mutants with their runs and the rules that can catch them
     #[arg(long)]
     list: bool,
@@ -58,7 +55,6 @@ fn select(args: &MutantsArgs) -> Result<Vec<Entry>, String> {
         return Err(format!("there is no mutant {name:?}; `mutants --list` prints all names"));
     }
     entries.retain(|entry| args.only.is_empty() || args.only.iter().any(|name| name == entry.mutant.name()));
-    entries.retain(|entry| entry.is_in_suite || !args.suite);
     Ok(entries)
 }
 

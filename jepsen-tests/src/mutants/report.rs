@@ -12,14 +12,13 @@ const TABLE_WIDTH: u16 = 150;
 
 /// Returns the mutants, without running them.
 pub fn list(entries: &[Entry]) -> String {
-    let mut table = new(["mutant", "runs", "must be caught by", "tries", "in the suite"]);
+    let mut table = new(["mutant", "runs", "must be caught by", "tries"]);
     for entry in entries {
         table.add_row([
             entry.mutant.to_string(),
             entry.schedule.to_string(),
             alternatives(entry.caught_by),
             entry.tries.to_string(),
-            if entry.is_in_suite { "yes" } else { "" }.to_owned(),
         ]);
     }
     table.to_string()

@@ -32,8 +32,6 @@ pub struct Entry {
     /// The mutant must be caught within this many runs with different seeds.
     pub tries: u32,
     pub caught_by: Rules,
-    /// `cargo xtask test` runs it.
-    pub is_in_suite: bool,
 }
 
 pub fn table() -> Vec<Entry> {
@@ -79,49 +77,42 @@ const WRONGLY_ROLLED_BACK: Rules = &["rollouts/wrongly_rolled_back"];
 const REQUESTS_FAIL: Rules = &["availability/request_failed", "availability/stale_route"];
 
 fn entry(mutant: Mutant) -> Entry {
-    let (schedule, caught_by, tries, is_in_suite): (_, Rules, _, _) = match mutant {
-        Mutant::SkipSync => (run(&["register"], &["power-cut-all"], 25), WRITES_LOST, 3, false),
-        Mutant::ForgetVote => (run(&["register"], &["kill-all"], 25), WRITES_LOST, 3, false),
-        Mutant::AcknowledgeBeforeCommit => {
-            (run(&["register"], &["partition-leader"], 20), LINEARIZABLE, 2, false)
-        }
-        Mutant::ReadWithoutIndex => (run(&["register"], &["partition-halves"], 14), LINEARIZABLE, 3, true),
-        Mutant::ReadBeforeApplied => (run(&["register"], &["pause-minority"], 20), LINEARIZABLE, 2, false),
+    let (schedule, caught_by, tries): (_, Rules, _) = match mutant {
+        Mutant::SkipSync => (run(&["register"], &["power-cut-all"], 25), WRITES_LOST, 3),
+        Mutant::ForgetVote => (run(&["register"], &["kill-all"], 25), WRITES_LOST, 3),
+        Mutant::AcknowledgeBeforeCommit => (run(&["register"], &["partition-leader"], 20), LINEARIZABLE, 2),
+        Mutant::ReadWithoutIndex => (run(&["register"], &["partition-halves"], 14), LINEARIZABLE, 3),
+        Mutant::ReadBeforeApplied => (run(&["register"], &["pause-minority"], 20), LINEARIZABLE, 2),
         Mutant::ApplyTwice => (
             run(&["register"], &[], 6),
             &["linearizable/wrong_refusal", "linearizable/unexplained_change"],
             1,
-            false,
         ),
         Mutant::ResumeSkipsOne => {
-            (run(&["feed"], &[], 20), &["feed/gap", "feed/wrong_resume", "feed/wrong_first_event"], 2, true)
+            (run(&["feed"], &[], 20), &["feed/gap", "feed/wrong_resume", "feed/wrong_first_event"], 2)
         }
-        Mutant::DropOldest => (run(&["bulk"], &["slow-watcher"], 30), EVENTS_LOST, 3, false),
-        Mutant::ExpireUnchecked => (run(&["expiry"], &[], 12), LEASE_LOST, 2, true),
-        Mutant::RenewWhileExpiring => (run(&["expiry"], &[], 12), LEASE_LOST, 2, false),
-        Mutant::WallClockLeases => {
-            (run(&["heartbeat", "register"], &["clock-jump"], 30), LEASE_LOST, 3, false)
-        }
-        Mutant::NoGrace => (run(&["heartbeat", "register"], &["kill-leader"], 12), LEASE_LOST, 2, true),
+        Mutant::DropOldest => (run(&["bulk"], &["slow-watcher"], 30), EVENTS_LOST, 3),
+        Mutant::ExpireUnchecked => (run(&["expiry"], &[], 12), LEASE_LOST, 2),
+        Mutant::RenewWhileExpiring => (run(&["expiry"], &[], 12), LEASE_LOST, 2),
+        Mutant::WallClockLeases => (run(&["heartbeat", "register"], &["clock-jump"], 30), LEASE_LOST, 3),
+        Mutant::NoGrace => (run(&["heartbeat", "register"], &["kill-leader"], 12), LEASE_LOST, 2),
         Mutant::HeartbeatWithoutQuorum => {
-            (run(&["heartbeat", "register"], &["partition-leader"], 30), LEASE_LOST, 3, false)
+            (run(&["heartbeat", "register"], &["partition-leader"], 30), LEASE_LOST, 3)
         }
-        Mutant::SnapshotWithoutOverrides => {
-            (run(&["settled"], &["kill-follower"], 12), STATES_DIFFER, 2, false)
-        }
-        Mutant::SnapshotWithoutTtls => (run(&["settled"], &["kill-follower"], 12), STATES_DIFFER, 2, false),
-        Mutant::GatewayEmptiesTable => (run(&["gateway"], &["kill-all"], 20), REQUESTS_FAIL, 2, false),
-        Mutant::GatewayKeepsRemoved => (run(&["gateway"], &[], 15), REQUESTS_FAIL, 2, false),
+        Mutant::SnapshotWithoutOverrides => (run(&["settled"], &["kill-follower"], 12), STATES_DIFFER, 2),
+        Mutant::SnapshotWithoutTtls => (run(&["settled"], &["kill-follower"], 12), STATES_DIFFER, 2),
+        Mutant::GatewayEmptiesTable => (run(&["gateway"], &["kill-all"], 20), REQUESTS_FAIL, 2),
+        Mutant::GatewayKeepsRemoved => (run(&["gateway"], &[], 15), REQUESTS_FAIL, 2),
         Mutant::RepeatDecisions => {
-            (run(&["rollout"], &[], 30), &["rollouts/advanced_early", "rollouts/wrong_step"], 2, false)
+            (run(&["rollout"], &[], 30), &["rollouts/advanced_early", "rollouts/wrong_step"], 2)
         }
-        Mutant::CountReportsTwice => (run(&["rollout"], &[], 20), &["rollouts/miscounted"], 2, true),
-        Mutant::NoCap => (run(&["rollout"], &[], 120), WRONGLY_ROLLED_BACK, 2, false),
-        Mutant::EqualTraffic => (run(&["rollout"], &[], 120), WRONGLY_ROLLED_BACK, 2, false),
-        Mutant::AdvanceUnseen => (run(&["rollout"], &[], 120), &["rollouts/advanced_early"], 2, false),
-        Mutant::NoWayBack => (run(&["rollout"], &[], 120), &["rollouts/no_way_back"], 2, false),
+        Mutant::CountReportsTwice => (run(&["rollout"], &[], 20), &["rollouts/miscounted"], 2),
+        Mutant::NoCap => (run(&["rollout"], &[], 120), WRONGLY_ROLLED_BACK, 2),
+        Mutant::EqualTraffic => (run(&["rollout"], &[], 120), WRONGLY_ROLLED_BACK, 2),
+        Mutant::AdvanceUnseen => (run(&["rollout"], &[], 120), &["rollouts/advanced_early"], 2),
+        Mutant::NoWayBack => (run(&["rollout"], &[], 120), &["rollouts/no_way_back"], 2),
     };
-    Entry { mutant, schedule, tries, caught_by, is_in_suite }
+    Entry { mutant, schedule, tries, caught_by }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The runs of a mix: a fixed list that every change must pass, or random ones.
+//! The runs of a mix: a fixed list, or random ones.
 
 use std::path::PathBuf;
 use std::time::Duration;

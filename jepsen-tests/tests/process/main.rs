@@ -9,7 +9,6 @@ mod kengerkit;
 mod mixed_releases;
 mod paused_members;
 mod python;
-mod python_sdk;
 mod releases;
 mod upgrade;
 

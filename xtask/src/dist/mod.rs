@@ -18,6 +18,7 @@ use std::{fs, io};
 use crate::process;
 use crate::{docker, workspace};
 use stage::Stage;
+pub(crate) use wheel::wheel_name;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -4,11 +4,13 @@
 mod base;
 mod built;
 mod engine;
+mod own_engine;
 
 use std::path::{Path, PathBuf};
 
 use engine::Engine;
 pub(crate) use engine::engine_answers;
+pub(crate) use own_engine::OwnEngine;
 
 /// The name of the image that the tests start.
 const IMAGE: &str = "kenger-test/kenger:latest";

@@ -1,54 +1,64 @@
-//! The commands that build images and packages, and that install them in containers.
+//! The steps that build images and packages, and that install them in containers.
 
-use std::process::Command;
+use super::rust_tests::{self, Test};
+use super::{Options, Outcome, Schedule, Suite, machine};
+use crate::docker::{self, OwnEngine};
 
-use super::summary::Outcome;
-use super::{MACHINE_IMAGE, Options, PYTEST, Suite, TEST_DEB, TEST_DEB_NEXT, TEST_PYTHON};
+/// The image that the Docker test starts.
+const TEST_IMAGE: &str = "KENGER_TEST_IMAGE";
+/// The image with systemd, in which the package is installed.
+const MACHINE_IMAGE: &str = "KENGER_TEST_MACHINE_IMAGE";
+/// The Debian package of the debug build.
+const TEST_DEB: &str = "KENGER_TEST_DEB";
+/// The same with a higher revision, to upgrade to.
+const TEST_DEB_NEXT: &str = "KENGER_TEST_DEB_NEXT";
 
 impl Suite {
-    /// Returns the command that builds the image. The last line of its output is the image's name.
-    pub(super) fn docker_image(&self, options: &Options, engine_answers: bool) -> Result<Command, Outcome> {
-        can_build_images(options, engine_answers)?;
-        let mut command = Command::new(self.target.join("debug/xtask"));
-        command.args(["image", "--built"]);
-        Ok(command)
-    }
-
-    /// Returns the command that tests the package in containers with systemd.
-    pub(super) fn machines(&self) -> Result<Command, Outcome> {
-        let variable = |name| {
-            let found = self.environment.iter().find(|(known, _)| *known == name);
-            found
-                .map(|(_, value)| value)
-                .ok_or_else(|| Outcome::Skipped(format!("an earlier step has not set {name}")))
-        };
-        for name in [MACHINE_IMAGE, TEST_DEB, TEST_DEB_NEXT] {
-            variable(name)?;
+    pub(super) fn packages_and_containers(&mut self, options: &Options, tests: &[Test]) {
+        let has_packages = self.build_artifact("package", TEST_DEB, &["dist", "--built", "--revision", "1"])
+            && self.build_artifact("next package", TEST_DEB_NEXT, &["dist", "--built", "--revision", "2"]);
+        if has_packages {
+            self.check("package contents", self.pytest(&["tests/package"]));
         }
 
-        let mut command = Command::new(variable(TEST_PYTHON)?);
-        command.args(["-B", "-m"]).args(PYTEST).args(["--numprocesses=2", "tests/machines"]);
-        Ok(command)
+        let mut engine = None;
+        self.step("docker", |suite| suite.docker_engine(options).map(|own| engine = Some(own)).into());
+        let Some(_own_engine) = engine else { return };
+
+        if self.build_artifact("docker image", TEST_IMAGE, &["image", "--built"]) {
+            self.step("containers", |suite| {
+                suite.run_tests(rust_tests::named(tests, rust_tests::CONTAINERS))
+            });
+        }
+
+        let has_image = self.step("docker image with systemd", |suite| {
+            docker::machine_image(&suite.target).map(|name| suite.export(MACHINE_IMAGE, name)).into()
+        });
+        if has_image && has_packages {
+            self.check("docker machines", self.pytest(&["--numprocesses=2", "tests/machines"]));
+        }
     }
 
-    /// Returns the command that packages the debug build. The last line of its output is the package's path.
-    pub(super) fn deb(&self, revision: &str) -> Command {
-        let mut command = Command::new(self.target.join("debug/xtask"));
-        command.args(["dist", "--built", "--revision", revision]);
-        command
+    /// Runs a task of xtask, and exports the last line of its output as `variable`. Returns false if it failed.
+    fn build_artifact(&mut self, name: &str, variable: &'static str, task: &[&str]) -> bool {
+        let step = self.background(name, Schedule::Normal, Ok(self.built("xtask", task)));
+        self.join(step).map(|artifact| self.export(variable, artifact)).is_some()
     }
-}
 
-pub(super) fn can_build_images(options: &Options, engine_answers: bool) -> Result<(), Outcome> {
-    let skipped = |why: &str| Err(Outcome::Skipped(why.to_owned()));
-    if options.no_docker {
-        return skipped("left out by --no-docker");
+    /// Makes sure that a Docker engine runs. Returns the engine if it had to be started.
+    fn docker_engine(&self, options: &Options) -> Result<Option<OwnEngine>, Outcome> {
+        if options.no_docker {
+            return Err(Outcome::Skipped("left out by --no-docker".to_owned()));
+        }
+        if !nix::unistd::geteuid().is_root() {
+            return Err(Outcome::Skipped("base images are made by debootstrap, which needs root".to_owned()));
+        }
+
+        machine::install_tools(machine::DOCKER_TOOLS)?;
+        if docker::engine_answers() {
+            return Ok(None);
+        }
+        machine::install_tools(machine::DOCKER_ENGINE)?;
+        OwnEngine::start(&self.target.join("suite/dockerd.log")).map(Some).map_err(Outcome::Failed)
     }
-    if !engine_answers {
-        return skipped("no Docker engine is running on this machine");
-    }
-    if !nix::unistd::geteuid().is_root() {
-        return skipped("base images are made by debootstrap, which needs root");
-    }
-    Ok(())
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::{Done, Outcome, machine, now};
+use super::{Done, Outcome, now};
 use crate::process::{self, Ended, Output};
 
 /// When a background step gets the CPU.
@@ -15,14 +15,15 @@ use crate::process::{self, Ended, Output};
 pub(super) enum Schedule<'a> {
     /// Like any other step.
     Normal,
-    /// At the lowest priority, which does not disturb tests that measure time.
-    Idle,
+    /// At a low priority, which does not disturb tests that measure time.
+    Low,
     /// Also not before this step has ended, if there is one.
-    IdleAfter(Option<&'a BackgroundStep>),
+    LowAfter(Option<&'a BackgroundStep>),
 }
 
 /// A program that runs in the background.
 pub(super) struct BackgroundStep {
+    pub(super) name: String,
     log: PathBuf,
     ended_at: Arc<OnceLock<Instant>>,
     thread: JoinHandle<(Ended, Duration)>,
@@ -31,6 +32,7 @@ pub(super) struct BackgroundStep {
 impl BackgroundStep {
     /// Starts the program. Its output goes to the file `log`.
     pub(super) fn start(
+        name: &str,
         command: Command,
         schedule: Schedule<'_>,
         limit: Duration,
@@ -40,9 +42,9 @@ impl BackgroundStep {
         let output = Output::File(Arc::new(file.map_err(|error| format!("{}: {error}", log.display()))?));
         let (mut command, previous) = match schedule {
             Schedule::Normal => (command, None),
-            Schedule::Idle => (idle(&command), None),
-            Schedule::IdleAfter(previous) => {
-                (idle(&command), previous.map(|step| Arc::clone(&step.ended_at)))
+            Schedule::Low => (with_low_priority(&command), None),
+            Schedule::LowAfter(previous) => {
+                (with_low_priority(&command), previous.map(|step| Arc::clone(&step.ended_at)))
             }
         };
 
@@ -53,7 +55,7 @@ impl BackgroundStep {
             let ended = process::run_into(&mut command, limit, &output);
             (ended, *announced.get_or_init(now) - began)
         });
-        Ok(Self { log: log.to_owned(), ended_at, thread })
+        Ok(Self { name: name.to_owned(), log: log.to_owned(), ended_at, thread })
     }
 
     /// Waits until the program has ended and prints its output. Returns the outcome, the duration and the output.
@@ -67,28 +69,20 @@ impl BackgroundStep {
         };
         let printed = fs::read_to_string(&self.log).unwrap_or_default();
         print!("{printed}");
-        println!("(ran beside the other steps, ended {} s ago)", self.ended_at.wait().elapsed().as_secs());
+        println!("(ended {} s ago)", self.ended_at.wait().elapsed().as_secs());
         (Done { outcome: Outcome::from(ended.result), tally: ended.tally }, took, printed)
     }
 }
 
-/// Returns the same command at the lowest priority. This does not reach programs in containers: the build of the image
-/// has an option of its own.
-fn idle(command: &Command) -> Command {
-    // `chrt` may be missing, or forbidden in a container.
-    let idle_class = ["chrt", "--idle", "0"];
-    let [program, arguments @ ..] = if machine::succeeds(&[&idle_class[..], &["true"]].concat()) {
-        idle_class
-    } else {
-        ["nice", "-n", "19"]
-    };
-    let mut idle = Command::new(program);
-    idle.args(arguments).arg(command.get_program()).args(command.get_args());
-    idle.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+/// Returns the same command with a tenth of the usual share of a CPU. With less, it would hardly advance on a busy machine.
+fn with_low_priority(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "10"]).arg(command.get_program()).args(command.get_args());
+    nice.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     if let Some(directory) = command.get_current_dir() {
-        idle.current_dir(directory);
+        nice.current_dir(directory);
     }
-    idle
+    nice
 }
 
 #[cfg(test)]
@@ -100,13 +94,13 @@ mod tests {
     fn start(script: &str, schedule: Schedule<'_>, folder: &Path, log: &str) -> BackgroundStep {
         let mut command = Command::new("sh");
         command.args(["-c", script]).env("X", "y").current_dir(folder);
-        BackgroundStep::start(command, schedule, LIMIT, &folder.join(log)).unwrap()
+        BackgroundStep::start(log, command, schedule, LIMIT, &folder.join(log)).unwrap()
     }
 
     #[test]
     fn a_background_step_returns_its_outcome_and_output() {
         let folder = tempfile::tempdir().unwrap();
-        let background = start("echo \"here: $X\"; pwd; exit 3", Schedule::Idle, folder.path(), "logs/log");
+        let background = start("echo \"here: $X\"; pwd; exit 3", Schedule::Low, folder.path(), "logs/log");
         let (done, _, printed) = background.join();
         assert!(matches!(done.outcome, Outcome::Failed(why) if why.contains("exit status: 3")));
         assert!(
@@ -119,7 +113,7 @@ mod tests {
     fn a_step_waits_for_the_previous_one_even_if_that_fails() {
         let folder = tempfile::tempdir().unwrap();
         let first = start("sleep 0.2; touch done; exit 1", Schedule::Normal, folder.path(), "first");
-        let second = start("test -e done", Schedule::IdleAfter(Some(&first)), folder.path(), "second");
+        let second = start("test -e done", Schedule::LowAfter(Some(&first)), folder.path(), "second");
         assert_eq!(second.join().0.outcome, Outcome::Passed);
     }
 }

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use super::Outcome;
 use crate::packages::{self, INSTALL_LIMIT};
 use crate::process;
 use crate::workspace::find_program;
 
 /// A program or module of the system that tests use.
-struct Tool {
+pub(super) struct Tool {
     /// Finds out whether it is installed.
     probe: Probe,
     /// Debian's package of it.
@@ -23,13 +24,11 @@ enum Probe {
     Runs(&'static [&'static str]),
 }
 
-const TOOLS: &[Tool] = &[
+pub(super) const HAS_VENV: &[&str] = &["python3", "-c", "import ensurepip, venv"];
+
+pub(super) const TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("python3"), package: "python3", needed_for: "Python clients" },
-    Tool {
-        probe: Probe::Runs(&["python3", "-c", "import ensurepip, venv"]),
-        package: "python3-venv",
-        needed_for: "Python clients",
-    },
+    Tool { probe: Probe::Runs(HAS_VENV), package: "python3-venv", needed_for: "Python clients" },
     Tool {
         probe: Probe::Runs(&["test", "-e", "/usr/lib/nginx/modules/ngx_http_lua_module.so"]),
         package: "libnginx-mod-http-lua",
@@ -65,38 +64,36 @@ const TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("losetup"), package: "mount", needed_for: "power cuts, full disks" },
 ];
 
-/// Needed only where a Docker engine runs.
-const DOCKER_TOOLS: &[Tool] = &[
+pub(super) const DOCKER_TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("debootstrap"), package: "debootstrap", needed_for: "base images" },
     Tool {
-        probe: Probe::Program("docker-compose"),
+        probe: Probe::Runs(&["sh", "-c", "docker compose version || command -v docker-compose"]),
         package: "docker-compose",
         needed_for: "docker-compose.yml",
     },
 ];
 
-/// Installs missing system packages. Returns the packages that cannot be installed on this machine; tests that need them
-/// are skipped.
-pub(super) fn install_tools(docker_engine_answers: bool) -> Result<Vec<String>, String> {
-    let compose_is_there = succeeds(&["docker", "compose", "version"]);
-    let docker_tools = DOCKER_TOOLS
-        .iter()
-        .filter(|tool| docker_engine_answers && !(compose_is_there && tool.package == "docker-compose"));
-    let missing: Vec<&Tool> =
-        TOOLS.iter().chain(docker_tools).filter(|tool| !is_there(&tool.probe)).collect();
+pub(super) const DOCKER_ENGINE: &[Tool] =
+    &[Tool { probe: Probe::Program("dockerd"), package: "docker.io", needed_for: "containers" }];
+
+/// Installs the tools that are missing. Without root or apt-get, returns a skip that lists them.
+pub(super) fn install_tools(tools: &[Tool]) -> Result<(), Outcome> {
+    let missing: Vec<&Tool> = tools.iter().filter(|tool| !is_there(&tool.probe)).collect();
     if missing.is_empty() {
-        return Ok(Vec::new());
+        return Ok(());
     }
+
     let names: Vec<String> =
         missing.iter().map(|tool| format!("{} (for {})", tool.package, tool.needed_for)).collect();
     if !packages::can_install() {
-        return Ok(names);
+        return Err(Outcome::Skipped(format!("install by hand (needs root): {}", names.join(", "))));
     }
+
     println!("installing {}", names.join(", "));
-    packages::install(missing.iter().map(|tool| tool.package))?;
+    packages::install(missing.iter().map(|tool| tool.package)).map_err(Outcome::Failed)?;
     match missing.iter().find(|tool| !is_there(&tool.probe)) {
-        Some(tool) => Err(format!("{} was installed and is still missing", tool.package)),
-        None => Ok(Vec::new()),
+        Some(tool) => Err(Outcome::Failed(format!("{} was installed and is still missing", tool.package))),
+        None => Ok(()),
     }
 }
 
@@ -128,10 +125,9 @@ pub(super) fn facts() -> Vec<String> {
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.lines().next().map(str::to_owned)
     };
-    let commands: [&[&str]; 6] = [
+    let commands: [&[&str]; 5] = [
         &["uname", "-srm"],
         &["rustc", "--version"],
-        &["cargo", "nextest", "--version"],
         &["python3", "--version"],
         &["docker", "version", "--format", "docker engine {{.Server.Version}}"],
         &["nproc", "--all"],

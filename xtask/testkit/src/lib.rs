@@ -8,4 +8,4 @@ mod skip;
 
 pub use poll::Poller;
 pub use python::{TEST_PYTHON, install_python, python, python_or_system, repository, run};
-pub use skip::{SKIP_LOG, skip};
+pub use skip::skip;

@@ -29,9 +29,12 @@ const HOURS_MAX: f64 = 168.0;
 
 #[derive(Debug, Args)]
 pub(super) struct MixArgs {
-    /// Make the runs of a fixed list, which every change must pass
+    /// Make the runs of a fixed list, which has every workload and fault
     #[arg(long, required_unless_present = "long", conflicts_with = "long")]
     short: bool,
+    /// Only the runs of the fixed list with these numbers, separated by commas
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',', conflicts_with = "long", value_parser = run_number)]
+    only: Vec<usize>,
     /// Make random runs until `--hours` have passed
     #[arg(long, requires = "hours")]
     long: bool,
@@ -47,6 +50,12 @@ pub(super) struct MixArgs {
     /// The directory for the results [default: a new one in target/jepsen/mix]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
+}
+
+fn run_number(text: &str) -> Result<usize, String> {
+    let count = short_mix().len();
+    let number = text.parse().ok().filter(|number| (1..=count).contains(number));
+    number.ok_or_else(|| format!("must be a number from 1 to {count}"))
 }
 
 fn hours(text: &str) -> Result<f64, String> {
@@ -83,7 +92,8 @@ async fn mix(args: &MixArgs, seed: u64, out: &Path) -> std::io::Result<u8> {
     let until = args.hours.map(|hours| started + Duration::from_secs_f64(hours * 3_600.0));
     let mut results = Vec::new();
     let mut kept = 0;
-    let running = (1..).zip(plans(until, seed)).map(|(number, plan)| {
+    let is_selected = |(number, _): &(usize, Plan)| args.only.is_empty() || args.only.contains(number);
+    let running = (1..).zip(plans(until, seed)).filter(is_selected).map(|(number, plan)| {
         let plan = Plan { directory: out.join(format!("{number:04}")), ..plan };
         run(plan, number, &programs)
     });
@@ -105,21 +115,15 @@ async fn mix(args: &MixArgs, seed: u64, out: &Path) -> std::io::Result<u8> {
     Ok(worst.map_or(0, Conclusion::exit_code))
 }
 
-/// Formats the totals like `cargo test`, for `cargo xtask test`. As with any skipped test, a skipped run is among the passed
-/// ones here, and the suite moves it to the skipped ones because of its `SKIPPED` line.
+/// Formats the totals like `cargo test`, for `cargo xtask test`.
 fn test_result(results: &[RunResult]) -> String {
     let conclusions: Vec<_> = results.iter().filter_map(|result| result.conclusion).collect();
     let skipped = results.len() - conclusions.len();
     let failed = conclusions.iter().filter(|conclusion| **conclusion != Conclusion::Valid).count();
-    let passed = results.len() - failed;
+    let passed = conclusions.len() - failed;
 
     let verdict = if failed == 0 { "ok" } else { "FAILED" };
-    let totals = format!("test result: {verdict}. {passed} passed; {failed} failed; 0 ignored");
-    if skipped == 0 {
-        totals
-    } else {
-        format!("{totals}\n{skipped} of the passed runs were SKIPPED on this machine")
-    }
+    format!("test result: {verdict}. {passed} passed; {failed} failed; {skipped} ignored")
 }
 
 /// Returns the runs of the short mix, or random ones until a point in time.

@@ -1,0 +1,162 @@
+//! The steps of each tier, and their order.
+//!
+//! Most tests wait more than they compute, so steps that only compute run beside them, see [`background`](super::background).
+
+use std::process::Command;
+
+use super::background::{BackgroundStep, Schedule};
+use super::rust_tests::{self, Test};
+use super::{Done, Options, Outcome, Suite, Tier, lints, machine};
+use crate::tools;
+use crate::upgrade::{self, OLD_BIN};
+
+/// The Traefik that reads our discovery protocols.
+const TEST_TRAEFIK: &str = "KENGER_TEST_TRAEFIK";
+
+/// Clusters under faults mostly wait, so several run concurrently.
+const CLUSTERS: &str = "3";
+
+impl Suite {
+    pub(super) fn run_tier(&mut self, options: &Options) {
+        let tier = options.tier();
+        if tier == Tier::Unit || !options.filters.is_empty() {
+            let build = rust_tests::build_command(&self.root, tier).map_err(Outcome::Failed);
+            if self.check("build", build) {
+                self.step("tests", |suite| suite.filtered_tests(options));
+            }
+            return;
+        }
+
+        self.text_checks();
+        let build = rust_tests::build_command(&self.root, tier).map_err(Outcome::Failed);
+        let build = self.background("build", Schedule::Normal, build);
+        self.step("system packages", |_| machine::install_tools(machine::TOOLS).into());
+        self.step("python packages", Self::python_packages);
+        self.check("licenses and bans", lints::licenses_and_bans(&self.target));
+        self.check("workflows", lints::workflows(&self.root, &self.target));
+        self.python_lints();
+        if self.join(build).is_none() {
+            return;
+        }
+
+        // It needs cargo's lock, which the background steps hold.
+        let tests = rust_tests::list(&self.root, tier);
+        let computing = self.start_computing_steps(tier);
+        match &tests {
+            Ok(tests) => self.step("tests", |suite| suite.run_tests(rust_tests::of_tier(tests, tier))),
+            Err(why) => self.step("tests", |_| Outcome::Failed(why.clone()).into()),
+        };
+        self.check("compatibility", self.pytest(&["tests/compatibility"]));
+        self.python_sdk();
+        self.check("openapi", self.pytest(&["tests/openapi"]));
+        self.faults(tier);
+        for step in computing {
+            self.join(step);
+        }
+
+        if tier == Tier::All {
+            let tests = tests.unwrap_or_default();
+            self.discovery();
+            self.upgrades(&tests);
+            self.packages_and_containers(options, &tests);
+        }
+    }
+
+    pub(super) fn text_checks(&mut self) {
+        self.check("formatting", lints::formatting());
+        self.step("tidy", |suite| super::tidy_step(&suite.root).into());
+    }
+
+    fn start_computing_steps(&mut self, tier: Tier) -> Vec<Option<BackgroundStep>> {
+        let simulation = self.background("simulation", Schedule::Low, Ok(self.simulation(tier)));
+
+        // Each of these holds cargo's lock.
+        let clippy = self.background("clippy", Schedule::Low, lints::clippy(tier));
+        let rustdoc =
+            self.background("rustdoc", Schedule::LowAfter(clippy.as_ref()), Ok(lints::rustdoc(tier)));
+        let doc_tests =
+            self.background("doc tests", Schedule::LowAfter(rustdoc.as_ref()), Ok(lints::doc_tests()));
+
+        vec![clippy, rustdoc, doc_tests, simulation]
+    }
+
+    /// Returns the command that simulates clusters. The first seeds run twice, and both histories must be equal.
+    fn simulation(&self, tier: Tier) -> Command {
+        let (seeds, twice) = if tier == Tier::All { ("0..16", "4") } else { ("0..2", "1") };
+        let mut command = self.built("kenger-sim", &["run", "--seeds", seeds, "--twice", twice, "--folder"]);
+        command.arg(self.target.join("sim"));
+        command
+    }
+
+    fn filtered_tests(&self, options: &Options) -> Done {
+        let tests = match rust_tests::list(&self.root, options.tier()) {
+            Ok(tests) => tests,
+            Err(why) => return Outcome::Failed(why).into(),
+        };
+
+        let filters = &options.filters;
+        let is_wanted =
+            |test: &&Test| filters.is_empty() || filters.iter().any(|text| test.id.contains(text));
+        self.run_tests(rust_tests::of_tier(&tests, options.tier()).filter(is_wanted))
+    }
+
+    pub(super) fn run_tests<'a>(&self, tests: impl Iterator<Item = &'a Test>) -> Done {
+        rust_tests::run(tests.collect(), &self.environment)
+    }
+
+    /// Runs clusters under faults. Mutants break a rule on purpose, to show that the checkers notice.
+    fn faults(&mut self, tier: Tier) {
+        let mut mix = self.built("jepsen-tests", &["mix", "--short", "--jobs", CLUSTERS]);
+        let mut mutants = self.built("jepsen-tests", &["mutants", "--jobs", CLUSTERS]);
+        if tier < Tier::All {
+            // A killed leader and partitions; a gateway during restarts and clock jumps; power cuts.
+            mix.args(["--only", "1,3,4"]);
+            mutants.args(["--only", "apply-twice"]);
+        }
+
+        self.check("clusters under faults", Ok(mix));
+        self.check("mutants", Ok(mutants));
+    }
+
+    /// Runs the clients of other registries.
+    fn discovery(&mut self) {
+        self.step("traefik", |suite| {
+            let program = lints::downloaded("Traefik", || tools::traefik(&suite.target));
+            program.map(|program| suite.export(TEST_TRAEFIK, program)).into()
+        });
+        // Its tests mostly wait for leases to end.
+        self.check("discovery", self.pytest(&["--numprocesses=5", "tests/discovery"]));
+    }
+
+    fn upgrades(&mut self, tests: &[Test]) {
+        self.with_release("upgrade under load", upgrade::LATEST_RELEASE, |suite| {
+            let mut command = suite.built("jepsen-tests", &[]);
+            upgrade::under_load(&mut command, upgrade::SECONDS_DEFAULT);
+            suite.run(&mut command)
+        });
+        self.with_release("rollouts with 0.3", upgrade::RELEASE_0_3, |suite| {
+            suite.run_tests(rust_tests::named(tests, rust_tests::MIXED_RELEASES))
+        });
+        self.with_release("upgrade from 0.1", upgrade::FIRST_RELEASE, |suite| {
+            suite.run_tests(rust_tests::named(tests, rust_tests::UPGRADE))
+        });
+    }
+
+    /// Builds `kenger` of a released commit, and runs a step with it.
+    fn with_release(&mut self, name: &str, commit: &str, test: impl FnOnce(&Self) -> Done) {
+        self.step(name, |suite| {
+            if !machine::succeeds(&["git", "-C", &suite.root.to_string_lossy(), "cat-file", "-e", commit]) {
+                let why = format!("the git history has no commit {commit}; use a full clone");
+                return Outcome::Skipped(why).into();
+            }
+
+            match upgrade::build(&suite.root, commit) {
+                Ok(old) => suite.export(OLD_BIN, old),
+                Err(why) => return Outcome::Failed(why).into(),
+            }
+            let done = test(suite);
+            suite.environment.remove(OLD_BIN);
+            done
+        });
+    }
+}

@@ -1,0 +1,101 @@
+//! The steps that run Python: lints, pytest, and the tests of the Python SDK.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use kenger_testkit::{TEST_PYTHON, run};
+
+use super::{Done, Outcome, Suite, machine};
+use crate::workspace::find_program;
+
+const SDK: &str = "sdk/python";
+/// The summary repeats short tracebacks, the reasons of skipped tests, and durations.
+const PYTEST: &[&str] = &["pytest", "-p", "no:cacheprovider", "--tb=short", "-rfEs", "--durations=10"];
+
+const RUFF_FORMAT: &[&str] = &["ruff", "format", "--no-cache", "--check"];
+const RUFF: &[&str] = &["ruff", "check", "--no-cache"];
+/// Step names, with the directory and the arguments of `python -m`.
+const LINTS: &[(&str, &str, &[&str])] = &[
+    ("ruff format", "", RUFF_FORMAT),
+    ("ruff", "", RUFF),
+    ("mypy", "", &["mypy", "--strict", "--cache-dir=/dev/null", "--exclude=/test_", "tests/compatibility"]),
+    ("python sdk: ruff format", SDK, RUFF_FORMAT),
+    ("python sdk: ruff", SDK, RUFF),
+    ("python sdk: mypy", SDK, &["mypy", "--cache-dir=/dev/null"]),
+];
+
+impl Suite {
+    pub(super) fn python_packages(&mut self) -> Done {
+        if find_program("python3").is_none() || !machine::succeeds(machine::HAS_VENV) {
+            return Outcome::Skipped("this machine has no python3 with venv".to_owned()).into();
+        }
+        machine::python(&self.target).map(|python| self.export(TEST_PYTHON, python)).into()
+    }
+
+    pub(super) fn python_lints(&mut self) {
+        for (name, directory, arguments) in LINTS {
+            let command = self.python().map(|python| module(&python, &self.root.join(directory), arguments));
+            self.check(name, command);
+        }
+    }
+
+    pub(super) fn pytest(&self, arguments: &[&str]) -> Result<Command, Outcome> {
+        Ok(pytest(&self.python()?, &self.root, arguments))
+    }
+
+    /// Tests the SDK as users install it. The original package must pass the same tests of behaviour.
+    pub(super) fn python_sdk(&mut self) {
+        let sdk = self.root.join(SDK);
+        let installed = self.python().and_then(|python| {
+            install_sdk(&python, &sdk, &self.target.join("suite/python-sdk")).map_err(Outcome::Failed)
+        });
+        let command = installed.map(|python| {
+            let mut command = pytest(&python, &sdk, &["--numprocesses=4", "--dist=loadgroup"]);
+            command.env("KENGER_BIN", self.target.join("debug/kenger"));
+            command
+        });
+        self.check("python sdk", command);
+
+        let original = self.python().map(|python| pytest(&python, &sdk, &["tests/test_behaviour.py"]));
+        self.check("original python package", original);
+    }
+
+    /// Returns the Python with the pinned packages.
+    fn python(&self) -> Result<PathBuf, Outcome> {
+        let python = self.environment.get(TEST_PYTHON).map(PathBuf::from);
+        python.ok_or_else(|| Outcome::Skipped("the Python packages are not installed".to_owned()))
+    }
+}
+
+fn module(python: &Path, directory: &Path, arguments: &[&str]) -> Command {
+    let mut command = Command::new(python);
+    command.arg("-m").args(arguments).current_dir(directory);
+    command.env_remove("PYTHONPATH").env("PYTHONDONTWRITEBYTECODE", "1");
+    command
+}
+
+fn pytest(python: &Path, directory: &Path, arguments: &[&str]) -> Command {
+    let mut command = module(python, directory, &[PYTEST, arguments].concat());
+    command.env("NO_PROXY", "*");
+    command
+}
+
+/// Builds the SDK's wheel and installs it in a new virtual environment. Returns that environment's Python, which finds pytest
+/// and the servers in the environment of `tools`.
+fn install_sdk(tools: &Path, sdk: &Path, environment: &Path) -> Result<PathBuf, String> {
+    let python = environment.join("bin/python");
+    run(module(tools, sdk, &["venv", "--clear", "--without-pip"]).arg(environment))?;
+
+    let pip = ["pip", "--quiet", "--disable-pip-version-check"];
+    let wheel = ["wheel", "--no-deps", "--no-build-isolation", ".", "--wheel-dir"];
+    run(module(tools, sdk, &pip).args(wheel).arg(environment))?;
+    let file = environment.join(crate::dist::wheel_name());
+    run(module(tools, sdk, &pip).arg("--python").arg(&python).arg("install").arg(file))?;
+
+    let print_packages = ["-c", "import sysconfig; print(sysconfig.get_path('purelib'))"];
+    let packages = |python| run(Command::new(python).args(print_packages));
+    let path_file = Path::new(packages(&*python)?.trim()).join("tools.pth");
+    std::fs::write(&path_file, packages(tools)?)
+        .map_err(|error| format!("{}: {error}", path_file.display()))?;
+    Ok(python)
+}

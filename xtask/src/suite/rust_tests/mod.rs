@@ -1,0 +1,26 @@
+//! Builds and runs the Rust tests, each in a process of its own.
+//!
+//! `cargo test` runs one test program at a time, and its tests share a process. cargo-nextest does what this module does, but
+//! compiling it takes longer than the tests, and not every machine can download it.
+//!
+//! [`tiers`] says which tests belong to which tier, [`programs`] finds them, and [`pool`] runs them.
+
+mod pool;
+mod programs;
+mod tiers;
+
+pub(super) use pool::run;
+pub(super) use programs::{Test, build_command, list, packages};
+pub(super) use tiers::{CONTAINERS, MIXED_RELEASES, UPGRADE};
+
+use super::Tier;
+
+/// Returns the tests of a tier, except those that have a dedicated step.
+pub(super) fn of_tier(tests: &[Test], tier: Tier) -> impl Iterator<Item = &Test> {
+    tests.iter().filter(move |test| tiers::tier(&test.id) <= tier && !tiers::has_own_step(&test.id))
+}
+
+/// Returns the tests whose id starts with `prefix`.
+pub(super) fn named<'a>(tests: &'a [Test], prefix: &'a str) -> impl Iterator<Item = &'a Test> {
+    tests.iter().filter(move |test| test.id.starts_with(prefix))
+}

@@ -1,0 +1,137 @@
+//! Runs tests concurrently, and prints the output of those that fail.
+
+use std::cmp::Reverse;
+use std::process::Command;
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::time::Duration;
+
+use super::programs::Test;
+use super::tiers;
+use crate::process::{self, Output};
+use crate::suite::{Done, Environment, Outcome, now};
+use crate::tally::Tally;
+
+/// Twice the number of cores on a small machine, because many tests wait.
+const WORKERS: usize = 4;
+/// Ends a test that hangs. On a busy machine, a test that computes may get only a tenth of a core.
+const TEST_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+struct Finished<'a> {
+    test: &'a Test,
+    took: Duration,
+    result: Result<(), String>,
+    /// As `name: reason`.
+    skips: Vec<String>,
+    output: String,
+}
+
+pub(in crate::suite) fn run(mut tests: Vec<&Test>, environment: &Environment) -> Done {
+    if tests.is_empty() {
+        return Outcome::Failed("no test was selected".to_owned()).into();
+    }
+
+    // The slow tiers start first, so that the run does not end with one long test alone.
+    tests.sort_by_key(|test| Reverse(tiers::tier(&test.id)));
+    let queue = Mutex::new(tests.into_iter());
+    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+
+    let mut tally = Tally::default();
+    std::thread::scope(|scope| {
+        let (sender, results) = mpsc::channel();
+        for sender in std::iter::repeat_n(sender, WORKERS) {
+            scope.spawn(move || {
+                std::iter::from_fn(next).try_for_each(|test| sender.send(run_one(test, environment)).ok())
+            });
+        }
+        results.into_iter().for_each(|finished| report(finished, &mut tally));
+    });
+
+    let result = if tally.failed == 0 { Ok(()) } else { Err("their output is above".to_owned()) };
+    Done { outcome: result.into(), tally }
+}
+
+fn run_one<'a>(test: &'a Test, environment: &Environment) -> Finished<'a> {
+    let mut command = Command::new(&test.program);
+    command.args(["--exact", &test.name, "--nocapture"]).current_dir(&test.directory);
+    command.envs(environment).env("CARGO_MANIFEST_DIR", &test.directory);
+
+    let started = now();
+    let buffer = Arc::new(Mutex::new(Vec::new()));
+    let ended = process::run_into(&mut command, TEST_TIMEOUT, &Output::Memory(Arc::clone(&buffer)));
+    let output = String::from_utf8_lossy(&buffer.lock().unwrap_or_else(PoisonError::into_inner)).into_owned();
+
+    let result = match ended.result {
+        Ok(()) if ended.has_leaked => Err("the test left a process running".to_owned()),
+        result => result,
+    };
+    Finished { test, took: started.elapsed(), result, skips: ended.tally.skips, output }
+}
+
+fn report(finished: Finished<'_>, tally: &mut Tally) {
+    let Finished { test, took, result, skips, output } = finished;
+    let (verdict, count) = match result {
+        Err(_) => ("FAIL", &mut tally.failed),
+        Ok(()) if skips.is_empty() => ("pass", &mut tally.passed),
+        Ok(()) => ("skip", &mut tally.skipped),
+    };
+    *count += 1;
+    println!("{verdict} {:>7.2} s  {}", took.as_secs_f64(), test.id);
+
+    if let Err(why) = result {
+        output.lines().chain([why.as_str()]).for_each(|line| println!("    {line}"));
+        tally.note_failure(&test.id);
+        // The place of the first panic, and its message.
+        let panic = output.lines().skip_while(|line| !line.contains("panicked at"));
+        panic.chain([why.as_str()]).take(2).for_each(|line| tally.note_failure(&format!("  {line}")));
+    }
+    tally.skips.extend(skips);
+    tally.durations.push((took, test.id.clone()));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+    use crate::suite::rust_tests::programs::tests_of;
+
+    /// Runs these shell scripts as tests. The shell gets them in place of a test's name.
+    fn run_scripts(scripts: &[&str]) -> Done {
+        let program = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/suite/rust_tests/fake_test.sh");
+        let tests = tests_of("fake ", &program, &std::env::temp_dir()).unwrap();
+        let [listed] = &tests[..] else { panic!("only one test is not ignored: {tests:?}") };
+
+        let test = |script: &&str| Test {
+            id: "fake".to_owned(),
+            name: (*script).to_owned(),
+            program: listed.program.clone(),
+            directory: listed.directory.clone(),
+        };
+        let tests: Vec<Test> = scripts.iter().map(test).collect();
+        run(tests.iter().collect(), &Environment::from([("GIVEN", "yes".into())]))
+    }
+
+    #[test]
+    fn each_test_counts_once_as_passed_failed_or_skipped() {
+        let skipping = "echo 'SKIPPED: a: no root'; echo 'SKIPPED: b: no java' >&2";
+        let failing = "echo 'thread panicked at a.rs:1'; echo 'the reason'; exit 101";
+        let Done { outcome, tally } = run_scripts(&["test $GIVEN = yes", skipping, failing, "kill -9 $$"]);
+
+        assert!(matches!(outcome, Outcome::Failed(_)));
+        assert_eq!((tally.passed, tally.failed, tally.skipped), (1, 2, 1));
+        assert_eq!((tally.skips.len(), tally.durations.len()), (2, 4));
+        assert!(tally.failures.contains(&"  the reason".to_owned()), "{:?}", tally.failures);
+    }
+
+    #[test]
+    fn a_test_that_leaves_a_process_running_fails() {
+        // The process ends when this test's process closes the pipe.
+        let Done { tally, .. } = run_scripts(&["while echo; do sleep 0.1; done &"]);
+        assert_eq!(tally.failures[1], "  the test left a process running");
+    }
+
+    #[test]
+    fn an_empty_selection_fails() {
+        assert!(matches!(run_scripts(&[]).outcome, Outcome::Failed(_)));
+    }
+}

@@ -1,0 +1,105 @@
+//! Builds the test programs with cargo, and lists their tests.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use kenger_testkit::run;
+use serde_json::Value;
+
+use super::tiers;
+use crate::suite::{Tier, cargo};
+
+/// One test of a test program.
+#[derive(Debug)]
+pub(in crate::suite) struct Test {
+    /// `PACKAGE NAME` for a test in the source of a package, else `PACKAGE::PROGRAM NAME`.
+    pub(in crate::suite) id: String,
+    pub(super) name: String,
+    pub(super) program: PathBuf,
+    /// The directory of the package.
+    pub(super) directory: PathBuf,
+}
+
+/// Returns cargo's arguments that select the packages of a tier.
+pub(in crate::suite) fn packages(tier: Tier) -> &'static [&'static str] {
+    const ARGUMENTS: &[&str] = &["--locked", "--workspace", "--exclude=kenger-bench"];
+    if tier == Tier::All { &ARGUMENTS[..2] } else { ARGUMENTS }
+}
+
+/// Returns the command that builds the tests of a tier, and the programs that they start.
+pub(in crate::suite) fn build_command(root: &Path, tier: Tier) -> Result<Command, String> {
+    if tier > Tier::Unit {
+        return Ok(cargo(&[&["build", "--bins", "--tests"], packages(tier)].concat()));
+    }
+
+    let mut command = cargo(&[&["test", "--no-run", "--lib", "--bins"], packages(tier)].concat());
+    for package in workspace_packages(root)? {
+        let targets = package["targets"].as_array().into_iter().flatten();
+        for target in targets.filter(|target| target["kind"][0] == "test") {
+            if tiers::tier(&program_id(&package, target)) == Tier::Unit {
+                command.args(["--test", text(&target["name"])]);
+            }
+        }
+    }
+    Ok(command)
+}
+
+/// Returns the tests of all programs that [`build_command`] has built.
+pub(in crate::suite) fn list(root: &Path, tier: Tier) -> Result<Vec<Test>, String> {
+    let packages = workspace_packages(root)?;
+    let messages = run(build_command(root, tier)?.arg("--message-format=json").current_dir(root))?;
+
+    let mut tests = Vec::new();
+    for message in messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
+        let package = packages.iter().find(|package| package["id"] == message["package_id"]);
+        if let (Some(package), Some(program)) = (package, message["executable"].as_str())
+            && message["profile"]["test"] == true
+        {
+            let directory = Path::new(text(&package["manifest_path"])).parent().unwrap_or(root);
+            tests.extend(tests_of(&program_id(package, &message["target"]), Path::new(program), directory)?);
+        }
+    }
+
+    if tier > Tier::Unit {
+        tiers::check_prefixes(&tests.iter().map(|test| test.id.as_str()).collect::<Vec<_>>())?;
+    }
+    tests.sort_by(|a, b| a.id.cmp(&b.id));
+    Ok(tests)
+}
+
+/// Returns the tests of a program. Those with `#[ignore]` are helpers that other tests start.
+pub(super) fn tests_of(program_id: &str, program: &Path, directory: &Path) -> Result<Vec<Test>, String> {
+    let listed = |flags: &[&str]| run(Command::new(program).args(["--list", "--format=terse"]).args(flags));
+    let all = listed(&[])?;
+    let ignored = listed(&["--ignored"])?;
+
+    let lines = all.lines().filter(|line| !ignored.lines().any(|ignored| ignored == *line));
+    let test = |name: &str| Test {
+        id: format!("{program_id}{name}"),
+        name: name.to_owned(),
+        program: program.to_owned(),
+        directory: directory.to_owned(),
+    };
+    Ok(lines.filter_map(|line| line.strip_suffix(": test")).map(test).collect())
+}
+
+/// Returns the start of the ids of a program's tests.
+fn program_id(package: &Value, target: &Value) -> String {
+    let package = text(&package["name"]);
+    if target["kind"][0] == "test" {
+        format!("{package}::{} ", text(&target["name"]))
+    } else {
+        format!("{package} ")
+    }
+}
+
+fn workspace_packages(root: &Path) -> Result<Vec<Value>, String> {
+    let output = run(cargo(&["metadata", "--no-deps", "--format-version=1"]).current_dir(root))?;
+    let metadata: Value =
+        serde_json::from_str(&output).map_err(|error| format!("cargo metadata: {error}"))?;
+    Ok(metadata["packages"].as_array().cloned().unwrap_or_default())
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

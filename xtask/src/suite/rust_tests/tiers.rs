@@ -1,0 +1,72 @@
+//! Assigns the Rust tests to tiers, by the start of their ids. A test that is not listed here is a unit test.
+
+use crate::suite::Tier;
+
+/// Tests that need the container image.
+pub(in crate::suite) const CONTAINERS: &str = "xtask::docker ";
+/// Tests that need release 0.1.
+pub(in crate::suite) const UPGRADE: &str = "jepsen-tests::process upgrade::";
+/// Tests that need release 0.3.
+pub(in crate::suite) const MIXED_RELEASES: &str = "jepsen-tests::process mixed_releases::";
+const OWN_STEP: &[&str] = &[CONTAINERS, UPGRADE, MIXED_RELEASES];
+
+/// Tests that start clusters or other programs, or need root. They wait more than they compute.
+const STANDARD: &[&str] = &[
+    "jepsen-tests::process ",
+    "jepsen-tests::runner ",
+    "kenger-api::api ",
+    "kenger-cluster::cluster ",
+    "kenger-gateway::it ",
+    "kenger-harness::faults ",
+    "kenger-mutant::release ",
+    "kenger::program ",
+];
+
+/// Tests that take too long for every change.
+const ALL: &[&str] = &[];
+
+pub(super) fn tier(id: &str) -> Tier {
+    if has_own_step(id) || is_listed(ALL, id) {
+        Tier::All
+    } else if is_listed(STANDARD, id) {
+        Tier::Standard
+    } else {
+        Tier::Unit
+    }
+}
+
+pub(super) fn has_own_step(id: &str) -> bool {
+    is_listed(OWN_STEP, id)
+}
+
+fn is_listed(prefixes: &[&str], id: &str) -> bool {
+    prefixes.iter().any(|prefix| id.starts_with(prefix))
+}
+
+/// Fails if an entry matches no test, so that a renamed test does not change its tier unnoticed.
+pub(super) fn check_prefixes(ids: &[&str]) -> Result<(), String> {
+    let mut prefixes = [OWN_STEP, STANDARD, ALL].into_iter().flatten();
+    match prefixes.find(|prefix| !ids.iter().any(|id| id.starts_with(**prefix))) {
+        Some(prefix) => Err(format!("no test starts with {prefix:?}; correct the entry in {}", file!())),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_belongs_to_the_highest_tier_that_lists_it() {
+        assert_eq!(tier("kenger settings::parses"), Tier::Unit);
+        assert_eq!(tier("jepsen-tests::process encryption::any"), Tier::Standard);
+        assert_eq!(tier("jepsen-tests::process upgrade::any"), Tier::All);
+    }
+
+    #[test]
+    fn an_entry_without_a_test_is_an_error() {
+        let ids = [OWN_STEP, STANDARD, ALL].concat();
+        assert_eq!(check_prefixes(&ids), Ok(()));
+        assert!(check_prefixes(&ids[1..]).unwrap_err().contains(CONTAINERS));
+    }
+}
