@@ -1,0 +1,54 @@
+# Runs the README's test command for each change, and all tests nightly. See CONTRIBUTING.md, "Tests".
+name: test
+
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: test-${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: true
+
+env:
+  RUNS_ALL: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # The tests install Debian's packages. Faults need network namespaces and loop devices, and the nightly run a Docker engine.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --volume /dev:/dev --volume /var/lib/docker
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+          # The upgrade tests build earlier releases.
+          fetch-depth: 0
+
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          generate-run-shell: false
+          micromamba-binary-path: /usr/local/bin/micromamba
+
+      - name: Run the tests
+        shell: bash
+        run: |
+          git config --global --add safe.directory "$PWD"
+          rustup component add clippy rustfmt
+          if [ "$RUNS_ALL" = true ]; then
+            # The runner's engine cannot mount this container's files, so the tests start their own.
+            umount /var/run/docker.sock
+            .ci/run --all
+          else
+            .ci/run
+          fi
