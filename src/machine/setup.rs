@@ -39,7 +39,7 @@ pub(super) struct MachineArgs {
     /// Address for HTTPS [default: :443, or :8443 without root, once there are certificates]
     #[arg(long, value_name = "ADDRESS", value_parser = listener)]
     https: Option<Listener>,
-    /// Port of the member's API. Peers use the next one, and the gateway's admin API this plus 3081
+    /// Port of the member's API. The peer port is PORT + 1, and the gateway's admin port is PORT + 3081
     #[arg(long, value_name = "PORT", default_value_t = Ports::DEFAULT_BASE)]
     #[arg(value_parser = clap::value_parser!(u16).range(1024..=Ports::MAX_BASE))]
     port_base: u16,
