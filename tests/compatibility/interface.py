@@ -41,9 +41,9 @@ def command_line(program: Path, *command: str) -> Iterator[str]:
         yield f"variable {name} {variable}"
 
     # `kenger ctl` has the subcommands of `kengerctl`.
-    section = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
-    if section and command != ("ctl",):
-        for subcommand in re.findall(r"^  ([\w-]+)", section[1], re.MULTILINE):
+    sections = re.findall(r"^(?:Commands|\w+ commands):\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
+    if command != ("ctl",):
+        for subcommand in re.findall(r"^  ([\w-]+)", "\n".join(sections), re.MULTILINE):
             if subcommand != "help":
                 yield from command_line(program, *command, subcommand)
 

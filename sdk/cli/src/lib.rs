@@ -20,7 +20,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 
-pub use args::{Cli, CredentialArgs};
+pub use args::{COMMAND_GROUPS, Cli, CommandGroup, CredentialArgs};
 pub use confirm::ask;
 use error::{CommandError, Exit};
 

@@ -8,6 +8,7 @@ mod config;
 mod context;
 mod credentials;
 mod gateway;
+mod groups;
 mod namespace;
 mod node;
 mod policy;
@@ -42,6 +43,8 @@ pub(crate) use context::ContextCommand;
 pub use credentials::CredentialArgs;
 use credentials::variable;
 pub(crate) use gateway::GatewayCommand;
+pub use groups::{COMMAND_GROUPS, CommandGroup};
+use groups::{GroupedHelp, HELP_WIDTH_MAX};
 pub(crate) use namespace::{NsCommand, NsUpdateArgs};
 pub(crate) use node::{NodeCommand, NodeListArgs, NodeRegisterArgs, NodeUpdateArgs};
 pub(crate) use policy::{FieldChange, PolicyCommand, PolicySetArgs};
@@ -65,8 +68,9 @@ Examples:
 
 /// Manages the nodes, namespaces and members of a Kenger cluster.
 #[derive(Debug, Parser)]
-#[command(name = "kengerctl", version, max_term_width = 100, arg_required_else_help = true)]
+#[command(name = "kengerctl", version, max_term_width = HELP_WIDTH_MAX, arg_required_else_help = true)]
 #[command(after_help = format!("{EXAMPLES}\n{EXIT_CODES}"), disable_help_subcommand = true)]
+#[command(grouped_help = COMMAND_GROUPS)]
 pub struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,
