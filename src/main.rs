@@ -1,6 +1,8 @@
 //! `kenger`: one program for members, gateways and the command line.
 
 mod child;
+#[cfg(test)]
+mod command_reference;
 mod dev;
 mod doctor;
 mod exit;

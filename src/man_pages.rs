@@ -10,12 +10,7 @@ use clap_mangen::Man;
 use crate::exit;
 
 pub(crate) fn run(kenger: Command, directory: &Path) -> ExitCode {
-    // The subcommands of `kenger ctl` have their pages under the name `kengerctl`.
-    let kenger = kenger.mut_subcommand("ctl", |ctl| {
-        let about = ctl.get_about().cloned().unwrap_or_default();
-        Command::new("ctl").about(about).after_help("See kengerctl(1).")
-    });
-
+    let kenger = without_ctl_commands(kenger);
     let written = [kenger, kengerctl::Cli::command()].into_iter().try_for_each(|program| {
         let mut program = program.disable_help_subcommand(true);
         program.build();
@@ -26,6 +21,14 @@ pub(crate) fn run(kenger: Command, directory: &Path) -> ExitCode {
         return exit::IO.into();
     }
     exit::OK.into()
+}
+
+/// Removes the subcommands of `kenger ctl`, which are documented under the name `kengerctl`.
+pub(crate) fn without_ctl_commands(kenger: Command) -> Command {
+    kenger.mut_subcommand("ctl", |ctl| {
+        let about = ctl.get_about().cloned().unwrap_or_default();
+        Command::new("ctl").about(about).after_help("See kengerctl(1).")
+    })
 }
 
 /// Writes the pages of `command` and of its visible subcommands.
