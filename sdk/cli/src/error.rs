@@ -145,7 +145,7 @@ impl CommandError {
 /// commands and options of this program.
 fn translated(message: String) -> String {
     [
-        ("consistency=stale", "--stale"),
+        ("consistency=stale", "--stale if the command has that option"),
         ("or use `force`", "or use --force"),
         (": `Authorization: Bearer TOKEN` or `X-API-Token: TOKEN`", ""),
         ("`GET /api/upstream/namespace/list`", "`kengerctl ns list`"),
