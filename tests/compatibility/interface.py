@@ -8,9 +8,9 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from system import ADMIN_PORT, API_PORT, PROXY_PORT, TIMEOUT_SECONDS, System, environment
+from launcher import ADMIN_PORT, PROXY_PORT, TIMEOUT_SECONDS, environment, fetch, request
+from member import Member, has_endpoint
 
-SERVERS = {"member": API_PORT, "gateway": ADMIN_PORT}
 VARIABLE = r"KENGER_[A-Z_]*[A-Z]"
 # With these, `--check` succeeds and prints every setting.
 REQUIRED_SETTINGS = {
@@ -62,22 +62,18 @@ def setting_variables(kenger: Path, candidates: Iterable[str]) -> Iterator[str]:
                 yield f"variable kenger {command} {variable}"
 
 
-def endpoints(system: System, candidates: Iterable[str]) -> Iterator[str]:
+def endpoints(servers: dict[str, str], candidates: Iterable[str]) -> Iterator[str]:
     for path in candidates:
-        for server, port in SERVERS.items():
+        for server, address in servers.items():
             for method in ["GET", "POST"]:
-                if system.has_endpoint(port, method, path):
+                if has_endpoint(address, method, path):
                     yield f"endpoint {server} {method} {path}"
 
 
-def metrics(system: System) -> Iterator[str]:
+def metrics(servers: dict[str, str]) -> Iterator[str]:
     """Yields the names and labels that queries use."""
-    # Some series appear with the first request.
-    with system.request(PROXY_PORT, "GET", "/") as response:
-        response.read()
-
-    for server, port in SERVERS.items():
-        text = system.fetch(port, "/metrics").decode()
+    for server, address in servers.items():
+        text = fetch(address, "/metrics").decode()
         yield from (f"metric {server} {name}" for name in re.findall(r"^\w+", text, re.MULTILINE))
         for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
             yield from (f"label {server} {name} {label}" for label in re.findall(r'(\w+)="[^"]*"', labels))
@@ -92,15 +88,21 @@ def python_names(source: Path) -> list[str]:
     return subprocess.check_output(command, env=environment(PYTHONPATH=str(packages)), text=True).splitlines()
 
 
-def collect(system: System, kengerctl: Path, source: Path, mentions: str) -> set[str]:
+def collect(member: Member, gateway_host: str, source: Path, mentions: str) -> set[str]:
     """Lists the whole interface. Variables and endpoints cannot be enumerated, so those in `mentions` are probed."""
     variables = set(re.findall(VARIABLE, mentions))
     paths = set(re.findall(r"""(?<=[ "`])/(?:api/[\w/-]+\w|[a-z]+|ui/)(?=["`\n])""", mentions))
+    servers = {"member": member.api, "gateway": f"{gateway_host}:{ADMIN_PORT}"}
+
+    # Some series appear with the first request.
+    with request(f"{gateway_host}:{PROXY_PORT}", "GET", "/") as response:
+        response.read()
+
     return {
-        *command_line(system.kenger),
-        *command_line(kengerctl),
-        *setting_variables(system.kenger, variables),
-        *endpoints(system, paths),
-        *metrics(system),
+        *command_line(member.kenger),
+        *command_line(member.kenger.with_name("kengerctl")),
+        *setting_variables(member.kenger, variables),
+        *endpoints(servers, paths),
+        *metrics(servers),
         *python_names(source),
     }

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import interface
 import stored
-from system import API_PORT, System, wait_until
+from launcher import fetch, wait_until
+from member import ENGINES, Member
 
 RELEASES = Path(__file__).with_name("releases")
 # Small enough that the data directory has a snapshot as well as later log entries.
@@ -22,28 +23,28 @@ def write_json(path: Path, content: object) -> None:
     path.write_text(json.dumps(content, indent=1, ensure_ascii=False, sort_keys=True) + "\n")
 
 
-def record_member(system: System, output: Path) -> None:
-    with system.member(*SNAPSHOT_FLAGS):
-        stored.populate(system)
-        wait_until("there is a snapshot", lambda: list(system.data_dir.glob("snapshots/snap-*")))
-        write_json(output / f"{system.engine}.json", stored.registry_content(system))
-        if system.has_endpoint(API_PORT, "GET", "/api/cluster/backup"):
-            (output / f"{system.engine}.backup").write_bytes(system.fetch(API_PORT, "/api/cluster/backup"))
+def record_member(member: Member, output: Path) -> None:
+    with member:
+        stored.populate(member)
+        wait_until("there is a snapshot", lambda: list(member.data_dir().glob("snapshots/snap-*")))
+        write_json(output / f"{member.engine}.json", stored.registry_content(member))
+        (output / f"{member.engine}.backup").write_bytes(fetch(member.api, "/api/cluster/backup"))
+        member.stop_member(0)
 
-    with tarfile.open(output / f"{system.engine}.tar.xz", "w:xz") as archive:
-        archive.add(system.data_dir, system.data_dir.name)
-
-
-def record_gateway(system: System, output: Path) -> None:
-    wait_until("the cache is written", system.cache_file.exists)
-    shutil.copy(system.cache_file, output)
-    write_json(output / "gateway.json", stored.gateway_content(system))
+    with tarfile.open(output / f"{member.engine}.tar.xz", "w:xz") as archive:
+        archive.add(member.data_dir(), member.data_dir().name)
 
 
-def record_interface(system: System, source: Path, output: Path) -> None:
+def record_gateway(member: Member, host: str, output: Path) -> None:
+    wait_until("the cache is written", member.cache_file(host).exists)
+    shutil.copy(member.cache_file(host), output / "gateway.cache")
+    write_json(output / "gateway.json", stored.gateway_content(host))
+
+
+def record_interface(member: Member, gateway_host: str, source: Path, output: Path) -> None:
     files = [*source.glob("**/src/**/*.rs"), *source.glob("docs/*.md"), source / "README.md"]
     mentions = "\n".join(file.read_text() for file in files)
-    lines = interface.collect(system, system.kenger.with_name("kengerctl"), source, mentions)
+    lines = interface.collect(member, gateway_host, source, mentions)
 
     for earlier in RELEASES.glob("*/interface.txt"):
         lines -= set(earlier.read_text().splitlines())
@@ -61,19 +62,18 @@ def main() -> None:
     output = RELEASES / arguments.release
     output.mkdir(parents=True)
 
-    for engine in stored.ENGINES:
+    for engine in ENGINES:
         with tempfile.TemporaryDirectory() as directory:
-            record_member(System(arguments.kenger, Path(directory), engine), output)
+            record_member(Member(Path(directory), *SNAPSHOT_FLAGS, engine=engine, kenger=arguments.kenger), output)
 
     with tempfile.TemporaryDirectory() as directory:
-        system = System(arguments.kenger, Path(directory))
-        # Scheduled backups have metrics; release 0.1 has no backups.
-        flags = [f"--backup-dir={directory}/backups"] if any(output.glob("*.backup")) else []
-        with system.member(*flags):
-            stored.populate(system)
-            with system.gateway(stored.NAMESPACE):
-                record_gateway(system, output)
-                record_interface(system, arguments.source, output)
+        # Scheduled backups have metrics.
+        member = Member(Path(directory), f"--backup-dir={directory}/backups", kenger=arguments.kenger)
+        with member:
+            stored.populate(member)
+            host, _ = member.gateway(stored.NAMESPACE)
+            record_gateway(member, host, output)
+            record_interface(member, host, arguments.source, output)
 
 
 if __name__ == "__main__":

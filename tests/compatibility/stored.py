@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from system import ADMIN_PORT, API_PORT, System, wait_until
+from launcher import ADMIN_PORT, fetch, wait_until
+from member import Member, has_endpoint
 
-ENGINES = ["sled", "redb"]
 NAMESPACE = "shop.prod"
 # Deregistered after an operator set its weight, which releases since 0.2 remember.
 DEPARTED_NODE = {"ns": NAMESPACE, "host": "127.0.0.9", "port": 15019}
@@ -18,59 +18,59 @@ LISTS = ["upstream/namespace/list", "upstream/node/list", "upstream/rollout/list
 VOLATILE_FIELDS = {"last_heartbeat", "now", "healthy", "reason"}
 
 
-def populate(system: System) -> None:
+def populate(member: Member) -> None:
     def supports(path: str) -> bool:
-        return system.has_endpoint(API_PORT, "POST", f"/api/{path}")
+        return has_endpoint(member.api, "POST", f"/api/{path}")
 
     def register(namespace: str, host: str, port: int, **fields: object) -> dict[str, object]:
         address = {"ns": namespace, "host": host, "port": port}
-        system.call("upstream/node/register", {**address, **fields})
+        member.call("upstream/node/register", {**address, **fields})
         return address
 
-    system.call("upstream/namespace/add", {"name": NAMESPACE, "description": "商店", "health_path": "/healthz"})
-    system.call("upstream/namespace/add", {"name": "empty"})
-    system.call("upstream/namespace/add", {"name": "deleted"})
-    system.call("upstream/namespace/delete", {"name": "deleted"})
+    member.call("upstream/namespace/add", {"name": NAMESPACE, "description": "商店", "health_path": "/healthz"})
+    member.call("upstream/namespace/add", {"name": "empty"})
+    member.call("upstream/namespace/add", {"name": "deleted"})
+    member.call("upstream/namespace/delete", {"name": "deleted"})
 
     register(NAMESPACE, "127.0.0.2", 15011, metadata={"version": "v1", "team": "支付"})
     canary = register(NAMESPACE, "127.0.0.3", 15012, weight=50, health_path="/up", metadata={"version": "v2"})
-    system.call("upstream/node/weight", {**canary, "weight": 3})
+    member.call("upstream/node/weight", {**canary, "weight": 3})
     register("orders", "localhost", 15013, metadata={"version": "v1"})
     register("orders", "127.0.0.4", 15014, ttl_seconds=1, metadata={"version": "v1"})
-    wait_until("a node is offline", lambda: "offline" in json.dumps(system.call("upstream/node/list")))
+    wait_until("a node is offline", lambda: "offline" in json.dumps(member.call("upstream/node/list")))
 
     if supports("upstream/node/drain"):
         draining = register("orders", "127.0.0.5", 15015, zone="east", metadata={"version": "v1"})
-        system.call("upstream/node/drain", draining)
+        member.call("upstream/node/drain", draining)
 
     if supports("config/add"):
         # The long text is split across several of sled's values.
         values = {"str": "长" * 2000, "int": -7, "float": 0.25, "bool": True, "json": {"a": [1, None]}}
         for kind, value in values.items():
-            system.call("config/add", {"key": f"shop.{kind}", "value": value, "value_type": kind, "description": kind})
-        system.call("config/add", {"key": "api_tokens", "value": ["stored-token"], "value_type": "json"})
+            member.call("config/add", {"key": f"shop.{kind}", "value": value, "value_type": kind, "description": kind})
+        member.call("config/add", {"key": "api_tokens", "value": ["stored-token"], "value_type": "json"})
 
     if supports("upstream/split/set"):
         rule = {"key": {"header": "x-tester"}, "value": "yes", "version": "v2"}
         split = {"shares": {"v1": 95, "v2": 5}, "sticky": {"cookie": "user"}, "rules": [rule]}
-        system.call("upstream/split/set", {"ns": NAMESPACE, **split})
-        system.call("upstream/rollout/start", {"ns": "orders", "to": "v2", "manual": True})
-        system.call("upstream/rollout/abort", {"ns": "orders"})
-        system.call("upstream/rollout/start", {"ns": "orders", "to": "v3", "steps": [10, 100], "manual": True})
+        member.call("upstream/split/set", {"ns": NAMESPACE, **split})
+        member.call("upstream/rollout/start", {"ns": "orders", "to": "v2", "manual": True})
+        member.call("upstream/rollout/abort", {"ns": "orders"})
+        member.call("upstream/rollout/start", {"ns": "orders", "to": "v3", "steps": [10, 100], "manual": True})
 
-    system.call("upstream/node/register", DEPARTED_NODE)
-    system.call("upstream/node/weight", {**DEPARTED_NODE, "weight": DEPARTED_WEIGHT})
-    system.call("upstream/node/deregister", DEPARTED_NODE)
-
-
-def registry_content(system: System) -> dict[str, Any]:
-    paths = [path for path in LISTS if system.has_endpoint(API_PORT, "GET", f"/api/{path}")]
-    return flatten({path: system.call(path) for path in paths})
+    member.call("upstream/node/register", DEPARTED_NODE)
+    member.call("upstream/node/weight", {**DEPARTED_NODE, "weight": DEPARTED_WEIGHT})
+    member.call("upstream/node/deregister", DEPARTED_NODE)
 
 
-def gateway_content(system: System) -> dict[str, Any]:
-    config = json.loads(system.fetch(ADMIN_PORT, "/config"))
-    nodes = json.loads(system.fetch(ADMIN_PORT, "/nodes"))
+def registry_content(member: Member) -> dict[str, Any]:
+    paths = [path for path in LISTS if has_endpoint(member.api, "GET", f"/api/{path}")]
+    return flatten({path: member.call(path) for path in paths})
+
+
+def gateway_content(host: str) -> dict[str, Any]:
+    config = json.loads(fetch(f"{host}:{ADMIN_PORT}", "/config"))
+    nodes = json.loads(fetch(f"{host}:{ADMIN_PORT}", "/nodes"))
     return flatten({"cluster_id": config["cluster_id"], "revision": config["revision"], "nodes": nodes})
 
 

@@ -1,20 +1,16 @@
 """Checks this build against the recordings of all releases."""
 
 import json
-import os
 import shutil
 import tarfile
-from pathlib import Path
+from contextlib import closing
 
 import interface
 import pytest
 import stored
+from launcher import ROOT, new_host
+from member import Member
 from record import RELEASES
-from system import System
-
-ROOT = Path(__file__).parents[2]
-BIN_DIR = Path(os.environ.get("KENGER_BIN_DIR", ROOT / "target/debug"))
-KENGER = BIN_DIR / "kenger"
 
 
 def recordings(pattern):
@@ -32,8 +28,8 @@ def assert_whole(recording, content):
     assert {path: content.get(path, "missing") for path in expected} == expected
 
 
-def assert_writable(system, recording):
-    node = system.call("upstream/node/register", stored.DEPARTED_NODE)
+def assert_writable(member, recording):
+    node = member.call("upstream/node/register", stored.DEPARTED_NODE)
     assert node["weight"] == (100 if recording.parent.name == "0.1" else stored.DEPARTED_WEIGHT)
 
 
@@ -41,45 +37,46 @@ def assert_writable(system, recording):
 def test_data_directory_opens_whole(recording, tmp_path):
     with tarfile.open(recording) as archive:
         archive.extractall(tmp_path)
-    system = System(KENGER, tmp_path, stem(recording))
 
-    with system.member():
-        assert_whole(recording, stored.registry_content(system))
+    with Member(tmp_path, engine=stem(recording)) as member:
+        assert_whole(recording, stored.registry_content(member))
 
-    # The second start reads whatever the first one migrated.
-    with system.member():
-        assert_whole(recording, stored.registry_content(system))
-        assert_writable(system, recording)
+        # The second start reads whatever the first one migrated.
+        member.stop_member(0)
+        member.start()
+        assert_whole(recording, stored.registry_content(member))
+        assert_writable(member, recording)
 
 
 @recordings("*.backup")
 def test_backup_is_restored_whole(recording, tmp_path):
-    system = System(KENGER, tmp_path, stem(recording))
-    system.restore(recording)
+    member = Member(tmp_path, engine=stem(recording))
+    member.restore(recording)
 
-    with system.member():
-        assert_whole(recording, stored.registry_content(system))
-        assert_writable(system, recording)
+    with member:
+        assert_whole(recording, stored.registry_content(member))
+        assert_writable(member, recording)
 
 
 @recordings("gateway.cache")
 def test_gateway_starts_from_cache_without_registry(recording, tmp_path):
-    system = System(KENGER, tmp_path)
-    shutil.copy(recording, system.cache_file)
+    member = Member(tmp_path)
+    host = new_host()
+    shutil.copy(recording, member.cache_file(host))
 
-    with system.gateway(stored.NAMESPACE):
-        assert_whole(recording, stored.gateway_content(system))
+    with closing(member):
+        member.gateway(stored.NAMESPACE, host)
+        assert_whole(recording, stored.gateway_content(host))
 
 
 def test_interface_only_grows(tmp_path):
     released = "".join(file.read_text() for file in RELEASES.glob("*/interface.txt"))
     assert released
-    system = System(KENGER, tmp_path)
 
-    with system.member(f"--backup-dir={tmp_path}/backups"):
-        stored.populate(system)
-        with system.gateway(stored.NAMESPACE):
-            current = interface.collect(system, BIN_DIR / "kengerctl", ROOT, released)
+    with Member(tmp_path, f"--backup-dir={tmp_path}/backups") as member:
+        stored.populate(member)
+        host, _ = member.gateway(stored.NAMESPACE)
+        current = interface.collect(member, host, ROOT, released)
 
     missing = sorted(set(released.splitlines()) - current)
     assert not missing, "released, but missing from this build:\n" + "\n".join(missing)

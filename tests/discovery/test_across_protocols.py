@@ -8,8 +8,9 @@ from contextlib import suppress
 import consul
 import pytest
 import requests
+from adapters import dig, versions
 from consul import Check
-from members import ADMIN_PORT, ADMIN_TOKEN, API_PORT, PROXY_PORT, dig, eventually, versions
+from launcher import ADMIN_PORT, ADMIN_TOKEN, API_PORT, PROXY_PORT, eventually
 from nacos_clients import grpc_client, http_client
 from v2.nacos import GetServiceParam, RegisterInstanceParam
 

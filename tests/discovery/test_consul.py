@@ -9,7 +9,7 @@ import consul
 import pytest
 import requests
 from consul import Check
-from members import ADMIN_PORT, ADMIN_TOKEN, API_PORT, eventually, new_host
+from launcher import ADMIN_PORT, ADMIN_TOKEN, API_PORT, eventually, new_host
 
 
 @pytest.fixture

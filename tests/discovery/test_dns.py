@@ -3,7 +3,8 @@
 import signal
 from types import SimpleNamespace
 
-from members import DNS_PORT, PROXY_PORT, dig, eventually, new_host, versions
+from adapters import DNS_PORT, dig, versions
+from launcher import PROXY_PORT, eventually, new_host
 
 HAPROXY = """
 defaults

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
-from members import ADMIN_TOKEN, eventually
+from launcher import ADMIN_TOKEN, eventually
 from nacos_clients import grpc_client
 from v2.nacos import (
     BatchRegisterInstanceParam,

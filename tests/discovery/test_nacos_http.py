@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import nacos
 import pytest
 import requests
-from members import ADMIN_TOKEN, eventually, new_host
+from launcher import ADMIN_TOKEN, eventually, new_host
 from nacos_clients import http_client
 
 

@@ -6,7 +6,8 @@ import os
 import consul
 import pytest
 import requests
-from members import ADMIN_PORT, ADMIN_TOKEN, API_PORT, PROXY_PORT, Cluster, eventually, new_host, versions
+from adapters import AdapterCluster, versions
+from launcher import ADMIN_PORT, ADMIN_TOKEN, API_PORT, PROXY_PORT, eventually, new_host
 
 
 @pytest.fixture
@@ -133,7 +134,7 @@ def test_views_need_a_token_for_their_namespaces(cluster):
 
 
 def test_adapters_are_opt_in_and_closed_to_web_pages(tmp_path):
-    with Cluster(tmp_path, "--adapters=nacos", "--token=", "--insecure-no-auth=true", size=1) as cluster:
+    with AdapterCluster(tmp_path, "--adapters=nacos", "--token=", "--insecure-no-auth=true", size=1) as cluster:
         url = f"http://{cluster.apis[0]}"
         response = requests.get(f"{url}/v1/catalog/services", timeout=30)
         assert (response.status_code, "--adapters consul" in response.text) == (501, True)

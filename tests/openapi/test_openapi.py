@@ -12,10 +12,8 @@ from typing import Any
 import jsonschema_rs
 import pytest
 import schemathesis
-from system import API_PORT, TOKEN, System, environment
+from launcher import ADMIN_TOKEN, ROOT, Cluster, environment, fetch, request
 
-ROOT = Path(__file__).parents[2]
-KENGER = Path(os.environ.get("KENGER_BIN_DIR", ROOT / "target/debug")) / "kenger"
 SEED = os.environ.get("KENGER_OPENAPI_SEED", "1")
 RUN_TIMEOUT_SECONDS = 900
 
@@ -39,27 +37,26 @@ Json = dict[str, Any]
 
 
 @pytest.fixture
-def member(tmp_path: Path) -> Iterator[System]:
+def member(tmp_path: Path) -> Iterator[Cluster]:
     """A member with one of each object, so that lists are not empty. There is no gateway to connect to the nodes."""
-    system = System(KENGER, tmp_path)
-    with system.member():
+    with Cluster(tmp_path, "--node-ttl=1h", "--node-delete-after=2h", size=1) as member:
         for ns in ("shop", "bank"):
             for port in (1, 2):
                 node = {"ns": ns, "host": "127.0.0.1", "port": port, "metadata": {"version": f"v{port}"}}
-                system.call("upstream/node/register", node)
-        system.call("upstream/rollout/start", {"ns": "shop", "to": "v2", "manual": True})
-        system.call("config/add", {"key": "k", "value": 1, "value_type": "int"})
-        system.call("resource/batch", {"put": [{"kind": "policy", "name": "shop", "spec": {}}]})
-        system.call("token/create", {"name": "ci", "rights": {"role": "read"}})
-        yield system
+                member.call("upstream/node/register", node)
+        member.call("upstream/rollout/start", {"ns": "shop", "to": "v2", "manual": True})
+        member.call("config/add", {"key": "k", "value": 1, "value_type": "int"})
+        member.call("resource/batch", {"put": [{"kind": "policy", "name": "shop", "spec": {}}]})
+        member.call("token/create", {"name": "ci", "rights": {"role": "read"}})
+        yield member
 
 
 @pytest.fixture
-def document(member: System) -> Any:
-    return json.loads(member.fetch(API_PORT, "/openapi.json"))
+def document(member: Cluster) -> Any:
+    return json.loads(fetch(member.api, "/openapi.json"))
 
 
-def fuzz(member: System, document: Json, *flags: str) -> None:
+def fuzz(member: Cluster, document: Json, *flags: str) -> None:
     for path in NOT_FUZZED:
         del document["paths"][path]
 
@@ -70,12 +67,12 @@ def fuzz(member: System, document: Json, *flags: str) -> None:
         for operation in item.values():
             operation["parameters"] = [it for it in operation.get("parameters", []) if it["name"] != "wait"]
 
-    directory = member.data_dir.parent
+    directory = member.directory
     (directory / "openapi.json").write_text(json.dumps(document))
     command = [
         *(sys.executable, "-m", "schemathesis.cli", "run", "openapi.json"),
-        f"--url=http://{member.host}:{API_PORT}",
-        f"--header=Authorization: Bearer {TOKEN}",
+        f"--url=http://{member.api}",
+        f"--header=Authorization: Bearer {ADMIN_TOKEN}",
         f"--seed={SEED}",
         "--generation-database=none",
         "--generation-with-security-parameters=false",
@@ -126,7 +123,7 @@ def test_the_document_is_valid_and_describes_the_contract_examples(document: Jso
             validate(document, example["response"], operation["responses"]["200"])
 
 
-def test_the_requests_of_the_access_matrix_and_their_responses_match(member: System, document: Json) -> None:
+def test_the_requests_of_the_access_matrix_and_their_responses_match(member: Cluster, document: Json) -> None:
     """Covers the successful responses that generated requests rarely reach."""
     matrix = (ROOT / "cluster/api/tests/api/access.txt").read_text()
     matrix = matrix.replace("$NODE", '"ns":"shop","host":"127.0.0.1","port":1')
@@ -143,7 +140,7 @@ def test_the_requests_of_the_access_matrix_and_their_responses_match(member: Sys
         if "requestBody" in operation:
             validate(document, body, operation["requestBody"])
 
-        with member.request(API_PORT, method, path + text if method == "GET" else path, body) as response:
+        with request(member.api, method, path + text if method == "GET" else path, body) as response:
             statuses[path] = response.status
             revision = response.getheader("x-kenger-revision", revision)
             description = operation["responses"]["200" if response.status == 200 else "default"]
@@ -153,13 +150,13 @@ def test_the_requests_of_the_access_matrix_and_their_responses_match(member: Sys
     assert statuses.keys() == {path for path in document["paths"] if path.startswith("/api/")} - set(NOT_FUZZED)
 
 
-def test_requests_outside_the_schemas_are_rejected(member: System, document: Json) -> None:
+def test_requests_outside_the_schemas_are_rejected(member: Cluster, document: Json) -> None:
     # Members accept a set with a repeated item, although that is not its canonical spelling.
     document = json.loads(json.dumps(document).replace('"uniqueItems": true', '"uniqueItems": false'))
     fuzz(member, document, "--phases=coverage", f"--checks={CONFORMANCE_CHECKS},negative_data_rejection")
 
 
-def test_responses_about_existing_objects_match_their_schemas(member: System, document: Json) -> None:
+def test_responses_about_existing_objects_match_their_schemas(member: Cluster, document: Json) -> None:
     # Random names would only find 404.
     existing: dict[str, list[object]] = {
         "NamespaceName": ["shop", "bank"],

@@ -21,29 +21,13 @@ from typing import Any, Callable
 
 import pytest
 import requests
+from launcher import ADMIN_TOKEN, KENGER, Cluster, wait_until
 
-TOKEN = "defaultToken"
+TOKEN = ADMIN_TOKEN
 #: Seconds until something that a test waits for must have happened, even on a busy machine.
 LIMIT = 60.0
 TLS_HANDSHAKE = b"\x16"
 SERVICES = Path(__file__).parent / "services"
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Reports skipped tests to `cargo xtask test`."""
-    path = os.getenv("KENGER_SKIP_LOG")
-    if not path or os.getenv("PYTEST_XDIST_WORKER"):
-        return
-    with open(path, "a", encoding="utf-8") as log:
-        for report in terminalreporter.stats.get("skipped", []):
-            log.write(f"SKIPPED: {report.nodeid}: {report.longrepr[2].removeprefix('Skipped: ')}\n")
-
-
-def eventually(what: str, is_true: Callable[[], object], limit: float = LIMIT) -> None:
-    deadline = time.monotonic() + limit
-    while not is_true():
-        assert time.monotonic() < deadline, f"not within {limit} s: {what}"
-        time.sleep(0.02)
 
 
 def free_port() -> int:
@@ -176,6 +160,15 @@ def registry() -> Iterator[FakeRegistry]:
         yield registry
 
 
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Three real members, which the tests of one file share."""
+    if not KENGER.exists():
+        pytest.skip(f"there is no {KENGER}; run `cargo build`, or set KENGER_BIN")
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
 @dataclass
 class Service:
     process: subprocess.Popen[bytes]
@@ -225,8 +218,8 @@ def serve(tmp_path: Path) -> Iterator[Serve]:
         process = subprocess.Popen(command, cwd=SERVICES, env=environment, start_new_session=True)
         service = Service(process, port, environment)
         started.append(service)
-        eventually("all workers have started", lambda: len(list(folder.iterdir())) >= processes)
-        eventually("the service answers", service.ask)
+        wait_until("all workers have started", lambda: len(list(folder.iterdir())) >= processes)
+        wait_until("the service answers", service.ask)
         return service
 
     yield serve

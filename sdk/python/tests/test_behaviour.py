@@ -9,7 +9,8 @@ from typing import Any, Callable
 
 import pytest
 import requests
-from conftest import LIMIT, TOKEN, FakeRegistry, error, eventually, ok
+from conftest import LIMIT, TOKEN, FakeRegistry, error, ok
+from launcher import wait_until
 
 from kengerkit import KengerClient, ServiceRegistry, ValidationError
 
@@ -33,7 +34,7 @@ def create(registry: FakeRegistry) -> Iterator[Create]:
 
 def wait_for_heartbeat(registry: FakeRegistry) -> None:
     sent = registry.count("heartbeat")
-    eventually("a heartbeat arrives", lambda: registry.count("heartbeat") > sent)
+    wait_until("a heartbeat arrives", lambda: registry.count("heartbeat") > sent)
 
 
 @pytest.mark.parametrize(
@@ -56,7 +57,7 @@ def test_start_resumes_a_running_service_that_was_deregistered(registry: FakeReg
     service.start()
     assert service.deregister()
     service.start()
-    eventually("it is registered again", lambda: registry.nodes)
+    wait_until("it is registered again", lambda: registry.nodes)
     wait_for_heartbeat(registry)
 
 
@@ -82,7 +83,7 @@ def test_a_forgotten_node_registers_with_its_current_attributes(registry: FakeRe
     service.weight = 7
     service.health_path = "/ready"
     registry.nodes.clear()
-    eventually("it is registered again", lambda: registry.nodes)
+    wait_until("it is registered again", lambda: registry.nodes)
     assert [(node["weight"], node["health_path"]) for node in registry.nodes.values()] == [(7, "/ready")]
 
 
@@ -116,7 +117,7 @@ def test_overridden_methods_are_called(registry: FakeRegistry, create: Create) -
     service = create(Recording)
     service.start()
     registry.nodes.clear()
-    eventually("it is registered again", lambda: registry.nodes)
+    wait_until("it is registered again", lambda: registry.nodes)
     service.stop()
     assert calls == [path for path in registry.paths() if path not in ("list", "drain")]
 
@@ -144,9 +145,9 @@ def test_an_override_can_deregister_while_the_service_is_unhealthy(registry: Fak
 
     create(Checked).start()
     unhealthy.set()
-    eventually("it is deregistered", lambda: not registry.nodes)
+    wait_until("it is deregistered", lambda: not registry.nodes)
     unhealthy.clear()
-    eventually("it is registered again", lambda: registry.nodes)
+    wait_until("it is registered again", lambda: registry.nodes)
 
 
 def test_an_override_can_choose_the_address(create: Create) -> None:

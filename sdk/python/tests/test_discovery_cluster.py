@@ -1,14 +1,11 @@
-"""Discovery and configuration watches with three real members. Without `KENGER_BIN`, these tests are skipped."""
+"""Discovery and configuration watches with three real members."""
 
 import asyncio
 import contextlib
 import gc
-import json
 import os
 import queue
-import random
 import re
-import socket
 import subprocess
 import sys
 import threading
@@ -16,86 +13,25 @@ from pathlib import Path
 
 import pytest
 import requests
-from conftest import LIMIT, TOKEN, eventually
+from conftest import LIMIT, TOKEN
+from launcher import wait_until
 
 from kengerkit import AuthenticationError, KengerClient, KengerKitError, NoNodeError, TrustError, ValidationError
 
 pytestmark = pytest.mark.xdist_group("discovery")
 
-#: Below the ports that the system gives to clients, so that a member finds its ports free when it restarts.
-PORTS = range(10_000, 12_000)
+
+def connect(cluster, token=TOKEN, **options):
+    return KengerClient(cluster.urls, token, LIMIT, **options)
 
 
-class Members:
-    def __init__(self, program, folder):
-        self.program = program
-        self.folder = folder
-        ports = filter(is_free, random.sample(PORTS, 100))
-        self.addresses = {id: (f"127.0.0.1:{next(ports)}", f"127.0.0.1:{next(ports)}") for id in (1, 2, 3)}
-        self.urls = [f"http://{api}" for _, api in self.addresses.values()]
-        self.processes = {}
-
-    def start(self):
-        """Starts the members that are not running."""
-        members = ",".join(f"{id}={peer}@{api}" for id, (peer, api) in self.addresses.items())
-        for id in self.addresses.keys() - self.processes.keys():
-            peer, api = self.addresses[id]
-            settings = self.folder / f"{id}.toml"
-            settings.write_text(f'[[tokens]]\nname = "root"\nrole = "admin"\ntoken = "{TOKEN}"\n')
-            command = [self.program, "serve", "--config", settings, "--member-id", str(id), "--members", members]
-            command += ["--listen-peer", peer, "--listen-api", api, "--data-dir", self.folder / str(id)]
-            # A debug build on a busy machine must not lose its leader.
-            command += ["--election-timeout-min", "2s", "--election-timeout-max", "4s"]
-            self.processes[id] = subprocess.Popen(command, env={"KENGER_PEER_SECRET": "a secret of the tests"})
-        eventually("there is a leader", self.leader)
-
-    def kill(self, *ids):
-        for id in ids:
-            process = self.processes.pop(id)
-            process.kill()
-            process.wait()
-
-    def leader(self):
-        with contextlib.suppress(requests.RequestException, KengerKitError):
-            http = self.client()._http
-            http.get("/api/upstream/node/list")
-            return http.get("/api/cluster/status")["data"]["leader_id"]
-        return None
-
-    def client(self, token=TOKEN, **options):
-        return KengerClient(self.urls, token, LIMIT, **options)
-
-    def ctl(self, line):
-        environment = {"KENGER_ENDPOINTS": ",".join(self.urls), "KENGER_TOKEN": TOKEN}
-        command = [self.program, "ctl", *line.split(), "-o", "json"]
-        return json.loads(subprocess.check_output(command, env=environment, timeout=LIMIT))
-
-    def node(self, action, ns, port, **fields):
-        body = {"ns": ns, "host": "127.0.0.1", "port": port, **fields}
-        return self.client()._http.post(f"/api/upstream/node/{action}", body, repeatable=True)["data"]
-
-    def register(self, ns, port, version="v1", ttl_seconds=600):
-        self.node("register", ns, port, metadata={"version": version}, ttl_seconds=ttl_seconds)
+def change_node(cluster, action, ns, port, **fields):
+    body = {"ns": ns, "host": "127.0.0.1", "port": port, **fields}
+    return connect(cluster)._http.post(f"/api/upstream/node/{action}", body, repeatable=True)["data"]
 
 
-def is_free(port):
-    with socket.socket() as probe, contextlib.suppress(OSError):
-        probe.bind(("127.0.0.1", port))
-        return True
-    return False
-
-
-@pytest.fixture(scope="module")
-def members(tmp_path_factory):
-    program = os.environ.get("KENGER_BIN")
-    if not program:
-        pytest.skip("KENGER_BIN is not set; it is the path of `kenger`, which `cargo build` makes")
-    members = Members(program, tmp_path_factory.mktemp("members"))
-    try:
-        members.start()
-        yield members
-    finally:
-        members.kill(*members.processes)
+def register(cluster, ns, port, version="v1", ttl_seconds=600):
+    change_node(cluster, "register", ns, port, metadata={"version": version}, ttl_seconds=ttl_seconds)
 
 
 def picked(view):
@@ -107,73 +43,73 @@ def picked(view):
 
 
 def expect(view, *ports):
-    eventually(f"the view picks {ports}", lambda: picked(view) == set(ports))
+    wait_until(f"the view picks {ports}", lambda: picked(view) == set(ports))
 
 
-def test_picks_follow_the_registry(members):
-    with members.client().discover("shop") as view:
+def test_picks_follow_the_registry(cluster):
+    with connect(cluster).discover("shop") as view:
         with pytest.raises(NoNodeError, match="does not exist"):
             view.pick()
-        members.register("other", 9)
-        members.register("shop", 1)
-        members.register("shop", 2, "v2")
+        register(cluster, "other", 9)
+        register(cluster, "shop", 1)
+        register(cluster, "shop", 2, "v2")
         expect(view, 1, 2)
 
-        members.ctl("split set shop v2=100")
+        cluster.ctl("split", "set", "shop", "v2=100")
         expect(view, 2)
         assert view.pick(exclude=[view.pick()]).address == "127.0.0.1:1"
-        members.ctl("split set shop v1=90 v2=10")
+        cluster.ctl("split", "set", "shop", "v1=90", "v2=10")
         expect(view, 1, 2)
 
-        assert members.node("drain", "shop", 1, wait="30s")["drained"], "a drain does not wait for a view"
+        assert change_node(cluster, "drain", "shop", 1, wait="30s")["drained"], "a drain does not wait for a view"
         expect(view, 2)
-        members.node("deregister", "shop", 2)
+        change_node(cluster, "deregister", "shop", 2)
         expect(view, 1)
-        members.node("deregister", "shop", 1)
+        change_node(cluster, "deregister", "shop", 1)
         expect(view)
-        eventually("the view is connected", lambda: view.error is None)
+        wait_until("the view is connected", lambda: view.error is None)
 
 
-def test_an_offline_node_is_not_picked(members):
-    members.register("quiet", 1)
-    members.register("quiet", 2, ttl_seconds=3)
-    with members.client().discover("quiet") as view:
+def test_an_offline_node_is_not_picked(cluster):
+    register(cluster, "quiet", 1)
+    register(cluster, "quiet", 2, ttl_seconds=3)
+    with connect(cluster).discover("quiet") as view:
         expect(view, 1)
         assert [node.is_online for node in view.nodes] == [True, False]
 
 
-def test_a_pinned_token_with_read_grants_is_enough(members):
-    members.register("payments", 1)
-    token = members.ctl("token create cart --role register --ns cart --read-ns payments --read-config cart.")["token"]
-    client = members.client(token)
-    members.client().config.set("cart.limit", 1, "int")
-    members.client().config.set("private", "text")
+def test_a_pinned_token_with_read_grants_is_enough(cluster):
+    register(cluster, "payments", 1)
+    token = cluster.token("cart", "register", "--ns=cart", "--read-ns=payments", "--read-config=cart.")
+    client = connect(cluster, token)
+    connect(cluster).config.set("cart.limit", 1, "int")
+    connect(cluster).config.set("private", "text")
 
     with client.config.watch() as config:
         assert config.values == {"cart.limit": 1}
     with pytest.raises(KengerKitError) as raised, client.discover("shop"):
         pass
     assert raised.value.code == 403
-    with pytest.raises(TrustError), members.client(token, pin="0" * 64).discover("payments"):
+    with pytest.raises(TrustError), connect(cluster, token, pin="0" * 64).discover("payments"):
         pass
 
     with client.discover("payments") as view:
-        members.register("payments", 2)
+        register(cluster, "payments", 2)
         expect(view, 1, 2)
-        members.ctl("token revoke cart")
-        eventually("the token is rejected", lambda: isinstance(view.error, AuthenticationError))
+        cluster.ctl("token", "revoke", "cart")
+        wait_until("the token is rejected", lambda: isinstance(view.error, AuthenticationError))
         assert picked(view) == {1, 2}
 
 
-def test_a_rejected_request_ends_the_wait(members):
-    with pytest.raises(AuthenticationError), contextlib.closing(members.client("wrong").config.watch()) as watch:
+def test_a_rejected_request_ends_the_wait(cluster):
+    with pytest.raises(AuthenticationError), contextlib.closing(connect(cluster, "wrong").config.watch()) as watch:
         next(iter(watch))
-    with pytest.raises(ValidationError), members.client().discover("no/name"):
+    with pytest.raises(ValidationError), connect(cluster).discover("no/name"):
         pass
 
 
-def test_configuration_reaches_iterators_and_callbacks(members):
-    config = members.client().config
+def test_configuration_reaches_iterators_and_callbacks(cluster):
+    config = connect(cluster).config
     config.set("app.a", 1, "int")
     called = queue.Queue()
 
@@ -191,44 +127,44 @@ def test_configuration_reaches_iterators_and_callbacks(members):
 
         config.set("app.b", {"c": [1]}, "json")
         config.delete_by_key("app.a")
-        eventually("the key is deleted", lambda: watch.get("app.a", "gone") == "gone")
+        wait_until("the key is deleted", lambda: watch.get("app.a", "gone") == "gone")
         assert next(updates) == ({"app.b": {"c": [1]}}, {"app.a", "app.b"})
     assert list(updates) == []
 
 
-def test_asyncio(members):
+def test_asyncio(cluster):
     async def main():
         seen = []
-        async with members.client().discover("aio") as view:
+        async with connect(cluster).discover("aio") as view:
             async for nodes in view:
                 seen.append([node.port for node in nodes])
                 # These run only if the iteration leaves the loop free.
                 if nodes:
                     asyncio.get_running_loop().call_soon(view.close)
                 else:
-                    asyncio.get_running_loop().call_soon(members.register, "aio", 1)
+                    asyncio.get_running_loop().call_soon(register, cluster, "aio", 1)
         return seen
 
     assert asyncio.run(asyncio.wait_for(main(), LIMIT)) == [[], [1]]
 
 
-def test_an_abandoned_view_ends_its_thread(members):
+def test_an_abandoned_view_ends_its_thread(cluster):
     before = set(threading.enumerate())
-    members.client().discover("abandoned").wait()
+    connect(cluster).discover("abandoned").wait()
     (thread,) = set(threading.enumerate()) - before
     gc.collect()
-    members.register("abandoned", 1)
+    register(cluster, "abandoned", 1)
     thread.join(LIMIT)
     assert not thread.is_alive()
 
 
 @pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
-def test_each_gunicorn_worker_follows_the_feed(members, serve, options):
+def test_each_gunicorn_worker_follows_the_feed(cluster, serve, options):
     namespace = f"workers{len(options)}"
-    members.register(namespace, 1)
+    register(cluster, namespace, 1)
     arguments = ["gunicorn", "caller:app", "--bind=127.0.0.1:PORT", "--workers=2", *options]
-    service = serve(",".join(members.urls), arguments, namespace=namespace)
-    members.register(namespace, 2)
+    service = serve(",".join(cluster.urls), arguments, namespace=namespace)
+    register(cluster, namespace, 2)
     current = set()
 
     def ask():
@@ -237,7 +173,7 @@ def test_each_gunicorn_worker_follows_the_feed(members, serve, options):
             current.add(worker)
         return len(current) == 2
 
-    eventually("both workers pick the new node", ask)
+    wait_until("both workers pick the new node", ask)
 
 
 FORKING = """
@@ -257,47 +193,48 @@ if child:
 """
 
 
-def test_a_forked_process_leaves_the_tls_stream_to_its_parent(members):
-    token = members.ctl("token create forking --role admin")["token"]
-    environment = {**os.environ, "KENGER_ENDPOINTS": ",".join(members.urls), "KENGER_TOKEN": token}
+def test_a_forked_process_leaves_the_tls_stream_to_its_parent(cluster):
+    token = cluster.token("forking", "admin")
+    environment = {**os.environ, "KENGER_ENDPOINTS": ",".join(cluster.urls), "KENGER_TOKEN": token}
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING]
     result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=LIMIT)
     assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_the_examples_of_the_manual_run(members):
-    members.register("payments", 1)
+def test_the_examples_of_the_manual_run(cluster):
+    register(cluster, "payments", 1)
     page = (Path(__file__).parents[3] / "docs/sdk-discovery.md").read_text(encoding="utf-8")
     examples = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
-    environment = {**os.environ, "KENGER_ENDPOINTS": ",".join(members.urls), "KENGER_TOKEN": TOKEN}
+    environment = {**os.environ, "KENGER_ENDPOINTS": ",".join(cluster.urls), "KENGER_TOKEN": TOKEN}
     command = [sys.executable, "-c", "\n".join(examples)]
     assert "http://127.0.0.1:" in subprocess.check_output(command, env=environment, text=True, timeout=LIMIT)
 
 
-def test_views_outlive_the_leader_and_the_whole_registry(members):
-    members.register("outage", 1)
-    members.client().config.set("outage", "before")
-    leader = members.leader()
-    client = KengerClient([members.urls[leader - 1], *members.urls], TOKEN)
+def test_views_outlive_the_leader_and_the_whole_registry(cluster):
+    register(cluster, "outage", 1)
+    connect(cluster).config.set("outage", "before")
+    leader = cluster.leader()
+    client = KengerClient([cluster.urls[leader], *cluster.urls], TOKEN)
     lists = []
 
     with client.discover("outage", lists.append) as view, client.config.watch("outage") as config:
-        members.kill(leader)
-        eventually("there is another leader", lambda: members.leader() not in (None, leader))
-        members.register("outage", 2)
+        cluster.kill_member(leader)
+        wait_until("there is another leader", lambda: cluster.leader() != leader)
+        register(cluster, "outage", 2)
         expect(view, 1, 2)
 
-        members.kill(*members.processes)
+        for index in list(cluster.members):
+            cluster.kill_member(index)
         for watch in (view, config):
-            eventually("no member is left", lambda watch=watch: isinstance(watch.error, requests.ConnectionError))
+            wait_until("no member is left", lambda watch=watch: isinstance(watch.error, requests.ConnectionError))
         assert picked(view) == {1, 2}
         assert config.values == {"outage": "before"}
 
-        members.start()
-        members.register("outage", 3)
-        members.client().config.update_by_key("outage", "after")
+        cluster.start()
+        register(cluster, "outage", 3)
+        connect(cluster).config.update_by_key("outage", "after")
         expect(view, 1, 2, 3)
-        eventually("the new value arrives", lambda: config.get("outage") == "after")
-        eventually("the callback has run", lambda: len(lists[-1]) == 3)
-        eventually("the view is connected", lambda: view.error is None)
+        wait_until("the new value arrives", lambda: config.get("outage") == "after")
+        wait_until("the callback has run", lambda: len(lists[-1]) == 3)
+        wait_until("the view is connected", lambda: view.error is None)
     assert [len(nodes) for nodes in lists] == [1, 2, 3]

@@ -6,7 +6,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import LIMIT, SERVICES, TOKEN, FakeRegistry, Serve, eventually, free_port
+from conftest import LIMIT, SERVICES, TOKEN, FakeRegistry, Serve, free_port
+from launcher import wait_until
 
 from kengerkit import KengerClient, ServiceRegistry
 
@@ -73,7 +74,7 @@ def test_an_open_flask_shell_does_not_hold_the_registration(registry, serve, she
 
         registrations = registry.count("register")
         service = serve(registry.url, ["wsgi"], port=service.port)
-        eventually("it registers", lambda: registry.count("register") > registrations and versions() == ["kit"])
+        wait_until("it registers", lambda: registry.count("register") > registrations and versions() == ["kit"])
         stop(service)
 
 
@@ -98,6 +99,6 @@ def test_a_bystander_takes_over_a_served_port_without_heartbeats(registry: FakeR
         service.start()
         if owner == "deregisters":
             registry.nodes.clear()
-        eventually("it takes over", lambda: registry.count("register") == 2)
+        wait_until("it takes over", lambda: registry.count("register") == 2)
         service.stop()
         assert not registry.nodes

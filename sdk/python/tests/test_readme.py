@@ -8,7 +8,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import LIMIT, FakeRegistry, eventually, ok
+from conftest import LIMIT, FakeRegistry, ok
+from launcher import wait_until
 
 PAGES = [Path(__file__).parents[1] / "README.md", Path(__file__).parents[3] / "docs/clients.md"]
 TEXT = "".join(page.read_text(encoding="utf-8") for page in PAGES)
@@ -28,7 +29,7 @@ def test_an_example_runs(registry: FakeRegistry, tmp_path: Path, number: int) ->
     is_server = "app.run(" in text
     with subprocess.Popen([sys.executable, example], stdout=subprocess.PIPE, text=True) as process:
         if is_server:
-            eventually("the service is registered", lambda: registry.nodes)
+            wait_until("the service is registered", lambda: registry.nodes)
             process.send_signal(signal.SIGTERM)
         output, _ = process.communicate(timeout=LIMIT)
     assert process.returncode == (-signal.SIGTERM if is_server else 0)

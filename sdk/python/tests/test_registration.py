@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from typing import Any, Callable
 
 import pytest
-from conftest import LIMIT, TOKEN, FakeRegistry, error, eventually, fake_registry
+from conftest import LIMIT, TOKEN, FakeRegistry, error, fake_registry
+from launcher import wait_until
 
 from kengerkit import AuthenticationError, KengerClient, ServiceRegistry
 from kengerkit._processes import Processes, _folder
@@ -57,16 +58,16 @@ def test_a_service_registers_with_everything_that_it_declares(registry: FakeRegi
 def test_at_least_three_heartbeats_come_within_the_time_to_live(registry: FakeRegistry, start: Start) -> None:
     registry.ttl_seconds = 1
     start(registry.url, heartbeat_interval=60)
-    eventually("there are heartbeats", lambda: registry.count("heartbeat") >= 4)
+    wait_until("there are heartbeats", lambda: registry.count("heartbeat") >= 4)
     times = [at for path, _, at in registry.requests if path == "heartbeat"]
     assert all(later - earlier < 1 for earlier, later in zip(times, times[1:]))
 
 
 def test_a_node_that_the_registry_has_forgotten_registers_again_at_once(registry: FakeRegistry, start: Start) -> None:
     start(registry.url, heartbeat_interval=1.5)
-    eventually("there is a heartbeat", lambda: registry.count("heartbeat"))
+    wait_until("there is a heartbeat", lambda: registry.count("heartbeat"))
     registry.nodes.clear()
-    eventually("it is registered again", lambda: registry.nodes)
+    wait_until("it is registered again", lambda: registry.nodes)
     last = max(index for index, path in enumerate(registry.paths()) if path == "register")
     (lost, _, when), (_, _, again) = registry.requests[last - 1 : last + 1]
     assert lost == "heartbeat"
@@ -83,7 +84,7 @@ def test_a_service_starts_without_a_registry_and_is_registered_later(start: Star
         assert service.is_running
         assert not service.is_registered
     with fake_registry(port) as registry:
-        eventually("it is registered", lambda: registry.nodes)
+        wait_until("it is registered", lambda: registry.nodes)
         service.stop()
 
 
@@ -91,7 +92,7 @@ def test_a_refused_service_raises_and_sends_nothing_more(registry: FakeRegistry,
     with pytest.raises(RuntimeError, match="unauthenticated") as raised:
         start(registry.url, token="wrong")
     assert isinstance(raised.value.__cause__, AuthenticationError)
-    eventually("the thread ends", lambda: "kengerkit" not in [thread.name for thread in threading.enumerate()])
+    wait_until("the thread ends", lambda: "kengerkit" not in [thread.name for thread in threading.enumerate()])
 
 
 @pytest.mark.parametrize("fault", ["refuses", "hangs", "has no leader", "is another program"])
@@ -102,7 +103,7 @@ def test_heartbeats_reach_another_member(registry: FakeRegistry, start: Start, f
         if fault == "is another program":
             first.answers = dict.fromkeys(("register", "heartbeat"), (502, b"<html>"))
         start(urls.get(fault, first.url), registry.url)
-        eventually("the other member gets heartbeats", lambda: registry.count("heartbeat") >= 2)
+        wait_until("the other member gets heartbeats", lambda: registry.count("heartbeat") >= 2)
         assert first.count("register") <= 1
 
 
@@ -111,10 +112,10 @@ def test_heartbeats_survive_any_answer(registry: FakeRegistry, start: Start, ans
     start(registry.url)
     registry.answers["heartbeat"] = answer
     failed = registry.count("heartbeat")
-    eventually("heartbeats are repeated", lambda: registry.count("heartbeat") >= failed + 3)
+    wait_until("heartbeats are repeated", lambda: registry.count("heartbeat") >= failed + 3)
     registry.answers.clear()
     good = registry.count("heartbeat")
-    eventually("heartbeats continue", lambda: registry.count("heartbeat") >= good + 2)
+    wait_until("heartbeats continue", lambda: registry.count("heartbeat") >= good + 2)
 
 
 def test_each_cause_of_an_outage_and_its_end_are_logged_once(
@@ -124,10 +125,10 @@ def test_each_cause_of_an_outage_and_its_end_are_logged_once(
     for status, name in (500, "internal"), (401, "unauthenticated"):
         registry.answers["heartbeat"] = error(status, name)
         registry.requests.clear()
-        eventually("heartbeats fail repeatedly", lambda: registry.count("heartbeat") >= 3)
+        wait_until("heartbeats fail repeatedly", lambda: registry.count("heartbeat") >= 3)
 
     registry.answers.clear()
-    eventually("the recovery is logged", lambda: "confirms" in caplog.text)
+    wait_until("the recovery is logged", lambda: "confirms" in caplog.text)
     assert [caplog.text.count(text) for text in ("is internal", "is unauthenticated", "confirms")] == [1, 1, 1]
 
 
@@ -135,7 +136,7 @@ def test_the_token_is_in_no_log(registry: FakeRegistry, start: Start, caplog: py
     caplog.set_level(logging.DEBUG)
     service = start(registry.url, "http://127.0.0.1:1")
     registry.answers["heartbeat"] = error(500, "internal")
-    eventually("an error is logged", lambda: "did not confirm" in caplog.text)
+    wait_until("an error is logged", lambda: "did not confirm" in caplog.text)
     service.stop()
     assert TOKEN not in caplog.text
 
@@ -191,7 +192,7 @@ def test_a_service_whose_token_was_removed_finishes_its_requests(registry: FakeR
 def test_a_registry_that_is_away_does_not_delay_the_end(start: Start) -> None:
     with fake_registry() as registry:
         service = start(registry.url, drain_timeout=5)
-        eventually("there is a heartbeat", lambda: registry.count("heartbeat"))
+        wait_until("there is a heartbeat", lambda: registry.count("heartbeat"))
     before = time.monotonic()
     service.stop()
     assert time.monotonic() - before < 4
@@ -232,11 +233,11 @@ def test_a_registry_that_hangs_does_not_keep_the_signal(registry: FakeRegistry, 
     before = signal.signal(signal.SIGTERM, lambda signum, _: received.append(signum))
     try:
         start(registry.url, drain_timeout=0.5)
-        eventually("there is a heartbeat", lambda: registry.count("heartbeat"))
+        wait_until("there is a heartbeat", lambda: registry.count("heartbeat"))
         registry.hangs = True
         at = time.monotonic()
         os.kill(os.getpid(), signal.SIGTERM)
-        eventually("the program has the signal", lambda: bool(received))
+        wait_until("the program has the signal", lambda: bool(received))
         assert time.monotonic() - at < 4
     finally:
         signal.signal(signal.SIGTERM, before)
@@ -260,7 +261,7 @@ def test_a_node_that_the_user_deregistered_stays_away(registry: FakeRegistry, st
     assert not registry.nodes
     assert service.register()
     sent = registry.count("heartbeat")
-    eventually("heartbeats continue", lambda: registry.count("heartbeat") > sent)
+    wait_until("heartbeats continue", lambda: registry.count("heartbeat") > sent)
 
 
 def test_a_forked_process_neither_sends_heartbeats_nor_deregisters(registry: FakeRegistry, start: Start) -> None:
@@ -295,7 +296,7 @@ def test_handlers_look_as_if_the_sdk_had_none(registry: FakeRegistry, start: Sta
     assert signal.signal(signal.SIGINT, handler) is before
     assert signal.getsignal(signal.SIGINT) is handler
     os.kill(os.getpid(), signal.SIGINT)
-    eventually("the handler gets the signal", lambda: calls)
+    wait_until("the handler gets the signal", lambda: calls)
     assert registry.paths()[-2:] == ["drain", "deregister"]
     assert signal.signal(signal.SIGINT, before) is handler
     service.stop()
@@ -307,7 +308,7 @@ def test_a_service_can_stop_in_a_signal_handler(registry: FakeRegistry, start: S
     service = start(registry.url)
     before = signal.signal(signal.SIGUSR1, lambda *_: service.stop())
     os.kill(os.getpid(), signal.SIGUSR1)
-    eventually("it is deregistered", lambda: not registry.nodes)
+    wait_until("it is deregistered", lambda: not registry.nodes)
     signal.signal(signal.SIGUSR1, before)
 
 
@@ -322,7 +323,7 @@ def test_a_service_can_stop_in_any_thread(registry: FakeRegistry, start: Start) 
     calls: list[int] = []
     before = signal.signal(signal.SIGTERM, lambda signum, _: calls.append(signum))
     os.kill(os.getpid(), signal.SIGTERM)
-    eventually("the handler gets the signal", lambda: calls)
+    wait_until("the handler gets the signal", lambda: calls)
     signal.signal(signal.SIGTERM, before)
 
 

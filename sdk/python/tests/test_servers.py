@@ -6,7 +6,8 @@ import time
 from pathlib import Path
 
 import pytest
-from conftest import LIMIT, FakeRegistry, Serve, eventually
+from conftest import LIMIT, FakeRegistry, Serve
+from launcher import wait_until
 
 GUNICORN = ["gunicorn", "wsgi:app", "--bind=127.0.0.1:PORT"]
 UVICORN = ["uvicorn", "asgi:app", "--port=PORT"]
@@ -40,7 +41,7 @@ def test_the_service_answers_until_it_is_drained_and_ends_as_usual(
     arguments, processes, status = SERVERS[server]
     registry.ttl_seconds = 1
     service = serve(registry.url, arguments, processes)
-    eventually("a heartbeat follows", lambda: registry.count("heartbeat") >= 2)
+    wait_until("a heartbeat follows", lambda: registry.count("heartbeat") >= 2)
     assert registry.count("register") == 1, "all processes share one registration"
     registry.is_drained = False
     if is_for_all:
@@ -48,7 +49,7 @@ def test_the_service_answers_until_it_is_drained_and_ends_as_usual(
         os.killpg(service.process.pid, signal.SIGTERM)
     else:
         service.process.send_signal(signal.SIGTERM)
-    eventually("it drains", lambda: "drain" in registry.paths())
+    wait_until("it drains", lambda: "drain" in registry.paths())
     for _ in range(5):
         assert service.ask(), "it answers while it drains"
         time.sleep(0.1)
@@ -64,7 +65,7 @@ def test_a_second_signal_ends_the_service_at_once(registry: FakeRegistry, serve:
     service = serve(registry.url, ["wsgi"])
     registry.is_drained = False
     service.process.send_signal(signum)
-    eventually("it drains", lambda: "drain" in registry.paths())
+    wait_until("it drains", lambda: "drain" in registry.paths())
     time.sleep(1)
     before = time.monotonic()
     service.process.send_signal(signum)
@@ -78,7 +79,7 @@ def test_another_signal_at_once_does_not_interrupt_the_draining(registry: FakeRe
     for signum in (signal.SIGINT, signal.SIGTERM):
         service.process.send_signal(signum)
         time.sleep(0.05)
-    eventually("it drains", lambda: "drain" in registry.paths())
+    wait_until("it drains", lambda: "drain" in registry.paths())
     assert service.ask(), "it answers while it drains"
     registry.is_drained = True
     service.process.wait(LIMIT)
@@ -108,9 +109,9 @@ def test_the_node_stays_while_gunicorn_replaces_workers(registry: FakeRegistry, 
             workers.add(worker)
         return len(workers) >= (2 if is_single else 3)
 
-    eventually("a new worker answers", is_replaced)
+    wait_until("a new worker answers", is_replaced)
     sent = registry.count("heartbeat")
-    eventually("heartbeats continue", lambda: registry.count("heartbeat") >= sent + 2)
+    wait_until("heartbeats continue", lambda: registry.count("heartbeat") >= sent + 2)
     assert registry.count("deregister") == 0
     service.process.send_signal(signal.SIGTERM)
     assert service.process.wait(LIMIT) == 0
