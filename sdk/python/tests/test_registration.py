@@ -18,6 +18,7 @@ from conftest import LIMIT, TOKEN, FakeRegistry, error, fake_registry
 from launcher import wait_until
 
 from kengerkit import AuthenticationError, KengerClient, ServiceRegistry
+from kengerkit._keepalive import KeepAlive
 from kengerkit._processes import Processes, _folder
 
 Start = Callable[..., ServiceRegistry]
@@ -142,15 +143,22 @@ def test_the_token_is_in_no_log(registry: FakeRegistry, start: Start, caplog: py
 
 
 def test_a_service_ends_by_draining_then_deregistering(registry: FakeRegistry, start: Start) -> None:
+    earlier_threads = set(threading.enumerate())
     service = start(registry.url, drain_timeout=5)
+    (keep_alive,) = (thread for thread in set(threading.enumerate()) - earlier_threads if isinstance(thread, KeepAlive))
     registry.is_drained = False
-    threading.Timer(0.3, setattr, (registry, "is_drained", True)).start()
+
+    def finish_requests() -> None:
+        wait_until("it drains", lambda: registry.count("drain"))
+        registry.is_drained = True
+
+    threading.Thread(target=finish_requests).start()
     service.stop()
     service.stop()
     assert not service.is_running
     end = registry.paths()[registry.paths().index("drain") :]
     assert (set(end[:-1]), end[-1]) == ({"drain"}, "deregister")
-    time.sleep(0.5)
+    wait_until("nothing can send a request any more", lambda: not keep_alive.is_alive())
     assert registry.paths()[-1] == "deregister"
     service.start()
     assert registry.nodes
@@ -257,6 +265,7 @@ def test_a_node_that_the_user_deregistered_stays_away(registry: FakeRegistry, st
     registry.ttl_seconds = 1
     service = start(registry.url)
     assert service.deregister()
+    # Longer than the time to live. No event marks a registration that does not happen.
     time.sleep(1.5)
     assert not registry.nodes
     assert service.register()

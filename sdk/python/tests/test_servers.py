@@ -9,6 +9,8 @@ import pytest
 from conftest import LIMIT, FakeRegistry, Serve
 from launcher import wait_until
 
+from kengerkit._signals import REPETITION
+
 GUNICORN = ["gunicorn", "wsgi:app", "--bind=127.0.0.1:PORT"]
 UVICORN = ["uvicorn", "asgi:app", "--port=PORT"]
 #: Arguments for Python's `-m`, the number of processes that call `start`, and the exit status after SIGTERM.
@@ -66,7 +68,8 @@ def test_a_second_signal_ends_the_service_at_once(registry: FakeRegistry, serve:
     registry.is_drained = False
     service.process.send_signal(signum)
     wait_until("it drains", lambda: "drain" in registry.paths())
-    time.sleep(1)
+    # An earlier signal would count as a repetition of the first.
+    time.sleep(REPETITION)
     before = time.monotonic()
     service.process.send_signal(signum)
     service.process.wait(LIMIT)
