@@ -8,10 +8,13 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from launcher import ADMIN_PORT, PROXY_PORT, TIMEOUT_SECONDS, environment, fetch, request
+import front_door
+import stored
+from launcher import ADMIN_PORT, PROXY_PORT, TIMEOUT_SECONDS, environment, fetch, new_host, request
 from member import Member, has_endpoint
 
 VARIABLE = r"KENGER_[A-Z_]*[A-Z]"
+PATH = r"""(?<=[ "`])/(?:(?:api|compat)/[\w/-]+\w|[a-z]+|ui/[a-z]*|openapi\.json)(?=["`\n])"""
 # With these, `--check` succeeds and prints every setting.
 REQUIRED_SETTINGS = {
     "serve": {"KENGER_DATA_DIR": "data", "KENGER_TOKEN": "token"},
@@ -31,6 +34,8 @@ def command_line(program: Path, *command: str) -> Iterator[str]:
     """Yields the subcommands, flags and variables in the help of a command and its subcommands."""
     name = " ".join([program.name, *command])
     text = _output(program, *command, "--help")
+    if not re.search(rf"^Usage: {name}\b", text, re.MULTILINE):
+        return
     yield f"command {name}"
 
     for flags in re.findall(r"^ {2}(?:(-\w), | {4})(--[\w-]+)", text, re.MULTILINE):
@@ -41,23 +46,28 @@ def command_line(program: Path, *command: str) -> Iterator[str]:
         yield f"variable {name} {variable}"
 
     # `kenger ctl` has the subcommands of `kengerctl`.
-    sections = re.findall(r"^(?:Commands|\w+ commands):\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
     if command != ("ctl",):
-        for subcommand in re.findall(r"^  ([\w-]+)", "\n".join(sections), re.MULTILINE):
-            if subcommand != "help":
-                yield from command_line(program, *command, subcommand)
+        # Commands may be listed below any heading. A word that is none has no usage line.
+        for subcommand in set(re.findall(r"^  ([a-z][\w-]*)(?:  |$)", text, re.MULTILINE)) - {"help"}:
+            yield from command_line(program, *command, subcommand)
 
 
-def setting_variables(kenger: Path, candidates: Iterable[str]) -> Iterator[str]:
-    """Yields the variables that change the result of `--check`; the help of these commands does not list them."""
+def settings(kenger: Path, mentions: str) -> Iterator[str]:
+    """Yields the keys of settings files, and the variables that change the result of `--check`."""
 
     def check(command: str, **variables: str) -> list[str]:
         lines = _output(kenger, command, "--check", **(REQUIRED_SETTINGS[command] | variables)).splitlines()
         return [line for line in lines if "warning" not in line]
 
     unset = {command: check(command) for command in REQUIRED_SETTINGS}
-    for variable in candidates:
-        for command, lines in unset.items():
+    for command, lines in unset.items():
+        keys = re.findall(r"^(\w+) (?:=|is not set)", "\n".join(lines), re.MULTILINE)
+        yield from (f"setting kenger {command} {key}" for key in keys)
+
+    for command, lines in unset.items():
+        # Each probe is a process, and an interface.txt says which command reads a variable.
+        listed = re.findall(rf"^variable kenger {command} (\w+)$", mentions, re.MULTILINE)
+        for variable in set(listed or re.findall(VARIABLE, mentions)):
             if check(command, **{variable: "not\x01valid"}) != lines:
                 yield f"variable kenger {command} {variable}"
 
@@ -88,21 +98,33 @@ def python_names(source: Path) -> list[str]:
     return subprocess.check_output(command, env=environment(PYTHONPATH=str(packages)), text=True).splitlines()
 
 
-def collect(member: Member, gateway_host: str, source: Path, mentions: str) -> set[str]:
+def served_names(kenger: Path, directory: Path, paths: Iterable[str]) -> Iterator[str]:
+    """Yields the metrics and endpoints of a member and a gateway that use the features which have metrics."""
+    with Member(directory, f"--backup-dir={directory}/backups", *front_door.MEMBER_FLAGS, kenger=kenger) as member:
+        stored.populate(member)
+        certificate = front_door.self_signed(directory / "uploaded.pem", f"DNS:{front_door.UPLOADED_HOST}")
+        front_door.populate(member, certificate)
+        host = new_host()
+        flags = [*front_door.gateway_flags(host), f"--access-log={directory}/access.log"]
+        member.gateway(stored.NAMESPACE, host, flags)
+
+        # Some series appear with the first request or handshake.
+        with request(f"{host}:{PROXY_PORT}", "GET", "/") as response:
+            response.read()
+        front_door.served_certificate(host, front_door.UPLOADED_HOST)
+
+        servers = {"member": member.api, "gateway": f"{host}:{ADMIN_PORT}"}
+        yield from metrics(servers)
+        yield from endpoints(servers, paths)
+
+
+def collect(kenger: Path, directory: Path, source: Path, mentions: str) -> set[str]:
     """Lists the whole interface. Variables and endpoints cannot be enumerated, so those in `mentions` are probed."""
-    variables = set(re.findall(VARIABLE, mentions))
-    paths = set(re.findall(r"""(?<=[ "`])/(?:api/[\w/-]+\w|[a-z]+|ui/)(?=["`\n])""", mentions))
-    servers = {"member": member.api, "gateway": f"{gateway_host}:{ADMIN_PORT}"}
-
-    # Some series appear with the first request.
-    with request(f"{gateway_host}:{PROXY_PORT}", "GET", "/") as response:
-        response.read()
-
+    paths = sorted(set(re.findall(PATH, mentions)))
     return {
-        *command_line(member.kenger),
-        *command_line(member.kenger.with_name("kengerctl")),
-        *setting_variables(member.kenger, variables),
-        *endpoints(servers, paths),
-        *metrics(servers),
+        *command_line(kenger),
+        *command_line(kenger.with_name("kengerctl")),
+        *settings(kenger, mentions),
+        *served_names(kenger, directory, paths),
         *python_names(source),
     }

@@ -7,14 +7,20 @@ import json
 import shutil
 import tarfile
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
+import acme
+import front_door
 import interface
 import stored
-from launcher import fetch, wait_until
+from launcher import eventually, fetch, new_host, wait_until
 from member import ENGINES, Member
+from recordings import RELEASES
 
-RELEASES = Path(__file__).with_name("releases")
+import machine
+
 # Small enough that the data directory has a snapshot as well as later log entries.
 SNAPSHOT_FLAGS = ["--snapshot-after-entries=10", "--snapshot-keep-entries=2"]
 
@@ -23,28 +29,67 @@ def write_json(path: Path, content: object) -> None:
     path.write_text(json.dumps(content, indent=1, ensure_ascii=False, sort_keys=True) + "\n")
 
 
-def record_member(member: Member, output: Path) -> None:
-    with member:
-        stored.populate(member)
-        wait_until("there is a snapshot", lambda: list(member.data_dir().glob("snapshots/snap-*")))
-        write_json(output / f"{member.engine}.json", stored.registry_content(member))
-        (output / f"{member.engine}.backup").write_bytes(fetch(member.api, "/api/cluster/backup"))
-        member.stop_member(0)
+def write_archive(path: Path, root: Path, names: list[str]) -> None:
+    def anonymize(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+        entry.uid = entry.gid = 0
+        entry.uname = entry.gname = ""
+        return entry
 
-    with tarfile.open(output / f"{member.engine}.tar.xz", "w:xz") as archive:
-        archive.add(member.data_dir(), member.data_dir().name)
+    with tarfile.open(path, "w:xz") as archive:
+        for name in names:
+            archive.add(root / name, name, filter=anonymize)
+
+
+@contextmanager
+def temporary_directory() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory() as directory:
+        yield Path(directory)
+
+
+def record_cluster(member: Member, output: Path) -> None:
+    stored.populate(member)
+    tokens = front_door.populate(member, output / "uploaded.pem")
+    write_json(output / f"{member.engine}.tokens.json", tokens)
+
+    host = new_host()
+    member.gateway(stored.NAMESPACE, host, front_door.gateway_flags(host))
+    acme.populate(member, output / "acme-server.pem", host)
+    wait_until("there is a snapshot", lambda: list(member.data_dir().glob("snapshots/snap-*")))
+
+    content = stored.registry_content(member) | front_door.registry_content(member)
+    write_json(output / f"{member.engine}.json", content)
+    (output / f"{member.engine}.backup").write_bytes(fetch(member.api, "/api/cluster/backup"))
+    if member.engine == ENGINES[0]:
+        record_gateway(member, host, output)
+
+    member.stop_member(0)
+    write_archive(output / f"{member.engine}.tar.xz", member.directory, [member.data_dir().name])
 
 
 def record_gateway(member: Member, host: str, output: Path) -> None:
-    wait_until("the cache is written", member.cache_file(host).exists)
-    shutil.copy(member.cache_file(host), output / "gateway.cache")
-    write_json(output / "gateway.json", stored.gateway_content(host))
+    cache = member.cache_file(host)
+    keys = Path(f"{cache}.keys")
+    content = stored.gateway_content(host) | front_door.gateway_content(host)
+    eventually(lambda: str(content["/revision"]).encode() in cache.read_bytes())
+    eventually(lambda: acme.ISSUED_HOST.encode() in keys.read_bytes())
+
+    write_json(output / "gateway.json", content)
+    shutil.copyfile(cache, output / "gateway.cache")
+    shutil.copyfile(keys, output / "gateway.cache.keys")
 
 
-def record_interface(member: Member, gateway_host: str, source: Path, output: Path) -> None:
+def record_machine(kenger: Path, output: Path) -> None:
+    with temporary_directory() as directory, machine.Machine(directory, kenger) as first:
+        first.boot()
+        machine.populate(first)
+        write_archive(output / "machine.txz", first.root, machine.DIRECTORIES)
+
+
+def record_interface(kenger: Path, source: Path, output: Path) -> None:
     files = [*source.glob("**/src/**/*.rs"), *source.glob("docs/*.md"), source / "README.md"]
     mentions = "\n".join(file.read_text() for file in files)
-    lines = interface.collect(member, gateway_host, source, mentions)
+    with temporary_directory() as directory:
+        lines = interface.collect(kenger, directory, source, mentions)
 
     for earlier in RELEASES.glob("*/interface.txt"):
         lines -= set(earlier.read_text().splitlines())
@@ -57,23 +102,22 @@ def main() -> None:
     parser.add_argument("source", type=Path, help="source tree of the release")
     parser.add_argument("kenger", type=Path, help="its `kenger`, with `kengerctl` in the same directory")
     arguments = parser.parse_args()
+    kenger = arguments.kenger.absolute()
 
     # Fails for a release that is already recorded: its files never change.
     output = RELEASES / arguments.release
     output.mkdir(parents=True)
 
-    for engine in ENGINES:
-        with tempfile.TemporaryDirectory() as directory:
-            record_member(Member(Path(directory), *SNAPSHOT_FLAGS, engine=engine, kenger=arguments.kenger), output)
+    front_door.self_signed(output / "uploaded.pem", f"DNS:{front_door.UPLOADED_HOST}")
+    front_door.self_signed(output / "acme-server.pem", f"IP:{acme.CA_HOST}")
 
-    with tempfile.TemporaryDirectory() as directory:
-        # Scheduled backups have metrics.
-        member = Member(Path(directory), f"--backup-dir={directory}/backups", kenger=arguments.kenger)
-        with member:
-            stored.populate(member)
-            host, _ = member.gateway(stored.NAMESPACE)
-            record_gateway(member, host, output)
-            record_interface(member, host, arguments.source, output)
+    flags = [*SNAPSHOT_FLAGS, *front_door.MEMBER_FLAGS]
+    for engine in ENGINES:
+        with temporary_directory() as directory, Member(directory, *flags, engine=engine, kenger=kenger) as member:
+            record_cluster(member, output)
+
+    record_machine(kenger, output)
+    record_interface(kenger, arguments.source, output)
 
 
 if __name__ == "__main__":

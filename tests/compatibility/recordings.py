@@ -1,0 +1,22 @@
+"""Finds and unpacks the files that releases have written."""
+
+from __future__ import annotations
+
+import tarfile
+from pathlib import Path
+
+import pytest
+
+RELEASES = Path(__file__).with_name("releases")
+
+
+def recordings(pattern: str) -> pytest.MarkDecorator:
+    """Runs a test with each file that matches, as its argument `recording`."""
+    files = sorted(RELEASES.glob(f"*/{pattern}"))
+    assert files, pattern
+    return pytest.mark.parametrize("recording", files, ids=lambda file: str(file.relative_to(RELEASES)))
+
+
+def extract(recording: Path, directory: Path) -> None:
+    with tarfile.open(recording) as archive:
+        archive.extractall(directory)

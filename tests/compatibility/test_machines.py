@@ -1,0 +1,73 @@
+"""Checks this build on the files that `kenger init`, `join` and `deploy` of a release have written."""
+
+import json
+import subprocess
+
+import pytest
+from launcher import KENGER, TIMEOUT_SECONDS, environment, eventually
+from recordings import extract, recordings
+
+from machine import GATEWAY, GREETING, HTTP, MEMBER, SECOND_HTTP, Machine, app_unit, missing_requirement
+
+
+@pytest.fixture
+def machine(recording, tmp_path):
+    if reason := missing_requirement():
+        pytest.skip(reason)
+
+    with Machine(tmp_path, KENGER) as machine:
+        extract(recording, machine.root)
+        machine.boot()
+        yield machine
+
+
+def settings_and_secrets(machine):
+    directories = [machine.root / "etc/kenger", machine.root / "srv/second"]
+    files = [file for directory in directories for file in directory.iterdir()]
+    names = {"address", "peer-secret", "member.toml", "gateway.toml"}
+    return {file: file.read_text() for file in files if file.name in names or file.suffix == ".token"}
+
+
+@recordings("machine.txz")
+def test_settings_files_are_valid(recording, tmp_path):
+    """Needs no namespaces, so it also runs where the next test is skipped."""
+    extract(recording, tmp_path)
+
+    for directory in ["etc/kenger", "srv/second"]:
+        for command, name in [("serve", "member.toml"), ("gateway", "gateway.toml")]:
+            file = tmp_path / directory / name
+            file.write_text(file.read_text().replace('= "/', f'= "{tmp_path}/'))
+            check = [KENGER, command, f"--config={file}", "--check"]
+            subprocess.run(check, env=environment(), check=True, timeout=TIMEOUT_SECONDS)
+
+
+@recordings("machine.txz")
+def test_upgraded_machines_serve_and_roll_back(machine):
+    before = settings_and_secrets(machine)
+
+    # As after a reboot with the new program.
+    for unit in [MEMBER, GATEWAY, app_unit("v2")]:
+        machine.run("systemctl", "start", unit)
+    machine.start_second()
+    for gateway in [HTTP, SECOND_HTTP]:
+        eventually(lambda gateway=gateway: machine.get(gateway), f"/srv/v2 {GREETING}")
+    assert machine.voters() == 2
+    assert json.loads(machine.run("kenger", "ctl", "tls", "status", "-o", "json"))["required"]
+
+    # Repeated commands recognize the release's work.
+    machine.run("kenger", "init")
+    assert settings_and_secrets(machine) == before
+    assert "runs already" in machine.deploy("v2")
+
+    # The release's checksums still protect the previous version.
+    program = machine.root / "srv/v1/app.py"
+    code = program.read_text()
+    program.write_text(f"{code}# changed\n")
+    rejected = machine.try_run("kenger", "deploy", "shop", "--rollback")
+    assert rejected.returncode != 0
+    assert "/srv/v1/app.py" in rejected.stderr
+
+    program.write_text(code)
+    machine.run("kenger", "deploy", "shop", "--rollback")
+    for gateway in [HTTP, SECOND_HTTP]:
+        eventually(lambda gateway=gateway: machine.get(gateway), f"/srv/v1 {GREETING}")
