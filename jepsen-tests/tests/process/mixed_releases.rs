@@ -1,4 +1,6 @@
-//! Rollouts and joins work while gateways or members still run release 0.3.
+//! Rollouts and joins work while gateways or members still run an earlier release.
+//!
+//! The rollouts work with any release since 0.3. The join needs release 0.3, the last one whose members talk in plaintext.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +17,7 @@ use serde_json::Value;
 use crate::encryption::{NODE_HOST, Traffic, members_token, reveals};
 use crate::node_address;
 
-const NO_OLD_BIN: &str = "KENGER_OLD_BIN is not set; `cargo xtask test` builds release 0.3";
+const NO_OLD_BIN: &str = "KENGER_OLD_BIN is not set; `cargo xtask test --all` builds the earlier releases";
 /// Latency says nothing on a busy machine, so the warm-up never ends.
 const FLAGS: [&str; 4] = ["--steps=40,100", "--step-time=2s", "--bake-time=2s", "--warm-up=1h"];
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -23,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// `programs` gets the old `kenger`, and returns those of the members and of the gateways.
 async fn assert_verdicts(programs: impl FnOnce(PathBuf) -> (PathBuf, Vec<PathBuf>)) {
     let Some(old) = old_kenger() else {
-        return skip("rollouts with 0.3", NO_OLD_BIN);
+        return skip("rollouts with an earlier release", NO_OLD_BIN);
     };
     let (members, gateways) = programs(old);
     let setup = Setup { members, gateways, ..Setup::new(&FLAGS, TIMEOUT) };
@@ -60,7 +62,7 @@ async fn register_everywhere(cluster: &Cluster) {
     }
 }
 
-/// The nemesis `upgrade` makes the same upgrade under load.
+/// `cargo xtask upgrade --from` with the commit of release 0.3 makes the same upgrade under load.
 #[test]
 fn a_current_member_joins_old_ones_whose_upgrade_ends_encrypted() {
     let Some(old) = old_kenger() else { return skip("joining 0.3", NO_OLD_BIN) };
