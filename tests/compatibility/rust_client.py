@@ -20,9 +20,11 @@ HEADER = """\
 #![allow(warnings, unused_must_use, clippy::all, clippy::pedantic, reason = "generated, and only compiled")]
 """
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
+# The tests of kenger-sdk do not depend on schemars. tests/openapi checks the schemas.
+UNCHECKED_TRAITS = {"JsonSchema"}
 # Foreign items whose public path does not follow from the path of their definition.
 CRATE_FACADES = {"serde_core": "serde", "futures_core": "futures_util", "tokio_util": "tokio_util::sync"}
-MODULE_FACADES = {"tokio::time", "tokio::sync::watch"}
+MODULE_FACADES = {"hyper_util::client::legacy::connect", "tokio::io", "tokio::time", "tokio::sync::watch"}
 
 
 def tagged(value: Any) -> tuple[str, Any]:
@@ -73,7 +75,9 @@ class Crate:
 
         parts = [each.get("lifetime") or self.type(each["type"]) for each in content["args"]]
         for each in content["constraints"]:
-            parts.append(f"{each['name']} = {self.type(each['binding']['equality']['type'])}")
+            kind, binding = tagged(each["binding"])
+            constraint = f" = {self.type(binding['type'])}" if kind == "equality" else f": {self.bounds(binding)}"
+            parts.append(each["name"] + constraint)
         return f"<{', '.join(parts)}>" if parts else ""
 
     def bounds(self, bounds: list[Json]) -> str:
@@ -126,6 +130,10 @@ class Crate:
     def call(self, path: str, function: Json, *outer_generics: Json) -> str:
         types = [self.type(each) for _, each in function["sig"]["inputs"]]
         inputs = ", ".join(f"a{index}: {each}" for index, each in enumerate(types))
+        # Callers name the type parameters that cannot be inferred.
+        parameters = [each for each in function["generics"]["params"] if "type" in each["kind"]]
+        names = [each["name"] for each in parameters if not each["kind"]["type"]["is_synthetic"]]
+        path += f"::<{', '.join(names)}>" if names else ""
         call = f"{path}({', '.join(f'a{index}' for index in range(len(types)))})"
         call += ".await" * function["header"]["is_async"]
 
@@ -176,7 +184,7 @@ class Crate:
         name = self.definition(block["trait"]["id"]).split("::")[-1]
         if name == "Deserialize":
             return "serde::de::DeserializeOwned"
-        if name in UNSTABLE_TRAITS or block["generics"]["params"]:
+        if name in UNSTABLE_TRAITS | UNCHECKED_TRAITS or block["generics"]["params"]:
             return None
         return self.path(block["trait"]).replace("&", "&'static ")
 
@@ -191,12 +199,21 @@ class Crate:
 
     def implementation(self, path: str, trait: Json) -> str:
         self.self_type = "Self"
-        methods = []
-        for method in map(self.item, trait["items"]):
-            signature = method["inner"]["function"]["sig"]
-            inputs = ", ".join(f"{name}: {self.type(each)}" for name, each in signature["inputs"])
-            methods.append(f"fn {method['name']}({inputs}) -> {self.type(signature['output'])} {{ loop {{}} }}")
-        return f"const _: () = {{ #[derive(Debug)] struct S; impl {path} for S {{ {' '.join(methods)} }} }};"
+        items = []
+        for item in map(self.item, trait["items"]):
+            kind, content = tagged(item["inner"])
+            if kind == "assoc_const":
+                items.append(f"const {item['name']}: {self.type(content['type'])} = panic!();")
+            else:
+                signature = content["sig"]
+                inputs = ", ".join(f"{name}: {self.type(each)}" for name, each in signature["inputs"])
+                items.append(f"fn {item['name']}({inputs}) -> {self.type(signature['output'])} {{ loop {{}} }}")
+
+        derived = ["Debug"]
+        if "serde::Serialize" in self.bounds(trait["bounds"]):
+            derived += ["serde::Serialize", "serde::Deserialize"]
+        implementor = f"#[derive({', '.join(derived)})] struct S;"
+        return f"const _: () = {{ {implementor} impl {path} for S {{ {' '.join(items)} }} }};"
 
     def uses(self) -> Iterator[str]:
         for path, item in self.exports:

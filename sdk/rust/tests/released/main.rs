@@ -4,6 +4,8 @@
 
 #[rustfmt::skip]
 mod v0_3;
+#[rustfmt::skip]
+mod v0_4;
 
 use std::any::TypeId;
 
