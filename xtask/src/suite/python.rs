@@ -18,7 +18,18 @@ const RUFF: &[&str] = &["ruff", "check", "--no-cache"];
 const LINTS: &[(&str, &str, &[&str])] = &[
     ("ruff format", "", RUFF_FORMAT),
     ("ruff", "", RUFF),
-    ("mypy", "", &["mypy", "--strict", "--cache-dir=/dev/null", "--exclude=/test_", "tests/compatibility"]),
+    (
+        "mypy",
+        "",
+        &[
+            "mypy",
+            "--strict",
+            "--cache-dir=/dev/null",
+            "--exclude=/test_",
+            "tests/compatibility",
+            "tests/support",
+        ],
+    ),
     ("python sdk: ruff format", SDK, RUFF_FORMAT),
     ("python sdk: ruff", SDK, RUFF),
     ("python sdk: mypy", SDK, &["mypy", "--cache-dir=/dev/null"]),

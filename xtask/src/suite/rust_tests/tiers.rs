@@ -6,9 +6,12 @@ use crate::suite::Tier;
 pub(in crate::suite) const CONTAINERS: &str = "xtask::docker ";
 /// Tests that need release 0.1.
 pub(in crate::suite) const UPGRADE: &str = "jepsen-tests::process upgrade::";
-/// Tests that need release 0.3.
+/// Tests that need an earlier release.
 pub(in crate::suite) const MIXED_RELEASES: &str = "jepsen-tests::process mixed_releases::";
-const OWN_STEP: &[&str] = &[CONTAINERS, UPGRADE, MIXED_RELEASES];
+/// One of them needs a release whose members talk in plaintext.
+pub(in crate::suite) const JOINING_PLAINTEXT: &str =
+    "jepsen-tests::process mixed_releases::a_current_member_joins";
+const OWN_STEP: &[&str] = &[CONTAINERS, UPGRADE, MIXED_RELEASES, JOINING_PLAINTEXT];
 
 /// Tests that start clusters or other programs, or need root. They wait more than they compute.
 const STANDARD: &[&str] = &[
