@@ -8,6 +8,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+use ipnet::IpNet;
+
 use crate::{Host, Invalid};
 
 /// Metadata services of clouds that are not link-local: Alibaba Cloud, Oracle Cloud, Azure. They give
@@ -149,33 +151,13 @@ fn is_c_number(label: &str) -> bool {
 
 /// An IP network: parsed from `10.0.0.0/8`, or from a single address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Network {
-    /// The first address of the network.
-    first: IpAddr,
-    prefix_bits: u8,
-}
+pub struct Network(IpNet);
 
 impl Network {
     /// Returns true if the address is in the network. IPv4-mapped IPv6 addresses count as IPv4 addresses.
     pub fn contains(&self, address: IpAddr) -> bool {
-        masked(address.to_canonical(), self.prefix_bits) == Some(self.first)
+        self.0.contains(&address.to_canonical())
     }
-}
-
-/// Clears all bits after the prefix; `None` if the prefix is longer than the address.
-fn masked(address: IpAddr, prefix_bits: u8) -> Option<IpAddr> {
-    Some(match address {
-        IpAddr::V4(address) => {
-            let host_bits = u32::BITS.checked_sub(prefix_bits.into())?;
-            let mask = u32::MAX.checked_shl(host_bits).unwrap_or(0);
-            Ipv4Addr::from(u32::from(address) & mask).into()
-        }
-        IpAddr::V6(address) => {
-            let host_bits = u128::BITS.checked_sub(prefix_bits.into())?;
-            let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
-            Ipv6Addr::from(u128::from(address) & mask).into()
-        }
-    })
 }
 
 impl FromStr for Network {
@@ -183,24 +165,21 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let invalid = || Invalid(format!("{text:?} is not a network such as 10.0.0.0/8 or fd00::/8"));
-        let (address, prefix) = match text.split_once('/') {
-            Some((address, prefix)) => (address, Some(prefix)),
-            None => (text, None),
+        let Some((address, prefix)) = text.split_once('/') else {
+            return text.parse::<IpAddr>().map(|address| Self(address.into())).map_err(|_| invalid());
         };
-        let address: IpAddr = address.parse().map_err(|_| invalid())?;
-        let prefix_bits = match prefix {
-            Some(prefix) => prefix.parse().map_err(|_| invalid())?,
-            None if address.is_ipv4() => 32,
-            None => 128,
-        };
-        let first = masked(address, prefix_bits).ok_or_else(invalid)?;
-        Ok(Self { first, prefix_bits })
+
+        // `IpNet::from_str` would reject the prefixes `/008` and `/+8`, which released settings may have. It would also
+        // accept `010.0.0.0/8`, which other programs read as octal.
+        let address = address.parse().map_err(|_| invalid())?;
+        let prefix_bits = prefix.parse().map_err(|_| invalid())?;
+        IpNet::new(address, prefix_bits).map(|network| Self(network.trunc())).map_err(|_| invalid())
     }
 }
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.first, self.prefix_bits)
+        write!(f, "{}", self.0)
     }
 }
 
@@ -262,8 +241,26 @@ mod tests {
         assert!(contains("192.0.2.1", "192.0.2.1") && !contains("192.0.2.1", "192.0.2.2"));
         assert!(contains("0.0.0.0/0", "192.0.2.1") && !contains("0.0.0.0/0", "::1"));
         assert!(contains("::/0", "::1") && contains("fd00::/8", "fdff::1"));
-        assert_eq!("10.1.2.3/8".parse::<Network>().unwrap().to_string(), "10.0.0.0/8");
-        for text in ["", "10.0.0.0/33", "::/129", "10.0.0.0/", "10.0.0.0/-1", "10/8", "a/8"] {
+        assert!(!contains("::/0", "::ffff:10.0.0.1") && !contains("::ffff:10.0.0.0/104", "10.0.0.1"));
+    }
+
+    #[test]
+    fn a_network_is_parsed_and_printed_as_in_release_0_4() {
+        for (text, printed) in [
+            ("10.1.2.3/8", "10.0.0.0/8"),
+            ("10.0.0.0/008", "10.0.0.0/8"),
+            ("10.0.0.0/+8", "10.0.0.0/8"),
+            ("192.0.2.1", "192.0.2.1/32"),
+            ("192.0.2.1/0", "0.0.0.0/0"),
+            ("FD00:0::1", "fd00::1/128"),
+            ("fd00::1/8", "fd00::/8"),
+            ("::ffff:10.1.2.3/104", "::ffff:10.0.0.0/104"),
+        ] {
+            let network: Network = text.parse().unwrap();
+            assert_eq!(network.to_string(), printed);
+            assert_eq!(printed.parse(), Ok(network));
+        }
+        for text in ["", "010.0.0.0/8", "10.0.0.0/33", "::/129", "10.0.0.0/", "10.0.0.0/-1", "10/8", "a/8"] {
             assert!(text.parse::<Network>().is_err(), "{text:?}");
         }
     }
