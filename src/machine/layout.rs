@@ -2,9 +2,10 @@
 
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{self, Path, PathBuf};
 
+use kenger_atomic_file::AtomicFile;
 use kenger_sdk::Client;
 use kenger_types::NamespaceName;
 use kengerctl::context::{self, Context, Contexts};
@@ -176,31 +177,30 @@ impl Layout {
 
     /// Replaces a file atomically and durably.
     pub(crate) fn write(&self, path: &Path, text: &str, access: Access) -> Result<()> {
-        let directory = self.create_parent(path)?;
+        self.create_parent(path)?;
         let write = || {
-            let mut file = tempfile::NamedTempFile::new_in(directory)?;
+            let mut file = AtomicFile::create(path)?;
+            let temporary = file.as_file();
             match access {
-                Access::Everyone => file.as_file().set_permissions(Permissions::from_mode(0o644))?,
+                Access::Everyone => temporary.set_permissions(Permissions::from_mode(0o644))?,
                 Access::Service(service) if self.is_system() => {
-                    share_with_group(file.path(), service.user())?;
+                    share_with_group(temporary, service.user())?;
                 }
                 Access::Unchanged if path.exists() => {
                     let old = fs::metadata(path)?;
-                    chown(file.path(), None, Some(old.gid()))?;
-                    file.as_file().set_permissions(old.permissions())?;
+                    fchown(temporary, None, Some(old.gid()))?;
+                    temporary.set_permissions(old.permissions())?;
                 }
                 // The mode of a temporary file.
                 Access::Service(_) | Access::Owner | Access::Unchanged => {}
             }
             file.write_all(text.as_bytes())?;
-            file.as_file().sync_all()?;
-            file.persist(path)?;
-            File::open(directory)?.sync_all()
+            file.commit()
         };
         write().map_err(failed(path))
     }
 
-    fn create_parent<'a>(&self, path: &'a Path) -> Result<&'a Path> {
+    fn create_parent(&self, path: &Path) -> Result<()> {
         let directory = path.parent().unwrap_or(path);
         if !directory.exists() {
             let mode = if self.is_system() { 0o755 } else { 0o700 };
@@ -209,16 +209,16 @@ impl Layout {
             let created = created.and_then(|()| fs::set_permissions(directory, Permissions::from_mode(mode)));
             created.map_err(failed(directory))?;
         }
-        Ok(directory)
+        Ok(())
     }
 }
 
 /// Lets a group read a file, and nobody else but its owner.
-pub(crate) fn share_with_group(path: &Path, group: &str) -> io::Result<()> {
+pub(crate) fn share_with_group(file: &File, group: &str) -> io::Result<()> {
     let group =
         Group::from_name(group)?.ok_or_else(|| io::Error::other(format!("there is no group {group}")))?;
-    chown(path, None, Some(group.gid.as_raw()))?;
-    fs::set_permissions(path, Permissions::from_mode(0o640))
+    fchown(file, None, Some(group.gid.as_raw()))?;
+    file.set_permissions(Permissions::from_mode(0o640))
 }
 
 /// Adds the path to an error.

@@ -3,19 +3,19 @@
 //! The backup has a name that the next start looks for. Until the data is back in a cluster, that file keeps a
 //! supervisor's restart from serving an empty or outdated registry. Then it is renamed, and never deleted.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::fs;
+use std::io::{self, BufWriter};
 use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 use std::time::Duration;
 
+use kenger_atomic_file::AtomicFile;
 use kenger_cluster::backup::{self, Backup, BackupFile};
 use kenger_cluster::config::Founding;
 use kenger_cluster::{
     DirectoryLoss, Env, GENERATED_SECRET_FILE, Member, MemberConfig, PeerSecret, StartError,
 };
 use nix::unistd::geteuid;
-use tempfile::NamedTempFile;
 use tokio::time::sleep;
 
 /// Time for a running `rm -rf` to finish, so that it neither deletes the backup nor fails because of it.
@@ -88,8 +88,9 @@ impl Rescue {
                 tracing::warn!("cannot save the state in {}: {error}", directory.display());
                 continue;
             }
+            // Replaces the secret that a deleted backup has left behind.
             if let Some(secret) = secret
-                && let Err(error) = write_secret(secret, directory, &secret_path(&path))
+                && let Err(error) = kenger_atomic_file::replace(&secret_path(&path), secret.verbatim())
             {
                 tracing::warn!("cannot save {GENERATED_SECRET_FILE}, so a restore changes the pin: {error}");
             }
@@ -191,25 +192,12 @@ fn restore_instructions(backup: &Path) -> String {
     )
 }
 
-/// Like [`write()`], but replaces the secret that a deleted backup has left behind.
-fn write_secret(secret: &PeerSecret, directory: &Path, path: &Path) -> io::Result<()> {
-    let mut file = NamedTempFile::new_in(directory)?;
-    file.write_all(secret.verbatim())?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    File::open(directory)?.sync_all()
-}
-
 /// Writes a file durably and readable only by its owner. Never overwrites one, and follows no symbolic link.
 fn write(backup: &Backup, directory: &Path, path: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
-    let mut writer = BufWriter::new(NamedTempFile::new_in(directory)?);
+    let mut writer = BufWriter::new(AtomicFile::create(path)?);
     backup.write_to(&mut writer)?;
-
-    let file = writer.into_inner()?;
-    file.as_file().sync_all()?;
-    file.persist_noclobber(path)?;
-    File::open(directory)?.sync_all()
+    writer.into_inner()?.commit_new()
 }
 
 #[cfg(test)]

@@ -3,9 +3,8 @@
 //! The user's file takes precedence over the machine's, which `kenger init` and `kenger join` write.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::{env, fs, io};
 
 use kenger_sdk::{Client, ClientBuilder, Credentials};
 use kenger_types::trust::{Pin, split_token};
@@ -161,12 +160,8 @@ impl Contexts {
     /// The file cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), Invalid> {
         let write = || {
-            let directory = path.parent().unwrap_or(path);
-            fs::create_dir_all(directory)?;
-            let mut file = tempfile::NamedTempFile::new_in(directory)?;
-            file.write_all(self.to_toml()?.as_bytes())?;
-            file.as_file().sync_all()?;
-            file.persist(path).map(drop).map_err(io::Error::from)
+            fs::create_dir_all(path.parent().unwrap_or(path))?;
+            kenger_atomic_file::replace(path, self.to_toml()?.as_bytes())
         };
         write().map_err(|error| Invalid(format!("{}: {error}", path.display())))
     }

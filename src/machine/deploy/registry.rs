@@ -139,7 +139,7 @@ impl Registry {
         // Not by `LoadCredential=`, which fails in containers and misses a new token.
         let user = names::user(&self.namespace);
         systemd::create_user(&user, "Kenger application").await?;
-        share_with_group(&path, &user).map_err(failed(&path))?;
+        std::fs::File::open(&path).and_then(|file| share_with_group(&file, &user)).map_err(failed(&path))?;
         Ok(is_automatic)
     }
 

@@ -1,11 +1,10 @@
 //! The command `backup`.
 
-use std::fs::{self, File};
 use std::io::{IsTerminal, Write, stdout};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use kenger_atomic_file::AtomicFile;
 use kenger_sdk::{BackupDownload, Client};
 use kenger_types::Revision;
 use serde::Serialize;
@@ -14,9 +13,6 @@ use super::consistency;
 use crate::args::BackupArgs;
 use crate::error::CommandError;
 use crate::output::{Output, bytes};
-
-/// Only the user who makes a backup may read it, because it has the hashes of all tokens.
-const FILE_MODE: u32 = 0o600;
 
 #[derive(Serialize)]
 struct Written<'a> {
@@ -36,24 +32,16 @@ pub(super) async fn run(client: &Client, args: BackupArgs, output: Output) -> Re
         let download = client.backup(consistency(stale.stale)).await?;
         return receive(download, &mut stdout().lock(), output).await;
     }
-    let incomplete = PathBuf::from(format!("{}.incomplete", file.display()));
     let failed = |error: std::io::Error| CommandError::Other(format!("{}: {error}", file.display()));
     let download = client.backup(consistency(stale.stale)).await?;
     if stale.stale {
         output.remark(&format!("possibly outdated state of {}", download.endpoint));
     }
     let (revision, length) = (download.revision, download.bytes);
-    let mut options = File::options();
-    let options = options.write(true).create(true).truncate(true).mode(FILE_MODE);
-    let mut written = options.open(&incomplete).map_err(failed)?;
-    // The earlier backup with this name stays until the new one is complete.
-    let received = receive(download, &mut written, output).await;
-    let renamed = received
-        .and_then(|()| written.sync_all().and_then(|()| fs::rename(&incomplete, &file)).map_err(failed));
-    if let Err(error) = renamed {
-        let _ = fs::remove_file(&incomplete);
-        return Err(error);
-    }
+    // Only the user who makes a backup may read it, because it has the hashes of all tokens.
+    let mut written = AtomicFile::create(&file).map_err(failed)?;
+    receive(download, &mut written, output).await?;
+    written.commit().map_err(failed)?;
     output.done(&Written { file: &file, revision, bytes: length }, || {
         format!("wrote the state at revision {revision} to {} ({})", file.display(), bytes(length))
     })

@@ -18,6 +18,7 @@ const TESTKIT: &str = "kenger-testkit";
 const GRAPH: &[(&str, &[&str])] = &[
     ("kenger-types", &[]),
     ("kenger-mutant", &[]),
+    ("kenger-atomic-file", &[]),
     ("kenger-net", &[]),
     ("kenger-process", &[]),
     ("kenger-tls", &["kenger-types"]),
@@ -30,10 +31,11 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("kenger-page", &["kenger-types"]),
     ("kenger-api", &["kenger-cluster", "kenger-page", "kenger-process", "kenger-types"]),
     ("kenger-adapters", &["kenger-api", "kenger-cluster", "kenger-types"]),
-    ("kenger-sdk", &["kenger-types"]),
+    ("kenger-sdk", &["kenger-atomic-file", "kenger-types"]),
     (
         "kenger-gateway",
         &[
+            "kenger-atomic-file",
             "kenger-sdk",
             "kenger-judge",
             "kenger-net",
@@ -43,7 +45,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "kenger-mutant",
         ],
     ),
-    ("kengerctl", &["kenger-sdk", "kenger-types"]),
+    ("kengerctl", &["kenger-atomic-file", "kenger-sdk", "kenger-types"]),
     (HARNESS, &["kenger-types", "kenger-mutant", TESTKIT]),
     ("jepsen-tests", &[HARNESS, "kenger-types", "kenger-mutant"]),
     (
@@ -51,6 +53,7 @@ const GRAPH: &[(&str, &[&str])] = &[
         &[
             "kenger-adapters",
             "kenger-api",
+            "kenger-atomic-file",
             "kenger-cluster",
             "kenger-types",
             "kenger-sdk",

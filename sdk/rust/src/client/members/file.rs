@@ -1,8 +1,7 @@
 //! The file that keeps the members' addresses across restarts. It is a cache: no problem with it is an error.
 
-use std::fs;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use kenger_types::{Invalid, parse};
 use serde::{Deserialize, Serialize};
@@ -80,18 +79,8 @@ fn read(path: &Path, configured: &[Endpoint]) -> Result<Content, Invalid> {
 }
 
 fn write(path: &Path, content: &Content) -> io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    fs::create_dir_all(directory)?;
-
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
-    writeln!(file, "{}", serde_json::to_string(content)?)?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-
-    // Without this, the rename may be lost in a power failure.
-    #[cfg(unix)]
-    fs::File::open(directory)?.sync_all()?;
-    Ok(())
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    kenger_atomic_file::replace(path, format!("{}\n", serde_json::to_string(content)?).as_bytes())
 }
 
 fn authorities(endpoints: &[Endpoint]) -> Vec<String> {
