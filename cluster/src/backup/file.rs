@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use crate::codec::Kind;
 use crate::env::{Disk, Env};
-use crate::storage::files::{BUFFER_BYTES, FileReader, FileWriter};
+use crate::storage::files::{BUFFER_BYTES, FileReader, FileWriter, replace_file_with};
 use crate::storage::state_file::{self, Head};
 
 /// Describes a backup.
@@ -76,20 +76,11 @@ impl Backup {
 
     /// Writes the file `path` durably. It is called `temporary` until it is complete.
     pub(super) fn write_file(&self, disk: &dyn Disk, temporary: &Path, path: &Path) -> io::Result<()> {
-        let write = || {
-            let file = disk.create(temporary)?;
-            let mut writer = BufWriter::with_capacity(BUFFER_BYTES, FileWriter::new(&file));
+        replace_file_with(disk, temporary, path, |file| {
+            let mut writer = BufWriter::with_capacity(BUFFER_BYTES, FileWriter::new(file));
             self.write_to(&mut writer)?;
-            writer.flush()?;
-            file.sync()?;
-            disk.rename(temporary, path)
-        };
-        if let Err(error) = write() {
-            // The disk may be full.
-            let _ = disk.remove_file(temporary);
-            return Err(error);
-        }
-        disk.sync_directory(path.parent().unwrap_or(Path::new(".")))
+            writer.flush()
+        })
     }
 }
 

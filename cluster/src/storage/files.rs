@@ -32,11 +32,28 @@ pub(crate) fn create_directory(disk: &dyn Disk, directory: &Path) -> io::Result<
 /// Replaces the file `name` in `directory` atomically: after a crash it has either the old or the new content.
 pub(crate) fn replace_file(disk: &dyn Disk, directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = directory.join(format!("{name}.new"));
-    let file = disk.create(&temporary)?;
-    file.write_all_at(bytes, 0)?;
-    file.sync()?;
-    disk.rename(&temporary, &directory.join(name))?;
-    disk.sync_directory(directory)
+    replace_file_with(disk, &temporary, &directory.join(name), |file| file.write_all_at(bytes, 0))
+}
+
+/// Replaces `path` atomically by what `write` puts into `temporary`, which is in the same directory. The next
+/// replacement overwrites a temporary file that a crash has left behind.
+pub(crate) fn replace_file_with(
+    disk: &dyn Disk,
+    temporary: &Path,
+    path: &Path,
+    write: impl FnOnce(&Arc<dyn DiskFile>) -> io::Result<()>,
+) -> io::Result<()> {
+    let replaced = disk.create(temporary).and_then(|file| {
+        write(&file)?;
+        file.sync()?;
+        disk.rename(temporary, path)
+    });
+    if let Err(error) = replaced {
+        // The disk may be full.
+        let _ = disk.remove_file(temporary);
+        return Err(error);
+    }
+    disk.sync_directory(path.parent().unwrap_or(Path::new(".")))
 }
 
 /// Returns the `format` of a JSON file, or the reason why this release cannot read the file. Must be called before the

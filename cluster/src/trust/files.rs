@@ -7,12 +7,13 @@ use std::sync::Arc;
 use kenger_tls::Authority;
 
 use crate::env::Disk;
+use crate::storage::files::replace_file_with;
 
 /// The file in the data directory with one pin per line, the newest first.
 pub const PIN_FILE: &str = "pin";
 const CERTIFICATES_FILE: &str = "ca.pem";
 
-/// Replaces each file atomically if it differs. There is no sync, because each start checks them again.
+/// Replaces each file atomically if it differs.
 pub(crate) fn publish(disk: &dyn Disk, directory: &Path, authorities: &[Arc<Authority>]) -> io::Result<()> {
     let newest_first = || authorities.iter().rev();
     let certificates: String = newest_first().map(|authority| authority.pem()).collect();
@@ -25,9 +26,10 @@ pub(crate) fn publish(disk: &dyn Disk, directory: &Path, authorities: &[Arc<Auth
         }
 
         let temporary = directory.join(format!("{name}.new"));
-        disk.create(&temporary)?.write_all_at(content.as_bytes(), 0)?;
-        disk.make_public(&temporary)?;
-        disk.rename(&temporary, &path)?;
+        replace_file_with(disk, &temporary, &path, |file| {
+            file.write_all_at(content.as_bytes(), 0)?;
+            disk.make_public(&temporary)
+        })?;
     }
     Ok(())
 }
