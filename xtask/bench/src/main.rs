@@ -8,13 +8,13 @@
 mod clock;
 mod cluster;
 mod etcd;
-mod grpc;
 mod http;
 mod lab;
 mod load;
 mod members;
 mod nginx;
 mod parts;
+mod protobuf;
 mod rivals;
 mod saturation;
 mod service;

@@ -3,10 +3,10 @@
 use crate::Plan;
 use crate::cluster::Cluster;
 use crate::etcd::Etcd;
-use crate::grpc::{field, hex, varint};
 use crate::lab::Lab;
 use crate::load::{BenchReport, bench, median, quantile};
 use crate::members::Members;
+use crate::protobuf::{field, hex, varint};
 use crate::table::Row;
 
 /// As long as a registration.

@@ -6,6 +6,8 @@
 use std::io::{self, Write};
 use std::time::Instant;
 
+use kenger_grpc::PREFIX_BYTES as GRPC_PREFIX_BYTES;
+
 use super::socket::Socket;
 use crate::clock::now;
 
@@ -13,8 +15,6 @@ pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER_BYTES: usize = 9;
 /// Half of the initial window.
 const WINDOW_UPDATE_BYTES: u32 = 32 << 10;
-/// The compression flag and the length that precede a gRPC message.
-const GRPC_PREFIX_BYTES: usize = 5;
 
 // Frame types.
 const DATA: u8 = 0;
@@ -76,7 +76,7 @@ fn literal(representation: u8, name: &str, value: &str) -> Vec<u8> {
 }
 
 fn grpc_message(bytes: usize) -> Vec<u8> {
-    [&[0][..], &(bytes as u32).to_be_bytes(), &vec![b'x'; bytes]].concat()
+    kenger_grpc::frame(&vec![b'x'; bytes]).into()
 }
 
 /// The part that client and node share.

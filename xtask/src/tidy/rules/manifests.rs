@@ -19,6 +19,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("kenger-types", &[]),
     ("kenger-mutant", &[]),
     ("kenger-atomic-file", &[]),
+    ("kenger-grpc", &[]),
     ("kenger-net", &[]),
     ("kenger-process", &[]),
     ("kenger-tls", &["kenger-types"]),
@@ -45,7 +46,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "kenger-mutant",
         ],
     ),
-    ("kengerctl", &["kenger-atomic-file", "kenger-sdk", "kenger-types"]),
+    ("kengerctl", &["kenger-atomic-file", "kenger-grpc", "kenger-sdk", "kenger-types"]),
     (HARNESS, &["kenger-types", "kenger-mutant", TESTKIT]),
     ("jepsen-tests", &[HARNESS, "kenger-types", "kenger-mutant"]),
     (
@@ -69,7 +70,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ),
     // It is built before everything else. With the features of the workspace, its dependencies are built only once.
     ("xtask", &[FEATURES, TESTKIT]),
-    ("kenger-bench", &["xtask"]),
+    ("kenger-bench", &["kenger-grpc", "xtask"]),
     (FEATURES, &[]),
     (TESTKIT, &[]),
 ];

@@ -1,20 +1,11 @@
-//! gRPC calls with prepared messages, over one HTTP/2 connection.
+//! Sends prepared requests as gRPC calls.
 
-use h2::client::{ResponseFuture, SendRequest};
-use h2::{RecvStream, SendStream};
-use hyper::body::{Buf, Bytes};
-use hyper::header::{CONTENT_TYPE, TE};
-use hyper::{HeaderMap, Request};
+use kenger_grpc::{Call, Error, STATUS_OK};
 use kenger_sdk::Endpoint;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::exchange::{Outcome, PreparedRequest};
 use crate::error::CommandError;
-
-/// A compression flag and the length precede each message (gRPC over HTTP/2, "Length-Prefixed-Message").
-const PREFIX_BYTES: usize = 5;
-const STATUS_OK: u8 = 0;
-const STATUS_UNKNOWN: u8 = 2;
 
 /// Prepares a call of `method`, such as `etcdserverpb.KV/Put`.
 pub(crate) fn call(
@@ -22,101 +13,54 @@ pub(crate) fn call(
     method: &str,
     message: &[u8],
 ) -> Result<PreparedRequest, CommandError> {
-    let body = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
-    Request::post(format!("{endpoint}/{}", method.trim_start_matches('/')))
-        .header(CONTENT_TYPE, "application/grpc")
-        .header(TE, "trailers")
-        .body(Bytes::from(body))
+    kenger_grpc::request(endpoint, method, message)
         .map_err(|error| CommandError::Usage(format!("--method {method:?}: {error}")))
 }
 
 pub(super) struct Channel {
-    sender: SendRequest<Bytes>,
+    channel: kenger_grpc::Channel,
     /// All messages share one bidirectional call.
     is_streaming: bool,
-    open_call: Option<(SendStream<Bytes>, RecvStream)>,
+    open_call: Option<Call>,
 }
 
 impl Channel {
     pub(super) async fn open(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         is_streaming: bool,
-    ) -> Result<Self, h2::Error> {
-        let (sender, connection) = h2::client::handshake(stream).await?;
-        tokio::spawn(connection);
-        Ok(Self { sender, is_streaming, open_call: None })
+    ) -> Result<Self, Error> {
+        Ok(Self { channel: kenger_grpc::Channel::open(stream).await?, is_streaming, open_call: None })
     }
 
-    /// Sends a message and waits for the reply.
-    pub(super) async fn send(&mut self, request: PreparedRequest) -> Result<Outcome, h2::Error> {
-        let (head, message) = request.into_parts();
-        let (requests, mut replies) = match self.open_call.take() {
-            Some((mut requests, replies)) => {
-                requests.send_data(message, false)?;
-                (requests, replies)
-            }
-            None => {
-                let (response, requests) = self.begin(Request::from_parts(head, ()), message).await?;
-                let response = response.await?;
-                if !response.status().is_success() {
-                    return Ok(Outcome::Answered(response.status().as_u16()));
-                }
-                if response.body().is_end_stream() {
-                    return Ok(outcome(Some(response.headers()), false));
-                }
-                (requests, response.into_body())
-            }
+    /// Sends a message and waits for the reply. An error means that the connection is broken.
+    pub(super) async fn send(&mut self, request: PreparedRequest) -> Result<Outcome, Error> {
+        match self.exchange(request).await {
+            Ok(()) => Ok(Outcome::Grpc(STATUS_OK)),
+            Err(Error::GrpcStatus(status)) => Ok(Outcome::Grpc(status)),
+            Err(Error::HttpStatus(status)) => Ok(Outcome::Answered(status)),
+            Err(Error::NoReply) => Ok(Outcome::Broken("call ended without a reply")),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn exchange(&mut self, request: PreparedRequest) -> Result<(), Error> {
+        if !self.is_streaming {
+            return self.channel.unary(request, |_| {}).await;
+        }
+
+        let mut call = match self.open_call.take() {
+            Some(mut call) => call.send(request.into_body()).map(|()| call)?,
+            None => self.channel.stream(request).await?,
         };
-
-        let has_reply = read_message(&mut replies).await?;
-        if has_reply && self.is_streaming {
-            self.open_call = Some((requests, replies));
-            return Ok(Outcome::Grpc(STATUS_OK));
-        }
-        while read_message(&mut replies).await? {}
-        Ok(outcome(replies.trailers().await?.as_ref(), has_reply))
-    }
-
-    async fn begin(
-        &mut self,
-        head: Request<()>,
-        message: Bytes,
-    ) -> Result<(ResponseFuture, SendStream<Bytes>), h2::Error> {
-        std::future::poll_fn(|context| self.sender.poll_ready(context)).await?;
-        let (response, mut requests) = self.sender.send_request(head, false)?;
-        requests.send_data(message, !self.is_streaming)?;
-        Ok((response, requests))
-    }
-}
-
-/// Discards one message. Returns `false` if the call ends first.
-async fn read_message(replies: &mut RecvStream) -> Result<bool, h2::Error> {
-    let mut prefix = Vec::with_capacity(PREFIX_BYTES);
-    let mut received_bytes = 0;
-    while let Some(data) = replies.data().await.transpose()? {
-        replies.flow_control().release_capacity(data.len())?;
-        prefix.extend(data.iter().take(PREFIX_BYTES - prefix.len()));
-        received_bytes += data.len();
-
-        let length = prefix.get(1..PREFIX_BYTES).map(|mut length| length.get_u32() as usize);
-        if length.is_some_and(|length| received_bytes >= PREFIX_BYTES + length) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-fn outcome(trailers: Option<&HeaderMap>, has_reply: bool) -> Outcome {
-    let status = trailers.and_then(|trailers| trailers.get("grpc-status")?.to_str().ok()?.parse().ok());
-    match status.unwrap_or(STATUS_UNKNOWN) {
-        STATUS_OK if !has_reply => Outcome::Broken("call ended without a reply"),
-        status => Outcome::Grpc(status),
+        call.receive(|_| {}).await?;
+        self.open_call = Some(call);
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hyper::Response;
+    use hyper::{HeaderMap, Response};
 
     use super::*;
 

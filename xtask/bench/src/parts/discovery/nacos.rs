@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use kenger_grpc::{Channel, frame, request};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -13,9 +15,9 @@ use super::{WithAdapters, grpc_address};
 use crate::Plan;
 use crate::clock::now;
 use crate::cluster::Cluster;
-use crate::grpc::{Channel, Error, Messages, field, framed};
 use crate::lab::{Lab, TOKEN};
 use crate::load::{median, quantile};
+use crate::protobuf::field;
 use crate::saturation::cpu_ns;
 use crate::table::Row;
 use crate::usage::resident_mb;
@@ -31,7 +33,8 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const PUSH_LIMIT: Duration = Duration::from_secs(30);
 
 /// A push, with the time of its arrival.
-type Push = (Instant, bytes::Bytes);
+type Push = (Instant, Vec<u8>);
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 pub(crate) fn run(lab: &Lab, plan: &Plan) -> Result<Vec<Row>, String> {
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| error.to_string())?;
@@ -130,6 +133,7 @@ async fn concurrently<T: Send + 'static, F: Future<Output = Result<T, Error>> + 
 #[derive(Clone)]
 struct Client {
     channel: Channel,
+    origin: String,
     number: usize,
 }
 
@@ -139,16 +143,22 @@ impl Client {
         number: usize,
         pushes: mpsc::UnboundedSender<Push>,
     ) -> Result<Self, Error> {
-        let client = Self { channel: Channel::connect(address).await?, number };
-        let (mut stream, response) = client.channel.open("BiRequestStream/requestBiStream").await?;
-        stream.send_data(framed(&payload("ConnectionSetupRequest", &json!({}))), false)?;
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        let client =
+            Self { channel: Channel::open(stream).await?, origin: format!("http://{address}"), number };
 
-        let mut messages = Messages::of(response).await?;
-        let acknowledgement = framed(&payload("NotifySubscriberResponse", &json!({"resultCode": 200})));
+        let setup = payload("ConnectionSetupRequest", &json!({}));
+        let mut call = client
+            .channel
+            .stream(request(&client.origin, "BiRequestStream/requestBiStream", &setup)?)
+            .await?;
+        let acknowledgement = frame(&payload("NotifySubscriberResponse", &json!({"resultCode": 200})));
         tokio::spawn(async move {
-            while let Ok(Some(message)) = messages.next().await
-                && pushes.send((now(), message)).is_ok()
-                && stream.send_data(acknowledgement.clone(), false).is_ok()
+            let mut push = Vec::new();
+            while call.receive(|piece| push.extend_from_slice(piece)).await.is_ok()
+                && pushes.send((now(), std::mem::take(&mut push))).is_ok()
+                && call.send(acknowledgement.clone()).is_ok()
             {}
         });
 
@@ -166,8 +176,10 @@ impl Client {
         format!("s{}", self.number / SERVICE_SIZE)
     }
 
-    async fn call(&self, kind: &str, request: Value) -> Result<(), Error> {
-        let response = self.channel.call("Request/request", &payload(kind, &request)).await?;
+    async fn call(&self, kind: &str, body: Value) -> Result<(), Error> {
+        let request = request(&self.origin, "Request/request", &payload(kind, &body))?;
+        let mut response = Vec::new();
+        self.channel.unary(request, |piece| response.extend_from_slice(piece)).await?;
         match contains(&response, r#""resultCode":200"#) {
             true => Ok(()),
             false => Err(String::from_utf8_lossy(&response).into()),
