@@ -4,6 +4,7 @@
 //! The API needs no token. By default, it listens only on the loopback interface.
 
 mod adapters;
+mod member_pool;
 mod metrics;
 mod registry_api;
 mod state;

@@ -24,8 +24,6 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use kenger_sdk::{Client, Endpoint};
 use kenger_types::address::is_local_host;
 use kenger_types::api::{header, path};
@@ -36,6 +34,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::adapters;
+use super::member_pool::{Caller, MemberConnection, MemberPool};
 use crate::config::DefaultToken;
 use crate::discovery::FeedStatus;
 
@@ -64,6 +63,7 @@ const REPEATABLE: [&str; 6] = [
 #[derive(Debug)]
 pub(crate) struct RegistryApi {
     client: Client,
+    pool: Arc<MemberPool>,
     feed: Arc<FeedStatus>,
     places: Arc<Semaphore>,
     /// Streams take a place for long, so they can have only half of them.
@@ -86,17 +86,35 @@ impl Drop for Place {
     }
 }
 
-/// The reason why a member has not answered.
-struct Failure {
-    reason: String,
-    /// The member may have carried out the request.
-    is_unknown: bool,
+/// A request on its way through the members.
+struct Forwarding<'a> {
+    pool: &'a MemberPool,
+    caller: Caller,
+    head: &'a Parts,
+    body: &'a Bytes,
+    /// Sending it twice does no harm.
+    is_idempotent: bool,
+    /// It is a write that a member may have received without responding.
+    may_be_applied: bool,
+}
+
+/// A member's response, and the connection on which its body arrives.
+type MemberResponse = (Response<Incoming>, MemberConnection);
+
+/// The reason why a member has not responded.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Closed(hyper::Error),
+    #[error("{0}")]
+    Other(String),
 }
 
 impl RegistryApi {
     /// `admin` is the address that clients connect to.
     pub(crate) fn new(client: Client, feed: Arc<FeedStatus>, admin: SocketAddr, requests_max: usize) -> Self {
         Self {
+            pool: MemberPool::start(client.clone(), requests_max / 2),
             client,
             feed,
             places: Arc::new(Semaphore::new(requests_max)),
@@ -151,18 +169,24 @@ impl RegistryApi {
         let place = Place { _permits: permits, in_progress };
         let mut failures = Vec::new();
         let mut refusal = None;
-        let mut may_be_applied = false;
+        let mut forwarding = Forwarding {
+            pool: &self.pool,
+            caller: Caller::new(from, &head, &body),
+            head: &head,
+            body: &body,
+            is_idempotent: head.method.is_safe() || is_idempotent_write(&head, &body),
+            may_be_applied: false,
+        };
         for member in self.order() {
-            match follow(&self.client, &member, &head, &body).await {
+            match forwarding.follow(&member).await {
                 // Nothing was done, and another member may be able to do it.
-                Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
+                Ok(response) if response.0.status() == StatusCode::SERVICE_UNAVAILABLE => {
                     refusal = Some(response);
                 }
-                Ok(response) => return Ok(into_response(response, place)),
-                Err(Failure { reason, is_unknown }) => {
+                Ok(response) => return Ok(self.client_response(response, place)),
+                Err(reason) => {
                     failures.push(format!("{member}: {reason}"));
-                    may_be_applied |= is_unknown && !head.method.is_safe();
-                    if may_be_applied && !is_idempotent_write(&head, &body) {
+                    if forwarding.may_be_applied && !forwarding.is_idempotent {
                         break;
                     }
                 }
@@ -170,15 +194,27 @@ impl RegistryApi {
         }
 
         // A 503 would tell the client that nothing was done.
-        if may_be_applied {
+        if forwarding.may_be_applied {
             let message =
                 format!("{}; the change may have been made, or may still be made", failures.join("; "));
             return Err(ApiError::new(ErrorCode::OutcomeUnknown, message));
         }
-        refusal.map(|response| into_response(response, place)).ok_or_else(|| {
+        refusal.map(|response| self.client_response(response, place)).ok_or_else(|| {
             let message = format!("no member of the registry has responded: {}", failures.join("; "));
             ApiError::new(ErrorCode::NotReady, message)
         })
+    }
+
+    fn client_response(&self, (response, connection): MemberResponse, place: Place) -> Response<MemberBody> {
+        let mut response = response.map(|incoming| MemberBody {
+            incoming,
+            has_ended: false,
+            connection: Some(connection),
+            pool: Arc::clone(&self.pool),
+            _place: place,
+        });
+        remove_hop_by_hop(response.headers_mut());
+        response
     }
 
     /// Returns the members. The sender of the feed is the first, because it is alive, and usually the leader.
@@ -247,60 +283,79 @@ fn is_idempotent_write(head: &Parts, body: &[u8]) -> bool {
     REPEATABLE.contains(&api_path(head)) && fields().is_ok_and(|fields| !fields.contains_key("if_revision"))
 }
 
-/// Sends the request to a member, and follows its redirects to the leader. Many clients would lose their token on the
-/// way.
-async fn follow(
-    client: &Client,
-    member: &Endpoint,
-    head: &Parts,
-    body: &Bytes,
-) -> Result<Response<Incoming>, Failure> {
-    let mut member = member.clone();
-    for _ in 0..REDIRECTS_MAX {
-        let response = send(client, &member, head, body).await?;
-        let leader = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
-        match leader.and_then(Endpoint::from_location) {
-            Some(leader) if response.status() == StatusCode::TEMPORARY_REDIRECT => member = leader,
-            _ => return Ok(response),
+impl Forwarding<'_> {
+    /// Sends the request to a member, and follows its redirects to the leader. Many clients would lose their token on the
+    /// way.
+    async fn follow(&mut self, member: &Endpoint) -> Result<MemberResponse, String> {
+        let mut member = member.clone();
+        for _ in 0..REDIRECTS_MAX {
+            let (response, connection) = self.send(&member).await.map_err(|failure| failure.to_string())?;
+            let leader = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+            match leader.and_then(Endpoint::from_location) {
+                Some(leader) if response.status() == StatusCode::TEMPORARY_REDIRECT => member = leader,
+                _ => return Ok((response, connection)),
+            }
         }
+        Err("too many redirects".to_owned())
     }
-    Err(Failure { reason: "too many redirects".to_owned(), is_unknown: false })
+
+    /// A member may close an idle connection just when a request is sent, which looks like a crash after receiving it
+    /// (RFC 9112, section 9.3.1). So only a request that can be retried uses an idle connection.
+    async fn send(&mut self, member: &Endpoint) -> Result<MemberResponse, Failure> {
+        if self.is_idempotent
+            && let Some(connection) = self.pool.take(member, self.caller).await
+        {
+            match self.exchange(member, connection).await {
+                Err(Failure::Closed(_)) => {}
+                outcome => return outcome,
+            }
+        }
+
+        let connection =
+            self.pool.connect(member, self.caller).await.inspect_err(|_| self.pool.close_idle(member));
+        self.exchange(member, connection.map_err(|error| Failure::Other(error.to_string()))?).await
+    }
+
+    async fn exchange(
+        &mut self,
+        member: &Endpoint,
+        mut connection: MemberConnection,
+    ) -> Result<MemberResponse, Failure> {
+        let request = member_request(member, self.head, self.body)
+            .map_err(|error| Failure::Other(error.to_string()))?;
+        let wait = if WAITING.contains(&api_path(self.head)) { WAIT_MAX_MS } else { 0 };
+        let limit = RESPONSE_TIMEOUT + adapters::wait(self.head).unwrap_or(Duration::from_millis(wait));
+
+        let mut is_sent = false;
+        let response = timeout(limit, async {
+            connection.sender.ready().await?;
+            is_sent = true;
+            connection.sender.send_request(request).await
+        });
+        let failure = match response.await {
+            Ok(Ok(response)) => return Ok((response, connection)),
+            Ok(Err(error)) => Failure::Closed(error),
+            Err(_) => {
+                // If the member's machine is down, each of its connections would delay another request.
+                self.pool.close_idle(member);
+                Failure::Other(format!("no response within {limit:?}"))
+            }
+        };
+        self.may_be_applied |= is_sent && !self.head.method.is_safe();
+        Err(failure)
+    }
 }
 
-async fn send(
-    client: &Client,
-    member: &Endpoint,
-    head: &Parts,
-    body: &Bytes,
-) -> Result<Response<Incoming>, Failure> {
-    let not_sent = |reason: String| Failure { reason, is_unknown: false };
-    let lost = |reason: String| Failure { reason, is_unknown: true };
-    let stream = client.connect(member).await.map_err(|error| not_sent(error.to_string()))?;
-    let handshake = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| not_sent(error.to_string()))?;
-    // Ends when the response was read, or dropped.
-    tokio::spawn(connection);
+fn member_request(member: &Endpoint, head: &Parts, body: &Bytes) -> http::Result<Request<Full<Bytes>>> {
     let mut request = Request::new(Full::new(body.clone()));
     *request.method_mut() = head.method.clone();
     *request.uri_mut() =
         head.uri.path_and_query().map(ToString::to_string).unwrap_or_default().parse().unwrap_or_default();
     *request.headers_mut() = head.headers.clone();
     remove_hop_by_hop(request.headers_mut());
-    let host = HeaderValue::from_str(member.authority()).map_err(|error| not_sent(error.to_string()))?;
-    request.headers_mut().insert(HOST, host);
+    request.headers_mut().insert(HOST, HeaderValue::from_str(member.authority())?);
     request.headers_mut().append(VIA, HeaderValue::from_static("1.1 kenger-gateway"));
-    let wait = if WAITING.contains(&api_path(head)) { WAIT_MAX_MS } else { 0 };
-    let limit = RESPONSE_TIMEOUT + adapters::wait(head).unwrap_or(Duration::from_millis(wait));
-    let response = timeout(limit, sender.send_request(request)).await;
-    response
-        .map_err(|_| lost(format!("no response within {limit:?}")))?
-        .map_err(|error| lost(error.to_string()))
-}
-
-fn into_response(response: Response<Incoming>, place: Place) -> Response<MemberBody> {
-    let mut response = response.map(|incoming| MemberBody { incoming, _place: place });
-    remove_hop_by_hop(response.headers_mut());
-    response
+    Ok(request)
 }
 
 /// Removes headers that concern only one connection. hyper sets the framing again.
@@ -314,7 +369,21 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
 /// The body of a member's response. Occupies a place until it ends.
 pub(crate) struct MemberBody {
     incoming: Incoming,
+    has_ended: bool,
+    /// Returns to the pool if the body was read to its end.
+    connection: Option<MemberConnection>,
+    pool: Arc<MemberPool>,
     _place: Place,
+}
+
+impl Drop for MemberBody {
+    fn drop(&mut self) {
+        if self.is_end_stream()
+            && let Some(connection) = self.connection.take()
+        {
+            self.pool.put(connection);
+        }
+    }
 }
 
 impl Body for MemberBody {
@@ -325,11 +394,13 @@ impl Body for MemberBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        Pin::new(&mut self.incoming).poll_frame(cx)
+        let frame = Pin::new(&mut self.incoming).poll_frame(cx);
+        self.has_ended = matches!(frame, Poll::Ready(None));
+        frame
     }
 
     fn is_end_stream(&self) -> bool {
-        self.incoming.is_end_stream()
+        self.has_ended || self.incoming.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -29,11 +29,12 @@ pub(crate) struct Admin {
 pub(crate) struct AdminLimits {
     pub(super) connections_max: usize,
     /// Most requests for the registry at the same time, streams included. Each needs a connection to a member, too.
+    /// Up to half as many further connections are kept idle.
     pub(crate) registry_requests_max: usize,
 }
 
 impl AdminLimits {
-    /// Uses five eighths of the files that are reserved for other things than traffic.
+    /// Uses eleven sixteenths of the files that are reserved for other things than traffic.
     pub(crate) fn new(reserved_files: usize) -> Self {
         Self { connections_max: reserved_files / 2, registry_requests_max: reserved_files / 8 }
     }

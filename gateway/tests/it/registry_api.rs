@@ -1,14 +1,21 @@
 //! The admin API passes requests on to the members of the registry.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use http::Response;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use kenger_gateway::Gateway;
 use tokio::time::timeout;
 
 use crate::support::service::full;
-use crate::support::{Answer, RawClient, Service, TestGateway, config, dead_address, run};
+use crate::support::tls::TestCa;
+use crate::support::{Answer, RawClient, Service, TestGateway, config, dead_address, eventually, run};
 
 /// Starts a gateway that knows these members, none of which sends the feed.
 async fn gateway(members: &[SocketAddr]) -> Gateway {
@@ -19,9 +26,13 @@ async fn gateway(members: &[SocketAddr]) -> Gateway {
 }
 
 async fn post(gateway: &Gateway, path: &str, body: &str) -> Answer {
+    post_as("mine", gateway, path, body).await
+}
+
+async fn post_as(token: &str, gateway: &Gateway, path: &str, body: &str) -> Answer {
     let mut client = RawClient::connect(gateway.admin()).await;
     let length = body.len();
-    let head = format!("POST {path} HTTP/1.1\r\nHost: localhost:8081\r\nX-API-Token: mine\r\n");
+    let head = format!("POST {path} HTTP/1.1\r\nHost: localhost:8081\r\nX-API-Token: {token}\r\n");
     client
         .send(format!("{head}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"))
         .await;
@@ -83,6 +94,100 @@ fn a_write_is_sent_again_only_if_that_does_no_harm() {
             let gateway = self::gateway(&[dying.address, second]).await;
             assert_eq!(post(&gateway, "/api/upstream/node/deregister", "{}").await.status, 504);
         }
+    });
+}
+
+const HEARTBEAT: &str = "/api/upstream/heartbeat";
+const NOT_IDEMPOTENT: &str = "/api/upstream/node/weight";
+
+/// A gateway, and a member with TLS that records the forwarded requests.
+struct TlsRelay {
+    gateway: Gateway,
+    ca_file: tempfile::NamedTempFile,
+    /// The number of the connection of each request.
+    connections: Arc<Mutex<Vec<usize>>>,
+    _member: Service,
+}
+
+impl TlsRelay {
+    /// The member closes a connection without a response when it has served `requests_max` and gets another one.
+    async fn start(requests_max: usize) -> Self {
+        let ca = TestCa::new();
+        let acceptor = ca.issue(&[&crate::support::own_address().ip().to_string()]).acceptor(&["http/1.1"]);
+        let connections = Arc::new(Mutex::new(Vec::new()));
+        let recorded = Arc::clone(&connections);
+        let accepted = AtomicUsize::new(0);
+        let member = Service::raw(move |stream| {
+            let number = accepted.fetch_add(1, Ordering::Relaxed);
+            let recorded = Arc::clone(&recorded);
+            let service = service_fn(move |request: Request<Incoming>| {
+                let mut recorded = recorded.lock().unwrap();
+                // The gateway's own requests have no `Via`.
+                recorded.extend(request.headers().contains_key("via").then_some(number));
+                let is_served = recorded.iter().filter(|other| **other == number).count() <= requests_max;
+                std::future::ready(if is_served { Ok(Response::new(full("ok"))) } else { Err("closing") })
+            });
+            let handshake = acceptor.accept(stream);
+            async move {
+                let Ok(stream) = handshake.await else { return };
+                let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+            }
+        })
+        .await;
+
+        let ca_file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&ca_file, ca.pem()).unwrap();
+        let mut config = config(member.address);
+        config.registry.credentials.ca_file = Some(ca_file.path().to_owned());
+        Self { gateway: Gateway::start(config).await.unwrap(), ca_file, connections, _member: member }
+    }
+
+    /// Returns the number of requests on each connection.
+    fn requests_per_connection(&self) -> Vec<usize> {
+        let mut connections = self.connections.lock().unwrap().clone();
+        connections.sort_unstable();
+        connections.chunk_by(|a, b| a == b).map(<[_]>::len).collect()
+    }
+}
+
+#[test]
+fn each_caller_reuses_a_dedicated_connection() {
+    run(async {
+        let relay = TlsRelay::start(usize::MAX).await;
+        for _ in 0..5 {
+            for token in ["first", "second", "first"] {
+                assert_eq!(post_as(token, &relay.gateway, HEARTBEAT, "{}").await.status, 200);
+            }
+        }
+        assert_eq!(relay.requests_per_connection(), [10, 5]);
+    });
+}
+
+#[test]
+fn a_member_that_closes_an_idle_connection_fails_no_request_and_gets_no_write_twice() {
+    run(async {
+        let relay = TlsRelay::start(1).await;
+        for path in [HEARTBEAT, HEARTBEAT] {
+            assert_eq!(post(&relay.gateway, path, "{}").await.status, 200);
+        }
+        assert_eq!(relay.requests_per_connection(), [2, 1]);
+
+        assert_eq!(post(&relay.gateway, NOT_IDEMPOTENT, "{}").await.status, 200);
+        assert_eq!(relay.requests_per_connection(), [2, 1, 1]);
+    });
+}
+
+#[test]
+fn no_connection_is_reused_once_its_ca_is_no_longer_trusted() {
+    run(async {
+        let relay = TlsRelay::start(usize::MAX).await;
+        assert_eq!(post(&relay.gateway, HEARTBEAT, "{}").await.status, 200);
+
+        std::fs::write(&relay.ca_file, TestCa::new().pem()).unwrap();
+        eventually("the member is rejected", async || {
+            post(&relay.gateway, HEARTBEAT, "{}").await.status == 503
+        })
+        .await;
     });
 }
 

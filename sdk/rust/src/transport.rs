@@ -92,6 +92,10 @@ impl AnyTransport {
         self.pool.current().credentials.authorization.clone()
     }
 
+    pub(crate) async fn credentials_generation(&self) -> u64 {
+        self.pool.refreshed().await.generation
+    }
+
     pub(crate) async fn connect(&self, endpoint: &Endpoint) -> io::Result<Connection> {
         let uri = endpoint.url("/").parse().map_err(io::Error::other)?;
         self.pool.refreshed().await.connect(&uri).await.map_err(io::Error::other)

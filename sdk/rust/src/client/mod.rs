@@ -101,6 +101,12 @@ impl Client {
         self.transport().connect(endpoint).await
     }
 
+    /// Returns a number that increases whenever the token file, the pin file or the CA file changes. To reuse a
+    /// [`Connection`], read the number before [`connect`](Self::connect), and close the connection once it differs.
+    pub async fn credentials_generation(&self) -> u64 {
+        self.transport().credentials_generation().await
+    }
+
     /// Returns the `Authorization` header for requests on a [`Connection`].
     pub fn authorization(&self) -> Option<HeaderValue> {
         self.transport().authorization()

@@ -37,6 +37,8 @@ pub(crate) struct PoolOptions {
 /// has not verified.
 pub(super) struct Pool {
     pub(super) credentials: Loaded,
+    /// The number of pools before this one.
+    pub(super) generation: u64,
     resolver: Resolver,
     connector: Connector,
     http: Client<Connector, Full<Bytes>>,
@@ -52,7 +54,7 @@ impl Pool {
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_MAX)
             .build(connector.clone());
-        Ok(Self { credentials, resolver, connector, http })
+        Ok(Self { credentials, generation: 0, resolver, connector, http })
     }
 
     pub(super) fn handshakes_max(&self) -> u32 {
@@ -122,7 +124,7 @@ impl ReloadingPool {
         let mut error = self.files.read_files(&mut credentials).err();
         if credentials != pool.credentials {
             match Pool::new(credentials, self.options) {
-                Ok(next) => pool = Arc::new(next),
+                Ok(next) => pool = Arc::new(Pool { generation: pool.generation + 1, ..next }),
                 Err(cause) => error = Some(cause),
             }
         }
