@@ -17,6 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::certificate::Fingerprint;
 use crate::latency::Latencies;
 use crate::places::Places;
+use crate::reason;
 use crate::route::GroupName;
 use crate::step_report::StepReport;
 use crate::{ClusterId, Extended, GatewayName, HealthPath, NamespaceName, Node, NodeId, ProcessId, Revision};
@@ -341,11 +342,7 @@ impl Diagnostics {
 
     /// Explains [`Diagnostics::foreign_cluster`] and its remedy. The text continues the name of the gateway.
     pub fn rejection(&self) -> Option<String> {
-        let cluster = self.foreign_cluster?;
-        Some(format!(
-            "follows cluster {cluster} and rejects this one; if this cluster replaces it, run `kengerctl cluster \
-             replaces {cluster}` after the services have registered, otherwise correct the gateway's --registry"
-        ))
+        Some(reason::foreign_cluster(self.foreign_cluster?).to_string())
     }
 }
 

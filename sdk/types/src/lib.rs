@@ -48,6 +48,7 @@ pub mod outcome;
 pub mod parse;
 pub mod places;
 pub mod policy;
+pub mod reason;
 pub mod resource;
 pub mod rollout;
 pub mod rollout_options;
@@ -79,6 +80,7 @@ pub use name::{
     ServiceVersion, Zone,
 };
 pub use number::{Port, TtlSeconds, Weight};
+pub use reason::Reason;
 pub use size::ByteSize;
 pub use split::{Share, Shares, Split};
 pub use time::{Timestamp, Wait};

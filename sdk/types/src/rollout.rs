@@ -10,6 +10,7 @@ use schemars::{JsonSchema, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ROLLOUT_MAX_STEPS;
+use crate::reason::legacy;
 use crate::schema::describe;
 use crate::{Invalid, NamespaceName, Revision, ServiceVersion, Share, Timestamp, parse};
 
@@ -245,8 +246,11 @@ impl Rollout {
 
     /// Returns true if the next step would give the nodes of a new version more than twice the load of the old ones. Only more
     /// nodes, higher weights or `promote` continue such a rollout.
+    ///
+    /// Reads the text. Prefer the code [`needs_more_nodes`](crate::reason::code::needs_more_nodes) in
+    /// [`RolloutDetails`](crate::api::RolloutDetails).
     pub fn is_blocked_for_capacity(&self) -> bool {
-        self.state == RolloutState::Blocked && self.reason.contains(CAPACITY_REASON)
+        self.state == RolloutState::Blocked && legacy::is_capacity_shortage(&self.reason)
     }
 }
 

@@ -1,0 +1,317 @@
+//! Declares each reason: its code, its arguments, and its text in English and Chinese.
+//!
+//! To add a reason, add an entry and call its function. The compiler checks that both texts use exactly its arguments. A
+//! released entry keeps its code, arguments and English text: add another entry instead of changing it.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::ErrorKind;
+
+use super::value::{Argument, Reason};
+
+pub(super) struct Entry {
+    pub(super) code: &'static str,
+    pub(super) parameters: &'static [(&'static str, Kind)],
+    pub(super) english: &'static str,
+    pub(super) chinese: &'static str,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Text,
+    Number,
+    Reason,
+}
+
+macro_rules! parameter {
+    (Text) => { impl Display };
+    (Number) => { impl Into<u64> };
+    (Reason) => { Reason };
+}
+
+macro_rules! argument {
+    (Text, $value:ident) => {
+        Argument::Text($value.to_string())
+    };
+    (Number, $value:ident) => {
+        Argument::Text($value.into().to_string())
+    };
+    (Reason, $value:ident) => {
+        Argument::Reason($value)
+    };
+}
+
+macro_rules! reasons {
+    ($($code:ident($($name:ident: $kind:ident),*) $english:literal, $chinese:literal;)+) => {
+        /// The codes that this release knows, for [`Reason::has`].
+        #[expect(non_upper_case_globals, reason = "spelled as in JSON")]
+        pub mod code {
+            $(
+                #[doc = $english]
+                pub const $code: &str = stringify!($code);
+            )+
+        }
+
+        pub(super) const ENTRIES: &[Entry] = &[$(Entry {
+            code: code::$code,
+            parameters: &[$((stringify!($name), Kind::$kind)),*],
+            english: $english,
+            chinese: $chinese,
+        }),+];
+
+        $(
+            #[doc = $english]
+            pub fn $code($($name: parameter!($kind)),*) -> Reason {
+                // Fails to compile if a text omits an argument or names an unknown one.
+                let _ = (format_args!($english $(, $name = 0)*), format_args!($chinese $(, $name = 0)*));
+
+                let args = BTreeMap::from([$((stringify!($name).to_owned(), argument!($kind, $name))),*]);
+                Reason::new(code::$code, $english, args)
+            }
+        )+
+    };
+}
+
+reasons! {
+    // Parts of other reasons. `verbatim` is for what no language changes, and for the messages of libraries.
+    verbatim(text: Text) "{text}", "{text}";
+    explained(reason: Reason, detail: Reason) "{reason}: {detail}", "{reason}：{detail}";
+    in_namespace(ns: Text, reason: Reason) "{ns}: {reason}", "{ns}：{reason}";
+    at_node(node: Text, problem: Reason) "{node}: {problem}", "{node}：{problem}";
+
+    // Why a rollout holds.
+    no_node_online(version: Text) "no node of {version} is online", "{version} 没有在线节点";
+    no_node_healthy(version: Text, problem: Reason)
+        "no node of {version} passes its health checks ({problem})",
+        "{version} 没有节点通过健康检查（{problem}）";
+    never_registered(problem: Reason)
+        "{problem}; `kenger run` registers a program only once its health check passes, so see its log",
+        "{problem}；`kenger run` 只在程序通过健康检查后才注册它，请查看其日志";
+    no_way_back(to: Text, from: Text)
+        "{to} fails, but no node of {from} is online",
+        "{to} 出现故障，但 {from} 没有在线节点";
+    nothing_to_compare(to: Text, from: Text)
+        "no node of {from} is online, so {to} cannot be compared; start a node of {from}, or continue with \
+         `rollout promote`",
+        "{from} 没有在线节点，无法与 {to} 比较；请启动 {from} 的节点，或用 `rollout promote` 继续";
+    no_metrics(ns: Text) "no gateway reports metrics for {ns}", "没有网关上报 {ns} 的指标";
+    both_fail(to: Text, from: Text)
+        "nearly all requests fail on both {from} and {to}, so nothing shows that {to} works",
+        "{from} 和 {to} 的请求几乎全部失败，无法证明 {to} 正常";
+    no_requests(to: Text, share: Text)
+        "{to} gets no requests, although its share is {share}; see `kengerctl node list`",
+        "{to} 的流量比例为 {share}，却没有收到请求；见 `kengerctl node list`";
+    needs_more_nodes(to: Text, share: Text, nodes: Number, from: Text, stable_nodes: Number)
+        "{to} needs more nodes for {share} of the requests: it has {nodes}, and {from} {stable_nodes}",
+        "{to} 需要更多节点才能承担 {share} 的请求：它有 {nodes} 个，{from} 有 {stable_nodes} 个";
+    looks_worse(to: Text, from: Text) "{to} looks worse than {from}", "{to} 的表现似乎不如 {from}";
+    few_successes(to: Text, needed: Number)
+        "{to} has fewer than the {needed} successful responses that this step needs",
+        "{to} 的成功响应少于本阶段所需的 {needed} 个";
+    add_check(reason: Reason)
+        "{reason}; with little traffic, start the rollout with `--check PATH`",
+        "{reason}；流量较少时，请在发布时加上 `--check PATH`";
+    few_clients(to: Text) "hardly any client uses {to}", "几乎没有客户端使用 {to}";
+    low_confidence(to: Text, from: Text)
+        "more requests are needed to show that {to} is not worse than {from}",
+        "需要更多请求才能证明 {to} 不差于 {from}";
+    many_in_flight(to: Text) "too many requests to {to} are still in flight", "{to} 仍有过多请求未完成";
+    many_failures(to: Text) "too many requests fail to show that {to} works", "失败的请求过多，无法证明 {to} 正常";
+    check_not_passed(check: Text, to: Text)
+        "the check {check} has not passed on {to}",
+        "检查 {check} 在 {to} 上未通过";
+
+    // Why a rollout has changed or ended.
+    down_too_long(problem: Reason, seconds: Number) "{problem}, for {seconds}s in total", "{problem}，累计 {seconds} 秒";
+    last_health_problem(reason: Reason, problem: Reason)
+        "{reason}; last health problem: {problem}",
+        "{reason}；最后一次健康异常：{problem}";
+    restarts(to: Text, count: Number)
+        "{to} has exited or become unhealthy {count} times",
+        "{to} 已退出或变为不健康 {count} 次";
+    stopped_by_gateway(reason: Reason)
+        "{reason}; a gateway stopped it while it could not reach the registry",
+        "{reason}；网关在无法连接注册中心期间停止了它";
+    canary_failed() "the new version failed", "新版本出现故障";
+    unopposed(to: Text, from: Text) "no node of {from} is left, so {to} replaces it", "{from} 已没有节点，由 {to} 取代";
+    widened() "hardly any client was in the share of the new version", "几乎没有客户端落入新版本的流量比例";
+    superseded() "neither version has a node, and a newer one is running", "两个版本都没有节点，且已有更新的版本在运行";
+    replaced() "replaced by another rollout", "被另一次发布取代";
+    paused(by: Text) "paused by {by}", "由 {by} 暂停";
+    aborted(by: Text) "aborted by {by}", "由 {by} 中止";
+    promoted(by: Text) "promoted by {by}", "由 {by} 推进";
+
+    // The progress of a step.
+    measuring_baseline(from: Text) "measuring {from} before the first step", "第一阶段开始前，正在测量 {from}";
+    no_request_yet(to: Text) "{to} has had no request in this step", "{to} 在本阶段还没有请求";
+    waiting_for_check(check: Text) "waiting for the check {check}", "等待检查 {check}";
+    requests_succeeded(to: Text, good: Number, total: Number, from: Text, stable_good: Number, stable_total: Number)
+        "{to}: {good} of {total} requests succeeded; {from}: {stable_good} of {stable_total}",
+        "{to}：{good}/{total} 个请求成功；{from}：{stable_good}/{stable_total}";
+    checks_succeeded(to: Text, good: Number, total: Number, from: Text, stable_good: Number, stable_total: Number)
+        "{to}: {good} of {total} checks succeeded; {from}: {stable_good} of {stable_total}",
+        "{to}：{good}/{total} 次检查成功；{from}：{stable_good}/{stable_total}";
+    requests_and_checks(
+        requests: Reason, to: Text, good: Number, total: Number, from: Text, stable_good: Number, stable_total: Number
+    )
+        "{requests}; {to}: {good} of {total} checks succeeded; {from}: {stable_good} of {stable_total}",
+        "{requests}；{to}：{good}/{total} 次检查成功；{from}：{stable_good}/{stable_total}";
+    needs_more_successes(progress: Reason, count: Number)
+        "{progress}; this step needs {count} more successful responses",
+        "{progress}；本阶段还需要 {count} 个成功响应";
+
+    // How two versions differ.
+    comparison(
+        subject: Reason, bad: Number, total: Number, outcome: Reason, from: Text, stable_bad: Number, stable_total: Number
+    )
+        "{subject}: {bad} of {total} {outcome}; {from}: {stable_bad} of {stable_total}",
+        "{subject}：{bad}/{total} 个请求{outcome}；{from}：{stable_bad}/{stable_total}";
+    on_nodes(comparison: Reason, to: Text, nodes: Text)
+        "{comparison} ({to} on {nodes})",
+        "{comparison}（{to} 位于 {nodes}）";
+    allow_if_intended(comparison: Reason, change: Text)
+        "{comparison}; if this is intended, start the rollout with `--allow {change}`",
+        "{comparison}；如果这是预期的变化，请在发布时加上 `--allow {change}`";
+    all_paths() "all paths", "所有路径";
+    check(check: Text) "check {check}", "检查 {check}";
+    returned(statuses: Reason) "returned {statuses}", "返回 {statuses}";
+    redirected(statuses: Reason) "returned {statuses} (redirect)", "返回 {statuses}（重定向）";
+    status_or(status: Number, others: Reason) "{status} or {others}", "{status} 或 {others}";
+    slow(duration: Text) "waited longer than {duration}", "的等待超过 {duration}";
+    no_response() "got no response", "没有响应";
+    abandoned() "were abandoned by the client without a response", "在响应前被客户端放弃";
+    interrupted() "were abandoned by the client within the body", "在传输响应体时被客户端放弃";
+    broken_body() "had a broken body", "的响应体不完整";
+    stalled_body() "stalled in the body", "的响应体停滞";
+    failed() "failed", "失败";
+
+    // Why a gateway does not use a node.
+    node_unreachable() "requests get no connection or no response", "请求无法建立连接或没有响应";
+    not_checked_yet() "not checked yet", "尚未检查";
+    no_heartbeats() "no heartbeats", "没有心跳";
+    zero_weight() "its weight is 0", "权重为 0";
+    failed_while_silent() "it has failed a check since then", "此后有一次健康检查失败";
+    ejected(duration: Text, errors: Number, total: Number, other_errors: Number, other_total: Number)
+        "ejected for {duration}: {errors} of {total} responses were 5xx, against {other_errors} of {other_total} on \
+         other nodes",
+        "摘除 {duration}：{errors}/{total} 个响应为 5xx，其他节点为 {other_errors}/{other_total}";
+
+    // Health checks.
+    health_status(status: Number, path: Text) "{status} from {path}", "{path} 返回 {status}";
+    only_connects() "it accepts connections but does not respond to requests", "节点接受连接，但不响应请求";
+    response_timeout(path: Text) "timeout waiting for {path}", "等待 {path} 的响应超时";
+    connect_timeout() "timeout while connecting", "连接超时";
+    wrong_protocol(path: Text, http_version: Number)
+        "the response from {path} is not HTTP/{http_version}; check the policy's protocol",
+        "{path} 的响应不是 HTTP/{http_version}；请检查策略中的协议";
+    no_http1_response(path: Text, cause: Reason) "no response from {path}: {cause}", "{path} 没有响应：{cause}";
+    no_http2_response(path: Text, cause: Reason)
+        "no HTTP/2 response from {path}: {cause}",
+        "{path} 没有 HTTP/2 响应：{cause}";
+    unresolved() "its name has no address", "主机名解析不到地址";
+    cannot_check(cause: Reason) "it cannot be checked: {cause}", "无法检查：{cause}";
+    grpc_status(status: Text) "gRPC health check: {status}", "gRPC 健康检查：{status}";
+    grpc_unknown_service()
+        "gRPC health check: NOT_FOUND; check the service name in the policy",
+        "gRPC 健康检查：NOT_FOUND；请检查策略中的服务名";
+    grpc_unimplemented()
+        "gRPC health check: UNIMPLEMENTED; add grpc.health.v1.Health to the server",
+        "gRPC 健康检查：UNIMPLEMENTED；请在服务端添加 grpc.health.v1.Health";
+    grpc_malformed()
+        "gRPC health check: the response is not a gRPC health reply",
+        "gRPC 健康检查：响应不是 gRPC 健康检查的应答";
+
+    // TLS to nodes.
+    tls_failed(cause: Reason) "TLS handshake failed: {cause}", "TLS 握手失败：{cause}";
+    tls_timeout() "timeout during the TLS handshake", "TLS 握手超时";
+    tls_untrusted()
+        "the certificate is not signed by a trusted CA; set the policy's CA, and serve the full chain",
+        "证书不是由受信任的 CA 签发的；请在策略中设置 CA，并提供完整的证书链";
+    tls_wrong_name(cause: Reason) "{cause}; set the policy's server name", "{cause}；请在策略中设置服务器名称";
+    tls_no_alpn()
+        "the node does not offer this HTTP version (ALPN); check the policy's protocol",
+        "节点不支持此 HTTP 版本（ALPN）；请检查策略中的协议";
+    tls_not_spoken() "the node does not speak TLS; check the policy's protocol", "节点未启用 TLS；请检查策略中的协议";
+    tls_closed() "the node closed the connection; check the policy's protocol", "节点关闭了连接；请检查策略中的协议";
+
+    // Addresses that a gateway does not connect to.
+    address_barred(address: Text, cause: Reason)
+        "its address {address} is not allowed: {cause}",
+        "不允许连接地址 {address}：{cause}";
+    own_address() "this gateway itself listens there", "本网关自己在监听该地址";
+    outside_networks() "it is outside the networks that nodes may be in", "不在允许的节点网段内";
+    unspecified_address() "an unspecified address", "未指定地址";
+    link_local_address() "a link-local address", "链路本地地址";
+    multicast_address() "a multicast address", "组播地址";
+    broadcast_address() "a broadcast address", "广播地址";
+    metadata_address() "the metadata service of a cloud", "云平台的元数据服务";
+
+    // Errors of sockets, in the words of `ErrorKind`.
+    connection_refused() "connection refused", "连接被拒绝";
+    connection_reset() "connection reset", "连接被重置";
+    connection_aborted() "connection aborted", "连接被中止";
+    not_connected() "not connected", "未连接";
+    broken_pipe() "broken pipe", "连接已断开";
+    unexpected_eof() "unexpected end of file", "连接意外关闭";
+    host_unreachable() "host unreachable", "主机不可达";
+    network_unreachable() "network unreachable", "网络不可达";
+    network_down() "network down", "网络不可用";
+    timed_out() "timed out", "超时";
+    address_in_use() "address in use", "地址已被占用";
+    address_not_available() "address not available", "地址不可用";
+    permission_denied() "permission denied", "没有权限";
+    out_of_memory() "out of memory", "内存不足";
+    invalid_input() "invalid input parameter", "参数无效";
+    invalid_data() "invalid data", "数据无效";
+    unsupported() "unsupported", "不支持";
+    other_error() "other error", "其他错误";
+
+    // Errors of the API that a program must tell from others with the same `ErrorCode`.
+    token_expired(name: Text, time: Text)
+        "the token \"{name}\" expired at {time}; ask an admin for a new one",
+        "令牌“{name}”已于 {time} 过期；请向管理员申请新令牌";
+    token_revoked(name: Text, time: Text)
+        "the token \"{name}\" was revoked at {time}; ask an admin for a new one",
+        "令牌“{name}”已于 {time} 被吊销；请向管理员申请新令牌";
+    no_gateway(ns: Text)
+        "no gateway reports metrics for {ns}, so a failure would go unnoticed; start a gateway for {ns}, see \
+         `kengerctl gateway list`, or start a manual rollout (`--manual`)",
+        "没有网关上报 {ns} 的指标，故障将无法被发现；请为 {ns} 启动网关（见 `kengerctl gateway list`），\
+         或改用手动发布（`--manual`）";
+    no_gateway_for_checks(ns: Text)
+        "synthetic checks need a gateway of release 0.4 or later, but none reports for {ns}; upgrade or start one, or \
+         add a route to {ns}; see `kengerctl gateway list`",
+        "合成检查需要 0.4 或更高版本的网关，但没有这样的网关上报 {ns}；请升级或启动网关，或添加指向 {ns} 的路由；\
+         见 `kengerctl gateway list`";
+    gateway_rejects(gateway: Text, rejection: Reason) "gateway {gateway} {rejection}", "网关 {gateway} {rejection}";
+    foreign_cluster(cluster: Text)
+        "follows cluster {cluster} and rejects this one; if this cluster replaces it, run `kengerctl cluster replaces \
+         {cluster}` after the services have registered, otherwise correct the gateway's --registry",
+        "跟随集群 {cluster}，拒绝本集群；如果本集群已取代它，请在服务注册后运行 `kengerctl cluster replaces {cluster}`，\
+         否则请更正网关的 --registry";
+}
+
+/// Describes the error of a socket.
+pub fn io_error(kind: ErrorKind) -> Reason {
+    match kind {
+        ErrorKind::ConnectionRefused => connection_refused(),
+        ErrorKind::ConnectionReset => connection_reset(),
+        ErrorKind::ConnectionAborted => connection_aborted(),
+        ErrorKind::NotConnected => not_connected(),
+        ErrorKind::BrokenPipe => broken_pipe(),
+        ErrorKind::UnexpectedEof => unexpected_eof(),
+        ErrorKind::HostUnreachable => host_unreachable(),
+        ErrorKind::NetworkUnreachable => network_unreachable(),
+        ErrorKind::NetworkDown => network_down(),
+        ErrorKind::TimedOut => timed_out(),
+        ErrorKind::AddrInUse => address_in_use(),
+        ErrorKind::AddrNotAvailable => address_not_available(),
+        ErrorKind::PermissionDenied => permission_denied(),
+        ErrorKind::OutOfMemory => out_of_memory(),
+        ErrorKind::InvalidInput => invalid_input(),
+        ErrorKind::InvalidData => invalid_data(),
+        ErrorKind::Unsupported => unsupported(),
+        ErrorKind::Other => other_error(),
+        other => verbatim(other),
+    }
+}

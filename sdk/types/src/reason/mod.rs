@@ -1,0 +1,23 @@
+//! Reasons for programs: a code and arguments beside the English text. Since release 0.5.
+//!
+//! ```
+//! use kenger_types::reason::{self, code};
+//!
+//! let reason = reason::down_too_long(reason::no_node_online("v2"), 20_u32);
+//! assert_eq!(reason.text(), "no node of v2 is online, for 20s in total");
+//! assert_eq!(reason.chinese(), "v2 没有在线节点，累计 20 秒");
+//! assert!(reason.has(code::no_node_online));
+//! ```
+//!
+//! Each module uses only those before it: `value` has the type, `catalog` declares each reason and makes the functions of
+//! this module, `chinese` renders them, and [`legacy`] finds the codes for the texts of earlier releases.
+
+mod catalog;
+mod chinese;
+pub mod legacy;
+#[cfg(test)]
+mod tests;
+mod value;
+
+pub use catalog::*;
+pub use value::{Argument, Reason};
