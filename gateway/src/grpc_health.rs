@@ -2,12 +2,12 @@
 //!
 //! Request and reply have one field each, which does not justify a Protocol Buffers library.
 
-use std::fmt;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 use kenger_types::HealthPath;
 use kenger_types::policy::{GRPC_HEALTH_PATH, GrpcService};
+use kenger_types::reason::{self, Reason};
 
 pub(crate) static PATH: LazyLock<HealthPath> = LazyLock::new(|| GRPC_HEALTH_PATH.parse().unwrap_or_default());
 
@@ -52,19 +52,17 @@ impl GrpcHealth {
     pub(crate) fn is_undisclosed(self) -> bool {
         matches!(self, Self::Failed(NOT_FOUND | PERMISSION_DENIED | UNIMPLEMENTED | UNAUTHENTICATED))
     }
-}
 
-impl fmt::Display for GrpcHealth {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Serving => "SERVING",
-            Self::NotServing => "NOT_SERVING",
-            Self::Unknown => "UNKNOWN",
-            Self::Failed(NOT_FOUND) => "NOT_FOUND; check the service name in the policy",
-            Self::Failed(UNIMPLEMENTED) => "UNIMPLEMENTED; add grpc.health.v1.Health to the server",
-            Self::Failed(code) => return write!(f, "grpc-status {code}"),
-            Self::Malformed => "the response is not a gRPC health reply",
-        })
+    pub(crate) fn describe(self) -> Reason {
+        match self {
+            Self::Serving => reason::grpc_status("SERVING"),
+            Self::NotServing => reason::grpc_status("NOT_SERVING"),
+            Self::Unknown => reason::grpc_status("UNKNOWN"),
+            Self::Failed(NOT_FOUND) => reason::grpc_unknown_service(),
+            Self::Failed(UNIMPLEMENTED) => reason::grpc_unimplemented(),
+            Self::Failed(code) => reason::grpc_status(format!("grpc-status {code}")),
+            Self::Malformed => reason::grpc_malformed(),
+        }
     }
 }
 

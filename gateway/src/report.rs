@@ -149,6 +149,10 @@ impl Reporter {
         revision: Revision,
         draining: &[DrainingNode],
     ) -> WithDiagnostics<GatewayReport> {
+        let (nodes, problems): (Vec<_>, Vec<_>) = self.router.node_uses(REPORT_MAX_NODES).into_iter().unzip();
+        let coded_problems =
+            nodes.iter().zip(problems).filter_map(|(node, problem)| Some((node.id, problem?))).collect();
+
         let mut report = WithDiagnostics::from(GatewayReport {
             gateway: self.name.clone(),
             process: self.process,
@@ -161,8 +165,9 @@ impl Reporter {
             namespaces: self.router.traffic(),
             draining: draining.iter().copied().take(REPORT_MAX_NODES).collect(),
             more_draining: draining.len() > REPORT_MAX_NODES,
-            nodes: self.router.node_uses(REPORT_MAX_NODES),
+            nodes,
         });
+        report.diagnostics.coded_problems = coded_problems;
         report.diagnostics.requests_per_minute =
             Some(self.rates.per_minute(&report.namespaces, Instant::now()));
         report.diagnostics.ineffective_checks =

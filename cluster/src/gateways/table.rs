@@ -379,6 +379,7 @@ impl Known {
             diagnostics.requests_per_minute.clone_from(&last.diagnostics.requests_per_minute);
             diagnostics.ingress.clone_from(&last.diagnostics.ingress);
             diagnostics.ineffective_checks.clone_from(&last.diagnostics.ineffective_checks);
+            diagnostics.coded_problems.clone_from(&last.diagnostics.coded_problems);
         }
         diagnostics
     }

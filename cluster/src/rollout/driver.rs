@@ -73,7 +73,8 @@ impl RolloutDriver {
                     releases.entry(rollout.id).or_insert_with(|| (namespace, Vec::new(), Vec::new()));
                 release.1.push((&namespace.name, finding));
                 release.2.push((namespace.id, now.evidence));
-                let extension = RolloutDetails::new(namespace.rollout_options.clone(), Some(verdict));
+                let extension =
+                    RolloutDetails::new(namespace.rollout_options.clone(), Some(verdict.to_string()));
                 figures.insert(namespace.name.clone(), Extended { inner: now, extension });
             }
             for (namespace, findings, evidence) in releases.into_values() {
@@ -99,9 +100,9 @@ impl RolloutDriver {
                 let reason = "hardly any client was in the share of the new version".to_owned();
                 (RolloutAction::AdvanceToLast { rest: Share::NONE }, reason)
             }
-            Some(Decision::Block(reason)) => (RolloutAction::Block, reason),
+            Some(Decision::Block(reason)) => (RolloutAction::Block, reason.to_string()),
             Some(Decision::Unblock) => (RolloutAction::Run, String::new()),
-            Some(Decision::RollBack(reason)) => (RolloutAction::RollBack, reason),
+            Some(Decision::RollBack(reason)) => (RolloutAction::RollBack, reason.to_string()),
         };
 
         let command = Command::SteerRollout {

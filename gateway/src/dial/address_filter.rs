@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use kenger_types::reason::{self, Reason};
 use kenger_types::{ForbiddenAddress, Network, check_node_address};
 use nix::ifaddrs::getifaddrs;
 use tokio::time::Instant;
@@ -12,15 +13,22 @@ use tokio::time::Instant;
 const INTERFACES_TTL: Duration = Duration::from_secs(5);
 
 /// The reason why the gateway does not connect to an address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BarredAddress {
-    #[error("{0}")]
     Forbidden(ForbiddenAddress),
     /// Requests would loop, and clients could reach the admin API.
-    #[error("this gateway itself listens there")]
     Own,
-    #[error("it is outside the networks that nodes may be in")]
     Network,
+}
+
+impl BarredAddress {
+    pub(crate) fn describe(self) -> Reason {
+        match self {
+            Self::Forbidden(address) => address.into(),
+            Self::Own => reason::own_address(),
+            Self::Network => reason::outside_networks(),
+        }
+    }
 }
 
 #[derive(Debug)]

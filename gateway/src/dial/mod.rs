@@ -31,7 +31,7 @@ const ATTEMPTS_MIN: u32 = 4;
 pub(crate) enum DialError {
     #[error("its name has no address")]
     Unresolved,
-    #[error("its address {0} is not allowed: {1}")]
+    #[error("its address {} is not allowed: {}", .0, .1.describe())]
     Barred(IpAddr, BarredAddress),
     #[error("timeout while connecting")]
     Timeout,

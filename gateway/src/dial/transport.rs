@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kenger_types::Host;
 use kenger_types::policy::{CaBundle, Protocol, UpstreamPolicy};
+use kenger_types::reason::{self, Reason};
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, InvalidMessage};
@@ -104,28 +105,28 @@ impl Transport {
 }
 
 /// Returns the cause of a failed TLS handshake, with the remedy if there is a usual one.
-pub(crate) fn explain_tls_error(error: &io::Error) -> String {
+pub(crate) fn explain_tls_error(error: &io::Error) -> Reason {
     use rustls::Error::{AlertReceived, InvalidCertificate, NoApplicationProtocol};
 
-    let cause = |error: &dyn std::fmt::Display| -> String {
-        error.to_string().chars().filter(|char| !char.is_control()).take(CAUSE_CHARS_MAX).collect()
+    let cause = |error: &dyn std::fmt::Display| {
+        let text = error.to_string();
+        reason::verbatim(
+            text.chars().filter(|char| !char.is_control()).take(CAUSE_CHARS_MAX).collect::<String>(),
+        )
     };
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
-            "the certificate is not signed by a trusted CA; set the policy's CA, and serve the full chain"
-                .to_owned()
+            reason::tls_untrusted()
         }
         Some(InvalidCertificate(why @ CertificateError::NotValidForNameContext { .. })) => {
-            format!("{}; set the policy's server name", cause(why))
+            reason::tls_wrong_name(cause(why))
         }
         Some(NoApplicationProtocol | AlertReceived(AlertDescription::NoApplicationProtocol)) => {
-            "the node does not offer this HTTP version (ALPN); check the policy's protocol".to_owned()
+            reason::tls_no_alpn()
         }
-        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "the node does not speak TLS; check the policy's protocol".to_owned()
-        }
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => reason::tls_not_spoken(),
         None if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
-            "the node closed the connection; check the policy's protocol".to_owned()
+            reason::tls_closed()
         }
         _ => cause(error),
     }

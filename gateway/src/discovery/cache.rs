@@ -141,10 +141,10 @@ mod tests {
             has_routes: false,
             has_all_namespaces: false,
             snapshot,
-            local_stops: vec![LocalStop {
-                rollout: kenger_types::Revision(9),
-                reason: "v2 fails".to_owned(),
-            }],
+            local_stops: vec![LocalStop::new(
+                kenger_types::Revision(9),
+                kenger_types::reason::canary_failed(),
+            )],
         }
     }
 

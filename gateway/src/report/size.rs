@@ -19,7 +19,9 @@ const MANY_NAMESPACES: usize = 1_024;
 const NAMESPACES_BYTES_MAX: usize = REPORT_MAX_BYTES * 3 / 4;
 
 /// Each drops more important data than the one before.
-const REDUCTIONS: [fn(&mut Report); 13] = [
+const REDUCTIONS: [fn(&mut Report); 14] = [
+    // The texts remain.
+    |report| report.diagnostics.coded_problems.clear(),
     keep_busiest_stats,
     // If the names alone are too long, dropping anything else first would not help.
     |report| {

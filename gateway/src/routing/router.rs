@@ -376,7 +376,7 @@ impl Router {
         self.lock().namespaces.for_each(|_, namespace, _| failing.extend(namespace.judge()));
         if is_alone {
             let stops: Vec<_> =
-                failing.into_iter().map(|(rollout, reason)| LocalStop { rollout, reason }).collect();
+                failing.into_iter().map(|(rollout, reason)| LocalStop::new(rollout, reason)).collect();
             self.stop_canaries(&stops);
         }
     }

@@ -64,7 +64,7 @@ async fn writes_follow_the_contract() {
     check("node_deregister", async |client, body| client.deregister(&body).await).await;
     check("node_weight", async |client, body| client.set_weight(&body).await).await;
     check("node_drain", async |client, body| client.drain(&body).await).await;
-    check("gateway_report", async |client, body| client.report_gateway(&body).await).await;
+    check("gateway_report", async |client, body| client.report_gateway_with_diagnostics(&body).await).await;
     check("gateway_forget", async |client, body| client.forget_gateway(&body).await).await;
     check("node_update", async |client, body| client.update_node(&body).await).await;
     check("node_delete", async |client, body| client.delete_node(&body).await).await;

@@ -10,6 +10,7 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
+use crate::reason::{self, Reason};
 use crate::{Host, Invalid};
 
 /// Metadata services of clouds that are not link-local: Alibaba Cloud, Oracle Cloud, Azure. They give
@@ -40,15 +41,21 @@ pub enum ForbiddenAddress {
     Metadata,
 }
 
+impl From<ForbiddenAddress> for Reason {
+    fn from(address: ForbiddenAddress) -> Self {
+        match address {
+            ForbiddenAddress::Unspecified => reason::unspecified_address(),
+            ForbiddenAddress::LinkLocal => reason::link_local_address(),
+            ForbiddenAddress::Multicast => reason::multicast_address(),
+            ForbiddenAddress::Broadcast => reason::broadcast_address(),
+            ForbiddenAddress::Metadata => reason::metadata_address(),
+        }
+    }
+}
+
 impl fmt::Display for ForbiddenAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ForbiddenAddress::Unspecified => "an unspecified address",
-            ForbiddenAddress::LinkLocal => "a link-local address",
-            ForbiddenAddress::Multicast => "a multicast address",
-            ForbiddenAddress::Broadcast => "a broadcast address",
-            ForbiddenAddress::Metadata => "the metadata service of a cloud",
-        })
+        Reason::from(*self).fmt(f)
     }
 }
 

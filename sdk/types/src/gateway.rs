@@ -17,7 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::certificate::Fingerprint;
 use crate::latency::Latencies;
 use crate::places::Places;
-use crate::reason;
+use crate::reason::{self, Reason};
 use crate::route::GroupName;
 use crate::step_report::StepReport;
 use crate::{ClusterId, Extended, GatewayName, HealthPath, NamespaceName, Node, NodeId, ProcessId, Revision};
@@ -334,11 +334,19 @@ pub struct Diagnostics {
     /// The address of its admin API. The registry replaces a wildcard by the address that the report came from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<SocketAddr>,
+    /// The problems in [`GatewayReport::nodes`] with their codes, by node id. Since release 0.5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub coded_problems: BTreeMap<NodeId, Reason>,
 }
 
 impl Diagnostics {
     /// Maximum number of ineffective checks in one report.
     pub const INEFFECTIVE_CHECKS_MAX: usize = 50;
+
+    /// Returns the problem of one of the gateway's nodes, whatever the gateway's release.
+    pub fn problem(&self, node: &NodeUse) -> Option<Reason> {
+        Some(reason::legacy::resolve(node.problem.as_ref()?, self.coded_problems.get(&node.id)))
+    }
 
     /// Explains [`Diagnostics::foreign_cluster`] and its remedy. The text continues the name of the gateway.
     pub fn rejection(&self) -> Option<String> {

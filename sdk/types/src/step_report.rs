@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Revision;
 use crate::outcome::{Counts, Outcome};
+use crate::{Reason, Revision};
 
 /// The requests of one gateway in one rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -34,6 +34,9 @@ pub struct StepReport {
     /// Why the gateway has stopped the canary while it could not reach the registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
+    /// The same with a code. Since release 0.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coded_stopped: Option<Reason>,
 }
 
 impl StepReport {
@@ -52,7 +55,14 @@ impl StepReport {
             canary_health: VersionHealth::default(),
             stable_health: VersionHealth::default(),
             stopped: None,
+            coded_stopped: None,
         }
+    }
+
+    /// Says why the gateway has stopped the canary.
+    pub fn set_stopped(&mut self, reason: Reason) {
+        self.stopped = Some(reason.to_string());
+        self.coded_stopped = Some(reason);
     }
 }
 
@@ -127,11 +137,20 @@ pub struct VersionHealth {
     /// The problem of one other node, such as `192.0.2.7:8080: 503 from /api/status`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// The same with a code. Since release 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coded_problem: Option<Reason>,
 }
 
 impl VersionHealth {
     /// Describes a version with this many healthy nodes.
     pub const fn new(healthy: u32, problem: Option<String>) -> Self {
-        Self { healthy, problem }
+        Self { healthy, problem, coded_problem: None }
+    }
+
+    /// Names the problem of a node that is not healthy.
+    pub fn set_problem(&mut self, problem: Reason) {
+        self.problem = Some(problem.to_string());
+        self.coded_problem = Some(problem);
     }
 }

@@ -151,7 +151,7 @@ fn heartbeat_bodies_follow_the_contract() {
 
 #[test]
 fn gateway_bodies_follow_the_contract() {
-    check::<GatewayReport, Envelope<()>>("gateway_report", path::GATEWAY_REPORT);
+    check::<WithDiagnostics<GatewayReport>, Envelope<()>>("gateway_report", path::GATEWAY_REPORT);
     check::<NoBody, Envelope<Vec<WithDiagnostics<Gateway>>>>("gateway_list", path::GATEWAY_LIST);
     check::<NoBody, Envelope<Propagation>>("gateway_wait", path::GATEWAY_WAIT);
     check::<GatewayForget, Envelope<ForgetOutcome>>("gateway_forget", path::GATEWAY_FORGET);

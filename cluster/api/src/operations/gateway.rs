@@ -158,6 +158,7 @@ pub(crate) fn restrict(gateways: &mut Vec<WithDiagnostics<Gateway>>, state: &Reg
         let serves_all = gateway.namespaces.is_empty();
         gateway.namespaces.retain(|name, _| caller.allows(name));
         gateway.nodes.retain(|node| state.node_by_id(node.id).is_some_and(|node| caller.allows(&node.ns)));
+        diagnostics.coded_problems.retain(|id, _| gateway.nodes.iter().any(|node| node.id == *id));
         serves_all || !gateway.namespaces.is_empty()
     });
 }

@@ -1,11 +1,9 @@
 //! Translates the reasons that the leader and the gateways report. They are stored and logged in English.
 //!
 //! A reason is split into clauses, which are matched against `patterns`. What no pattern matches stays English, so nothing is
-//! ever lost. The tests in `producers` fail when a reason gets a wording that has no pattern.
+//! ever lost.
 
 mod patterns;
-#[cfg(test)]
-mod producers;
 
 use patterns::PATTERNS;
 

@@ -67,7 +67,7 @@ fn tls_error(usage: &InFlight, version: HttpVersion, error: &io::Error) -> Proxy
         endpoint.record_failure(FAILURES_MAX);
     }
 
-    let cause = explain_tls_error(error);
+    let cause = explain_tls_error(error).to_string();
     tracing::warn!(target: THROTTLED, node = endpoint.authority, cause, "TLS handshake with a node failed");
     if error.kind() == ErrorKind::TimedOut { ProxyError::ConnectTimeout } else { ProxyError::TlsFailed }
 }

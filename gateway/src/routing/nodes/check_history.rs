@@ -1,12 +1,12 @@
 //! Decides from the results of its health checks whether a node is healthy. Uses no clock and no connection.
 
-use std::fmt;
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use kenger_types::HealthPath;
 use kenger_types::policy::Protocol;
+use kenger_types::reason::{self, Reason};
 
 use super::endpoint::is_remote_error;
 use crate::config::HealthConfig;
@@ -25,7 +25,7 @@ pub(crate) enum CheckResult {
     /// The node accepted a connection, but sent no valid HTTP response.
     NoResponse(ErrorKind),
     /// The TLS handshake failed for this reason.
-    TlsFailed(Arc<str>),
+    TlsFailed(Arc<Reason>),
     TlsTimeout,
     NoConnection(ErrorKind),
     /// The gateway may not connect to the node's address.
@@ -57,29 +57,29 @@ impl CheckResult {
         }
     }
 
-    /// Describes a failed check for the admin API and the log.
-    pub(crate) fn describe(&self, path: &HealthPath, protocol: Protocol) -> impl fmt::Display {
-        fmt::from_fn(move |f| match self {
-            CheckResult::Status(status) => write!(f, "{status} from {path}"),
-            CheckResult::Grpc(health) => write!(f, "gRPC health check: {health}"),
-            CheckResult::TlsFailed(cause) => write!(f, "TLS handshake failed: {cause}"),
-            CheckResult::TlsTimeout => f.write_str("timeout during the TLS handshake"),
-            CheckResult::Connected => f.write_str("it accepts connections but does not respond to requests"),
-            CheckResult::NoResponse(ErrorKind::TimedOut) => write!(f, "timeout waiting for {path}"),
+    /// Describes a failed check.
+    pub(crate) fn describe(&self, path: &HealthPath, protocol: Protocol) -> Reason {
+        match self {
+            CheckResult::Status(status) => reason::health_status(*status, path),
+            CheckResult::Grpc(health) => health.describe(),
+            CheckResult::TlsFailed(cause) => reason::tls_failed(Reason::clone(cause)),
+            CheckResult::TlsTimeout => reason::tls_timeout(),
+            CheckResult::Connected => reason::only_connects(),
+            CheckResult::NoResponse(ErrorKind::TimedOut) => reason::response_timeout(path),
             CheckResult::NoResponse(ErrorKind::InvalidData) => {
-                let version = if protocol.is_http2() { "2" } else { "1" };
-                write!(f, "the response from {path} is not HTTP/{version}; check the policy's protocol")
+                let version: u8 = if protocol.is_http2() { 2 } else { 1 };
+                reason::wrong_protocol(path, version)
             }
             CheckResult::NoResponse(why) if protocol.is_http2() => {
-                write!(f, "no HTTP/2 response from {path}: {why}")
+                reason::no_http2_response(path, reason::io_error(*why))
             }
-            CheckResult::NoResponse(why) => write!(f, "no response from {path}: {why}"),
-            CheckResult::NoConnection(ErrorKind::TimedOut) => f.write_str("timeout while connecting"),
-            CheckResult::NoConnection(why) => write!(f, "{why}"),
-            CheckResult::Barred(ip, why) => write!(f, "its address {ip} is not allowed: {why}"),
-            CheckResult::LocalError(ErrorKind::NotFound) => f.write_str("its name has no address"),
-            CheckResult::LocalError(why) => write!(f, "it cannot be checked: {why}"),
-        })
+            CheckResult::NoResponse(why) => reason::no_http1_response(path, reason::io_error(*why)),
+            CheckResult::NoConnection(ErrorKind::TimedOut) => reason::connect_timeout(),
+            CheckResult::NoConnection(why) => reason::io_error(*why),
+            CheckResult::Barred(ip, why) => reason::address_barred(ip, why.describe()),
+            CheckResult::LocalError(ErrorKind::NotFound) => reason::unresolved(),
+            CheckResult::LocalError(why) => reason::cannot_check(reason::io_error(*why)),
+        }
     }
 }
 

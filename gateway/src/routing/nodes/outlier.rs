@@ -5,10 +5,11 @@
 //! is compared with its siblings over the same period, and ejected when chance cannot explain the difference. The period has no
 //! fixed length, so that detection takes the same number of requests at any request rate.
 
-use std::fmt;
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use kenger_types::reason::{self, Reason};
 
 use super::endpoint::Responses;
 
@@ -60,14 +61,6 @@ pub(in crate::routing) struct Ejection {
     cause: Comparison,
     /// The responses of the siblings since they last did better than the node.
     siblings: Responses,
-}
-
-impl fmt::Display for Ejection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Comparison { node, siblings } = self.cause;
-        write!(f, "ejected for {:?}: {} of {} responses were 5xx", self.duration, node.errors, node.total())?;
-        write!(f, ", against {} of {} on other nodes", siblings.errors, siblings.total())
-    }
 }
 
 /// The outlier detection state of one node.
@@ -131,6 +124,12 @@ impl OutlierState {
 }
 
 impl Ejection {
+    pub(in crate::routing) fn describe(&self) -> Reason {
+        let Comparison { node, siblings } = self.cause;
+        let duration = format!("{:?}", self.duration);
+        reason::ejected(duration, node.errors, node.total(), siblings.errors, siblings.total())
+    }
+
     /// Adds a sample of the siblings. Returns true if they now fail, too, perhaps because the ejection has overloaded them.
     fn is_useless(&mut self, siblings: Responses) -> bool {
         let comparison = Comparison { node: self.cause.node, siblings: self.siblings + siblings };

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use kenger_types::NamespaceName;
+use kenger_types::Reason;
 use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse};
 use kenger_types::step_report::StepReport;
 
@@ -31,9 +32,9 @@ impl Router {
     }
 
     /// Returns the nodes that are not fit to serve, and those with requests in flight: at most `limit`, the most important first.
-    pub(crate) fn node_uses(&self, limit: usize) -> Vec<NodeUse> {
+    pub(crate) fn node_uses(&self, limit: usize) -> Vec<(NodeUse, Option<Reason>)> {
         let mut uses: Vec<_> = self.lock().namespaces.values().flat_map(ServedNamespace::node_uses).collect();
-        uses.sort_by_key(|node| (node.problem.is_none(), Reverse(node.in_flight)));
+        uses.sort_by_key(|(node, _)| (node.problem.is_none(), Reverse(node.in_flight)));
         uses.truncate(limit);
         uses
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kenger_types::Reason;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{Revision, ServiceVersion, Share, Shares, Split};
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,15 @@ use crate::routing::versions::release::Side;
 pub(crate) struct LocalStop {
     pub(crate) rollout: Revision,
     pub(crate) reason: String,
+    /// `None` in the cache of release 0.4.
+    #[serde(default)]
+    pub(crate) coded_reason: Option<Reason>,
+}
+
+impl LocalStop {
+    pub(crate) fn new(rollout: Revision, reason: Reason) -> Self {
+        Self { rollout, reason: reason.to_string(), coded_reason: Some(reason) }
+    }
 }
 
 #[derive(Debug, Default)]

@@ -133,7 +133,7 @@ impl ServedNamespaces {
     }
 
     fn has_requests(&self, name: &NamespaceName) -> bool {
-        self.get(name).is_some_and(|namespace| namespace.node_uses().any(|node| node.in_flight > 0))
+        self.get(name).is_some_and(|namespace| namespace.node_uses().any(|(node, _)| node.in_flight > 0))
     }
 
     fn insert(&mut self, name: &NamespaceName) {

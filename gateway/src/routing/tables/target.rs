@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::gateway::{IneffectiveCheck, NodeUse};
+use kenger_types::reason::{self, Reason};
 use kenger_types::{HealthPath, Node, NodeStatus};
 use tokio::time::Instant;
 
@@ -325,11 +326,11 @@ impl Target {
         &self,
         strict: &StrictVersions,
         config: &HealthConfig,
-    ) -> Option<String> {
+    ) -> Option<Reason> {
         let passes = self.history.passes(strict.contains(&self.version));
         match self.health(strict) {
-            Health::Healthy if self.is_lost() => Some("no heartbeats".to_owned()),
-            Health::Healthy if self.weight == 0 => Some("its weight is 0".to_owned()),
+            Health::Healthy if self.is_lost() => Some(reason::no_heartbeats()),
+            Health::Healthy if self.weight == 0 => Some(reason::zero_weight()),
             Health::Healthy if config.is_on && passes.is_none() => self.failure(Health::Starting),
             health => self.failure(health),
         }
@@ -487,7 +488,7 @@ impl Target {
             (_, NodeStatus::Offline) => Some(format!("no heartbeats since {}", self.node.updated_at)),
             (_, NodeStatus::Online) => Some("not registered yet with the new registry".to_owned()),
         };
-        let failure = self.failure(health);
+        let failure = self.failure(health).map(|failure| failure.to_string());
         let is_held = split.is_some_and(|split| split.position(self.version_name()).is_none());
         let held = is_held.then(|| "held: the split has no share for its version".to_owned());
         let reasons: Vec<_> = [held, silence, failure].into_iter().flatten().collect();
@@ -503,27 +504,29 @@ impl Target {
     }
 
     /// Returns the reason why a node with this health is not fit to serve.
-    fn failure(&self, health: Health) -> Option<String> {
+    fn failure(&self, health: Health) -> Option<Reason> {
         if let Some(ejection) = self.outlier.ejection() {
-            return Some(ejection.to_string());
+            return Some(ejection.describe());
         }
         (health != Health::Healthy).then(|| match &self.history.last {
             None | Some(CheckResult::Status(_) | CheckResult::Grpc(_)) if health == Health::Unreachable => {
-                "requests get no connection or no response".to_owned()
+                reason::node_unreachable()
             }
-            None => "not checked yet".to_owned(),
-            Some(_) if self.has_failed_while_silent => "it has failed a check since then".to_owned(),
-            Some(last) => last.describe(&self.path, self.endpoint.transport.protocol).to_string(),
+            None => reason::not_checked_yet(),
+            Some(_) if self.has_failed_while_silent => reason::failed_while_silent(),
+            Some(last) => last.describe(&self.path, self.endpoint.transport.protocol),
         })
     }
 
-    /// Returns how the gateway uses the node; `None` if the registry can assume it: the node is idle, and fit to serve or lost.
-    pub(super) fn node_use(&self, strict: &StrictVersions) -> Option<NodeUse> {
+    /// Returns how the gateway uses the node, and its problem. `None` if the registry can assume both: the node is idle,
+    /// and fit to serve or lost.
+    pub(super) fn node_use(&self, strict: &StrictVersions) -> Option<(NodeUse, Option<Reason>)> {
         let in_flight = self.endpoint.in_flight();
         let problem =
             if self.presence == Presence::Online { self.failure(self.health(strict)) } else { None };
         let is_notable = in_flight > 0 || problem.is_some() || self.presence == Presence::Silent;
-        is_notable.then(|| NodeUse { id: self.node.id, in_flight, problem })
+        let node = NodeUse { id: self.node.id, in_flight, problem: problem.as_ref().map(Reason::to_string) };
+        is_notable.then_some((node, problem))
     }
 
     /// Returns the version in the node's metadata; empty if it has none.

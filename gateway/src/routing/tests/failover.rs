@@ -168,7 +168,7 @@ async fn a_side_without_a_share_can_be_picked_unless_it_was_rejected() {
 #[tokio::test(start_paused = true)]
 async fn a_local_stop_lasts_until_the_rollout_ends() {
     let mut sim = Sim::decided(&[1, 10], rollout_in(RolloutState::Running, 5)).await;
-    let stop = |id| LocalStop { rollout: Revision(id), reason: format!("reason {id}") };
+    let stop = |id| LocalStop::new(Revision(id), kenger_types::reason::verbatim(id));
     sim.router.stop_canaries(&[stop(8), stop(9)]);
     sim.respond(&[1], BROKEN).await;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kenger_judge::{Analysis, Meter};
+use kenger_types::Reason;
 use kenger_types::gateway::{BadUsers, StepTraffic, VersionTraffic};
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
@@ -102,7 +103,7 @@ impl RolloutStep {
     }
 
     /// Judges the canary by this gateway's requests alone. Must be called once a second. Returns how the canary fails, if it does.
-    pub(in crate::routing) fn judge(&mut self) -> Option<String> {
+    pub(in crate::routing) fn judge(&mut self) -> Option<Reason> {
         self.analysis.observe(&self.rollout, &self.options, [(ProcessId(0), self.report())]);
         self.analysis.failure()
     }

@@ -6,7 +6,7 @@ use kenger_types::outcome::{Counter, Counts, Outcome};
 use kenger_types::rollout::{Evidence, Rollout, Tally};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::step_report::StepReport;
-use kenger_types::{ProcessId, Revision, Share};
+use kenger_types::{ProcessId, Reason, Revision, Share};
 
 use crate::Arm;
 use crate::comparison::Comparison;
@@ -84,7 +84,7 @@ impl Analysis {
     }
 
     /// Describes how the canary is worse, if it must be rolled back.
-    pub fn failure(&self) -> Option<String> {
+    pub fn failure(&self) -> Option<Reason> {
         self.strongest(|signal, suspicion| {
             suspicion.standing == Standing::Worse && (self.is_warm || !matches!(signal, Signal::Slow(_)))
         })
@@ -96,13 +96,13 @@ impl Analysis {
     }
 
     /// Describes how the canary looks worse, if the first sign of it is at least this old.
-    pub(crate) fn doubt(&self, seconds: u32) -> Option<String> {
+    pub(crate) fn doubt(&self, seconds: u32) -> Option<Reason> {
         self.strongest(|_, suspicion| {
             suspicion.standing >= Standing::Doubtful && suspicion.seconds >= seconds
         })
     }
 
-    pub(crate) fn describe(&self, subject: &Subject, signal: Signal) -> String {
+    pub(crate) fn describe(&self, subject: &Subject, signal: Signal) -> Reason {
         verdict::describe(&self.ledger, subject, signal, &self.canary_label, &self.stable_label)
     }
 
@@ -223,7 +223,7 @@ impl Analysis {
     }
 
     /// Describes the most telling suspicion: an outcome before latency, and the highest latency bound that explains much.
-    fn strongest(&self, is_relevant: impl Fn(Signal, &Suspicion) -> bool) -> Option<String> {
+    fn strongest(&self, is_relevant: impl Fn(Signal, &Suspicion) -> bool) -> Option<Reason> {
         let relevant = self.all_suspicions().filter(|(signal, _, suspicion)| is_relevant(*signal, suspicion));
         let (signal, subject, _) = relevant.max_by_key(|(signal, subject, _)| {
             (

@@ -1,5 +1,6 @@
 //! Decides about a release by the findings about each of its services, which change together.
 
+use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{NamespaceName, Share};
 
@@ -13,9 +14,9 @@ pub enum Finding {
     /// In the last step, all sticky clients are in the share that the stable version keeps.
     NeedsAllClients,
     /// The rollout cannot continue. The reason has no changing numbers, because each change is a write.
-    Obstacle(String),
-    /// The canary is worse than the stable version, as this text shows.
-    Fails(String),
+    Obstacle(Reason),
+    /// The canary is worse than the stable version, as this reason shows.
+    Fails(Reason),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -26,16 +27,16 @@ pub enum Decision {
     },
     /// Repeat the last step with all requests.
     Widen,
-    Block(String),
+    Block(Reason),
     Unblock,
-    RollBack(String),
+    RollBack(Reason),
 }
 
 /// Returns the change that follows. `rollout` is that of any service: step and state are the same.
 pub fn decide(rollout: &Rollout, findings: &[(&NamespaceName, Finding)]) -> Option<Decision> {
-    let find = |reason: fn(&Finding) -> Option<&String>| {
+    let find = |reason: fn(&Finding) -> Option<&Reason>| {
         let (ns, reason) = findings.iter().find_map(|(ns, finding)| Some((ns, reason(finding)?)))?;
-        Some(if findings.len() > 1 { format!("{ns}: {reason}") } else { reason.clone() })
+        Some(if findings.len() > 1 { reason::in_namespace(ns, reason.clone()) } else { reason.clone() })
     };
     let failure = find(|finding| if let Finding::Fails(reason) = finding { Some(reason) } else { None });
     if let Some(reason) = failure {
@@ -47,7 +48,9 @@ pub fn decide(rollout: &Rollout, findings: &[(&NamespaceName, Finding)]) -> Opti
 
     let obstacle = find(|finding| if let Finding::Obstacle(reason) = finding { Some(reason) } else { None });
     match obstacle {
-        Some(reason) if rollout.state == RolloutState::Blocked && rollout.reason == reason => return None,
+        Some(reason) if rollout.state == RolloutState::Blocked && rollout.reason == reason.text() => {
+            return None;
+        }
         Some(reason) => return Some(Decision::Block(reason)),
         None if rollout.state == RolloutState::Blocked => return Some(Decision::Unblock),
         None => {}

@@ -191,9 +191,9 @@ impl Ledger {
         total
     }
 
-    /// Returns why a gateway has stopped the canary.
-    pub(crate) fn stopped(&self) -> Option<&str> {
-        self.reports.values().find_map(|report| report.stopped.as_deref())
+    /// Returns the report of a gateway that has stopped the canary.
+    pub(crate) fn stopping_report(&self) -> Option<&StepReport> {
+        self.reports.values().find(|report| report.stopped.is_some())
     }
 
     fn sum_cohorts(&mut self) {

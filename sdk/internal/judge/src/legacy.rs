@@ -3,6 +3,7 @@
 use kenger_types::gateway::{BadUsers, StepTraffic, VersionTraffic};
 use kenger_types::latency;
 use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS, Outcome, latency_bound_us};
+use kenger_types::reason;
 use kenger_types::step_report::{CohortCounts, StepReport};
 
 /// Returns the equivalent report, without the health of the versions.
@@ -13,7 +14,9 @@ pub(crate) fn translate(traffic: &StepTraffic) -> StepReport {
 
     let mut report = StepReport::new(traffic.rollout, traffic.step, traffic.seconds);
     report.cohorts.push(cohort);
-    report.stopped = traffic.has_stopped.then(|| "the new version failed".to_owned());
+    if traffic.has_stopped {
+        report.set_stopped(reason::canary_failed());
+    }
     report
 }
 

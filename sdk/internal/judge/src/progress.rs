@@ -1,5 +1,6 @@
 //! Describes in words the evidence that a step has, and what it still lacks.
 
+use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Rollout;
 
 use crate::analysis::Analysis;
@@ -11,7 +12,7 @@ use crate::signal::{Outcomes, Signal, requests, settled, successes};
 use crate::verdict::{self, Subject};
 
 /// Returns the reason for a hold, and a verdict with numbers.
-pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) -> (String, String) {
+pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) -> (Reason, Reason) {
     let to = seen.rollout.to.label();
     let from = seen.rollout.from.label();
     let errors = Signal::Ended(Outcomes::ERRORS);
@@ -19,60 +20,59 @@ pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) 
 
     let (reason, detail) = match lack {
         Lack::Successes { counted, needed } => {
-            let remedy = match seen.options.checks.is_empty() {
-                true => "; with little traffic, start the rollout with `--check PATH`",
-                false => "",
-            };
-            let reason =
-                format!("{to} has fewer than the {needed} successful responses that this step needs{remedy}");
-            return (
-                reason,
-                format!("{summary}; this step needs {} more successful responses", needed - counted),
-            );
+            let mut reason = reason::few_successes(to, *needed);
+            if seen.options.checks.is_empty() {
+                reason = reason::add_check(reason);
+            }
+            return (reason, reason::needs_more_successes(summary, needed - counted));
         }
-        Lack::Clients => (format!("hardly any client uses {to}"), summary),
-        Lack::Confidence => {
-            (format!("more requests are needed to show that {to} is not worse than {from}"), summary)
-        }
-        Lack::Responses => (format!("too many requests to {to} are still in flight"), summary),
+        Lack::Clients => (reason::few_clients(to), summary),
+        Lack::Confidence => (reason::low_confidence(to, from), summary),
+        Lack::Responses => (reason::many_in_flight(to), summary),
         Lack::Service => {
             let subject = Subject::Clients(Population::Independent);
-            (format!("too many requests fail to show that {to} works"), analysis.describe(&subject, errors))
+            (reason::many_failures(to), analysis.describe(&subject, errors))
         }
         Lack::Check(name) => {
-            let reason = format!("the check {name} has not passed on {to}");
+            let reason = reason::check_not_passed(name, to);
             let account = analysis.ledger.checks.get(name);
             return match account.is_some_and(|account| settled(&account.window.canary) > 0.0) {
                 true => (reason, analysis.describe(&Subject::Check(name.clone()), errors)),
-                false => (reason, format!("waiting for the check {name}")),
+                false => (reason, reason::waiting_for_check(name)),
             };
         }
     };
-    let verdict = format!("{reason}: {detail}");
+    let verdict = reason::explained(reason.clone(), detail);
     (reason, verdict)
 }
 
 /// Returns, for example, `v2: 846 of 850 requests succeeded; v1: 15382 of 15398`.
-pub(crate) fn summary(analysis: &Analysis, rollout: &Rollout) -> String {
+pub(crate) fn summary(analysis: &Analysis, rollout: &Rollout) -> Reason {
     let to = rollout.to.label();
     let from = rollout.from.label();
     let ledger = &analysis.ledger;
-    let tally = |counts| format!("{} of {}", successes(counts) as u64, settled(counts) as u64);
+    let tally = |arms: &Arms| {
+        let counts =
+            [successes(&arms.canary), settled(&arms.canary), successes(&arms.stable), settled(&arms.stable)];
+        (requests(&arms.canary) > 0.0).then(|| counts.map(|count| count as u64))
+    };
 
     let traffic = verdict::all_paths(ledger);
     let mut checks = Arms::default();
     ledger.checks.values().for_each(|account| checks.add(&account.window.canary, &account.window.stable));
 
-    let parts: Vec<_> = [("requests", &traffic), ("checks", &checks)]
-        .into_iter()
-        .filter(|(_, arms)| requests(&arms.canary) > 0.0)
-        .map(|(kind, arms)| {
-            format!("{to}: {} {kind} succeeded; {from}: {}", tally(&arms.canary), tally(&arms.stable))
-        })
-        .collect();
-    match rollout.step {
-        _ if !parts.is_empty() => parts.join("; "),
-        0 => format!("measuring {from} before the first step"),
-        _ => format!("{to} has had no request in this step"),
+    let traffic = tally(&traffic).map(|[good, total, stable_good, stable_total]| {
+        reason::requests_succeeded(to, good, total, from, stable_good, stable_total)
+    });
+    match (traffic, tally(&checks)) {
+        (Some(traffic), None) => traffic,
+        (Some(traffic), Some([good, total, stable_good, stable_total])) => {
+            reason::requests_and_checks(traffic, to, good, total, from, stable_good, stable_total)
+        }
+        (None, Some([good, total, stable_good, stable_total])) => {
+            reason::checks_succeeded(to, good, total, from, stable_good, stable_total)
+        }
+        (None, None) if rollout.step == 0 => reason::measuring_baseline(from),
+        (None, None) => reason::no_request_yet(to),
     }
 }

@@ -1,9 +1,9 @@
 //! Describes in words how the canary differs from the stable version.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use kenger_types::outcome::{Counter, Counts, Outcome, latency_bound_us};
+use kenger_types::reason::{self, Reason, legacy};
 use kenger_types::step_report::OutcomeDetail;
 
 use crate::ledger::{Account, Arms, Ledger};
@@ -32,16 +32,16 @@ pub(crate) fn describe(
     signal: Signal,
     canary: &str,
     stable: &str,
-) -> String {
+) -> Reason {
     let named = match subject {
-        Subject::Check(name) => ledger.checks.get(name).map(|account| (format!("check {name}"), account)),
+        Subject::Check(name) => ledger.checks.get(name).map(|account| (reason::check(quote(name)), account)),
         Subject::Path(name) => main_path(ledger, signal, Some(name)),
         Subject::Clients(_) => main_path(ledger, signal, None),
     };
     let (name, counts, details): (_, _, Vec<_>) = match named {
         Some((name, account)) => (name, account.reported.clone(), account.details.iter().collect()),
         None => (
-            "all paths".to_owned(),
+            reason::all_paths(),
             all_paths(ledger),
             ledger.paths.values().flat_map(|it| &it.details).collect(),
         ),
@@ -53,29 +53,36 @@ pub(crate) fn describe(
     let mut statuses = Vec::new();
     let mut nodes = Vec::new();
     for detail in details.into_iter().filter(is_relevant) {
-        detail.statuses.iter().for_each(|status| add_example(&mut statuses, status.to_string()));
+        detail.statuses.iter().for_each(|status| add_example(&mut statuses, *status));
         detail.nodes.iter().for_each(|node| add_example(&mut nodes, node.as_str()));
     }
 
     // The same latency bound for both versions, unlike in the test.
     let tally = |counts: &Counts| {
         let Rate { bad, total } = signal.rate(counts, Arm::Canary);
-        format!("{} of {}", bad as u64, total.max(bad) as u64)
+        (bad as u64, total.max(bad) as u64)
     };
-    let what = predicate(signal, &statuses);
-    let mut text =
-        format!("{}: {} {what}; {stable}: {}", quote(&name), tally(&counts.canary), tally(&counts.stable));
+    let (bad, total) = tally(&counts.canary);
+    let (stable_bad, stable_total) = tally(&counts.stable);
+    let outcome = predicate(signal, &statuses);
+
+    let mut verdict = reason::comparison(name, bad, total, outcome, stable, stable_bad, stable_total);
     if !nodes.is_empty() {
-        let _ = write!(text, " ({canary} on {})", quote(&nodes.join(", ")));
+        verdict = reason::on_nodes(verdict, canary, quote(&nodes.join(", ")));
     }
-    if let Some(change) = allowance(signal).filter(|_| excess(&counts, signal) >= 1.0) {
-        let _ = write!(text, "; if this is intended, start the rollout with `--allow {change}`");
+    match allowance(signal).filter(|_| excess(&counts, signal) >= 1.0) {
+        Some(change) => reason::allow_if_intended(verdict, change),
+        None => verdict,
     }
-    text
+}
+
+/// Returns a reason from a gateway's report. Its code counts only if its text needs no [quoting](quote).
+pub(crate) fn reported(text: &str, coded: Option<&Reason>) -> Reason {
+    legacy::resolve(&quote(text), coded)
 }
 
 /// Bounds a string from a gateway's report, and keeps it on one line.
-pub(crate) fn quote(text: &str) -> String {
+fn quote(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { ' ' } else { it }).take(QUOTED_MAX).collect()
 }
 
@@ -95,13 +102,13 @@ pub(crate) fn all_paths(ledger: &Ledger) -> Arms {
 }
 
 /// Returns the path with this name, or else the one that explains the difference.
-fn main_path<'a>(ledger: &'a Ledger, signal: Signal, name: Option<&String>) -> Option<(String, &'a Account)> {
+fn main_path<'a>(ledger: &'a Ledger, signal: Signal, name: Option<&String>) -> Option<(Reason, &'a Account)> {
     let needed = MAIN_PATH_FRACTION * excess(&all_paths(ledger), signal).max(1.0);
     let (name, account) = match name {
         Some(name) => ledger.paths.get_key_value(name)?,
         None => ledger.paths.iter().find(|(_, account)| excess(&account.window, signal) >= needed)?,
     };
-    Some((name.clone(), account))
+    Some((reason::verbatim(quote(name)), account))
 }
 
 /// Reduces several outcomes to the one that has grown most, or else to the most frequent one.
@@ -112,26 +119,28 @@ fn main_outcome(signal: Signal, counts: &Arms) -> Signal {
     outcomes.iter().max_by_key(weight).map_or(signal, single)
 }
 
-fn predicate(signal: Signal, statuses: &[String]) -> String {
+fn predicate(signal: Signal, statuses: &[u16]) -> Reason {
     let Signal::Ended(outcomes) = signal else {
         let bound = Duration::from_micros(signal.latency_bound().map_or(0, latency_bound_us));
         let precision = usize::from(bound.as_secs() > 0);
-        return format!("waited longer than {bound:.precision$?}");
+        return reason::slow(format!("{bound:.precision$?}"));
     };
-    let returned = |class: &str| match statuses {
-        [] => format!("returned {class}"),
-        _ => format!("returned {}", statuses.join(" or ")),
+    let statuses = |class: &str| match statuses.split_last() {
+        None => reason::verbatim(class),
+        Some((last, others)) => {
+            others.iter().rfold(reason::verbatim(last), |later, status| reason::status_or(*status, later))
+        }
     };
     match outcomes.iter().next() {
-        Some(Outcome::Redirect) => format!("{} (redirect)", returned("3xx")),
-        Some(Outcome::ClientError) => returned("4xx"),
-        Some(Outcome::ServerError) => returned("5xx"),
-        Some(Outcome::NoResponse) => "got no response".to_owned(),
-        Some(Outcome::Abandoned) => "were abandoned by the client without a response".to_owned(),
-        Some(Outcome::BrokenBody) => "had a broken body".to_owned(),
-        Some(Outcome::StalledBody) => "stalled in the body".to_owned(),
-        Some(Outcome::Interrupted) => "were abandoned by the client within the body".to_owned(),
-        _ => "failed".to_owned(),
+        Some(Outcome::Redirect) => reason::redirected(statuses("3xx")),
+        Some(Outcome::ClientError) => reason::returned(statuses("4xx")),
+        Some(Outcome::ServerError) => reason::returned(statuses("5xx")),
+        Some(Outcome::NoResponse) => reason::no_response(),
+        Some(Outcome::Abandoned) => reason::abandoned(),
+        Some(Outcome::BrokenBody) => reason::broken_body(),
+        Some(Outcome::StalledBody) => reason::stalled_body(),
+        Some(Outcome::Interrupted) => reason::interrupted(),
+        _ => reason::failed(),
     }
 }
 

@@ -3,7 +3,8 @@
 
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_types::api::RolloutNow;
-use kenger_types::rollout::{CAPACITY_REASON, Rollout, RolloutState};
+use kenger_types::reason::{self, Reason, code};
+use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::step_report::{StepReport, VersionHealth};
 use kenger_types::{ProcessId, Revision, Share, rollout_plan};
 
@@ -15,7 +16,7 @@ use crate::progress;
 use crate::promotion::{self, Lack};
 use crate::restarts::Restarts;
 use crate::signal::{settled, successes};
-use crate::verdict::quote;
+use crate::verdict::reported;
 
 /// A problem blocks the rollout when it has lasted this long. Shorter ones, such as a gateway that reconnects, only delay it.
 const GRACE_SECONDS: u32 = 10;
@@ -35,16 +36,16 @@ const UNSERVED_MIN: f64 = 20.0;
 /// The first step waits for this many responses to sticky clients, for at most this time or that of a step.
 const BASELINE_RESPONSES: f64 = 2_000.0;
 const BASELINE_MAX_SECONDS: u32 = 60;
-/// The endings of gateways' problems that do not say what is wrong with a node.
+/// The codes of gateways' problems that do not say what is wrong with a node.
 const VAGUE_PROBLEMS: [&str; 4] =
-    ["not checked yet", "no heartbeats", "its weight is 0", "it has failed a check since then"];
+    [code::not_checked_yet, code::no_heartbeats, code::zero_weight, code::failed_while_silent];
 
 /// The result of one look at a service.
 #[derive(Debug)]
 pub struct Assessment {
     pub now: RolloutNow,
     /// The state of the evidence in words.
-    pub verdict: String,
+    pub verdict: Reason,
     pub finding: Finding,
 }
 
@@ -66,10 +67,10 @@ pub struct Watch {
     unregistered: u32,
     restarts: Restarts,
     /// Why no reporting gateway has a healthy node of a version.
-    canary_problem: Option<String>,
-    stable_problem: Option<String>,
+    canary_problem: Option<Reason>,
+    stable_problem: Option<Reason>,
     /// The last specific problem of the canary's online nodes since one was healthy. It outlasts the nodes.
-    last_canary_problem: Option<String>,
+    last_canary_problem: Option<Reason>,
 }
 
 impl Watch {
@@ -98,7 +99,9 @@ impl Watch {
         let problem = |of: fn(&StepReport) -> &VersionHealth| {
             let mut healths = steps.iter().map(|(_, report)| of(report));
             let is_down = !steps.is_empty() && healths.clone().all(|health| health.healthy == 0);
-            is_down.then(|| quote(healths.find_map(|it| it.problem.as_deref()).unwrap_or("not checked yet")))
+            let problem =
+                |it: &VersionHealth| Some(reported(it.problem.as_ref()?, it.coded_problem.as_ref()));
+            is_down.then(|| healths.find_map(problem).unwrap_or_else(reason::not_checked_yet))
         };
         self.canary_problem = problem(|report| &report.canary_health);
         self.stable_problem = problem(|report| &report.stable_health);
@@ -135,24 +138,24 @@ impl Watch {
             return;
         };
 
-        let is_vague = VAGUE_PROBLEMS.iter().any(|vague| problem.ends_with(vague));
+        let is_vague = VAGUE_PROBLEMS.iter().any(|vague| problem.has(vague));
         if !is_vague && !seen.canary.online.is_empty() && self.stable_problem.is_none() {
             self.last_canary_problem = Some(problem.clone());
         }
     }
 
     /// Returns why the canary cannot serve. Checks that both versions fail say nothing about it.
-    fn downtime(&self, seen: &Observation<'_>) -> Option<String> {
+    fn downtime(&self, seen: &Observation<'_>) -> Option<Reason> {
         let to = seen.rollout.to.label();
         if seen.canary.online.is_empty() {
-            return Some(format!("no node of {to} is online"));
+            return Some(reason::no_node_online(to));
         }
         let problem = self.canary_problem.as_ref().filter(|_| self.stable_problem.is_none())?;
-        Some(format!("no node of {to} passes its health checks ({problem})"))
+        Some(reason::no_node_healthy(to, problem.clone()))
     }
 
     /// Returns the finding and the verdict.
-    fn find(&self, seen: &Observation<'_>) -> (Finding, String) {
+    fn find(&self, seen: &Observation<'_>) -> (Finding, Reason) {
         let to = seen.rollout.to.label();
         let from = seen.rollout.from.label();
         if let Some(failure) = self.failure(seen) {
@@ -161,7 +164,7 @@ impl Watch {
             let has_way_back = is_healthy || !seen.stable.online.is_empty();
             let finding = match has_way_back || mutant::is(Mutant::NoWayBack) {
                 true => Finding::Fails(failure.clone()),
-                false => Finding::Obstacle(format!("{to} fails, but no node of {from} is online")),
+                false => Finding::Obstacle(reason::no_way_back(to, from)),
             };
             return (finding, failure);
         }
@@ -171,14 +174,10 @@ impl Watch {
             if self.has_had_nodes || self.unregistered < REGISTRATION_HINT_SECONDS {
                 return (finding, downtime);
             }
-            let hint = "`kenger run` registers a program only once its health check passes, so see its log";
-            return (finding, format!("{downtime}; {hint}"));
+            return (finding, reason::never_registered(downtime));
         }
         if self.is_unopposed(seen) {
-            return (
-                Finding::Complete { rest: Share::NONE },
-                format!("no node of {from} is left, so {to} replaces it"),
-            );
+            return (Finding::Complete { rest: Share::NONE }, reason::unopposed(to, from));
         }
         if let Some(obstacle) = self.obstacle(seen) {
             return (Finding::Obstacle(obstacle.clone()), obstacle);
@@ -202,36 +201,32 @@ impl Watch {
         (finding, verdict)
     }
 
-    fn failure(&self, seen: &Observation<'_>) -> Option<String> {
-        if let Some(reason) = self.analysis.ledger.stopped() {
-            return Some(format!(
-                "{}; a gateway stopped it while it could not reach the registry",
-                quote(reason)
-            ));
+    fn failure(&self, seen: &Observation<'_>) -> Option<Reason> {
+        if let Some(StepReport { stopped: Some(text), coded_stopped, .. }) =
+            self.analysis.ledger.stopping_report()
+        {
+            return Some(reason::stopped_by_gateway(reported(text, coded_stopped.as_ref())));
         }
 
         let restarts = self.restarts.count();
         if restarts >= if seen.is_auto { AUTO_RESTARTS_LIMIT } else { RESTARTS_LIMIT } {
-            return Some(format!(
-                "{} has exited or become unhealthy {restarts} times",
-                seen.rollout.to.label()
-            ));
+            return Some(reason::restarts(seen.rollout.to.label(), restarts as u64));
         }
 
         self.analysis.failure().or_else(|| self.excessive_downtime(seen))
     }
 
     /// Returns why the canary has been unable to serve for too long.
-    fn excessive_downtime(&self, seen: &Observation<'_>) -> Option<String> {
+    fn excessive_downtime(&self, seen: &Observation<'_>) -> Option<Reason> {
         let limit = match seen.rollout.step {
             0 => STARTUP_SECONDS.saturating_add(seen.rollout.settings.warm_up_seconds),
             _ => DEAD_SECONDS,
         };
         let downtime = self.downtime(seen).filter(|_| self.down >= limit)?;
 
-        let reason = format!("{downtime}, for {limit}s in total");
+        let reason = reason::down_too_long(downtime, limit);
         match self.last_canary_problem.as_ref().filter(|_| seen.canary.online.is_empty()) {
-            Some(problem) => Some(format!("{reason}; last health problem: {problem}")),
+            Some(problem) => Some(reason::last_health_problem(reason, problem.clone())),
             None => Some(reason),
         }
     }
@@ -246,40 +241,30 @@ impl Watch {
     }
 
     /// Returns why the versions cannot be compared.
-    fn obstacle(&self, seen: &Observation<'_>) -> Option<String> {
+    fn obstacle(&self, seen: &Observation<'_>) -> Option<Reason> {
         let Observation { name, rollout, .. } = seen;
         let to = rollout.to.label();
         let from = rollout.from.label();
         if seen.stable.online.is_empty() {
-            return Some(format!(
-                "no node of {from} is online, so {to} cannot be compared; start a node of {from}, or continue with \
-                 `rollout promote`"
-            ));
+            return Some(reason::nothing_to_compare(to, from));
         }
         if rollout.settings.manual {
             return None;
         }
         if self.unreported > GRACE_SECONDS {
-            return Some(format!("no gateway reports metrics for {name}"));
+            return Some(reason::no_metrics(name));
         }
         if self.analysis.is_outage {
-            return Some(format!(
-                "nearly all requests fail on both {from} and {to}, so nothing shows that {to} works"
-            ));
+            return Some(reason::both_fail(to, from));
         }
 
         let independent = &self.analysis.ledger.cohorts.get(&INDEPENDENT)?.reported;
         let expected = independent.requests() * f64::from(rollout.share.get()) / f64::from(Share::ALL.get());
         let is_unserved = expected >= UNSERVED_MIN && independent.canary.is_zero();
-        is_unserved.then(|| {
-            format!(
-                "{to} gets no requests, although its share is {}; see `kengerctl node list`",
-                rollout.share
-            )
-        })
+        is_unserved.then(|| reason::no_requests(to, rollout.share))
     }
 
-    fn weigh_evidence(&self, seen: &Observation<'_>) -> (Finding, String) {
+    fn weigh_evidence(&self, seen: &Observation<'_>) -> (Finding, Reason) {
         let rollout = seen.rollout;
         let ledger = &self.analysis.ledger;
         let duration = self.duration(seen);
@@ -287,10 +272,10 @@ impl Watch {
         let is_due = age >= duration;
 
         if let Some(doubt) = self.analysis.doubt(0) {
-            let reason = format!("{} looks worse than {}", rollout.to.label(), rollout.from.label());
+            let reason = reason::looks_worse(rollout.to.label(), rollout.from.label());
             let lasts =
                 rollout.state == RolloutState::Blocked || self.analysis.doubt(GRACE_SECONDS).is_some();
-            return (hold(is_due && lasts, &reason), format!("{reason}: {doubt}"));
+            return (hold(is_due && lasts, &reason), reason::explained(reason, doubt));
         }
 
         let window = ledger.total(|account| &account.window);
@@ -303,8 +288,7 @@ impl Watch {
             let is_untested =
                 rollout.step > 0 && successes(&window.canary) == 0.0 && seen.options.checks.is_empty();
             if let Some(problem) = self.canary_problem.as_ref().filter(|_| is_untested) {
-                let reason =
-                    format!("no node of {} passes its health checks ({problem})", rollout.to.label());
+                let reason = reason::no_node_healthy(rollout.to.label(), problem.clone());
                 return (hold(is_due, &reason), reason);
             }
             return (
@@ -350,23 +334,19 @@ impl Watch {
     }
 }
 
-fn hold(blocks: bool, reason: &str) -> Finding {
-    if blocks { Finding::Obstacle(reason.to_owned()) } else { Finding::Incomplete }
+fn hold(blocks: bool, reason: &Reason) -> Finding {
+    if blocks { Finding::Obstacle(reason.clone()) } else { Finding::Incomplete }
 }
 
 /// Returns why the canary's nodes cannot take the next share.
-fn capacity_shortage(seen: &Observation<'_>) -> Option<String> {
+fn capacity_shortage(seen: &Observation<'_>) -> Option<Reason> {
     let Observation { rollout, canary, stable, .. } = seen;
     let next = rollout.steps.share(rollout.step + 1)?;
 
     let is_short = next > rollout_plan::capacity(canary.weight, stable.weight);
     is_short.then(|| {
-        format!(
-            "{} {CAPACITY_REASON} {next} of the requests: it has {}, and {} {}",
-            rollout.to.label(),
-            canary.online.len(),
-            rollout.from.label(),
-            stable.online.len()
-        )
+        let nodes = canary.online.len() as u64;
+        let stable_nodes = stable.online.len() as u64;
+        reason::needs_more_nodes(rollout.to.label(), next, nodes, rollout.from.label(), stable_nodes)
     })
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use kenger_types::gateway::IneffectiveCheck;
 use kenger_types::policy::{BalancePolicy, Policy};
+use kenger_types::reason::{self, Reason};
 use kenger_types::resource::Resource;
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
@@ -307,9 +308,9 @@ impl ServedNamespace {
 
     /// Adds the requests of the last second to the judgement of the active rollout. Returns its id and a reason if the new version
     /// fails.
-    pub(in crate::routing) fn judge(&mut self) -> Option<(Revision, String)> {
+    pub(in crate::routing) fn judge(&mut self) -> Option<(Revision, Reason)> {
         let step = self.step.as_mut()?;
-        Some((step.rollout.id, format!("{}: {}", self.name, step.judge()?)))
+        Some((step.rollout.id, reason::in_namespace(&self.name, step.judge()?)))
     }
 
     /// Stops the canary of a rollout from the next [`ServedNamespace::update`] on. Returns the version, unless it is already

@@ -6,6 +6,7 @@ use kenger_types::ServiceVersion;
 use kenger_types::gateway::{
     BadUsers, DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse, StepTraffic,
 };
+use kenger_types::reason::{self, Reason};
 use kenger_types::step_report::{StepReport, VersionHealth};
 
 use super::ServedNamespace;
@@ -29,7 +30,7 @@ impl ServedNamespace {
     }
 
     /// Returns the nodes that are not fit to serve, and those with requests in flight.
-    pub(in crate::routing) fn node_uses(&self) -> impl Iterator<Item = NodeUse> {
+    pub(in crate::routing) fn node_uses(&self) -> impl Iterator<Item = (NodeUse, Option<Reason>)> {
         self.targets.values().filter_map(|target| target.node_use(&self.strict_versions))
     }
 
@@ -41,7 +42,7 @@ impl ServedNamespace {
                 true => self.versions.bad_users(version, &self.table.traffic),
                 false => BadUsers::default(),
             };
-            let has_stopped = self.stop_reason().is_some();
+            let has_stopped = self.local_stop().is_some();
             StepTraffic { has_stopped, ..step.traffic(&traffic.versions, users) }
         });
         NamespaceTraffic { step, ..traffic }
@@ -53,12 +54,10 @@ impl ServedNamespace {
         let mut report = step.report();
         report.canary_health = self.version_health(&step.rollout.to);
         report.stable_health = self.version_health(&step.rollout.from);
-        report.stopped = self.stop_reason().map(str::to_owned);
+        if let Some(stop) = self.local_stop() {
+            report.set_stopped(reason::legacy::resolve(&stop.reason, stop.coded_reason.as_ref()));
+        }
         Some(report)
-    }
-
-    fn stop_reason(&self) -> Option<&str> {
-        self.local_stop().map(|stop| stop.reason.as_str())
     }
 
     fn version_health(&self, version: &ServiceVersion) -> VersionHealth {
@@ -66,9 +65,10 @@ impl ServedNamespace {
         for target in self.targets.values().filter(|target| target.version_name() == version.as_str()) {
             match target.problem(&self.strict_versions, &self.health) {
                 None => health.healthy += 1,
-                Some(problem) => {
-                    health.problem.get_or_insert_with(|| format!("{}: {problem}", target.endpoint.authority));
+                Some(problem) if health.problem.is_none() => {
+                    health.set_problem(reason::at_node(&target.endpoint.authority, problem));
                 }
+                Some(_) => {}
             }
         }
         health

@@ -2,6 +2,7 @@
 
 use kenger_judge::{Decision, Finding, StepReports, Watch, decide};
 use kenger_types::Share;
+use kenger_types::reason;
 use kenger_types::rollout::RolloutState::{self, Blocked, Done, Paused, RolledBack, Running, Waiting};
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::step_report::VersionHealth;
@@ -252,12 +253,20 @@ fn a_canary_that_expires_is_rolled_back_with_its_last_health_problem() {
     }
     let failing: Edit = |reports| report(reports, "503 from /up");
     let unchecked: Edit = |reports| report(reports, "not checked yet");
+    let coded: Edit = |reports| {
+        // Its text has no pattern, so only the code says that it is vague.
+        for (_, report) in &mut reports.steps {
+            report.canary_health = VersionHealth::default();
+            report.canary_health.set_problem(reason::no_http1_response("a; b", reason::not_checked_yet()));
+        }
+    };
     let healthy: Edit = |_| ();
 
     for (phases, ending) in [
         ([unchecked, failing], "140s in total; last health problem: 127.0.0.1:80: 503 from /up"),
         ([failing, unchecked], "140s in total; last health problem: 127.0.0.1:80: 503 from /up"),
         ([unchecked, unchecked], "140s in total"),
+        ([coded, coded], "140s in total"),
         ([failing, healthy], "20s in total"),
     ] {
         let mut world = world(Defect::None);
@@ -346,18 +355,22 @@ fn a_step_needs_capacity_and_a_rollback_a_stable_node() {
 fn the_services_of_a_release_change_together() {
     let [web, orders] = ["web", "orders"].map(|name| name.parse().unwrap());
     let complete = |percent| Finding::Complete { rest: Share::percent(percent) };
-    let obstacle = || Finding::Obstacle("no nodes".to_owned());
+    let obstacle = || Finding::Obstacle(reason::no_node_online("v2"));
     let mut rollout = world(Defect::None).rollout;
     for (state, finding, decision) in [
         (Running, Finding::Incomplete, None),
         (Running, complete(9), Some(Decision::Advance { rest: Share::percent(9) })),
         (Running, Finding::NeedsAllClients, Some(Decision::Widen)),
-        (Running, obstacle(), Some(Decision::Block("orders: no nodes".to_owned()))),
+        (
+            Running,
+            obstacle(),
+            Some(Decision::Block(reason::in_namespace("orders", reason::no_node_online("v2")))),
+        ),
         (Paused, obstacle(), None),
         (
             Paused,
-            Finding::Fails("it fails".to_owned()),
-            Some(Decision::RollBack("orders: it fails".to_owned())),
+            Finding::Fails(reason::canary_failed()),
+            Some(Decision::RollBack(reason::in_namespace("orders", reason::canary_failed()))),
         ),
     ] {
         rollout.state = state;

@@ -200,7 +200,7 @@ impl World {
             canary: nodes(0, self.canary_nodes),
             stable: nodes(100, self.stable_nodes),
         });
-        self.verdict = assessment.verdict;
+        self.verdict = assessment.verdict.to_string();
         decide(&self.rollout, &[(name, assessment.finding)])
     }
 
@@ -226,10 +226,10 @@ impl World {
                 rollout.share = Share::ALL;
                 (RolloutState::Running, String::new())
             }
-            Decision::Block(reason) => (RolloutState::Blocked, reason),
+            Decision::Block(reason) => (RolloutState::Blocked, reason.to_string()),
             Decision::Unblock if rollout.step == 0 => (RolloutState::Waiting, String::new()),
             Decision::Unblock => (RolloutState::Running, String::new()),
-            Decision::RollBack(reason) => (RolloutState::RolledBack, reason),
+            Decision::RollBack(reason) => (RolloutState::RolledBack, reason.to_string()),
         };
     }
 }
