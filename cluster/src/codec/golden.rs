@@ -13,10 +13,11 @@ use kenger_state::audit::{AuditEvent, Retention};
 use kenger_state::outbox::EventId;
 use kenger_state::{
     Actor, ClientActor, Command, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal,
-    ResourceWrite, RolloutAction, Schema, SeenRollout, State,
+    ResourceWrite, RolloutAction, RolloutReason, Schema, SeenRollout, State,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
+use kenger_types::reason;
 use kenger_types::resource::{Descriptor, Quota, ResourceKey, Scope, Visibility};
 use kenger_types::rollout::{Evidence, Replacement, RolloutSettings, RolloutState};
 use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
@@ -162,7 +163,7 @@ fn release_commands() -> Vec<Command> {
             key: NamespaceKey::Name("shop".parse().unwrap()),
             seen: Some(SeenRollout { id: Revision(300), step: 1, state: RolloutState::Running }),
             action: RolloutAction::Advance { rest: "5%".parse().unwrap() },
-            reason: "enough".to_owned(),
+            reason: RolloutReason::new(reason::verbatim("enough"), Schema::V3),
             evidence: vec![(NamespaceId(3), Evidence { failed: 250, ..Evidence::default() })],
         },
         Command::SubscribeEvents { since: Timestamp::from_unix_ms(1_700_000_000_000) },
@@ -397,8 +398,20 @@ fn stored() -> Vec<Sample> {
             Kind::LogEntry,
             &entry(start_rollout(rollout_options())),
         ),
+        snapshot_body(Schema::V5),
+        Sample::new("entry_steer_rollout_with_code", Kind::LogEntry, &entry(block_with_code())),
     ]);
     samples
+}
+
+fn block_with_code() -> Command {
+    Command::SteerRollout {
+        key: NamespaceKey::Name("shop".parse().unwrap()),
+        seen: None,
+        action: RolloutAction::Block,
+        reason: RolloutReason::new(reason::in_namespace("shop", reason::no_node_online("v2")), Schema::V5),
+        evidence: Vec::new(),
+    }
 }
 
 /// Returns a state after all commands of this schema.
@@ -439,6 +452,10 @@ fn snapshot_body(schema: Schema) -> Sample {
     }
     if schema >= Schema::V4 {
         apply(&mut state, register_static());
+    }
+    if schema >= Schema::V5 {
+        apply(&mut state, block_with_code());
+        assert!(state.namespaces().any(|namespace| !namespace.coded_reasons.is_empty()));
     }
     let mut body = Vec::new();
     write_stream(Kind::SnapshotBody, &state, kenger_state::Schema::V1, &mut body).unwrap();

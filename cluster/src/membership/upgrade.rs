@@ -16,8 +16,13 @@ use crate::leader::{FirstWrite, LeadTerm, Proposer};
 use crate::peer::MemberReport;
 
 /// The first release (major, minor) that understands a schema.
-const RELEASES: [(Schema, (u64, u64)); 4] =
-    [(Schema::V1, (0, 1)), (Schema::V2, (0, 2)), (Schema::V3, (0, 3)), (Schema::V4, (0, 4))];
+const RELEASES: [(Schema, (u64, u64)); 5] = [
+    (Schema::V1, (0, 1)),
+    (Schema::V2, (0, 2)),
+    (Schema::V3, (0, 3)),
+    (Schema::V4, (0, 4)),
+    (Schema::V5, (0, 5)),
+];
 
 /// Interval between checks of the members' releases.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -102,8 +107,9 @@ mod tests {
             ("0.1.0", Some(Schema::V1)),
             ("0.2.0", Some(Schema::V2)),
             ("0.3.0", Some(Schema::V3)),
-            ("0.10.0-rc.1", Some(Schema::V4)),
-            ("1.0.0", Some(Schema::V4)),
+            ("0.4.0", Some(Schema::V4)),
+            ("0.10.0-rc.1", Some(Schema::V5)),
+            ("1.0.0", Some(Schema::V5)),
             ("unknown", None),
         ] {
             assert_eq!(understood_by(release), schema, "{release}");

@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use kenger_judge::{Assessment, Decision, Finding, Observation, VersionNodes, Watch, decide};
 use kenger_mutant::{self as mutant, Mutant};
-use kenger_state::{Command, NamespaceKey, NamespaceRecord, RolloutAction, SeenRollout, State};
+use kenger_state::{
+    Command, NamespaceKey, NamespaceRecord, RolloutAction, RolloutReason, SeenRollout, State,
+};
 use kenger_types::api::RolloutDetails;
+use kenger_types::reason;
 use kenger_types::rollout::Evidence;
 use kenger_types::{Extended, NamespaceId, NamespaceName, NodeStatus, Share};
 use tokio::sync::watch::Receiver;
@@ -73,8 +76,8 @@ impl RolloutDriver {
                     releases.entry(rollout.id).or_insert_with(|| (namespace, Vec::new(), Vec::new()));
                 release.1.push((&namespace.name, finding));
                 release.2.push((namespace.id, now.evidence));
-                let extension =
-                    RolloutDetails::new(namespace.rollout_options.clone(), Some(verdict.to_string()));
+                let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
+                extension.set_verdict(verdict);
                 figures.insert(namespace.name.clone(), Extended { inner: now, extension });
             }
             for (namespace, findings, evidence) in releases.into_values() {
@@ -95,15 +98,16 @@ impl RolloutDriver {
         let Some(rollout) = namespace.active_rollout() else { return };
         let (action, reason) = match decide(rollout, findings) {
             None => return,
-            Some(Decision::Advance { rest }) => (RolloutAction::Advance { rest }, String::new()),
+            Some(Decision::Advance { rest }) => (RolloutAction::Advance { rest }, None),
             Some(Decision::Widen) => {
-                let reason = "hardly any client was in the share of the new version".to_owned();
-                (RolloutAction::AdvanceToLast { rest: Share::NONE }, reason)
+                (RolloutAction::AdvanceToLast { rest: Share::NONE }, Some(reason::widened()))
             }
-            Some(Decision::Block(reason)) => (RolloutAction::Block, reason.to_string()),
-            Some(Decision::Unblock) => (RolloutAction::Run, String::new()),
-            Some(Decision::RollBack(reason)) => (RolloutAction::RollBack, reason.to_string()),
+            Some(Decision::Block(reason)) => (RolloutAction::Block, Some(reason)),
+            Some(Decision::Unblock) => (RolloutAction::Run, None),
+            Some(Decision::RollBack(reason)) => (RolloutAction::RollBack, Some(reason)),
         };
+        let schema = self.state.load().schema();
+        let reason = reason.map(|reason| RolloutReason::new(reason, schema)).unwrap_or_default();
 
         let command = Command::SteerRollout {
             key: NamespaceKey::Id(namespace.id),
@@ -118,7 +122,7 @@ impl RolloutDriver {
         let (name, to) = (&namespace.name, &rollout.to);
         match self.proposer.propose_here(command, Some(term)).await {
             Ok(_) => {
-                tracing::info!(namespace = %name, version = %to, ?action, reason, "the rollout has changed");
+                tracing::info!(namespace = %name, version = %to, ?action, reason = reason.text(), "the rollout has changed");
             }
             Err(error) => {
                 tracing::warn!(namespace = %name, version = %to, ?action, %error, "the rollout could not be changed yet");

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use kenger_judge::DEAD_SECONDS;
 use kenger_state::{
-    Command, NamespaceKey, NamespaceRecord, Proposal, Rejection, ResourceWrite, RolloutAction, SeenRollout,
-    State,
+    Command, NamespaceKey, NamespaceRecord, Proposal, Rejection, ResourceWrite, RolloutAction, RolloutReason,
+    SeenRollout, State,
 };
 use kenger_types::api::RolloutRequest;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::policy::Policy;
+use kenger_types::reason;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{
     Invalid, NamespaceId, NamespaceName, NodeStatus, Revision, ServiceVersion, Share, Shares,
@@ -229,7 +230,7 @@ impl Turn<'_> {
             key: NamespaceKey::Id(self.namespace.id),
             seen: Some(SeenRollout { id: rollout.id, step: rollout.step, state: rollout.state }),
             action: RolloutAction::Abort,
-            reason: "neither version has a node, and a newer one is running".to_owned(),
+            reason: RolloutReason::new(reason::superseded(), self.state.schema()),
             evidence: Vec::new(),
         })
         .await

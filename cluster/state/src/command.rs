@@ -4,7 +4,9 @@
 //! or a field.
 
 use std::fmt;
+use std::sync::Arc;
 
+use kenger_types::Reason;
 use kenger_types::api::NodeAddress;
 use kenger_types::config::ConfigValue;
 use kenger_types::rollout::{Evidence, Replacement, RolloutSettings, RolloutState, Steps};
@@ -150,7 +152,7 @@ pub enum Command {
         /// people, which always count.
         seen: Option<SeenRollout>,
         action: RolloutAction,
-        reason: String,
+        reason: RolloutReason,
         /// The figures of these namespaces.
         evidence: Vec<(NamespaceId, Evidence)>,
     },
@@ -186,6 +188,26 @@ pub struct SeenRollout {
     pub id: Revision,
     pub step: u8,
     pub state: RolloutState,
+}
+
+/// Why a rollout changes. The default is no reason. Before [`Schema::V5`], it has the format of its text.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RolloutReason {
+    pub(crate) text: String,
+    #[serde(with = "since::v5")]
+    pub(crate) coded: Option<Arc<Reason>>,
+}
+
+impl RolloutReason {
+    /// Keeps the code only if the members of a cluster with this schema can read it.
+    pub fn new(reason: Reason, schema: Schema) -> Self {
+        Self { text: reason.to_string(), coded: (schema >= Schema::V5).then(|| Arc::new(reason)) }
+    }
+
+    /// Returns the reason in English; empty if there is none.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
 }
 
 /// A change of a rollout.

@@ -22,7 +22,8 @@ mod stored;
 
 pub use actor::{Actor, ClientActor};
 pub use command::{
-    Command, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, RolloutAction, SeenRollout,
+    Command, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, RolloutAction, RolloutReason,
+    SeenRollout,
 };
 pub use outcome::{Applied, ConfigEffect, LeaseEffect, Output, Rejection};
 pub use record::{ConfigRecord, NamespaceRecord, NodeRecord};

@@ -3,11 +3,13 @@
 //! Records are part of messages between members, and all but nodes also of snapshots: [`since`](crate::since)
 //! says how they gain a field.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigEntry, ConfigValue};
 use kenger_types::feed::NamespaceExtension;
+use kenger_types::reason::{Reason, legacy};
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::split::OTHER_VERSIONS;
@@ -40,12 +42,23 @@ pub struct NamespaceRecord {
     /// The options of the last rollout.
     #[serde(with = "crate::since::v4")]
     pub rollout_options: RolloutOptions,
+    /// The reasons of `rollouts` with their codes, by rollout id. Those from before schema V5 are missing: read them with
+    /// [`NamespaceRecord::rollout_reason`].
+    #[serde(with = "crate::since::v5")]
+    pub coded_reasons: BTreeMap<Revision, Arc<Reason>>,
 }
 
 impl NamespaceRecord {
     /// Returns the rollout that has not ended.
     pub fn active_rollout(&self) -> Option<&Arc<Rollout>> {
         self.rollouts.last().filter(|rollout| rollout.state.is_active())
+    }
+
+    /// Returns the reason of one of the namespace's rollouts, unless it has none. Not for `apply`: each release may find other
+    /// codes for the texts of earlier ones.
+    pub fn rollout_reason(&self, rollout: &Rollout) -> Option<Reason> {
+        let coded = self.coded_reasons.get(&rollout.id).map(Arc::as_ref);
+        (!rollout.reason.is_empty()).then(|| legacy::resolve(&rollout.reason, coded))
     }
 
     /// Returns whether a version that registers gets requests by its weight alone, now or after the active rollout.

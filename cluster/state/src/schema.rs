@@ -19,11 +19,13 @@ pub enum Schema {
     V3,
     /// Release 0.4: rollouts have options, and can start while the new version has most of the nodes.
     V4,
+    /// Release 0.5: the reasons of rollouts have codes.
+    V5,
 }
 
 impl Schema {
     /// The newest schema that this release knows.
-    pub const NEWEST: Self = Self::V4;
+    pub const NEWEST: Self = Self::V5;
 
     /// Returns the number that stands for the schema in stores and messages.
     pub const fn number(self) -> u16 {
@@ -32,6 +34,7 @@ impl Schema {
             Schema::V2 => 2,
             Schema::V3 => 3,
             Schema::V4 => 4,
+            Schema::V5 => 5,
         }
     }
 
@@ -42,6 +45,7 @@ impl Schema {
             2 => Some(Schema::V2),
             3 => Some(Schema::V3),
             4 => Some(Schema::V4),
+            5 => Some(Schema::V5),
             _ => None,
         }
     }
@@ -54,6 +58,7 @@ impl fmt::Display for Schema {
             Schema::V2 => "v2",
             Schema::V3 => "v3",
             Schema::V4 => "v4",
+            Schema::V5 => "v5",
         })
     }
 }

@@ -29,7 +29,7 @@ fn cases<'a>(file: &'a Value, key: &str) -> &'a [Value] {
 fn check_shape(found: &Value, expected: &Value, at: &str) {
     match (found, expected) {
         (Value::Null, _) | (_, Value::Null) => {}
-        (Value::Object(_), Value::Object(_)) if at.ends_with(".metadata") => {}
+        (Value::Object(_), Value::Object(_)) if at.ends_with(".metadata") || at.ends_with(".args") => {}
         (Value::Object(found), Value::Object(expected)) => {
             let keys = |object: &serde_json::Map<String, Value>| object.keys().cloned().collect::<Vec<_>>();
             assert_eq!(keys(found), keys(expected), "{at}");
@@ -169,6 +169,11 @@ async fn rollouts_match_the_examples() {
     register(8081, "v1").await;
     begin_first_step().await;
     check_shape(&server.get(&path).await.json, &example["response"], "rollout_list");
+
+    let aborted = server.post("/api/upstream/rollout/abort", json!({"ns": "web"})).await;
+    let listed = server.get(&path).await;
+    let reason = &listed.data()[0]["coded_reasons"][aborted.data()["id"].to_string()];
+    assert_eq!((&reason["code"], &reason["text"]), (&json!("aborted"), &aborted.data()["reason"]));
     server.stop().await;
 }
 

@@ -78,7 +78,7 @@ impl History {
             key: NamespaceKey::Name(web()),
             seen: None,
             action: RolloutAction::Abort,
-            reason: String::new(),
+            reason: kenger_state::RolloutReason::default(),
             evidence: Vec::new(),
         });
     }

@@ -1,5 +1,6 @@
 //! Commands about namespaces.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kenger_types::feed::{Change, NodeCause};
@@ -96,6 +97,7 @@ impl Transition<'_> {
             split: None,
             rollouts: Vec::new(),
             rollout_options: RolloutOptions::default(),
+            coded_reasons: BTreeMap::new(),
         })
     }
 

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_types::limits::{ROLLOUT_MAX_SERVICES, SPLIT_MAX_VERSIONS};
+use kenger_types::reason;
 use kenger_types::rollout::{Evidence, Replacement, Rollout, RolloutSettings, RolloutState, Steps};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::{NamespaceId, NodeStatus, Revision, ServiceVersion, Share, Shares, Split, Timestamp};
 
 use super::transition::{Transition, check_revision};
-use crate::command::{NamespaceKey, RolloutAction, SeenRollout};
+use crate::command::{NamespaceKey, RolloutAction, RolloutReason, SeenRollout};
 use crate::outcome::{Output, Rejection};
 use crate::record::NamespaceRecord;
 use crate::schema::Schema;
@@ -51,17 +52,18 @@ impl Transition<'_> {
             found.push((namespace, from, service));
         }
         let now = Timestamp::from_unix_ms(self.at_ms);
+        let replaced = RolloutReason::new(reason::replaced(), self.state.schema);
         let mut changed = BTreeMap::new();
         for (namespace, ..) in &found {
             for aborted in self.release_of(namespace) {
                 let abort = |rollout: &Rollout| Rollout {
                     state: RolloutState::Aborted,
                     share: Share::NONE,
-                    reason: "replaced by another rollout".to_owned(),
+                    reason: replaced.text.clone(),
                     changed_at: now,
                     ..rollout.clone()
                 };
-                changed.entry(aborted.id).or_insert_with(|| with_last(&aborted, abort));
+                changed.entry(aborted.id).or_insert_with(|| with_last(&aborted, &replaced, abort));
             }
         }
         for (namespace, from, service) in &found {
@@ -86,7 +88,9 @@ impl Transition<'_> {
             }));
             after.rollout_options = plan.options.clone();
             let excess = after.rollouts.len().saturating_sub(ROLLOUTS_MAX);
-            after.rollouts.drain(..excess);
+            for dropped in after.rollouts.drain(..excess) {
+                after.coded_reasons.remove(&dropped.id);
+            }
             update_split(after);
         }
         for namespace in changed.into_values() {
@@ -198,7 +202,7 @@ impl Transition<'_> {
         key: &NamespaceKey,
         seen: Option<SeenRollout>,
         action: RolloutAction,
-        reason: &str,
+        reason: &RolloutReason,
         evidence: &[(NamespaceId, Evidence)],
     ) -> Result<Output, Rejection> {
         let before = self.find_namespace(key)?;
@@ -228,9 +232,9 @@ impl Transition<'_> {
         let now = Timestamp::from_unix_ms(self.at_ms);
         for namespace in release {
             let evidence = evidence.iter().find(|(id, _)| *id == namespace.id).map(|(_, evidence)| *evidence);
-            let changed = with_last(&namespace, |rollout| {
-                let (reason, evidence) = (reason.to_owned(), evidence.unwrap_or(rollout.evidence));
-                let next = Rollout { reason, evidence, ..after(rollout, action) };
+            let changed = with_last(&namespace, reason, |rollout| {
+                let evidence = evidence.unwrap_or(rollout.evidence);
+                let next = Rollout { reason: reason.text.clone(), evidence, ..after(rollout, action) };
                 if next == *rollout { next } else { Rollout { changed_at: now, ..next } }
             });
             if changed != *namespace {
@@ -261,11 +265,19 @@ fn holds_new_versions(split: &Arc<Split>) -> bool {
     split.shares.of(OTHER_VERSIONS) == Share::NONE || split.shares.iter().len() >= SPLIT_MAX_VERSIONS
 }
 
-/// Returns a namespace with another last rollout.
-fn with_last(namespace: &NamespaceRecord, change: impl FnOnce(&Rollout) -> Rollout) -> NamespaceRecord {
+/// Returns a namespace with another last rollout, which `change` gives the text of `reason`.
+fn with_last(
+    namespace: &NamespaceRecord,
+    reason: &RolloutReason,
+    change: impl FnOnce(&Rollout) -> Rollout,
+) -> NamespaceRecord {
     let mut after = namespace.clone();
     if let Some(last) = after.rollouts.last_mut() {
         *last = Arc::new(change(last));
+        match &reason.coded {
+            Some(coded) => after.coded_reasons.insert(last.id, Arc::clone(coded)),
+            None => after.coded_reasons.remove(&last.id),
+        };
         update_split(&mut after);
     }
     after

@@ -6,6 +6,7 @@
 mod audit;
 mod outbox;
 mod parse;
+mod reason;
 mod render;
 mod resource;
 

@@ -41,7 +41,7 @@ fn take(state: &mut State) -> Vec<String> {
 fn flap(state: &mut State, why: &str) {
     let mut block = parse::proposal("@2 steer-rollout web block").command;
     let Command::SteerRollout { reason, .. } = &mut block else { unreachable!() };
-    why.clone_into(reason);
+    *reason = parse::text_only(why);
     apply(state, block);
     run(state, &["@2 steer-rollout web run"]);
 }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use kenger_state::{
     ClientActor, Command, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, RolloutAction,
-    Schema, SeenRollout,
+    RolloutReason, Schema, SeenRollout,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
@@ -274,12 +274,17 @@ fn release_command(name: &str, from: &mut Arguments<'_>, if_revision: Option<Rev
                     "roll-back" => RolloutAction::RollBack,
                     _ => RolloutAction::Abort,
                 },
-                reason: from.named("reason").unwrap_or_default(),
+                reason: from.named::<String>("reason").map(text_only).unwrap_or_default(),
                 evidence: Vec::new(),
             }
         }
         _ => panic!("there is no command {name:?}"),
     }
+}
+
+/// Returns a reason as a leader proposes it before schema V5.
+pub(crate) fn text_only(text: impl std::fmt::Display) -> RolloutReason {
+    RolloutReason::new(kenger_types::reason::verbatim(text), Schema::V4)
 }
 
 fn rollout_options(from: &mut Arguments<'_>) -> RolloutOptions {

@@ -1,9 +1,12 @@
 //! Requests about rollouts.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rollout_request::{RolloutRequest, seconds};
+use crate::reason::{Reason, legacy};
 use crate::rollout::{Evidence, Replacement, Rollout, RolloutSettings, RolloutState, Steps};
 use crate::rollout_options::RolloutOptions;
 use crate::{NamespaceName, Revision, ServiceVersion};
@@ -180,12 +183,35 @@ pub struct RolloutDetails {
     /// How the canary compares with the stable version, in words. It may quote paths that clients have requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<String>,
+    /// The verdict with its code. Since release 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coded_verdict: Option<Reason>,
+    /// The reasons of the listed rollouts with their codes, by rollout id. Since release 0.5.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub coded_reasons: BTreeMap<Revision, Reason>,
 }
 
 impl RolloutDetails {
     /// An empty verdict counts as none.
     pub fn new(options: RolloutOptions, verdict: Option<String>) -> Self {
-        Self { options, verdict: verdict.filter(|verdict| !verdict.is_empty()) }
+        Self { options, verdict: verdict.filter(|verdict| !verdict.is_empty()), ..Self::default() }
+    }
+
+    /// Sets the verdict's text and its code.
+    pub fn set_verdict(&mut self, verdict: Reason) {
+        self.verdict = Some(verdict.to_string());
+        self.coded_verdict = Some(verdict);
+    }
+
+    /// Returns the verdict, whatever the member's release.
+    pub fn verdict_reason(&self) -> Option<Reason> {
+        Some(legacy::resolve(self.verdict.as_ref()?, self.coded_verdict.as_ref()))
+    }
+
+    /// Returns the reason of a listed rollout, whatever the member's release. `None` if it has none.
+    pub fn reason(&self, rollout: &Rollout) -> Option<Reason> {
+        let coded = self.coded_reasons.get(&rollout.id);
+        (!rollout.reason.is_empty()).then(|| legacy::resolve(&rollout.reason, coded))
     }
 }
 

@@ -51,14 +51,21 @@ fn view(
     // The stats of a step come a second after it has begun.
     let now = now.filter(|now| namespace.active_rollout().is_some_and(|rollout| rollout.step == now.step));
     let verdict = match namespace.rollouts.last() {
-        Some(ended) if !ended.state.is_active() => Some(ended.reason.clone()),
-        _ => now.as_ref().and_then(|now| now.extension.verdict.clone()),
+        Some(ended) if !ended.state.is_active() => namespace.rollout_reason(ended),
+        _ => now.as_ref().and_then(|now| now.extension.verdict_reason()),
     };
+
+    let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
+    if let Some(verdict) = verdict {
+        extension.set_verdict(verdict);
+    }
+    let reasons = namespace.rollouts.iter().filter_map(|it| Some((it.id, namespace.rollout_reason(it)?)));
+    extension.coded_reasons = reasons.collect();
 
     let inner = NamespaceRollouts {
         ns: namespace.name.clone(),
         rollouts: namespace.rollouts.iter().rev().map(|rollout| Rollout::clone(rollout)).collect(),
         now: now.map(|now| now.inner),
     };
-    Extended { inner, extension: RolloutDetails::new(namespace.rollout_options.clone(), verdict) }
+    Extended { inner, extension }
 }

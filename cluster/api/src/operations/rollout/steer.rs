@@ -1,7 +1,10 @@
 //! `rollout/pause`, `resume`, `abort` and `promote`: the decisions of operators.
 
-use kenger_cluster::state::{Command, NamespaceKey, Proposal, RolloutAction, SeenRollout, State as Registry};
+use kenger_cluster::state::{
+    Command, NamespaceKey, Proposal, RolloutAction, RolloutReason, SeenRollout, State as Registry,
+};
 use kenger_types::api::{RolloutPromote, RolloutSelect};
+use kenger_types::reason;
 use kenger_types::rollout::{Evidence, Rollout};
 use kenger_types::rollout_plan::PROMOTED_REFERENCE_SHARE;
 use kenger_types::{ErrorCode, NamespaceId, NamespaceName};
@@ -114,7 +117,7 @@ fn check_position(request: &RolloutPromote, rollout: &Rollout) -> Result<()> {
 struct Decision {
     ns: NamespaceName,
     action: RolloutAction,
-    reason: String,
+    reason: RolloutReason,
     evidence: Vec<(NamespaceId, Evidence)>,
 }
 
@@ -125,16 +128,17 @@ impl Decision {
         check_release(api, caller, ns).await?;
 
         let reason = match action {
-            RolloutAction::Run => String::new(),
-            RolloutAction::Pause => format!("paused by {}", caller.name()),
-            RolloutAction::Abort => format!("aborted by {}", caller.name()),
-            _ => format!("promoted by {}", caller.name()),
+            RolloutAction::Run => None,
+            RolloutAction::Pause => Some(reason::paused(caller.name())),
+            RolloutAction::Abort => Some(reason::aborted(caller.name())),
+            _ => Some(reason::promoted(caller.name())),
         };
 
         // Without them, the record would keep the stats of an earlier step.
         let stats = api.member().rollouts().await.unwrap_or_default();
         let state = api.member().state();
         let evidence = stats.iter().filter_map(|(name, now)| Some((state.namespace(name)?.id, now.evidence)));
+        let reason = reason.map(|reason| RolloutReason::new(reason, state.schema())).unwrap_or_default();
         Ok(Self { ns: ns.clone(), action, reason, evidence: evidence.collect() })
     }
 
