@@ -52,6 +52,6 @@ pub use lease::LeaseStats;
 pub use member::{DirectoryLoss, Member, MemberStats};
 pub use outcome::{Committed, HeartbeatOutcome};
 pub use peer::{ClusterOutline, JoinClient, MemberChange};
-pub use rollout::{AUTO_ROLLOUT_AUTHOR, RolloutPlan, has_auto_rollouts};
+pub use rollout::{RolloutPlan, has_auto_rollouts};
 pub use secret::PeerSecret;
 pub use trust::{GENERATED_SECRET_FILE, Inheritance, PIN_FILE, inheritance};

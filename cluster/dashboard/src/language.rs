@@ -1,5 +1,7 @@
 //! The languages of the page.
 
+use kenger_types::Reason;
+
 /// A language of the page.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Language {
@@ -30,6 +32,14 @@ impl Language {
     pub fn accepted(header: &str) -> Self {
         let tags = header.split(',').filter_map(|item| item.split(';').next());
         tags.filter_map(Self::from_tag).next().unwrap_or_default()
+    }
+
+    /// Renders a reason of the leader or a gateway.
+    pub(crate) fn reason(self, reason: &Reason) -> String {
+        match self {
+            Self::English => reason.to_string(),
+            Self::Chinese => reason.chinese(),
+        }
     }
 
     /// Chooses one of two texts.
@@ -82,7 +92,7 @@ mod tests {
             "web page",
         ];
 
-        let folders = ["cluster/dashboard/src", "cluster/dashboard/src/action", "cluster/api/src/dashboard"];
+        let folders = ["src", "src/action"];
         let mut texts: Vec<_> = folders.iter().flat_map(|folder| read_literals(folder, "fn ")).collect();
         texts.retain(|text| PARAPHRASES.iter().any(|paraphrase| text.to_lowercase().contains(paraphrase)));
         assert_eq!(texts, [""; 0]);

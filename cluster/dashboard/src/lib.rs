@@ -3,9 +3,10 @@
 //! A view consists of *parts*, each an element with an id. While a view is open, the member sends the parts that have changed,
 //! and `page.js` replaces them.
 //!
-//! Each text stands in the code in English and Chinese. `reason` translates what the leader and the gateways report.
+//! Each text stands in the code in English and Chinese. The reasons of the leader and the gateways are declared in both
+//! languages in `kenger_types::reason`.
 //!
-//! Modules use each other in one direction: `language` ← `history` ← `model` ← `format`, `link`, `list`, `reason`, `error`,
+//! Modules use each other in one direction: `language` ← `history` ← `model` ← `format`, `link`, `list`, `error`,
 //! `diff` ← `drawing`, `graph`, `resource` ← `rollout` ← the other parts ← `view` ← `action` ← `document`.
 
 #[macro_use]
@@ -30,7 +31,6 @@ mod list;
 mod model;
 mod navigation;
 mod nodes;
-mod reason;
 mod resource;
 mod rollout;
 mod services;

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use kenger_types::Reason;
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::certificate::CertificateList;
 use kenger_types::cluster::ClusterStatus;
@@ -100,6 +101,8 @@ pub struct PastChange {
 #[derive(Debug, Clone)]
 pub struct Service {
     pub namespace: Namespace,
+    /// The reason of its last rollout.
+    pub rollout_reason: Option<Reason>,
     /// By version; empty for nodes without one. Those with the most nodes, if there are very many.
     pub versions: BTreeMap<String, VersionNodes>,
     /// The number of versions that are not in the list.
@@ -126,6 +129,7 @@ pub struct RolloutEvent {
 pub struct ListedRollout {
     pub ns: NamespaceName,
     pub rollout: Arc<Rollout>,
+    pub reason: Option<Reason>,
 }
 
 /// A configuration entry without its value.
@@ -181,7 +185,7 @@ pub struct ListedNode {
     /// Requests in flight. `None` if there are too many nodes for the reports of the gateways.
     pub in_flight: Option<u64>,
     /// The first reason why a gateway finds the node unfit, and the number of gateways that do.
-    pub problem: Option<(String, usize)>,
+    pub problem: Option<(Reason, usize)>,
 }
 
 impl Service {
@@ -302,6 +306,7 @@ mod tests {
             more_versions: 0,
             nodes: VersionNodes::default(),
             events: Vec::new(),
+            rollout_reason: None,
         };
         let figures = Figures::default();
         let versions = Versions::of(&service, &figures);

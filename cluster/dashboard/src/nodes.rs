@@ -8,7 +8,6 @@ use crate::language::Language;
 use crate::link::action_link;
 use crate::list::{Column, Listing};
 use crate::model::{Figures, List, ListedNode, Service, Versions, Viewer};
-use crate::reason::translate;
 
 pub(crate) fn nodes(
     viewer: &Viewer,
@@ -84,7 +83,7 @@ pub(crate) fn status(language: Language, listed: &ListedNode, is_used: bool) -> 
         return ("held", language.of("not serving", "暂停服务").to_owned());
     }
     if let Some((problem, gateways)) = &listed.problem {
-        let problem = translate(language, problem);
+        let problem = language.reason(problem);
         let text = match gateways {
             1 => say!(language, "out: {problem}", "已摘除：{problem}"),
             _ => say!(

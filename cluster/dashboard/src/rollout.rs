@@ -1,7 +1,7 @@
 //! A rollout: its timeline, the verdict on the new version, and the stats behind it.
 
 use kenger_types::api::{RolloutDetails, RolloutNow};
-use kenger_types::rollout::{Evidence, Rollout, RolloutState, Tally};
+use kenger_types::rollout::{AUTO_ROLLOUT_AUTHOR, Evidence, Rollout, RolloutState, Tally};
 use kenger_types::traffic;
 use kenger_types::{NamespaceName, Timestamp};
 use maud::{Markup, html};
@@ -11,7 +11,6 @@ use crate::language::Language;
 use crate::link::{action_link, namespace_link};
 use crate::list::{self, Column, Listing};
 use crate::model::{Figures, List, ListedRollout, RolloutEvent, Service, Versions, Viewer};
-use crate::reason::translate;
 
 /// An ended rollout is shown for this time.
 const SHOWN_MS: u64 = 3_600_000;
@@ -113,14 +112,21 @@ pub(crate) fn table(viewer: &Viewer, rollouts: &List<ListedRollout>) -> Markup {
     listing.render(columns, |listed| row(viewer, listed))
 }
 
-fn row(viewer: &Viewer, ListedRollout { ns, rollout }: &ListedRollout) -> Markup {
+fn row(viewer: &Viewer, ListedRollout { ns, rollout, reason }: &ListedRollout) -> Markup {
     let language = viewer.language;
     html! { tr {
         td.name { (namespace_link(ns)) } td.name { (versions_text(rollout)) }
         td { (state_badge(language, rollout.state)) }
-        td.minor.name { (with_code(&translate(language, &rollout.reason))) }
-        td { (ago(viewer, rollout.started_at)) " " small.minor { (translate(language, &rollout.by)) } }
+        td.minor.name { @if let Some(reason) = reason { (with_code(&language.reason(reason))) } }
+        td { (ago(viewer, rollout.started_at)) " " small.minor { (author(language, rollout)) } }
     } }
+}
+
+fn author(language: Language, rollout: &Rollout) -> &str {
+    match rollout.by.as_str() {
+        AUTO_ROLLOUT_AUTHOR => language.of(AUTO_ROLLOUT_AUTHOR, "自动发布策略"),
+        token => token,
+    }
 }
 
 fn versions_text(rollout: &Rollout) -> String {
@@ -132,7 +138,7 @@ fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollou
     let name = service.name();
     let now = figures.rollouts.get(name).filter(|now| rollout.state.is_active() && now.step == rollout.step);
     let evidence = now.map_or(&rollout.evidence, |now| &now.evidence);
-    let by = translate(language, &rollout.by);
+    let by = author(language, rollout);
     let events: Vec<_> = service.events.iter().filter(|event| event.rollout == rollout.id).collect();
 
     html! {
@@ -141,7 +147,7 @@ fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollou
                 h2 { (namespace_link(name)) " " (versions_text(rollout)) " " em { (summary(language, rollout)) } }
                 @if viewer.may_edit && rollout.state.is_active() { p.actions { (actions(language, name, rollout)) } }
             }
-            @if !rollout.reason.is_empty() { p.reason { (with_code(&translate(language, &rollout.reason))) } }
+            @if let Some(reason) = &service.rollout_reason { p.reason { (with_code(&language.reason(reason))) } }
             div.columns {
                 div {
                     (timeline(language, rollout, &events))
@@ -255,8 +261,8 @@ fn figures_table(
 fn details(language: Language, reason: &str, details: &RolloutDetails) -> Markup {
     let flags = details.options.flags();
     html! {
-        @if let Some(verdict) = details.verdict.as_deref().filter(|verdict| !reason.contains(verdict)) {
-            p.verdict { b { (language.of("Verdict: ", "结论：")) } (with_code(&translate(language, verdict))) }
+        @if let Some(verdict) = details.verdict_reason().filter(|verdict| !reason.contains(verdict.text())) {
+            p.verdict { b { (language.of("Verdict: ", "结论：")) } (with_code(&language.reason(&verdict))) }
         }
         @if !flags.is_empty() { p.quiet { (language.of("Options: ", "选项：")) code { (flags.join(" ")) } } }
     }
@@ -275,6 +281,18 @@ mod tests {
         let shown =
             details(Language::English, "", &RolloutDetails::new(RolloutOptions::default(), Some(verdict)));
         assert!(shown.into_string().contains("GET /&lt;script&gt;: 12 of 12 returned 500"));
+    }
+
+    #[test]
+    fn a_verdict_is_translated_by_its_code_or_else_by_its_released_text() {
+        let old = RolloutDetails::new(RolloutOptions::default(), Some("no node of v2 is online".to_owned()));
+        let mut new = RolloutDetails::default();
+        new.set_verdict(kenger_types::reason::no_node_online("a; b"));
+
+        for (verdict, expected) in [(old, "v2 没有在线节点"), (new, "a; b 没有在线节点")] {
+            let shown = details(Language::Chinese, "", &verdict).into_string();
+            assert!(shown.contains(expected), "{shown}");
+        }
     }
 
     #[test]

@@ -1,11 +1,11 @@
-//! Reads string literals from the workspace's source files, for tests of wording.
+//! Reads string literals from this crate's source files, for tests of wording.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Returns the literals of a file, or of the files in a folder, in the items and statements whose first line contains `start`.
 pub(crate) fn read_literals(path: &str, start: &str) -> Vec<String> {
-    let files = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path));
+    let files = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(path));
     let read = |file: &PathBuf| fs::read_to_string(file).unwrap_or_else(|error| panic!("{path}: {error}"));
 
     let found: Vec<_> = files.iter().flat_map(|file| find_literals(&read(file), start)).collect();
@@ -13,7 +13,7 @@ pub(crate) fn read_literals(path: &str, start: &str) -> Vec<String> {
     found
 }
 
-pub(crate) fn find_literals(source: &str, start: &str) -> Vec<String> {
+fn find_literals(source: &str, start: &str) -> Vec<String> {
     items(source, start).iter().flat_map(|item| literals(item)).collect()
 }
 

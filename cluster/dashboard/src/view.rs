@@ -171,6 +171,7 @@ mod tests {
             more_versions: 0,
             nodes,
             events: Vec::new(),
+            rollout_reason: None,
         }
     }
 

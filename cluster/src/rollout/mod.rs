@@ -17,5 +17,4 @@ pub(crate) use driver::RolloutDriver;
 pub use hold::has_auto_rollouts;
 pub(crate) use hold::hold_command;
 pub use plan::RolloutPlan;
-pub use starter::AUTO_ROLLOUT_AUTHOR;
 pub(crate) use starter::RolloutStarter;

@@ -16,6 +16,7 @@ use kenger_types::api::RolloutRequest;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::policy::Policy;
 use kenger_types::reason;
+use kenger_types::rollout::AUTO_ROLLOUT_AUTHOR;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{
     Invalid, NamespaceId, NamespaceName, NodeStatus, Revision, ServiceVersion, Share, Shares,
@@ -31,9 +32,6 @@ use crate::error::{ProposeError, ReadError};
 use crate::gateways::GatewayKeeper;
 use crate::leader::{LeadTerm, Proposer};
 use crate::raft::StateHandle;
-
-/// [`Rollout::by`] of an automatic rollout.
-pub const AUTO_ROLLOUT_AUTHOR: &str = "the auto-rollout policy";
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// An unchanged obstacle is logged again after this many intervals.

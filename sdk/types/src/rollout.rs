@@ -20,6 +20,9 @@ pub const ANSWERS_MIN: u64 = 300;
 /// Follows the new version in the reason of a rollout that is [blocked for capacity](Rollout::is_blocked_for_capacity).
 pub const CAPACITY_REASON: &str = "needs more nodes for";
 
+/// The [author](Rollout::by) of the rollouts that the leader starts automatically.
+pub const AUTO_ROLLOUT_AUTHOR: &str = "the auto-rollout policy";
+
 /// The shares that the new version gets one after the other: ascending, and the last one is 100%.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<Share>")]

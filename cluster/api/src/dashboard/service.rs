@@ -7,6 +7,7 @@ use std::sync::Arc;
 use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
 use kenger_cluster::state::{NamespaceKey, NamespaceRecord, NodeRecord, Rejection, State as Registry};
 use kenger_page::{Figures, RolloutEvent, Service, VersionNodes};
+use kenger_types::Reason;
 use kenger_types::gateway::GatewayStatus;
 use kenger_types::limits::REPORT_MAX_NODES;
 use kenger_types::{NamespaceName, NodeId, NodeStatus, Timestamp};
@@ -49,6 +50,7 @@ pub(super) fn service(state: &Registry, record: &NamespaceRecord, now: Timestamp
     let versions = largest.into_iter().take(VERSIONS_MAX).map(|(version, nodes)| (version.to_owned(), nodes));
     Service {
         namespace: record.view(),
+        rollout_reason: record.rollouts.last().and_then(|rollout| record.rollout_reason(rollout)),
         versions: versions.collect(),
         more_versions,
         nodes,
@@ -110,7 +112,7 @@ pub(super) fn matches(node: &NodeRecord, search: &str) -> bool {
 }
 
 /// The requests in flight to a node, and the first problem with the number of gateways that have one.
-type NodeFigures = (u64, Option<(String, usize)>);
+type NodeFigures = (u64, Option<(Reason, usize)>);
 
 /// Adds up the reports of all gateways about single nodes. Returns false if some nodes had no place in a report.
 pub(super) fn node_uses(figures: &Figures) -> (HashMap<NodeId, NodeFigures>, bool) {
@@ -127,7 +129,7 @@ pub(super) fn node_uses(figures: &Figures) -> (HashMap<NodeId, NodeFigures>, boo
             *in_flight += node.in_flight;
             match (&mut *problem, &node.problem) {
                 (Some((_, gateways)), Some(_)) => *gateways += 1,
-                (None, Some(first)) => *problem = Some((first.clone(), 1)),
+                (None, Some(_)) => *problem = gateway.diagnostics.problem(node).map(|first| (first, 1)),
                 (_, None) => {}
             }
         }

@@ -213,21 +213,22 @@ impl Page<'_> {
     }
 
     fn rollouts(&self) -> Vec<Part> {
-        let all = self
-            .namespaces()
-            .flat_map(|record| record.rollouts.iter().map(|rollout| (&record.name, rollout)));
+        let all =
+            self.namespaces().flat_map(|record| record.rollouts.iter().map(move |rollout| (record, rollout)));
         let mut found: Vec<_> = all
-            .filter(|(ns, rollout)| {
-                [ns.as_str(), rollout.from.as_str(), rollout.to.as_str()]
+            .filter(|(record, rollout)| {
+                [record.name.as_str(), rollout.from.as_str(), rollout.to.as_str()]
                     .iter()
                     .any(|text| self.view.finds(text))
             })
             .collect();
         found.sort_by_key(|(_, rollout)| Reverse(rollout.id));
 
-        let listed = self
-            .view
-            .list(found, |(ns, rollout)| ListedRollout { ns: ns.clone(), rollout: Arc::clone(rollout) });
+        let listed = self.view.list(found, |(record, rollout)| ListedRollout {
+            ns: record.name.clone(),
+            rollout: Arc::clone(rollout),
+            reason: record.rollout_reason(rollout),
+        });
         view::rollouts(self.viewer, self.figures, &self.flagged(), &listed)
     }
 

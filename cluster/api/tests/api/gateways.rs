@@ -268,3 +268,37 @@ async fn ineffective_checks_are_shown_to_those_who_may_see_their_namespace() {
     assert_eq!(answer(forget.bearer_auth("shop-token")).await.error(), "permission_denied");
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_problems_of_nodes_keep_their_codes_for_those_who_may_see_them() {
+    let tokens = vec![token(ADMIN, Role::Admin, &[]), token("shop-token", Role::Admin, &["shop"])];
+    let server = one(Options { tokens, ..Options::default() }).await;
+    let register = async |port: u16| {
+        let node = json!({"ns": "web", "host": "127.0.0.1", "port": port});
+        server.post("/api/upstream/node/register", node).await.data()["id"].clone()
+    };
+    let coded = register(1).await;
+    let released = register(2).await;
+
+    let nodes = json!([
+        {"id": coded, "in_flight": 0, "problem": "another wording"},
+        {"id": released, "in_flight": 0, "problem": "503 from /up"},
+    ]);
+    let problems = json!({coded.to_string(): {"code": "tls_timeout", "text": "another wording", "args": {}}});
+    report(&server, 1, &json!(1), json!({"namespaces": {}, "nodes": nodes, "coded_problems": problems}))
+        .await;
+    assert_eq!(listed(&server).await[0]["coded_problems"], problems);
+
+    let page = || answer(server.request(Method::GET, "/ui/ns/web").header("accept-language", "zh-CN"));
+    for text in ["TLS 握手超时", "/up 返回 503"] {
+        until(text, || async { page().await.text.contains(text) }).await;
+    }
+
+    let scoped =
+        answer(server.bare(Method::GET, "/api/upstream/gateway/list").bearer_auth("shop-token")).await;
+    assert_eq!(
+        (&scoped.data()[0]["name"], &scoped.data()[0]["coded_problems"]),
+        (&json!("edge"), &Value::Null)
+    );
+    server.stop().await;
+}

@@ -227,6 +227,7 @@ mod tests {
                 more_versions: 0,
                 nodes: VersionNodes::default(),
                 events: Vec::new(),
+                rollout_reason: None,
             };
             let scope = Scope {
                 language: Language::English,

@@ -1,9 +1,9 @@
 //! `rollout/start`
 
 use kenger_cluster::state::{NamespaceRecord, Output, State as Registry};
-use kenger_cluster::{AUTO_ROLLOUT_AUTHOR, Committed, ProposeError, RolloutPlan};
+use kenger_cluster::{Committed, ProposeError, RolloutPlan};
 use kenger_types::api::{RolloutDetails, RolloutRequest};
-use kenger_types::rollout::Rollout;
+use kenger_types::rollout::{AUTO_ROLLOUT_AUTHOR, Rollout};
 use kenger_types::{ErrorCode, Extended, Invalid, Revision};
 
 use super::release::{check_release, last_rollout};
