@@ -57,7 +57,7 @@ impl Registration {
         let node = NodeRegister::new(address.ns, address.host, address.port);
         let node = NodeRegister { weight, metadata, ttl_seconds, health_path, zone, ..node };
         principal.register(node, data.declared()).await.map_err(|mut error| {
-            if error.message.starts_with("weight:") {
+            if error.field.as_deref() == Some("weight") {
                 error.message += &format!(" (Kenger's weights are {WEIGHT_SCALE} times the client's)");
             }
             error

@@ -8,7 +8,8 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use kenger_cluster::state::Rejection;
 use kenger_cluster::{MembershipError, ProposeError, ReadError};
-use kenger_types::{ApiError, ErrorCode};
+use kenger_types::error::{ErrorDetails, term};
+use kenger_types::{ApiError, ErrorCode, Extended, Reason};
 
 const RETRY_AFTER_SECONDS: &str = "1";
 
@@ -16,6 +17,7 @@ const RETRY_AFTER_SECONDS: &str = "1";
 #[derive(Debug)]
 pub(crate) struct HttpError {
     error: ApiError,
+    coded_message: Option<Box<Reason>>,
     extra: ExtraHeader,
 }
 
@@ -52,14 +54,19 @@ impl HttpError {
         ApiError::new(error, message).into()
     }
 
+    /// Reports an error that programs must tell from others with the same [`ErrorCode`].
+    pub(crate) fn coded(error: ErrorCode, reason: Reason) -> Self {
+        let plain = Self::new(error, reason.text());
+        Self { coded_message: Some(Box::new(reason)), ..plain }
+    }
+
     /// Reports an invalid field, parameter or header. `field` is empty if the body as a whole is invalid.
     pub(crate) fn invalid(field: impl Into<String>, message: impl fmt::Display) -> Self {
         ApiError::invalid(field, message).into()
     }
 
     pub(crate) fn missing_token() -> Self {
-        let message = "send a token: `Authorization: Bearer TOKEN` or `X-API-Token: TOKEN`";
-        Self::unauthenticated(message, false)
+        Self::unauthenticated(&format!("send a token{}", term::TOKEN_HEADERS), false)
     }
 
     pub(crate) fn unknown_token() -> Self {
@@ -71,9 +78,15 @@ impl HttpError {
         Self::unauthenticated(message, true)
     }
 
+    /// As [`HttpError::invalid_token`], for a token that was valid once.
+    pub(crate) fn ended_token(reason: Reason) -> Self {
+        let extra = ExtraHeader::Challenge { invalid_token: true };
+        Self { extra, ..Self::coded(ErrorCode::Unauthenticated, reason) }
+    }
+
     fn unauthenticated(message: &str, invalid_token: bool) -> Self {
         let error = ApiError::new(ErrorCode::Unauthenticated, message);
-        Self { error, extra: ExtraHeader::Challenge { invalid_token } }
+        Self { error, coded_message: None, extra: ExtraHeader::Challenge { invalid_token } }
     }
 
     /// Reports a defect of this member, and logs the value that no correct member returns.
@@ -115,7 +128,7 @@ impl fmt::Display for HttpError {
 
 impl From<ApiError> for HttpError {
     fn from(error: ApiError) -> Self {
-        Self { error, extra: ExtraHeader::None }
+        Self { error, coded_message: None, extra: ExtraHeader::None }
     }
 }
 
@@ -129,7 +142,7 @@ impl From<Rejection> for HttpError {
     fn from(rejection: Rejection) -> Self {
         let (code, hint) = match &rejection {
             Rejection::NamespaceNotFound(_) => {
-                (ErrorCode::NamespaceNotFound, "; `GET /api/upstream/namespace/list` lists all")
+                (ErrorCode::NamespaceNotFound, &*format!("; {} lists all", term::NAMESPACE_LIST))
             }
             Rejection::NodeNotFound(_) => {
                 (ErrorCode::NodeNotFound, "; it was deleted, or has not registered yet")
@@ -190,7 +203,10 @@ impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         let code = self.error.error;
         let status = StatusCode::from_u16(code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let mut response = (status, Json(self.error)).into_response();
+        let mut body = Extended::<_, ErrorDetails>::from(self.error);
+        body.extension.coded_message = self.coded_message.map(|reason| *reason);
+
+        let mut response = (status, Json(body)).into_response();
         if code.is_retryable() {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_SECONDS));
         }

@@ -6,6 +6,7 @@
 use std::str::FromStr;
 
 use kenger_cluster::state::{Declared, NodeRecord, State as Registry};
+use kenger_types::ApiError;
 use kenger_types::api::NodeRegister;
 use kenger_types::{ErrorCode, Host, Invalid, Network, Weight};
 
@@ -155,7 +156,7 @@ impl RegistrationLimits {
 
 fn refused(field: &str, what: &str) -> HttpError {
     let message = format!("{field}: {what}; only a token with the role admin may do this");
-    HttpError::new(ErrorCode::PermissionDenied, message)
+    ApiError { field: Some(field.to_owned()), ..ApiError::new(ErrorCode::PermissionDenied, message) }.into()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use kenger_judge::StepReports;
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
+use kenger_types::reason::legacy;
 use kenger_types::{Extended, GatewayName, NamespaceName, Revision};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -58,9 +59,6 @@ const LIVENESS_PROBE_WAIT: Duration = Duration::from_millis(750);
 
 /// Longest wait for the followers to forget a gateway. Shorter than [`ANSWER_TIMEOUT`].
 const FORGET_SHARE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The error with which leaders before release 0.4 reject [`Question::Forget`] begins with this.
-const FORGET_UNSUPPORTED: &str = "unknown variant `forget`";
 
 /// Knows the gateways on the leader, and asks the leader on other members. Dropping it ends its tasks.
 pub(crate) struct GatewayKeeper {
@@ -478,7 +476,7 @@ fn forget_outcome(answer: Result<Answer, ReadError>) -> Result<Option<ForgetOutc
     match answer {
         Ok(Answer::Forgotten(outcome)) => Ok(Some(outcome)),
         Ok(_) => Err(unexpected()),
-        Err(ReadError::NoLeader(reason)) if reason.starts_with(FORGET_UNSUPPORTED) => Ok(None),
+        Err(ReadError::NoLeader(reason)) if legacy::is_forget_unsupported(&reason) => Ok(None),
         Err(error) => Err(error),
     }
 }

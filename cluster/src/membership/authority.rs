@@ -10,6 +10,7 @@ use std::time::Duration;
 use kenger_state::{Actor, Command, Schema, State};
 use kenger_tls::Authority;
 use kenger_types::MemberId;
+use kenger_types::error::term;
 use kenger_types::log::THROTTLED;
 use kenger_types::trust::Pin;
 use tokio::time::{sleep, timeout};
@@ -84,8 +85,9 @@ impl AuthorityKeeper {
             && let Some((id, _)) = reports.iter().find(|(_, report)| report.is_none())
         {
             return Err(rejected(format!(
-                "member {id} does not respond, and may have the secret that unseals the CA; start it, or use `force` \
-                 to discard the CA"
+                "member {id} does not respond, and may have the secret that unseals the CA; start it, {} to discard \
+                 the CA",
+                term::FORCE
             )));
         }
 

@@ -4,6 +4,7 @@ use kenger_state::{Command, Schema, State};
 use kenger_types::api::RolloutRequest;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::policy::Policy;
+use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Replacement;
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::rollout_plan::{self, quiet};
@@ -50,7 +51,7 @@ impl<'a> RolloutPlan<'a> {
         mut self,
         gateways: &[WithDiagnostics<Gateway>],
         by: &str,
-    ) -> Result<Command, Invalid> {
+    ) -> Result<Command, Reason> {
         let options = self.request.options();
         if self.needs_gateways() {
             for service in &self.services {
@@ -128,24 +129,18 @@ fn check_gateways(
     gateways: &[WithDiagnostics<Gateway>],
     ns: &NamespaceName,
     options: &RolloutOptions,
-) -> Result<(), Invalid> {
+) -> Result<(), Reason> {
     let serving = || gateways.iter().filter(|gateway| gateway.namespaces.contains_key(ns));
     let reporting = || serving().filter(|gateway| gateway.status == GatewayStatus::Reporting);
     if reporting().any(|gateway| options.checks.is_empty() || !gateway.predates_0_4()) {
         return Ok(());
     }
 
-    Err(Invalid(match serving().find_map(|it| Some((&it.name, it.diagnostics.rejection()?))) {
-        Some((name, rejection)) => format!("gateway {name} {rejection}"),
-        None if !options.checks.is_empty() => format!(
-            "synthetic checks need a gateway of release 0.4 or later, but none reports for {ns}; upgrade or start \
-             one, or add a route to {ns}; see `kengerctl gateway list`"
-        ),
-        None => format!(
-            "no gateway reports metrics for {ns}, so a failure would go unnoticed; start a gateway for \
-             {ns}, see `kengerctl gateway list`, or start a manual rollout (`--manual`)"
-        ),
-    }))
+    Err(match serving().find_map(|it| Some((&it.name, it.diagnostics.foreign_cluster?))) {
+        Some((name, cluster)) => reason::gateway_rejects(name, reason::foreign_cluster(cluster)),
+        None if !options.checks.is_empty() => reason::no_gateway_for_checks(ns),
+        None => reason::no_gateway(ns),
+    })
 }
 
 /// Returns the share that the online canary nodes can take, or `None` if there are none yet.

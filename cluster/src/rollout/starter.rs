@@ -15,7 +15,7 @@ use kenger_state::{
 use kenger_types::api::RolloutRequest;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::policy::Policy;
-use kenger_types::reason;
+use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::AUTO_ROLLOUT_AUTHOR;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{
@@ -52,6 +52,8 @@ enum Obstacle {
     UnknownTraffic,
     #[error("no new version passes its health checks")]
     Unhealthy,
+    #[error("{0}")]
+    NoEvidence(Reason),
     #[error(transparent)]
     Invalid(#[from] Invalid),
     #[error(transparent)]
@@ -217,7 +219,8 @@ impl Turn<'_> {
             return Err(Obstacle::UnknownTraffic);
         }
 
-        self.propose(plan.into_command(&gateways, AUTO_ROLLOUT_AUTHOR)?).await?;
+        self.propose(plan.into_command(&gateways, AUTO_ROLLOUT_AUTHOR).map_err(Obstacle::NoEvidence)?)
+            .await?;
         tracing::info!(namespace = %ns, from = from.label(), to = to.label(), "a rollout has started automatically");
         Ok(())
     }

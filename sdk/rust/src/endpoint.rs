@@ -1,21 +1,39 @@
 //! Addresses of HTTP APIs.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use kenger_types::{Invalid, parse};
+use kenger_types::{Invalid, Reason, parse};
 
 const HTTPS_PORT: u16 = 443;
 
 /// The address of a member's API: `http://HOST:PORT` or `https://HOST[:PORT]`, with an IPv6 address in brackets.
 /// Parsing also accepts `HOST:PORT`.
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone)]
 pub struct Endpoint {
     /// `HOST:PORT`, with an IPv6 address in brackets.
     authority: Arc<str>,
     is_https: bool,
+    /// The member's reason, only inside [`Error::Refused`](crate::Error::Refused). That variant and its `ApiError` are released
+    /// as exhaustive, so this is its only place for more data. Comparisons ignore it.
+    pub(crate) refusal: Option<Arc<Reason>>,
+}
+
+impl PartialEq for Endpoint {
+    fn eq(&self, other: &Self) -> bool {
+        self.authority == other.authority && self.is_https == other.is_https
+    }
+}
+
+impl Eq for Endpoint {}
+
+impl Hash for Endpoint {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.authority, self.is_https).hash(state);
+    }
 }
 
 impl Endpoint {
@@ -79,7 +97,7 @@ impl FromStr for Endpoint {
             address = format!("{address}:{HTTPS_PORT}");
         }
         let (host, port) = parse::host_port(&address).map_err(|Invalid(why)| invalid(&why))?;
-        Ok(Self { authority: host.authority(port).into(), is_https })
+        Ok(Self { authority: host.authority(port).into(), is_https, refusal: None })
     }
 }
 

@@ -1,8 +1,10 @@
 //! Errors of calls to the registry.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_types::reason::{Reason, legacy};
 use kenger_types::{ApiError, ErrorCode};
 use thiserror::Error;
 
@@ -59,6 +61,18 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn refused(mut endpoint: Endpoint, error: ApiError, reason: Option<Arc<Reason>>) -> Self {
+        endpoint.refusal = reason;
+        Error::Refused { endpoint, error }
+    }
+
+    /// Returns why a member has rejected the request, in more detail than [`Error::code`]. Only some errors have a
+    /// [code](kenger_types::reason::code) that says more than `verbatim`, for example `token_revoked`.
+    pub fn reason(&self) -> Option<Reason> {
+        let Error::Refused { endpoint, error } = self else { return None };
+        Some(legacy::resolve(&error.message, endpoint.refusal.as_deref()))
+    }
+
     /// Returns the error code of the first member that sent one. For [`Error::OutcomeUnknown`] this is always
     /// [`ErrorCode::OutcomeUnknown`].
     pub fn code(&self) -> Option<ErrorCode> {

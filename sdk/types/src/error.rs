@@ -5,6 +5,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Reason;
+
 /// The reason of an error, for programs. In JSON in snake case: `"node_not_found"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -106,7 +108,8 @@ pub struct ApiError {
     pub error: ErrorCode,
     /// The reason and what to do about it, for people.
     pub message: String,
-    /// The invalid field, parameter or header, for `invalid_argument`.
+    /// The invalid field, parameter or header, for `invalid_argument`; also the field of a registration that only an
+    /// admin may make.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
     /// Always null. Clients of the original system expect the key.
@@ -136,3 +139,24 @@ impl fmt::Display for ApiError {
 }
 
 impl std::error::Error for ApiError {}
+
+/// The fields that [extend](crate::Extended) an [`ApiError`] since release 0.5.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ErrorDetails {
+    /// The message with a code, where programs need more than `error` to tell errors apart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coded_message: Option<Reason>,
+}
+
+/// The parts of error messages that name something of the HTTP API. Other interfaces replace them by their own terms.
+pub mod term {
+    /// The parameter that allows a read without a leader.
+    pub const STALE: &str = "consistency=stale";
+    /// The field that overrides a safeguard.
+    pub const FORCE: &str = "or use `force`";
+    /// The headers that carry a token.
+    pub const TOKEN_HEADERS: &str = ": `Authorization: Bearer TOKEN` or `X-API-Token: TOKEN`";
+    /// The request that lists namespaces.
+    pub const NAMESPACE_LIST: &str = "`GET /api/upstream/namespace/list`";
+}

@@ -15,6 +15,7 @@ use kenger_types::api::{
 };
 use kenger_types::cluster::{ClusterReplaces, ClusterStatus};
 use kenger_types::config::ConfigEntry;
+use kenger_types::error::ErrorDetails;
 use kenger_types::feed::{BookmarkEvent, ChangeEvent, EventName, LeaderEvent, NodeCause, SnapshotEvent};
 use kenger_types::gateway::{
     DrainProgress, ForgetOutcome, Gateway, GatewayForget, GatewayReport, Propagation, WithDiagnostics,
@@ -248,6 +249,7 @@ fn the_contract_has_every_error_code() {
         assert!(seen.insert(body["error"].as_str().unwrap().to_owned()), "{code:?} occurs twice");
     }
     assert_eq!(seen.len(), 20, "one body for each code: {seen:?}");
+    assert_eq!(round_trip::<Extended<ApiError, ErrorDetails>>(&contract["coded"]), contract["coded"]);
 }
 
 #[test]

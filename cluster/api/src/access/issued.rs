@@ -1,6 +1,7 @@
 //! The resource kind `token`: tokens that the cluster has issued, stored under their names.
 
 use kenger_cluster::Member;
+use kenger_types::reason;
 use kenger_types::resource::{Descriptor, Kind, Quota, Scope, Visibility};
 use kenger_types::token::{RIGHTS_MAX_BYTES, Rights, TokenInfo, TokenSource, TokenStatus};
 use kenger_types::{Invalid, Timestamp};
@@ -98,14 +99,10 @@ impl TokenEnd {
     }
 
     pub(super) fn error(self, name: &str) -> HttpError {
-        let what = match self {
-            Self::Expired(_) => "expired",
-            Self::Revoked(_) => "was revoked",
-        };
-        HttpError::invalid_token(&format!(
-            "the token {name:?} {what} at {}; ask an admin for a new one",
-            self.at()
-        ))
+        HttpError::ended_token(match self {
+            Self::Expired(at) => reason::token_expired(name, at),
+            Self::Revoked(at) => reason::token_revoked(name, at),
+        })
     }
 }
 

@@ -5,7 +5,8 @@ use aide::openapi::{
     RequestBody, Response, Responses, SchemaObject,
 };
 use axum::http::Method;
-use kenger_types::ApiError;
+use kenger_types::error::ErrorDetails;
+use kenger_types::{ApiError, Extended};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
@@ -26,7 +27,7 @@ pub(crate) struct Description<'a> {
 impl<'a> Description<'a> {
     pub(super) fn new(method: &'a Method, generator: &'a mut SchemaGenerator) -> Self {
         let error = Response {
-            content: content(JSON, Some(generator.subschema_for::<ApiError>())),
+            content: content(JSON, Some(generator.subschema_for::<Extended<ApiError, ErrorDetails>>())),
             ..response("An error. After a 500 or 504, a write may have been applied.")
         };
         let responses = Responses { default: Some(ReferenceOr::Item(error)), ..Responses::default() };

@@ -6,6 +6,7 @@ use kenger_cluster::TrustError;
 use kenger_cluster::state::{Command, ResourceWrite, Schema};
 use kenger_types::ErrorCode;
 use kenger_types::api::tls::{CLIENT_MEMORY_SECONDS, MemberTls, RecentClient, TlsChange, TlsStatus};
+use kenger_types::error::term;
 use kenger_types::trust::Pin;
 
 use super::{At, Authorized, Consistency, Result, current_state, propose, read, role};
@@ -100,7 +101,7 @@ async fn check_lockout(api: &Api, cause: &str, affected: fn(&MemberTls) -> &[Rec
     let conflict = |problem: String| {
         Err(HttpError::new(
             ErrorCode::Conflict,
-            format!("{problem}; see `kengerctl tls status`, or use `force`"),
+            format!("{problem}; see `kengerctl tls status`, {}", term::FORCE),
         ))
     };
     let members = reports(api).await;

@@ -37,7 +37,9 @@ async fn only_one_of_concurrent_machines_gets_the_credentials() {
     let gateways: Vec<_> = tokens.iter().filter(|token| token["rights"]["keys"] == true).collect();
     assert_eq!(gateways.len(), 1);
     assert!(gateways[0]["name"].as_str().unwrap().starts_with("gateway-web1-"));
-    assert_error(&redeem(&servers[2], &invitation).await, 401, "was revoked");
+    let reused = redeem(&servers[2], &invitation).await;
+    assert_error(&reused, 401, "was revoked");
+    assert_eq!(reused.json["coded_message"]["code"], "token_revoked");
 }
 
 #[tokio::test]

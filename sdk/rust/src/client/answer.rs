@@ -1,11 +1,12 @@
 //! Classifies HTTP responses: whether the request was carried out, refused, or perhaps carried out.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
 use http::header::{ETAG, HeaderMap};
 use kenger_types::api::header;
-use kenger_types::{ApiError, ErrorCode, Revision};
+use kenger_types::{ApiError, ErrorCode, Reason, Revision};
 use serde::Deserialize;
 
 use crate::transport::SendError;
@@ -50,7 +51,7 @@ impl RawAnswer {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum AttemptError {
     /// The member refused the request; other members would, too.
-    Refused(ApiError),
+    Refused(ApiError, Option<Arc<Reason>>),
     /// Nothing was done; another member may do it.
     NotDone(Option<ErrorCode>, String),
     /// The request may have been carried out.
@@ -79,6 +80,8 @@ struct ErrorBody {
     message: String,
     #[serde(default)]
     field: Option<String>,
+    #[serde(default)]
+    coded_message: Option<Reason>,
 }
 
 /// Returns `Ok` for successful responses.
@@ -95,9 +98,12 @@ pub(crate) fn check_response(status: StatusCode, body: &[u8]) -> Result<(), Atte
             AttemptError::Unknown(code, text)
         }
         _ => match error {
-            Some(ErrorBody { field, .. }) => {
+            Some(ErrorBody { field, coded_message, .. }) => {
                 let code = code.unwrap_or_else(|| general_code(status));
-                AttemptError::Refused(ApiError { field, ..ApiError::new(code, text) })
+                AttemptError::Refused(
+                    ApiError { field, ..ApiError::new(code, text) },
+                    coded_message.map(Arc::new),
+                )
             }
             None => AttemptError::Unexpected(text),
         },
@@ -161,7 +167,7 @@ mod tests {
             ConfigExists,
             NotImplemented,
         ] {
-            assert_eq!(sent(code), AttemptError::Refused(ApiError::new(code, "why")));
+            assert_eq!(sent(code), AttemptError::Refused(ApiError::new(code, "why"), None));
         }
         for code in [
             MethodNotAllowed,
@@ -171,14 +177,34 @@ mod tests {
             PayloadTooLarge,
             UnsupportedMediaType,
         ] {
-            assert_eq!(sent(code), AttemptError::Refused(ApiError::new(code, "why")));
+            assert_eq!(sent(code), AttemptError::Refused(ApiError::new(code, "why"), None));
+        }
+    }
+
+    #[test]
+    fn an_error_has_the_code_of_its_message_from_any_release() {
+        let endpoint: crate::Endpoint = "127.0.0.1:1".parse().unwrap();
+        let released = r#"the token "a" was revoked at 2026-01-02T03:04:05.678Z; ask an admin for a new one"#;
+        let coded = serde_json::json!({"code": "token_revoked", "text": "another wording"});
+
+        for (message, coded) in [(released, None), ("another wording", Some(coded))] {
+            let body = serde_json::json!({
+                "code": 401, "error": "unauthenticated", "message": message, "coded_message": coded,
+            });
+            let AttemptError::Refused(error, reason) = error_of(401, &body.to_string()) else {
+                panic!("not refused")
+            };
+            let error = crate::Error::refused(endpoint.clone(), error, reason);
+
+            assert_eq!(error.reason().unwrap().code(), "token_revoked");
+            assert!(matches!(error, crate::Error::Refused { endpoint: named, .. } if named == endpoint));
         }
     }
 
     #[test]
     fn the_field_of_an_error_is_kept() {
         let body = serde_json::to_string(&ApiError::invalid("port", "too large")).unwrap();
-        let AttemptError::Refused(error) = error_of(400, &body) else { panic!("not refused") };
+        let AttemptError::Refused(error, _) = error_of(400, &body) else { panic!("not refused") };
         assert_eq!(error.field.as_deref(), Some("port"));
         assert_eq!(error.message, "port: too large");
     }
@@ -210,7 +236,7 @@ mod tests {
         let later = r#"{"code":409,"error":"frozen","message":"the namespace is frozen","data":null}"#;
         assert_eq!(
             error_of(409, later),
-            AttemptError::Refused(ApiError::new(ErrorCode::Conflict, "the namespace is frozen"))
+            AttemptError::Refused(ApiError::new(ErrorCode::Conflict, "the namespace is frozen"), None)
         );
         let later = r#"{"code":503,"error":"restoring","message":"come back","data":null}"#;
         assert!(matches!(error_of(503, later), AttemptError::NotDone(None, _)));

@@ -40,7 +40,9 @@ impl Client {
         for endpoint in self.order() {
             match self.open_backup(&endpoint, consistency).await {
                 Ok(download) => return Ok(download),
-                Err(AttemptError::Refused(error)) => return Err(Error::Refused { endpoint, error }),
+                Err(AttemptError::Refused(error, reason)) => {
+                    return Err(Error::refused(endpoint, error, reason));
+                }
                 Err(error) => failures.push(&endpoint, error),
             }
         }

@@ -159,9 +159,9 @@ impl Client {
                     }
                     failures.push(endpoint, AttemptError::Unknown(code, reason));
                 }
-                Err(AttemptError::Refused(error)) => {
+                Err(AttemptError::Refused(error, reason)) => {
                     self.inner.endpoints.prefer(endpoint);
-                    let error = Error::Refused { endpoint: endpoint.clone(), error };
+                    let error = Error::refused(endpoint.clone(), error, reason);
                     return Err(CallError { error, after_unknown: unknown.is_some() });
                 }
                 Err(
@@ -193,7 +193,7 @@ impl Client {
             AttemptError::Untrusted(reason) => {
                 Error::Untrusted { failures: vec![EndpointError { endpoint, code: None, reason }] }
             }
-            AttemptError::Refused(error) => Error::Refused { endpoint, error },
+            AttemptError::Refused(error, reason) => Error::refused(endpoint, error, reason),
             AttemptError::Unexpected(reason) => Error::Unexpected { endpoint, reason },
         })
     }

@@ -45,7 +45,7 @@ impl Failures {
 
 fn describe((endpoint, error): (Endpoint, AttemptError)) -> EndpointError {
     let (code, reason) = match error {
-        AttemptError::Refused(error) => (Some(error.error), error.message),
+        AttemptError::Refused(error, _) => (Some(error.error), error.message),
         AttemptError::NotDone(code, reason) | AttemptError::Unknown(code, reason) => (code, reason),
         AttemptError::Untrusted(reason) | AttemptError::Unexpected(reason) => (None, reason),
     };

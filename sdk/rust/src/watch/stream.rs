@@ -130,7 +130,7 @@ pub(super) async fn open(transport: AnyTransport, request: RequestBuilder) -> Re
     let body = tokio::time::timeout(HEADERS_TIMEOUT, excerpt(&mut response)).await.unwrap_or_default();
     Err(OpenError::Other(match check_response(status, &body) {
         Ok(()) => DisconnectReason::Unexpected(format!("HTTP {status}, but no event stream")),
-        Err(AttemptError::Refused(error)) => DisconnectReason::Refused(error),
+        Err(AttemptError::Refused(error, _)) => DisconnectReason::Refused(error),
         Err(AttemptError::NotDone(_, reason) | AttemptError::Unknown(_, reason)) => {
             DisconnectReason::Unavailable(reason)
         }

@@ -93,7 +93,9 @@ async fn propose_start(
         gateways = api.member().gateways().await?;
     }
 
-    let command = plan.into_command(&gateways, caller.name()).map_err(conflict)?;
+    let command = plan
+        .into_command(&gateways, caller.name())
+        .map_err(|reason| HttpError::coded(ErrorCode::Conflict, reason))?;
     Ok(propose(api, caller, command).await)
 }
 
