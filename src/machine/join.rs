@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use kenger_sdk::{Client, Consistency, Endpoint};
+use kenger_types::reason::code;
 use kenger_types::token::{Enrollment, MachineRole, TokenRedeem};
 use kenger_types::{parse, trust};
 
@@ -105,7 +106,7 @@ async fn enroll(
     let offer = match client.redeem_invitation(&request).await {
         Ok(offer) => offer,
         // The same command again, for example after a reboot in the foreground mode.
-        Err(error) if own_token.is_some() && error.to_string().contains("was revoked") => {
+        Err(error) if own_token.is_some() && error.reason().is_some_and(|it| it.has(code::token_revoked)) => {
             warn(&format!("keeping the roles that this machine has: {error}"));
             return Ok(());
         }

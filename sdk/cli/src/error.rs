@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use kenger_sdk::Error;
 use kenger_types::ErrorCode;
+use kenger_types::error::term;
+use kenger_types::reason::legacy;
 
 /// Exit codes. They follow BSD's `sysexits` where possible. Scripts rely on them, so they never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,10 +147,10 @@ impl CommandError {
 /// commands and options of this program.
 fn translated(message: String) -> String {
     [
-        ("consistency=stale", "--stale if the command has that option"),
-        ("or use `force`", "or use --force"),
-        (": `Authorization: Bearer TOKEN` or `X-API-Token: TOKEN`", ""),
-        ("`GET /api/upstream/namespace/list`", "`kengerctl ns list`"),
+        (term::STALE, "--stale if the command has that option"),
+        (term::FORCE, "or use --force"),
+        (term::TOKEN_HEADERS, ""),
+        (term::NAMESPACE_LIST, "`kengerctl ns list`"),
     ]
     .into_iter()
     .fold(message, |message, (api, cli)| message.replace(api, cli))
@@ -156,7 +158,7 @@ fn translated(message: String) -> String {
 
 /// Returns whether a member has rejected a request because its release does not know one of the fields.
 pub(crate) fn is_unknown_field(error: &Error) -> bool {
-    error.code() == Some(ErrorCode::InvalidArgument) && error.to_string().contains("unknown field `")
+    error.code() == Some(ErrorCode::InvalidArgument) && legacy::is_unknown_field(&error.to_string())
 }
 
 fn registry_exit(error: &Error) -> Exit {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kenger_cluster::Env;
 use kenger_types::api::RolloutPromote;
+use kenger_types::reason::code;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{Host, Revision, Share, Wait, text};
 use kengerctl::shared::RolloutProgress;
@@ -95,9 +96,11 @@ impl Deployment {
             Some(Rollout { state, reason, .. }) if reason.is_empty() => {
                 self.fail(registry, &format!("was {state}")).await
             }
-            Some(Rollout { state, reason, .. }) => {
+            Some(rollout) => {
+                let Rollout { state, reason, .. } = &rollout;
                 let hint = "\n`kengerctl policy set` has the flag --allow too; then deploy with --again.";
-                let hint = if reason.contains("`--allow ") { hint } else { "" };
+                let hint =
+                    if registry.has_reason(&rollout, code::allow_if_intended).await { hint } else { "" };
                 self.fail(registry, &format!("was {state}: {reason}{hint}")).await
             }
             None => self.succeed(registry).await,

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use kenger_sdk::{Client, Consistency, NodeQuery};
 use kenger_types::api::{NamespaceAdd, RolloutRequest, RolloutSelect, SplitSet};
 use kenger_types::policy::Policy;
-use kenger_types::rollout::Rollout;
+use kenger_types::reason::{Reason, code};
+use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::rollout_plan;
 use kenger_types::route::{Route, RouteKey};
 use kenger_types::token::Rights;
@@ -35,6 +36,10 @@ pub(super) struct RolloutChoice {
 /// Returns true for a rollout of [`Registry::begin_switch`].
 pub(super) fn is_switch(rollout: &Rollout) -> bool {
     rollout.settings.manual && rollout.steps.count() == 1
+}
+
+fn lacks_gateway(reason: &Reason) -> bool {
+    reason.has(code::no_gateway) || reason.has(code::no_gateway_for_checks)
 }
 
 impl Registry {
@@ -88,11 +93,19 @@ impl Registry {
         Ok(self.rollouts().await?.into_iter().find(|rollout| rollout.state.is_active()))
     }
 
+    /// Returns whether the reason of a rollout has a code. False if the registry does not respond.
+    pub(super) async fn has_reason(&self, rollout: &Rollout, code: &str) -> bool {
+        let listed =
+            self.client.rollouts_with_details(Some(&self.namespace), Consistency::Linearizable).await;
+        let history = listed.ok().and_then(|mut listed| listed.data.pop());
+        history.and_then(|history| history.extension.reason(rollout)).is_some_and(|reason| reason.has(code))
+    }
+
     /// Returns true if a rollout is blocked for capacity, and the nodes that are online now do not suffice either. The leader
     /// lifts the block only at its next decision after a node has registered.
     pub(super) async fn needs_more_nodes(&self, rollout: &Rollout) -> bool {
         let Some(next) = rollout.steps.share(rollout.step + 1) else { return false };
-        if !rollout.is_blocked_for_capacity() {
+        if rollout.state != RolloutState::Blocked || !self.has_reason(rollout, code::needs_more_nodes).await {
             return false;
         }
 
@@ -207,7 +220,7 @@ impl Registry {
         request.again = true;
         match self.start_or_join(&request).await {
             Err(CommandError::Registry(error))
-                if error.to_string().contains("gateway") && self.routes().await?.is_empty() =>
+                if error.reason().as_ref().is_some_and(lacks_gateway) && self.routes().await?.is_empty() =>
             {
                 Err(CommandError::Conflict(format!(
                     "no gateway serves {0}, so a canary cannot be judged; run `kengerctl route set HOST {0}`, or add --now",

@@ -109,7 +109,12 @@ async fn wait_for_gateways(client: &Client, name: &str) -> Result<(), CommandErr
     let deadline = Instant::now() + client.timeout();
     let propagation = client.wait_for_gateways(None, None, Wait::at_most(client.timeout())).await?;
     if !propagation.complete {
-        return Err(unconfirmed("the certificate is stored, but has not reached", &propagation.waiting_for));
+        return Err(unconfirmed(
+            client,
+            "the certificate is stored, but has not reached",
+            &propagation.waiting_for,
+        )
+        .await);
     }
 
     loop {

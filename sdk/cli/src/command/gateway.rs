@@ -1,6 +1,7 @@
 //! The command `gateway`, and the option `--wait`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use kenger_sdk::Client;
 use kenger_types::gateway::{Delay, Gateway, GatewayForget, GatewayStatus, Ingress, WithDiagnostics};
@@ -12,6 +13,9 @@ use kenger_types::{GatewayName, NamespaceName, Wait};
 use crate::args::{GatewayCommand, WaitOption};
 use crate::error::CommandError;
 use crate::output::{Output, Table, age, count};
+
+/// Maximum time for the request that only decides about a hint.
+const HINT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
     client: &Client,
@@ -157,7 +161,7 @@ async fn wait(client: &Client, ns: Option<&NamespaceName>) -> Result<u64, Comman
     let answer = client.wait_for_gateways(None, ns, limit).await?;
     if !answer.complete {
         let what = format!("the change was made, but after {:.0?} it is not in effect on", limit.get());
-        return Err(unconfirmed(&what, &answer.waiting_for));
+        return Err(unconfirmed(client, &what, &answer.waiting_for).await);
     }
     Ok(answer.gateways)
 }
@@ -205,16 +209,25 @@ pub(super) async fn check_rollout_is_followed(
         .iter()
         .filter_map(|it| Some(Delay { gateway: it.name.clone(), reason: it.diagnostics.rejection()? }))
         .collect();
-    if rejecting.is_empty() { Ok(()) } else { Err(unconfirmed("the rollout has no effect on", &rejecting)) }
+    if rejecting.is_empty() {
+        Ok(())
+    } else {
+        Err(unconfirmed(client, "the rollout has no effect on", &rejecting).await)
+    }
 }
 
 /// Returns the error that names the gateways.
-pub(super) fn unconfirmed(what: &str, gateways: &[Delay]) -> CommandError {
+pub(super) async fn unconfirmed(client: &Client, what: &str, gateways: &[Delay]) -> CommandError {
     let mut lines = vec![what.to_owned()];
     lines.extend(gateways.iter().map(|Delay { gateway, reason }| format!("{gateway}: {reason}")));
 
-    // The registry names no remedy for a gateway that died only seconds ago.
-    if gateways.iter().any(|delay| !delay.reason.contains("`kengerctl ")) {
+    // The registry names a remedy for a silent gateway, but not for one that died only seconds ago.
+    let listed = tokio::time::timeout(HINT_TIMEOUT, client.gateways_with_diagnostics()).await;
+    let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
+    let is_silent = |delay: &Delay| {
+        listed.iter().any(|it| it.name == delay.gateway && it.status == GatewayStatus::Silent)
+    };
+    if !gateways.iter().all(is_silent) {
         lines.push("if a gateway is dead, remove it with `kengerctl gateway forget NAME`".to_owned());
     }
     CommandError::Unconfirmed(lines.join("\n  "))

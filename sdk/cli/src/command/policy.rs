@@ -107,8 +107,10 @@ async fn update(
 
 /// Removes the policy's position in the request and its name, so that the message begins with the invalid field.
 fn without_position(mut failure: Error, ns: &NamespaceName) -> Error {
-    if let Error::Refused { error, .. } = &mut failure {
-        error.message = error.message.replacen(&format!("put[0].spec: policy {ns:?}: "), "", 1);
+    if let Error::Refused { error, .. } = &mut failure
+        && let Some(field) = &error.field
+    {
+        error.message = error.message.replacen(&format!("{field}: {} {ns:?}: ", Policy::NAME), "", 1);
     }
     failure
 }

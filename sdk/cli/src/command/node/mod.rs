@@ -142,7 +142,7 @@ async fn drain(
         if left <= DRAIN_STEP {
             let what =
                 format!("{address} in {ns:?} is draining, but after {limit:.0?} gateways may still use it");
-            return Err(gateway::unconfirmed(&what, &progress.waiting_for));
+            return Err(gateway::unconfirmed(client, &what, &progress.waiting_for).await);
         }
         for Delay { gateway, reason } in &progress.waiting_for {
             output.remark(&format!("waiting for {gateway}: {reason}"));
