@@ -13,11 +13,10 @@ use crate::support::{skip, wait_until};
 const ENGLISH: &str = include_str!("../../../README.md");
 const CHINESE: &str = include_str!("../../../README.zh-CN.md");
 
-/// Replaces cargo, because a release build takes minutes: starts the program that is built already.
+/// Replaces cargo, because a build takes minutes: starts the program that is built already.
 const CARGO: &str = r#"#!/bin/sh
-[ "$1 $2 $3" = "run --release --" ] || { echo "unexpected: cargo $*" >&2; exit 101; }
-shift 3
-mkdir -p target/release && ln -f "$KENGER_TEST_PROGRAM" target/release/kenger && exec target/release/kenger "$@"
+[ "$1" = dev ] || { echo "unexpected: cargo $*" >&2; exit 101; }
+mkdir -p target/debug && ln -f "$KENGER_TEST_PROGRAM" target/debug/kenger && exec target/debug/kenger "$@"
 "#;
 
 /// Returns the shell blocks of a text, without indentation and comments.

@@ -1,7 +1,7 @@
 //! Starts `docker-compose.yml` and stops, disconnects and restarts containers. No acknowledged write may be lost, and the
 //! gateway must answer every request.
 //!
-//! Needs a Docker engine and the image named by `KENGER_TEST_IMAGE`, which `cargo xtask test` builds.
+//! Needs a Docker engine and the image named by `KENGER_TEST_IMAGE`, which `cargo xtask test --all` builds.
 
 #![expect(
     clippy::unwrap_used,
@@ -19,7 +19,7 @@ use kenger_testkit::skip;
 use ledger::Ledger;
 use traffic::Traffic;
 
-/// Names the image; set by `cargo xtask test`.
+/// Names the image; set by `cargo xtask test --all`.
 const IMAGE: &str = "KENGER_TEST_IMAGE";
 const TOKEN: &str = "token-of-the-docker-test";
 const PEER_SECRET: &str = "peer-secret-of-the-docker-test";
@@ -77,7 +77,7 @@ fn image() -> Option<String> {
     if image.is_none() {
         skip(
             "docker: containers",
-            "no image was built; `cargo xtask test` does where a Docker engine is running",
+            "no image was built; `cargo xtask test --all` does where a Docker engine is running",
         );
     }
     image
