@@ -54,10 +54,16 @@ pub(crate) struct Options {
     seconds: u32,
 }
 
-/// Builds `kenger` of a commit, unless it is built already, and returns its path.
-pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf, String> {
+/// Returns the command that builds `kenger` of a commit, unless it is built already, and prints its path.
+pub(crate) fn build_command(root: &Path, commit: &str) -> Command {
     let mut command = Command::new("sh");
     command.args(["-ec", BUILD, "sh"]).arg(target(root)).arg(commit).current_dir(root);
+    command
+}
+
+/// Builds `kenger` of a commit and returns its path.
+pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf, String> {
+    let mut command = build_command(root, commit);
     let built = command.stderr(Stdio::inherit()).output().map_err(|error| error.to_string())?;
     if !built.status.success() {
         return Err(format!("`kenger` of commit {commit} could not be built"));

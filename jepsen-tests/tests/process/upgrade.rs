@@ -81,7 +81,7 @@ fn snapshot_index(cluster: &Cluster, id: MemberId) -> u64 {
 #[tokio::test]
 async fn a_cluster_of_release_0_1_is_upgraded_member_by_member() {
     let Some(old) = old_kenger() else {
-        let reason = "there is no program of release 0.1; `cargo xtask test --upgrade` builds it";
+        let reason = "there is no program of release 0.1; `cargo xtask test --all` builds it";
         return skip("a_cluster_of_release_0_1_is_upgraded_member_by_member", reason);
     };
     let new = kenger();

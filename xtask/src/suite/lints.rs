@@ -28,9 +28,9 @@ fn component(name: &str, subcommand: &str, arguments: &[&str]) -> Result<Command
     Ok(command)
 }
 
-pub(super) fn rustdoc(tier: Tier) -> Command {
+pub(super) fn rustdoc() -> Command {
     let mut command = cargo(&["doc", "--no-deps", "--keep-going", "--document-private-items"]);
-    command.args(packages(tier));
+    command.args(packages(Tier::All));
     // Crate docs link to private modules on purpose, as a map for contributors.
     command.env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private_intra_doc_links");
     command

@@ -13,6 +13,13 @@ use crate::upgrade::{self, OLD_BIN};
 /// The Traefik that reads our discovery protocols.
 const TEST_TRAEFIK: &str = "KENGER_TEST_TRAEFIK";
 
+/// The earlier releases that upgrades start from, with the names of the steps that build them.
+const RELEASES: [(&str, &str); 3] = [
+    ("build of the latest release", upgrade::LATEST_RELEASE),
+    ("build of 0.3", upgrade::RELEASE_0_3),
+    ("build of 0.1", upgrade::FIRST_RELEASE),
+];
+
 /// Clusters under faults mostly wait, so several run concurrently.
 const CLUSTERS: &str = "3";
 
@@ -50,13 +57,14 @@ impl Suite {
         self.python_sdk();
         self.check("openapi", self.pytest(&["tests/openapi"]));
         self.faults(tier);
+        if tier == Tier::All {
+            self.discovery();
+        }
         for step in computing {
             self.join(step);
         }
 
-        if tier == Tier::All {
-            let tests = tests.unwrap_or_default();
-            self.discovery();
+        if let (Tier::All, Ok(tests)) = (tier, tests) {
             self.upgrades(&tests);
             self.packages_and_containers(options, &tests);
         }
@@ -70,14 +78,22 @@ impl Suite {
     fn start_computing_steps(&mut self, tier: Tier) -> Vec<Option<BackgroundStep>> {
         let simulation = self.background("simulation", Schedule::Low, Ok(self.simulation(tier)));
 
-        // Each of these holds cargo's lock.
-        let clippy = self.background("clippy", Schedule::Low, lints::clippy(tier));
-        let rustdoc =
-            self.background("rustdoc", Schedule::LowAfter(clippy.as_ref()), Ok(lints::rustdoc(tier)));
-        let doc_tests =
-            self.background("doc tests", Schedule::LowAfter(rustdoc.as_ref()), Ok(lints::doc_tests()));
+        let mut builds = vec![("clippy", lints::clippy(tier)), ("doc tests", Ok(lints::doc_tests()))];
+        if tier == Tier::All {
+            builds.push(("rustdoc", Ok(lints::rustdoc())));
+            builds.extend(RELEASES.map(|(name, commit)| {
+                (name, self.require_commit(commit).map(|()| upgrade::build_command(&self.root, commit)))
+            }));
+        }
 
-        vec![clippy, rustdoc, doc_tests, simulation]
+        // Each of them holds cargo's lock, so they take turns.
+        let mut steps: Vec<Option<BackgroundStep>> = Vec::new();
+        for (name, command) in builds {
+            let previous = steps.iter().flatten().last();
+            steps.push(self.background(name, Schedule::LowAfter(previous), command));
+        }
+        steps.push(simulation);
+        steps
     }
 
     /// Returns the command that simulates clusters. The first seeds run twice, and both histories must be equal.
@@ -146,21 +162,27 @@ impl Suite {
         });
     }
 
-    /// Builds `kenger` of a released commit, and runs a step with it.
+    /// Runs a step with `kenger` of a released commit.
     fn with_release(&mut self, name: &str, commit: &str, test: impl FnOnce(&Self) -> Done) {
         self.step(name, |suite| {
-            if !machine::succeeds(&["git", "-C", &suite.root.to_string_lossy(), "cat-file", "-e", commit]) {
-                let why = format!("the git history has no commit {commit}; use a full clone");
-                return Outcome::Skipped(why).into();
+            if let Err(skipped) = suite.require_commit(commit) {
+                return skipped.into();
             }
-
             match upgrade::build(&suite.root, commit) {
                 Ok(old) => suite.export(OLD_BIN, old),
                 Err(why) => return Outcome::Failed(why).into(),
             }
+
             let done = test(suite);
             suite.environment.remove(OLD_BIN);
             done
         });
+    }
+
+    fn require_commit(&self, commit: &str) -> Result<(), Outcome> {
+        if machine::succeeds(&["git", "-C", &self.root.to_string_lossy(), "cat-file", "-e", commit]) {
+            return Ok(());
+        }
+        Err(Outcome::Skipped(format!("the git history has no commit {commit}; use a full clone")))
     }
 }

@@ -13,8 +13,8 @@ pub(in crate::suite) const JOINING_PLAINTEXT: &str =
     "jepsen-tests::process mixed_releases::a_current_member_joins";
 const OWN_STEP: &[&str] = &[CONTAINERS, UPGRADE, MIXED_RELEASES, JOINING_PLAINTEXT];
 
-/// Tests that start clusters or other programs, or need root. They wait more than they compute.
 const STANDARD: &[&str] = &[
+    // They start clusters or other programs.
     "jepsen-tests::process ",
     "jepsen-tests::runner ",
     "kenger-api::api ",
@@ -23,10 +23,41 @@ const STANDARD: &[&str] = &[
     "kenger-harness::faults ",
     "kenger-mutant::release ",
     "kenger::program ",
+    // They mount file systems, which needs root.
+    "kenger-cluster storage::tests::disk_full::",
+    "kenger-cluster storage::tests::power_cut::",
+    // They compute for seconds.
+    "jepsen-tests::check ",
+    "kenger-cluster storage::tests::flipped_bits::",
+    "kenger-cluster storage::tests::kill::",
+    "kenger-cluster storage::tests::random::",
+    "kenger-judge::rollouts goals::",
+    "kenger-sim cluster::tests::",
+    "kenger-state::memory ",
+    "kenger-state::properties ",
+    "xtask tidy::tests::the_repository_is_tidy",
 ];
 
-/// Tests that take too long for every change.
-const ALL: &[&str] = &[];
+const ALL: &[&str] = &[
+    // Further real applications, foreign clients and tools. The standard tier has Django, FastAPI and Node in `front_door`.
+    "jepsen-tests::process deploys::",
+    "jepsen-tests::process kengerkit::a_kengerkit_service_",
+    "kenger-gateway::it https::programs::testssl_",
+    "kenger::program dev::lua::the_lua_module_of_the_original_system_",
+    "kenger::program monitoring::prometheus_has_data_",
+    // Long scenarios whose parts have shorter tests.
+    "jepsen-tests::process encryption::founding_",
+    "jepsen-tests::process releases::a_good_version_",
+    "kenger-sim cluster::tests::a_power_cut_at_any_moment_",
+    "kenger-sim cluster::tests::latency::a_cluster_works_at_1_s_",
+    "kenger::program auto_rollout::a_good_version_of_a_slow_quiet_site_",
+    "kenger::program auto_rollout::a_new_version_takes_the_place_",
+    "kenger::program certificates::acme::three_gateways_",
+    "kenger::program dev::page::demo_traffic_",
+    "kenger::program dev::page::every_section_",
+    "kenger::program hostile_clients::unfinished_heartbeats_",
+    "kenger::program scenarios::",
+];
 
 pub(super) fn tier(id: &str) -> Tier {
     if has_own_step(id) || is_listed(ALL, id) {
