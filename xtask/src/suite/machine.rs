@@ -64,6 +64,13 @@ pub(super) const TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("losetup"), package: "mount", needed_for: "power cuts, full disks" },
 ];
 
+/// Needed only by `--all`.
+pub(super) const JAVA: &[Tool] = &[Tool {
+    probe: Probe::Program("javac"),
+    package: "default-jdk-headless",
+    needed_for: "Java applications",
+}];
+
 pub(super) const DOCKER_TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("debootstrap"), package: "debootstrap", needed_for: "base images" },
     Tool {

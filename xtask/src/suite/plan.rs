@@ -38,6 +38,9 @@ impl Suite {
         let build = rust_tests::build_command(&self.root, tier).map_err(Outcome::Failed);
         let build = self.background("build", Schedule::Normal, build);
         self.step("system packages", |_| machine::install_tools(machine::TOOLS).into());
+        if tier == Tier::All {
+            self.step("java", |_| machine::install_tools(machine::JAVA).into());
+        }
         self.step("python packages", Self::python_packages);
         self.check("licenses and bans", lints::licenses_and_bans(&self.target));
         self.check("workflows", lints::workflows(&self.root, &self.target));
