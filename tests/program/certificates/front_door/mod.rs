@@ -135,6 +135,11 @@ async fn renewals_route_changes_a_reload_and_a_leader_kill_fail_no_request() {
         Ok(python) => python,
         Err(reason) => return skip("front door", &reason),
     };
+    for program in ["node", "chromedriver"] {
+        if Command::new(program).arg("--version").output().is_err() {
+            return skip("front door", &format!("{program} is not installed"));
+        }
+    }
     let Some(pebble) = Pebble::start(json!({})).await else { return };
     let mut cluster = Cluster::start(3).await;
     let _applications = start_applications(&cluster, &python).await;
