@@ -1,4 +1,4 @@
-//! Exit codes, as in BSD's `sysexits.h`.
+//! How a command ends: its last line, and exit codes as in BSD's `sysexits.h`.
 
 pub(super) const USAGE: u8 = 64;
 /// This machine lacks something that the run needs.
@@ -10,4 +10,10 @@ pub(super) const IO: u8 = 74;
 pub(super) fn error(code: u8, message: &str) -> u8 {
     eprintln!("jepsen-tests: {message}");
     code
+}
+
+/// Formats totals like `cargo test`, for `cargo xtask test`.
+pub(super) fn test_result(passed: usize, failed: usize, skipped: usize) -> String {
+    let verdict = if failed == 0 { "ok" } else { "FAILED" };
+    format!("test result: {verdict}. {passed} passed; {failed} failed; {skipped} ignored")
 }

@@ -7,7 +7,7 @@ use jepsen_tests::mutants::{self, Campaign, Entry};
 
 use super::build::build_kenger;
 use super::defaults::{new_directory, random_seed};
-use super::exit::{USAGE, error};
+use super::exit::{USAGE, error, test_result};
 
 const RUNS: &str = "target/jepsen/mutants";
 
@@ -73,6 +73,9 @@ fn run(campaign: &Campaign) -> u8 {
     let (rows, control) = runtime.block_on(campaign.run(&|line| eprintln!("{line}")));
     println!("\n{}", mutants::report(&rows, &control));
     println!("\nseed {}, histories and logs: {}", campaign.seed, campaign.folder.display());
-    let is_good = rows.iter().all(mutants::Row::is_caught) && control.failed.is_empty();
-    u8::from(!is_good)
+
+    let caught = rows.iter().filter(|row| row.is_caught()).count();
+    let failed = rows.len() - caught + control.failed.len();
+    println!("{}", test_result(caught, failed, campaign.entries.len() - rows.len()));
+    u8::from(failed > 0)
 }

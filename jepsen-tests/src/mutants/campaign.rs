@@ -8,6 +8,8 @@ use futures_util::stream::{self, StreamExt};
 
 use super::table::{Entry, Rules, Schedule};
 use super::trial::{Trial, TrialResult, unexpected_problems};
+use crate::check::Verdicts;
+use crate::harness::skip;
 
 #[derive(Debug, Clone)]
 pub struct Campaign {
@@ -54,15 +56,16 @@ impl Row {
 }
 
 impl Campaign {
-    /// Makes all runs, and reports each step to `log`.
+    /// Makes all runs, and reports each step to `log`. A mutant that this machine cannot run is skipped, and has no row.
     pub async fn run(&self, log: &dyn Fn(String)) -> (Vec<Row>, Control) {
         let mutants = (1..).zip(&self.entries).map(|(number, entry)| self.mutant(entry, number, log));
-        let rows = stream::iter(mutants).buffered(self.jobs).collect().await;
-        let control = self.control(log).await;
+        let rows: Vec<Option<Row>> = stream::iter(mutants).buffered(self.jobs).collect().await;
+        let rows: Vec<Row> = rows.into_iter().flatten().collect();
+        let control = self.control(&rows, log).await;
         (rows, control)
     }
 
-    async fn mutant(&self, entry: &Entry, number: usize, log: &dyn Fn(String)) -> Row {
+    async fn mutant(&self, entry: &Entry, number: usize, log: &dyn Fn(String)) -> Option<Row> {
         let began = now();
         let name = entry.mutant.name();
         let label = format!("[{number}/{}] {name}", self.entries.len());
@@ -70,6 +73,11 @@ impl Campaign {
         for (run, seed) in (1..=self.runs.unwrap_or(entry.tries)).zip(self.seed..) {
             log(format!("{label}: run {run} ({})", entry.schedule));
             let verdicts = self.trial(entry, seed, Some(name)).run().await;
+            if let Ok(Verdicts { is_impossible: true, failures, .. }) = &verdicts {
+                skip(&format!("mutant {name}"), &failures.join("; "));
+                return None;
+            }
+
             let result = TrialResult::of(entry.caught_by, &verdicts);
             log(format!("{label}: {}", describe(&result)));
             let is_caught = matches!(result, TrialResult::Caught { .. });
@@ -78,13 +86,13 @@ impl Campaign {
                 break;
             }
         }
-        Row { entry: *entry, results, took: began.elapsed() }
+        Some(Row { entry: *entry, results, took: began.elapsed() })
     }
 
     /// Makes one run of each schedule without a mutant.
-    async fn control(&self, log: &dyn Fn(String)) -> Control {
+    async fn control(&self, rows: &[Row], log: &dyn Fn(String)) -> Control {
         let mut expected: BTreeMap<Schedule, Vec<Rules>> = BTreeMap::new();
-        for entry in &self.entries {
+        for Row { entry, .. } in rows {
             expected.entry(entry.schedule).or_default().push(entry.caught_by);
         }
         let began = now();

@@ -126,7 +126,7 @@ impl Suite {
     /// Runs clusters under faults. Mutants break a rule on purpose, to show that the checkers notice.
     fn faults(&mut self, tier: Tier) {
         let mut mix = self.built("jepsen-tests", &["mix", "--short", "--jobs", CLUSTERS]);
-        let mut mutants = self.built("jepsen-tests", &["mutants", "--jobs", CLUSTERS]);
+        let mut mutants = self.built("jepsen-tests", &["mutants", "--seed", "1", "--jobs", CLUSTERS]);
         if tier < Tier::All {
             // A killed leader and partitions; a gateway during restarts and clock jumps; power cuts.
             mix.args(["--only", "1,3,4"]);

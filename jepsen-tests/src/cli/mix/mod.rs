@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use self::result::RunResult;
 use super::build::build_kenger;
 use super::defaults::{RUNS, new_directory, random_seed};
-use super::exit::{IO, UNAVAILABLE, error};
+use super::exit::{IO, UNAVAILABLE, error, test_result};
 
 /// A run's process is killed this long after the run's hard limit. The time is for the checkers.
 const KILL_AFTER_HARD_LIMIT: Duration = Duration::from_secs(240);
@@ -108,22 +108,18 @@ async fn mix(args: &MixArgs, seed: u64, out: &Path) -> std::io::Result<u8> {
     let text = table::text(&results, started.elapsed());
     File::create(out.join("table.md"))?.write_all(text.as_bytes())?;
     println!("\n{text}");
-    println!("{}", test_result(&results));
+    println!("{}", totals(&results));
     let worst = [Conclusion::Invalid, Conclusion::Unknown]
         .into_iter()
         .find(|worst| results.iter().any(|result| result.conclusion == Some(*worst)));
     Ok(worst.map_or(0, Conclusion::exit_code))
 }
 
-/// Formats the totals like `cargo test`, for `cargo xtask test`.
-fn test_result(results: &[RunResult]) -> String {
+fn totals(results: &[RunResult]) -> String {
     let conclusions: Vec<_> = results.iter().filter_map(|result| result.conclusion).collect();
     let skipped = results.len() - conclusions.len();
     let failed = conclusions.iter().filter(|conclusion| **conclusion != Conclusion::Valid).count();
-    let passed = conclusions.len() - failed;
-
-    let verdict = if failed == 0 { "ok" } else { "FAILED" };
-    format!("test result: {verdict}. {passed} passed; {failed} failed; {skipped} ignored")
+    test_result(conclusions.len() - failed, failed, skipped)
 }
 
 /// Returns the runs of the short mix, or random ones until a point in time.
