@@ -8,7 +8,7 @@ use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
 use kenger_cluster::state::{NamespaceKey, NamespaceRecord, NodeRecord, Rejection, State as Registry};
 use kenger_page::{Figures, RolloutEvent, Service, VersionNodes};
 use kenger_types::Reason;
-use kenger_types::gateway::GatewayStatus;
+use kenger_types::gateway::{Diagnostics, GatewayStatus, NodeUse};
 use kenger_types::limits::REPORT_MAX_NODES;
 use kenger_types::{NamespaceName, NodeId, NodeStatus, Timestamp};
 
@@ -112,11 +112,25 @@ pub(super) fn matches(node: &NodeRecord, search: &str) -> bool {
 }
 
 /// The requests in flight to a node, and the first problem with the number of gateways that have one.
-type NodeFigures = (u64, Option<(Reason, usize)>);
+type NodeFigures<'a> = (u64, Option<(ReportedProblem<'a>, usize)>);
+
+/// A node's problem in the report of a gateway.
+#[derive(Clone, Copy)]
+pub(super) struct ReportedProblem<'a> {
+    diagnostics: &'a Diagnostics,
+    node: &'a NodeUse,
+}
+
+impl ReportedProblem<'_> {
+    /// Call it only for the nodes that are shown: the text of an earlier release must be parsed.
+    pub(super) fn reason(self) -> Option<Reason> {
+        self.diagnostics.problem(self.node)
+    }
+}
 
 /// Adds up the reports of all gateways about single nodes. Returns false if some nodes had no place in a report.
-pub(super) fn node_uses(figures: &Figures) -> (HashMap<NodeId, NodeFigures>, bool) {
-    let mut uses = HashMap::<NodeId, NodeFigures>::new();
+pub(super) fn node_uses(figures: &Figures) -> (HashMap<NodeId, NodeFigures<'_>>, bool) {
+    let mut uses = HashMap::<NodeId, NodeFigures<'_>>::new();
     if !figures.are_gateways_current {
         return (uses, false);
     }
@@ -129,7 +143,9 @@ pub(super) fn node_uses(figures: &Figures) -> (HashMap<NodeId, NodeFigures>, boo
             *in_flight += node.in_flight;
             match (&mut *problem, &node.problem) {
                 (Some((_, gateways)), Some(_)) => *gateways += 1,
-                (None, Some(_)) => *problem = gateway.diagnostics.problem(node).map(|first| (first, 1)),
+                (None, Some(_)) => {
+                    *problem = Some((ReportedProblem { diagnostics: &gateway.diagnostics, node }, 1));
+                }
                 (_, None) => {}
             }
         }

@@ -195,13 +195,15 @@ impl Page<'_> {
                 && uses.get(&node.id).is_none_or(|(_, problem)| problem.is_none())
         });
         let nodes = self.view.list(found, |node| {
-            let found = uses.get(&node.id).cloned();
+            let found = uses.get(&node.id).copied();
             ListedNode {
                 node: Node { held: state.is_held(node), ..node.view() },
                 is_static: node.is_static,
                 is_not_serving: node.declared.is_not_serving,
                 in_flight: found.as_ref().map(|(in_flight, _)| *in_flight).or(are_complete.then_some(0)),
-                problem: found.and_then(|(_, problem)| problem),
+                problem: found
+                    .and_then(|(_, problem)| problem)
+                    .and_then(|(first, gateways)| Some((first.reason()?, gateways))),
             }
         });
 

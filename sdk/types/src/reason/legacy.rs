@@ -14,6 +14,8 @@ use crate::rollout::CAPACITY_REASON;
 
 /// Longer texts are not matched. Gateways can report any text, and a template with several reasons backtracks.
 const TEXT_MAX_BYTES: usize = 1_024;
+/// An inner reason may contain the text that follows it, so this many of its possible ends are tried. Bounds the backtracking.
+const ENDS_MAX: usize = 4;
 
 /// The templates, those with the most literal text first.
 static PATTERNS: LazyLock<Vec<&Entry>> = LazyLock::new(|| {
@@ -42,7 +44,7 @@ pub fn is_unknown_field(message: &str) -> bool {
     message.contains("unknown field `")
 }
 
-/// Returns whether a leader has rejected the question `forget` of another member, which is from release 0.4.
+/// Returns whether a leader from before release 0.4 has rejected the question `forget` of another member.
 pub fn is_forget_unsupported(message: &str) -> bool {
     message.starts_with("unknown variant `forget`")
 }
@@ -84,7 +86,7 @@ fn captures<'a>(entry: &Entry, template: &'static str, text: &'a str) -> Option<
         true => text.match_indices(next_literal).map(|(end, _)| end).collect(),
         false => vec![text.strip_suffix(next_literal)?.len()],
     };
-    let attempts = if kind == Kind::Reason { ends.len() } else { 1 };
+    let attempts = if kind == Kind::Reason { ENDS_MAX } else { 1 };
 
     ends.into_iter().take(attempts).find_map(|end| {
         let (value, rest) = text.split_at(end);

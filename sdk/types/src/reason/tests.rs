@@ -105,4 +105,7 @@ fn any_reported_text_stays_complete() {
             assert_eq!(legacy::resolve(&text, None).text(), text);
         }
     }
+
+    let ambiguous = "a: 1 of 1 x".repeat(46) + &"; ".repeat(250);
+    assert_eq!(legacy::resolve(&ambiguous, None).text(), ambiguous);
 }
