@@ -2,13 +2,14 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{SigHandler, Signal, kill, signal};
 use nix::unistd::Pid;
 
 use crate::tally::Tally;
@@ -64,6 +65,7 @@ pub fn run(command: &mut Command, limit: Duration) -> Ended {
 /// Runs `command` as [`run`] does, and writes its output to `output`.
 pub fn run_into(command: &mut Command, limit: Duration, output: &Output) -> Ended {
     let name = describe(command);
+    restore_terminal_signals(command);
     let mut child = match command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn() {
         Ok(child) => child,
         Err(error) => {
@@ -91,6 +93,20 @@ pub fn run_into(command: &mut Command, limit: Duration, output: &Output) -> Ende
     let has_leaked = !wait_closed(&closed, DRAIN);
     let tally = tally.lock().unwrap_or_else(PoisonError::into_inner).clone();
     Ended { result, tally, has_leaked }
+}
+
+/// A shell starts background jobs with SIGINT and SIGQUIT ignored, and `nohup` with SIGHUP. Programs inherit that, but tests
+/// send these signals.
+fn restore_terminal_signals(command: &mut Command) {
+    let restore = || {
+        for ignored in [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT] {
+            // SAFETY: the default action runs no code of this process.
+            unsafe { signal(ignored, SigHandler::SigDfl) }?;
+        }
+        Ok(())
+    };
+    // SAFETY: `signal` is async-signal-safe, and the closure allocates nothing.
+    unsafe { command.pre_exec(restore) };
 }
 
 /// Copies the program's output in the background. The returned channel closes when both pipes have closed.
