@@ -250,6 +250,17 @@ fn no_request_fails_if_the_node_closes_a_connection_when_it_is_reused() {
 
 #[test]
 fn a_post_that_crosses_the_fin_of_the_node_is_not_retried() {
+    /// Returns the instruction "return 0 bytes of each packet".
+    fn drop_all() -> [socket2::SockFilter; 1] {
+        [socket2::SockFilter::new(0x06, 0, 0, 0)]
+    }
+
+    let probe = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    if let Err(error) = probe.attach_filter(&drop_all()) {
+        let reason = format!("cannot attach a packet filter to a TCP socket: {error}");
+        return kenger_testkit::skip("a_post_that_crosses_the_fin_of_the_node_is_not_retried", &reason);
+    }
+
     with_both_relays(async || {
         let close = Arc::new(Notify::new());
         let closing = Arc::clone(&close);
@@ -259,9 +270,7 @@ fn a_post_that_crosses_the_fin_of_the_node_is_not_retried() {
             let closing = Arc::clone(&closing);
             async move {
                 let _ = stream.read(&mut [0; 4096]).await;
-                // The instruction "return 0 bytes of each packet".
-                let drop_all = socket2::SockFilter::new(0x06, 0, 0, 0);
-                socket2::SockRef::from(&stream).attach_filter(&[drop_all]).unwrap();
+                socket2::SockRef::from(&stream).attach_filter(&drop_all()).unwrap();
                 let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nKeep-Alive: timeout=60\r\n\r\n").await;
 
                 closing.notified().await;
