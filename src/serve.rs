@@ -292,26 +292,28 @@ impl Reload {
     ) -> Infallible {
         loop {
             tokio::select! {
-                Some(()) = hangup.recv() => match self.load() {
-                    Some(loaded) => config = loaded,
-                    None => continue,
-                },
-                Ok(()) = old_peers.changed() => {}
+                Some(()) = hangup.recv() => {
+                    if let Some(loaded) = self.reload(api, &mut old_peers) {
+                        config = loaded;
+                    }
+                }
+                Ok(()) = old_peers.changed() => api.reconfigure(self.with_member_tokens(&config, &mut old_peers)),
                 else => return std::future::pending().await,
             }
-            api.reconfigure(self.with_member_tokens(&config, &mut old_peers));
         }
     }
 
-    /// Reads the settings again, and returns those of the API unless there is a mistake.
-    fn load(&self) -> Option<ApiConfig> {
+    /// Reads and applies the settings, and returns those of the API unless there is a mistake. The log reports the reload
+    /// only once it is in force.
+    fn reload(&self, api: &Api, old_peers: &mut watch::Receiver<bool>) -> Option<ApiConfig> {
         let loaded = self.arguments.load();
         let Loaded { config, settings, warnings, .. } = loaded
             .inspect_err(|mistakes| tracing::error!("SIGHUP: nothing is changed, because {mistakes}"))
             .ok()?;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        tracing::info!(tokens = config.api.tokens.len(), "SIGHUP: reloaded the settings");
+        api.reconfigure(self.with_member_tokens(&config.api, old_peers));
         self.webhook.send_replace(config.webhook);
+        tracing::info!(tokens = config.api.tokens.len(), "SIGHUP: reloaded the settings");
 
         let pairs = settings.iter().zip(&self.started_with);
         let mut waiting: Vec<_> =
