@@ -47,6 +47,7 @@ pub use error::{
 };
 pub use feed::{FeedEnd, FeedEvent, FeedFilter, FeedItem, FeedStats, Subscription};
 pub use gateways::{Condition, Draining, Reader};
+pub use kenger_types::rollout::AUTO_ROLLOUT_AUTHOR;
 pub use leader::Leadership;
 pub use lease::LeaseStats;
 pub use member::{DirectoryLoss, Member, MemberStats};
