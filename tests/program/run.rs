@@ -6,7 +6,6 @@ mod releases;
 
 use std::ffi::OsString;
 use std::io::Write;
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 
@@ -15,7 +14,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use crate::gateway::{Gateway, add_service, get, serves};
 use crate::support::{
@@ -86,12 +85,17 @@ impl Running {
 struct Service {
     port: u16,
     directory: TempDir,
+    /// Keeps the kernel from choosing the port again. It does not listen, so a server with `SO_REUSEADDR` can.
+    _reservation: TcpSocket,
 }
 
 impl Service {
     fn new() -> Self {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        Self { port, directory: TempDir::new().unwrap() }
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let port = socket.local_addr().unwrap().port();
+        Self { port, directory: TempDir::new().unwrap(), _reservation: socket }
     }
 
     /// Creates a file in the service's directory.
