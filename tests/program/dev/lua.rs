@@ -9,7 +9,6 @@
 //! `resty/http.lua` replaces it.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -19,7 +18,7 @@ use tempfile::TempDir;
 
 use super::client::{responses, set_split};
 use super::system::System;
-use crate::support::{PATIENCE, eventually, skip, wait_until};
+use crate::support::{PATIENCE, eventually, free_address, skip, wait_until};
 
 const SEED: &str = "KENGER_TEST_SEED";
 const DOCUMENT: &str = "kenger-registry-v2.md";
@@ -119,7 +118,7 @@ impl Nginx {
     fn start((program, modules): &(PathBuf, PathBuf), module: &str, member: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("upstream_manager_v2.lua"), module).unwrap();
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = free_address();
         let config = directory.path().join("nginx.conf");
         fs::write(&config, configuration(directory.path(), modules, &address.to_string(), member)).unwrap();
         let mut command = Command::new(program);
