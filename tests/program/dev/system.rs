@@ -2,6 +2,8 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
@@ -204,8 +206,15 @@ pub(crate) fn free_base() -> u16 {
     let first = std::process::id().wrapping_mul(397) % span;
     let bases =
         (0..span).step_by(211).map(|step| BASES.start + u16::try_from((first + step) % span).unwrap());
-    let is_free = |base: &u16| OFFSETS.iter().all(|offset| !is_listened_on(base + offset));
+    let is_free =
+        |base: &u16| OFFSETS.iter().all(|offset| reserve(base + offset) && !is_listened_on(base + offset));
     { bases }.find(is_free).expect("some ports are free")
+}
+
+/// Keeps other tests from choosing the port until this process ends. Returns false if one has chosen it.
+fn reserve(port: u16) -> bool {
+    let name = SocketAddr::from_abstract_name(format!("kenger-test-port-{port}")).unwrap();
+    UnixDatagram::bind_addr(&name).map(std::mem::forget).is_ok()
 }
 
 /// Returns true if the port is in use.
