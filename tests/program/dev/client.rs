@@ -80,13 +80,17 @@ impl Traffic {
     }
 }
 
-/// Waits until these members are ready.
+/// Waits until these members are ready and reach a leader. A member stays ready for a moment after its leader has died.
 pub(crate) async fn wait_until_ready(members: &[String]) {
     let client = client();
     for member in members {
-        let url = format!("{member}/readyz");
-        let is_ready = async || client.get(&url).send().await.is_ok_and(|answer| answer.status() == 200);
-        POLLER.until(&format!("{member} is ready"), is_ready).await;
+        for path in ["/api/upstream/node/list", "/readyz"] {
+            let url = format!("{member}{path}");
+            let is_ready = async || {
+                client.get(&url).bearer_auth(TOKEN).send().await.is_ok_and(|answer| answer.status() == 200)
+            };
+            POLLER.until(&format!("{member} is ready"), is_ready).await;
+        }
     }
 }
 
