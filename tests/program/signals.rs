@@ -34,12 +34,14 @@ fn a_second_signal_ends_a_member_at_once() {
     let mut stream = std::net::TcpStream::connect(&member.api).unwrap();
     let head = "POST /api/upstream/heartbeat HTTP/1.1\r\nHost: x\r\nX-API-Token: geheim-a\r\nContent-Length: 9\r\n\r\n{";
     std::io::Write::write_all(&mut stream, head.as_bytes()).unwrap();
+    assert_eq!(member.get("/healthz", "geheim-a"), 200);
     stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     assert!(stream.read(&mut [0; 1]).is_err(), "the member waits for the rest");
     // Two signals in a moment are one request: `timeout` signals the process and its group.
+    // These two differ, because equal ones could be merged.
     member.signal(Signal::SIGTERM);
+    member.signal(Signal::SIGINT);
     member.line("\"stopping\"");
-    member.signal(Signal::SIGTERM);
     std::thread::sleep(Duration::from_millis(300));
     assert!(member.child.try_wait().unwrap().is_none(), "ended without finishing the request");
     member.signal(Signal::SIGTERM);
