@@ -211,7 +211,12 @@ async fn sighup_applies_new_settings_without_a_failed_request() {
         eventually("the new settings are in force", async || has_second().await == (round % 2 == 0)).await;
         let before = answered.load(Ordering::SeqCst);
         eventually("requests are answered", async || answered.load(Ordering::SeqCst) > before + 200).await;
-        assert_eq!(serves(second, "ok").await, round % 2 == 0);
+        if round % 2 == 0 {
+            assert!(serves(second, "ok").await);
+        } else {
+            // The new process serves the admin API before the old one stops accepting.
+            eventually("the listener is closed", async || TcpStream::connect(second).await.is_err()).await;
+        }
     }
     std::fs::write(&gateway.file, "nonsense").unwrap();
     kill(process, Signal::SIGHUP).unwrap();
