@@ -15,18 +15,21 @@ fn client(endpoints: &[String]) -> Client {
     Client::builder().endpoints(endpoints.iter().map(String::as_str)).token(TOKEN).build().unwrap()
 }
 
-/// Starts a gateway for one namespace. Returns it with its URL.
+/// Starts a gateway for one namespace, and waits for its first report. Returns it with its URL.
 pub(super) async fn gateway(cluster: &Cluster, ns: &str, name: &str) -> (Child, String) {
     let (listen, admin) = (free_address(), free_address());
     let mut command = kenger();
     command
-        .args(["gateway", "--registry", &cluster.endpoints().join(","), "--workers", "1"])
+        .args(["gateway", "--name", name, "--registry", &cluster.endpoints().join(","), "--workers", "1"])
         .args(["--listen", &format!("{listen}={ns}"), "--admin", &admin.to_string(), "--cache-file"])
         .arg(cluster.directory().join(name))
         .env("KENGER_GATEWAY_TOKEN", TOKEN);
     let process = Command::from(command).kill_on_drop(true).spawn().unwrap();
-    let is_listening = async || tokio::net::TcpStream::connect(listen).await.is_ok();
-    eventually("the gateway listens", is_listening).await;
+    eventually("the gateway reports", async || {
+        let gateways = cluster.json("gateway list").await;
+        gateways.as_array().unwrap().iter().any(|it| it["name"] == name && it["status"] == "reporting")
+    })
+    .await;
     (process, format!("http://{listen}"))
 }
 
