@@ -155,6 +155,10 @@ async fn services_are_released_and_rolled_back_together() {
     assert_eq!((code, out.contains("returned 500")), (76, true), "{out}{err}");
     assert!(err.contains("--again"), "{err}");
     drop(load);
+    // `--wait` ends when the registry has the outcome. When a later change is in effect, the rollback is too.
+    for ns in ["web", "orders"] {
+        cluster.json(&format!("ns update {ns} --description rolled-back --wait")).await;
+    }
     assert_eq!(answers().await, only("v1 v6"));
     let (_, out, _) = cluster.ctl("rollout status orders").await;
     assert!(out.contains("web: v1 to v2") && out.contains("the old versions: orders: "), "{out}");
