@@ -97,6 +97,8 @@ async fn a_member_that_has_lost_the_majority_becomes_a_new_cluster() {
     let mut cluster = Cluster::start(3).await;
     cluster.json("ns add shop").await;
     cluster.wait_until_all_ready().await;
+    // A ready member may lag. A read waits until it has the write.
+    cluster.json(&format!("ns list --endpoints {}", cluster.api_address(2))).await;
     cluster.kill(2);
     let (code, output) = run(&cluster, 2, "recover", &["--yes"]);
     assert!(code == EXIT_USAGE && output.contains("nothing is lost"), "{code} {output}");
