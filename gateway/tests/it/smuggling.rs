@@ -1,5 +1,7 @@
 //! Request smuggling: ambiguous requests are refused.
 
+use std::time::Duration;
+
 use http_body_util::BodyExt;
 use tokio::io::AsyncWriteExt;
 
@@ -9,15 +11,17 @@ use crate::support::{RawClient, Service, TestGateway, eventually, node, with_bot
 const INNER_REQUEST: &str = "GET /inner HTTP/1.1\r\nHost: a\r\n\r\n";
 
 /// Sends these bytes. Returns the statuses of all responses, whether the connection was closed afterwards,
-/// and the heads that the node has received.
-async fn probe(bytes: &[u8]) -> (Vec<u16>, bool, Vec<Vec<String>>) {
+/// and the heads that the node has received. The connection may stay open after `open_after` responses.
+async fn probe(bytes: &[u8], open_after: Option<usize>) -> (Vec<u16>, bool, Vec<Vec<String>>) {
     let service = Service::named("ok").await;
     let rig = TestGateway::start(vec![node(service.address, 1)]).await;
     let mut client = RawClient::connect(rig.address).await;
     client.send(bytes).await;
     let mut statuses = Vec::new();
     let closed = loop {
-        match tokio::time::timeout(std::time::Duration::from_millis(400), client.try_answer()).await {
+        let may_stay_open = open_after.is_some_and(|count| statuses.len() >= count);
+        let limit = Duration::from_millis(if may_stay_open { 400 } else { 5_000 });
+        match tokio::time::timeout(limit, client.try_answer()).await {
             Err(_) => break false,
             Ok(None) => break true,
             Ok(Some(answer)) => statuses.push(answer.status),
@@ -28,7 +32,7 @@ async fn probe(bytes: &[u8]) -> (Vec<u16>, bool, Vec<Vec<String>>) {
 }
 
 async fn assert_refused(name: &str, status: u16, bytes: &[u8]) {
-    let (statuses, closed, heads) = probe(bytes).await;
+    let (statuses, closed, heads) = probe(bytes, None).await;
     assert_eq!(statuses, [status], "{name}");
     assert!(closed, "{name}: the rest of the connection must not be read");
     assert_eq!(heads, Vec::<Vec<String>>::new(), "{name}: nothing may be forwarded");
@@ -81,7 +85,7 @@ fn an_ambiguous_request_is_also_refused_after_valid_ones() {
         );
         bytes.extend(b"POST /3 HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n13\r\nContent-Length: 7\r\n\r\n0\r\n\r\n");
         bytes.extend(b"POST /4 HTTP/1.1\r\nHost: a\r\nContent-Length: 6\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nX");
-        let (statuses, closed, heads) = probe(&bytes).await;
+        let (statuses, closed, heads) = probe(&bytes, None).await;
         assert_eq!((statuses, closed), (vec![200, 200, 200, 400], true));
         let targets: Vec<_> = heads.iter().map(|head| head[0].clone()).collect();
         assert_eq!(targets, ["GET /1", "POST /2", "POST /3"]);
@@ -93,6 +97,7 @@ fn bytes_after_a_declined_upgrade_are_a_new_request() {
     with_both_relays(async || {
         let (statuses, _, heads) = probe(
             b"GET /1 HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: foo\r\n\r\nGET /2 HTTP/1.1\r\nHost: b\r\n\r\n",
+            Some(2),
         )
         .await;
         assert_eq!(statuses, [200, 200]);
@@ -152,11 +157,11 @@ fn the_body_that_follows_an_early_response_is_not_a_request() {
 #[test]
 fn lines_that_end_with_only_a_line_feed_are_normalized_or_refused() {
     with_both_relays(async || {
-        let (statuses, _, heads) = probe(b"GET /x HTTP/1.1\nHost: a\n\n").await;
+        let (statuses, _, heads) = probe(b"GET /x HTTP/1.1\nHost: a\n\n", Some(1)).await;
         assert_eq!((statuses, heads[0][0].as_str()), (vec![200], "GET /x"));
         let malformed =
             b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n2;x=\n\r\nok\r\n0\r\n\r\n";
-        let (statuses, closed, _) = probe(malformed).await;
+        let (statuses, closed, _) = probe(malformed, None).await;
         assert!(closed && statuses.iter().all(|status| *status == 400), "{statuses:?}");
     });
 }
@@ -164,7 +169,8 @@ fn lines_that_end_with_only_a_line_feed_are_normalized_or_refused() {
 #[test]
 fn the_host_of_a_complete_url_replaces_the_host_header() {
     with_both_relays(async || {
-        let (statuses, _, heads) = probe(b"GET http://b.example/p?q HTTP/1.1\r\nHost: a\r\n\r\n").await;
+        let (statuses, _, heads) =
+            probe(b"GET http://b.example/p?q HTTP/1.1\r\nHost: a\r\n\r\n", Some(1)).await;
         assert_eq!((statuses, heads[0][0].as_str()), (vec![200], "GET /p?q"));
         assert!(
             heads[0].contains(&"host: b.example".to_owned()) && !heads[0].contains(&"host: a".to_owned())
