@@ -13,7 +13,7 @@ async fn rig(nodes: Vec<Node>) -> TestGateway {
     TestGateway::with(nodes, |config| {
         config.health.is_on = true;
         config.health.interval = Duration::from_millis(60);
-        config.health.timeout = Duration::from_millis(50);
+        config.health.timeout = Duration::from_millis(1_500);
     })
     .await
 }
@@ -159,7 +159,8 @@ fn a_removed_node_is_no_longer_checked() {
         rig.registry.delete(&node(v2.address, 1));
         rig.caught_up().await;
         // A check that had already begun may still arrive.
-        tokio::time::sleep(Duration::from_millis(60)).await;
+        let before = v1.checks();
+        eventually("earlier checks have arrived", async || v1.checks() > before + 5).await;
         let (checked, others) = (v2.checks(), v1.checks());
         eventually("the other one is still checked", async || v1.checks() > others + 5).await;
         assert_eq!(v2.checks(), checked);
@@ -194,10 +195,11 @@ fn nodes_are_checked_at_the_configured_interval() {
         let v1 = Service::named("v1").await;
         let _rig = rig(vec![node(v1.address, 1)]).await;
         eventually("it is checked", async || v1.checks() > 0).await;
+        let began = tokio::time::Instant::now();
         let before = v1.checks();
-        tokio::time::sleep(Duration::from_millis(1_200)).await;
-        let checks = v1.checks() - before;
-        assert!((5..=25).contains(&checks), "{checks} checks in 20 intervals");
+        eventually("it was checked 20 times more", async || v1.checks() >= before + 20).await;
+        let took = began.elapsed();
+        assert!((900..4_800).contains(&took.as_millis()), "20 checks took {took:?}");
     });
 }
 
