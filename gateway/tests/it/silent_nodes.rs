@@ -37,7 +37,6 @@ fn no_request_fails_when_the_nodes_cannot_reach_the_registry() {
         let rig = TestGateway::with(all, |config| {
             config.health.is_on = true;
             config.health.interval = Duration::from_millis(100);
-            config.health.timeout = Duration::from_millis(100);
             config.cache_file = Some(path.clone());
         })
         .await;
