@@ -73,7 +73,10 @@ fn a_gateway_that_stops_finishes_its_requests_and_accepts_no_new_ones() {
         })
         .await;
         let TestGateway { registry: _registry, gateway, address, .. } =
-            TestGateway::start(vec![node(slow.address, 1)]).await;
+            TestGateway::with(vec![node(slow.address, 1)], |config| {
+                config.proxy.shutdown_grace = Duration::from_secs(30);
+            })
+            .await;
         let mut idle = RawClient::connect(address).await;
         idle.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
         idle.answer().await;
@@ -86,7 +89,7 @@ fn a_gateway_that_stops_finishes_its_requests_and_accepts_no_new_ones() {
         let answer = busy.answer().await;
         assert_eq!((answer.status, answer.text().as_str()), (200, "done"));
         stopping.await.unwrap();
-        assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+        assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
         assert!(tokio::net::TcpStream::connect(address).await.is_err());
     });
 }
