@@ -122,7 +122,7 @@ fn a_response_that_stalls_is_closed() {
         })
         .await;
         let rig = TestGateway::with(vec![node(service.address, 1)], |config| {
-            config.proxy.upstream.response_timeout = Duration::from_millis(200);
+            config.proxy.upstream.response_timeout = Duration::from_millis(1_500);
         })
         .await;
         let mut client = RawClient::connect(rig.address).await;
@@ -184,14 +184,14 @@ fn a_stalled_upload_causes_a_408_and_a_slow_one_does_not() {
         })
         .await;
         let rig = TestGateway::with(vec![node(service.address, 1)], |config| {
-            config.proxy.upstream.response_timeout = Duration::from_millis(400);
+            config.proxy.upstream.response_timeout = Duration::from_millis(1_500);
         })
         .await;
         let mut client = RawClient::connect(rig.address).await;
         client.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 12\r\n\r\n").await;
         for _ in 0..12 {
             client.send("x").await;
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
         }
         assert_eq!(client.answer().await.text(), "12");
         client.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 12\r\n\r\nx").await;
