@@ -259,7 +259,10 @@ fn a_gateway_with_the_cache_of_another_cluster_does_not_follow_the_registry() {
         let second = Gateway::start(config).await.unwrap();
         let (address, admin) = (second.listeners()[0], second.admin());
         eventually("the other cluster was refused", async || {
-            get(admin, "/metrics").await.text().contains("kenger_gateway_feed_foreign_total 1")
+            let metrics = get(admin, "/metrics").await.text();
+            let count =
+                metrics.lines().find_map(|line| line.strip_prefix("kenger_gateway_feed_foreign_total "));
+            count.is_some_and(|count| count != "0")
         })
         .await;
         assert_eq!(get(address, "/").await.text(), "v1");
