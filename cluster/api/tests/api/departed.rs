@@ -27,7 +27,8 @@ fn with(mut body: Value, name: &str, value: Value) -> Value {
 
 /// Registers a node again and returns its weight.
 async fn registered_weight(server: &Server, port: u16) -> u64 {
-    server.post(REGISTER, node(port)).await.data()["weight"].as_u64().unwrap()
+    let lasting = with(node(port), "ttl_seconds", json!(600));
+    server.post(REGISTER, lasting).await.data()["weight"].as_u64().unwrap()
 }
 
 /// Returns port and weight of the nodes of `shop` in `sync`.

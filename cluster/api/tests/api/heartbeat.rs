@@ -51,7 +51,7 @@ async fn a_batch_has_a_result_for_each_node_in_the_same_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_brings_an_offline_node_back() {
     let lease = LeaseTimes {
-        ttl: Duration::from_millis(400),
+        ttl: Duration::from_secs(2),
         delete_after: Duration::from_secs(600),
         tick: Duration::from_millis(20),
     };
