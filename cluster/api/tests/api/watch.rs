@@ -144,9 +144,9 @@ async fn a_filtered_stream_has_its_namespaces_only_and_bookmarks_for_the_others(
 async fn an_idle_stream_has_a_bookmark_every_five_seconds() {
     let server = one(Options::default()).await;
     register(&server, "a", 1).await;
+    let started = Instant::now();
     let mut events = open(&server, "?ns=a").await;
     events.snapshot().await;
-    let started = Instant::now();
     let elsewhere = register(&server, "b", 1).await;
     let bookmark = events.expect("bookmark").await;
     let took = started.elapsed();
