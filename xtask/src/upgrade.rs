@@ -10,14 +10,17 @@ use crate::workspace::target;
 /// The shared build directory saves compiling the dependencies again. The wrapper does nothing, but keeps the artifacts of
 /// the commit's own crates apart from the work tree's, and `--touch` makes those of another commit stale.
 ///
-/// Dependencies are shared only if their features are equal. So the commit gets the work tree's `kenger-features` and lock
-/// file, unless that would change the version of a dependency. `base2histogram` has no checksum there, because it is patched.
+/// Dependencies are shared only if their profile and features are equal. So the commit gets the work tree's `dev` profile, and
+/// its `kenger-features` and lock file unless that would change the version of a dependency. `base2histogram` has no checksum
+/// there, because it is patched.
 const BUILD: &str = r#"
     commit=$(git rev-parse --verify --short "$2^{commit}")
     old=$1/old/$commit
     if [ ! -x "$old/debug/kenger" ]; then
         rm -rf "$old" && mkdir -p "$old/source"
         git archive "$commit" | tar --extract --touch --directory "$old/source"
+        section='/^\[/ { is_dev = /^\[profile\.dev/ }'
+        { git show "$commit:Cargo.toml" | awk "$section !is_dev"; awk "$section is_dev" Cargo.toml; } > "$old/source/Cargo.toml"
         locked=--locked
         if ! sed '/^name = "base2histogram"/,/^$/d' "$old/source/Cargo.lock" | grep '^checksum' | grep -qvxFf Cargo.lock; then
             locked=
@@ -27,8 +30,7 @@ const BUILD: &str = r#"
                 "$old/source/Cargo.toml"
         fi
         CARGO_BUILD_BUILD_DIR=$1 CARGO_INCREMENTAL=0 RUSTC_WORKSPACE_WRAPPER=$(command -v env) \
-            cargo build $locked --workspace --bin kenger \
-            --config profile.dev.debug=false --manifest-path "$old/source/Cargo.toml" --target-dir "$old" >&2
+            cargo build $locked --workspace --bin kenger --manifest-path "$old/source/Cargo.toml" --target-dir "$old" >&2
     fi
     echo "$old/debug/kenger""#;
 
