@@ -30,6 +30,8 @@ pub(crate) const ADMIN: &str = "admin-token";
 pub(crate) const REMOTE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 7));
 /// Members see connections from this loopback address as coming from the address that they listen on.
 pub(crate) const SAME_MACHINE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 9));
+/// Members have a small send buffer for connections from this loopback address.
+pub(crate) const NARROW: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 77));
 const MEMBER_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 9));
 
 struct WithRemoteClient(TcpListener);
@@ -43,6 +45,8 @@ impl kenger_api::Listener for WithRemoteClient {
             address.set_ip([192, 0, 2, 7].into());
         } else if address.ip() == SAME_MACHINE {
             address.set_ip(MEMBER_IP);
+        } else if address.ip() == NARROW {
+            socket2::SockRef::from(&stream).set_send_buffer_size(16 << 10)?;
         }
         Ok((stream, address))
     }

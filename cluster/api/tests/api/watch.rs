@@ -10,7 +10,7 @@ use tokio::net::TcpSocket;
 use tokio::time::Instant;
 
 use crate::support::events::{Event, Events};
-use crate::support::{ADMIN, Options, SOON, Server, one, until};
+use crate::support::{ADMIN, NARROW, Options, SOON, Server, one, until};
 
 const WATCH: &str = "/api/upstream/watch";
 
@@ -182,10 +182,11 @@ async fn open_streams_are_counted() {
     server.stop().await;
 }
 
-/// Opens a stream with a small receive buffer, so that the member soon notices that the client does not read.
+/// Opens a stream with small socket buffers, so that the member soon notices that the client does not read.
 async fn open_narrow(address: SocketAddr) -> tokio::net::TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();
+    socket.bind(SocketAddr::new(NARROW, 0)).unwrap();
     let mut stream = socket.connect(address).await.unwrap();
     let request =
         format!("GET {WATCH} HTTP/1.1\r\nHost: x\r\nX-API-Token: {ADMIN}\r\nConnection: close\r\n\r\n");
@@ -207,7 +208,7 @@ async fn a_subscriber_that_does_not_read_is_disconnected_and_resumes_with_a_snap
     let metadata: serde_json::Map<_, _> =
         (0..32).map(|i| (format!("k{i}"), json!("x".repeat(500)))).collect();
     let mut last = 0;
-    for port in 1..=600 {
+    for port in 1..=100 {
         let body = json!({"ns": "a", "host": "h", "port": port, "ttl_seconds": 3600, "metadata": metadata});
         let registered = server.post("/api/upstream/node/register", body).await;
         last = registered.header("x-kenger-revision").unwrap().parse::<u64>().unwrap();
