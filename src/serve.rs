@@ -304,7 +304,7 @@ impl Reload {
     }
 
     /// Reads and applies the settings, and returns those of the API unless there is a mistake. The log reports the reload
-    /// only once it is in force.
+    /// only once it is in effect.
     fn reload(&self, api: &Api, old_peers: &mut watch::Receiver<bool>) -> Option<ApiConfig> {
         let loaded = self.arguments.load();
         let Loaded { config, settings, warnings, .. } = loaded
