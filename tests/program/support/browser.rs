@@ -132,10 +132,19 @@ impl Browser {
 
     /// Returns the errors of scripts and the violations of the Content-Security-Policy that the browser has logged.
     pub(crate) async fn errors(&self) -> Vec<String> {
-        let entries = self.send(Method::POST, "/se/log", json!({"type": "browser"})).await;
         // Answers with an error status are logged, too.
-        let is_error = |entry: &&Value| entry["level"] == "SEVERE" && entry["source"] != "network";
-        let entries = entries.as_array().unwrap().iter().filter(is_error);
+        self.take_log(|entry| entry["level"] == "SEVERE" && entry["source"] != "network").await
+    }
+
+    /// Returns the logged requests that got no complete response. Each ends with a cause such as `net::ERR_CONNECTION_RESET`.
+    pub(crate) async fn network_errors(&self) -> Vec<String> {
+        self.take_log(|entry| entry["message"].as_str().unwrap().contains("net::ERR_")).await
+    }
+
+    /// Empties the log, and returns the wanted messages.
+    async fn take_log(&self, is_wanted: impl Fn(&Value) -> bool) -> Vec<String> {
+        let entries = self.send(Method::POST, "/se/log", json!({"type": "browser"})).await;
+        let entries = entries.as_array().unwrap().iter().filter(|entry| is_wanted(entry));
         entries.map(|entry| entry["message"].as_str().unwrap().to_owned()).collect()
     }
 }

@@ -17,6 +17,9 @@ use crate::support::{Browser, Cluster, PATIENCE, Pebble, eventually, free_addres
 
 const HOSTS: [&str; 2] = ["shop.test", "live.test"];
 const URLS: [(&str, &str); 3] = [("shop.test", "/"), ("shop.test", "/api/cart"), ("live.test", "/")];
+/// Chromium fails a request without sending it if GOAWAY arrives after it has chosen the connection, and before it opens the
+/// stream (`SpdySession::TryCreateStream`). No server can prevent that.
+const UNSENT: &str = "net::ERR_FAILED";
 
 /// An application with its worker processes.
 struct Application(Process);
@@ -127,6 +130,10 @@ async fn expect_visitor(browser: &Browser, after: &str) {
         progress().await > rounds + 5
     })
     .await;
+
+    let mut errors = browser.network_errors().await;
+    errors.retain(|error| !error.ends_with(UNSENT));
+    assert!(errors.is_empty(), "after {after}: {errors:?}");
 }
 
 #[tokio::test]

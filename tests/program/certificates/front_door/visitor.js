@@ -2,7 +2,9 @@
 (() => {
   const visitor = (window.visitor = { rounds: 0, echoes: 0, failures: [], stop: false });
   const expect = async (path, options, expected) => {
-    const response = await fetch(path, { cache: "no-store", ...options });
+    // The test reads the cause of a first failure from the browser's log.
+    const send = () => fetch(path, { cache: "no-store", ...options });
+    const response = await send().catch(send);
     const text = await response.text();
     if (text !== expected) throw new Error(`${path}: ${response.status} ${text.slice(0, 200)}`);
   };
