@@ -283,6 +283,11 @@ impl Member {
         self.parts().gateways.note(reader);
     }
 
+    /// Returns whether the leader has recently listed this client. Asks nobody.
+    pub fn knows_reader(&self, reader: &Reader) -> bool {
+        self.parts().gateways.knows(reader)
+    }
+
     /// Lists the gateways that the leader knows.
     ///
     /// # Errors

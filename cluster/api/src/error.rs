@@ -9,7 +9,8 @@ use axum::response::{IntoResponse, Response};
 use kenger_cluster::state::Rejection;
 use kenger_cluster::{MembershipError, ProposeError, ReadError};
 use kenger_types::error::{ErrorDetails, term};
-use kenger_types::{ApiError, ErrorCode, Extended, Reason};
+use kenger_types::reason::{self, Reason};
+use kenger_types::{ApiError, ErrorCode, Extended};
 
 const RETRY_AFTER_SECONDS: &str = "1";
 
@@ -98,6 +99,17 @@ impl HttpError {
     /// Reports a defect of this member. The caller has logged it.
     pub(crate) fn internal() -> Self {
         Self::new(ErrorCode::Internal, "internal error; the log of this member has the details")
+    }
+
+    /// Returns the message with its code, if it has one.
+    pub(crate) fn reason(&self) -> Reason {
+        self.coded_message.as_deref().cloned().unwrap_or_else(|| reason::verbatim(&self.error.message))
+    }
+
+    /// Returns the name of the token, if it has expired or was revoked.
+    pub(crate) fn ended_token_name(&self) -> Option<&str> {
+        let reason = self.coded_message.as_ref().filter(|_| self.is_invalid_token())?;
+        Some(reason.argument("name")?.text())
     }
 
     pub(crate) fn is_invalid_token(&self) -> bool {

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::message::{Answer, Condition, Key, KnownReader, Question, Reader};
-use super::table::{GATEWAYS_MAX, GatewayTable, SILENT_AFTER, milliseconds};
+use super::table::{GATEWAYS_MAX, GatewayTable, REJECTED_MAX, SILENT_AFTER, milliseconds};
 use crate::error::ReadError;
 use crate::leader::{LeadTerm, Leader, LeaderCall};
 use crate::peer::{PeerAddress, Purpose, Request, Response};
@@ -242,10 +242,17 @@ impl GatewayKeeper {
     /// Notes that a client was sent data and may route by it. Gateways that report themselves may be noted, too.
     pub(crate) fn note(&self, reader: Reader) {
         let mut notes = lock(&self.shared.notes);
-        if notes.len() < GATEWAYS_MAX {
+        // Clients with ended tokens must leave room for the others.
+        let room = if reader.rejection.is_some() { REJECTED_MAX } else { GATEWAYS_MAX };
+        if notes.len() < room {
             notes.insert(reader.key(), reader);
             self.shared.noted.notify_one();
         }
+    }
+
+    /// Returns whether this member has the client in its list, which on a follower is some seconds old.
+    pub(crate) fn knows(&self, reader: &Reader) -> bool {
+        lock(&self.shared.table).contains(&reader.key())
     }
 
     /// Notifies when gateways shall report at once.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
-use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, NodeId, ProcessId, Revision};
+use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, NodeId, ProcessId, Reason, Revision};
 use serde::{Deserialize, Serialize};
 
 /// Identifies a gateway by its name and process. Clients that have not named themselves differ by their namespaces, because
@@ -33,6 +33,9 @@ pub struct Reader {
     /// It follows this other cluster. A leader of release 0.3 ignores the field, and waits because `revision` is 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_cluster: Option<ClusterId>,
+    /// It has asked for data, and was rejected for this reason. A leader of release 0.4 waits because `revision` is 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejection: Option<Reason>,
 }
 
 /// A gateway that the leader knows.
@@ -43,6 +46,9 @@ pub(super) struct KnownReader {
     pub(super) reports: bool,
     /// Milliseconds since the leader last heard from it.
     pub(super) heard_ms_ago: u64,
+    /// Milliseconds since [`Reader::rejection`].
+    #[serde(default)]
+    pub(super) rejected_ms_ago: u64,
 }
 
 impl Reader {

@@ -9,6 +9,7 @@ use kenger_types::gateway::{
     Delay, Diagnostics, ForgetOutcome, Gateway, GatewayReport, GatewayStatus, NamespaceTraffic,
     WithDiagnostics,
 };
+use kenger_types::reason::{self, Reason};
 use kenger_types::{ClusterId, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::Instant;
 
@@ -19,6 +20,17 @@ use super::rate::Rate;
 /// take the place of a gateway.
 pub(super) const GATEWAYS_MAX: usize = 1_000;
 
+/// A rejected request adds no gateway if this many are rejected, or this many for the same reason, which names the token.
+/// So a revoked token cannot fill the table.
+pub(super) const REJECTED_MAX: usize = GATEWAYS_MAX / 2;
+const REJECTED_ALIKE_MAX: usize = 50;
+
+/// A gateway that one member rejects tries the next one. It is not cut off if it was accepted within this time.
+const ACCEPTED_WITHIN: Duration = Duration::from_secs(2);
+
+/// A rejected process cannot report that it stops. Its successor replaces it after this time without a request.
+const REJECTED_REPLACED_AFTER: Duration = Duration::from_secs(5);
+
 /// Gateways in one part of the list. Each has at most [`REPORT_MAX_BYTES`](kenger_types::limits::REPORT_MAX_BYTES), and
 /// members exchange messages of 8 MiB.
 const LIST_PART: usize = 24;
@@ -26,7 +38,7 @@ const LIST_PART: usize = 24;
 /// A gateway is silent after this time: it has missed two reports.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(25);
 
-/// A silent gateway is forgotten after this time. Until then it may route by its last revision.
+/// A gateway is forgotten after this time without a request, accepted or not. Until then it may route by its last revision.
 const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
 /// A client that has polled is forgotten after this time without a request. Perhaps it was a person.
@@ -70,6 +82,8 @@ struct Known {
     revision: Revision,
     heard_at: Instant,
     source: Source,
+    /// The time and cause of its last rejected request, unless one was accepted since. It shows that the process is alive.
+    rejected: Option<(Instant, Reason)>,
 }
 
 /// The origin of the data about a gateway.
@@ -124,6 +138,7 @@ impl GatewayTable {
             revision: report.revision,
             heard_at: now,
             source: Source::Reports { last: Box::new(report), rate },
+            rejected: None,
         };
         self.gateways.insert(key, known);
         true
@@ -140,11 +155,13 @@ impl GatewayTable {
                 || (!known.namespaces.is_empty()
                     && namespaces.all(|name| report.namespaces.contains_key(name)))
         };
+        let is_replaced = |known: &Known| match known.rejected {
+            // If it runs, its next request brings it back.
+            Some((at, _)) => now - at >= REJECTED_REPLACED_AFTER,
+            None => known.heard_at < started && serves(known),
+        };
         self.gateways.retain(|key, known| {
-            key.name != report.gateway
-                || key.process == Some(report.process)
-                || known.heard_at >= started
-                || !serves(known)
+            key.name != report.gateway || key.process == Some(report.process) || !is_replaced(known)
         });
     }
 
@@ -152,14 +169,17 @@ impl GatewayTable {
     /// frozen or disconnected gateway may not have reached its routing tables.
     pub(super) fn note(&mut self, reader: Reader, now: Instant) {
         let key = reader.key();
-        let Reader { namespaces, revision, polls, foreign_cluster, .. } = reader;
+        let Reader { namespaces, revision, polls, foreign_cluster, rejection, .. } = reader;
         let is_stopped = key.process.is_some_and(|process| self.stopped.contains_key(&process));
         if is_stopped || !self.has_room(&key, true, now) {
             return;
         }
+        if let Some(cause) = rejection {
+            let source = Source::Notes { sent: VecDeque::new(), polls, is_repeated: !polls };
+            return self.note_rejection(key, Known::new(namespaces, Revision(0), now, source), cause, now);
+        }
         if let Some(cluster) = foreign_cluster {
-            let source = Source::Foreign(cluster);
-            self.gateways.insert(key, Known { namespaces, revision: Revision(0), heard_at: now, source });
+            self.gateways.insert(key, Known::new(namespaces, Revision(0), now, Source::Foreign(cluster)));
             return;
         }
         if let Some(noted_at) = key.process.and_then(|process| self.forgotten.get_mut(&process)) {
@@ -185,7 +205,31 @@ impl GatewayTable {
             sent.pop_front();
         }
         let source = Source::Notes { sent, polls, is_repeated };
-        self.gateways.insert(key, Known { namespaces, revision, heard_at: now, source });
+        self.gateways.insert(key, Known::new(namespaces, revision, now, source));
+    }
+
+    /// Records that a client is alive, but gets no data. `unknown` describes it if the table does not have it.
+    fn note_rejection(&mut self, key: Key, unknown: Known, cause: Reason, now: Instant) {
+        if let Some(known) = self.gateways.get_mut(&key) {
+            if known.rejected.is_none() && now - known.heard_at < ACCEPTED_WITHIN {
+                return;
+            }
+            if let Source::Notes { is_repeated, .. } = &mut known.source {
+                *is_repeated = true;
+            }
+            known.rejected = Some((now, cause));
+            return;
+        }
+
+        let causes = || self.gateways.values().filter_map(|known| known.rejected.as_ref());
+        let alike = causes().filter(|(_, other)| *other == cause).count();
+        if alike < REJECTED_ALIKE_MAX && causes().count() < REJECTED_MAX {
+            self.gateways.insert(key, Known { rejected: Some((now, cause)), ..unknown });
+        }
+    }
+
+    pub(super) fn contains(&self, key: &Key) -> bool {
+        self.gateways.contains_key(key)
     }
 
     /// Removes the processes with this name that have not been heard from for `silent_for`.
@@ -196,7 +240,7 @@ impl GatewayTable {
             if key.name != *name {
                 return true;
             }
-            if now - known.heard_at < silent_for {
+            if now - known.seen_at() < silent_for {
                 outcome.running += 1;
                 return true;
             }
@@ -212,14 +256,15 @@ impl GatewayTable {
 
     /// Replaces everything by what the leader knows.
     pub(super) fn adopt(&mut self, readers: &[KnownReader], now: Instant) {
-        let adopted =
-            readers.iter().take(2 * GATEWAYS_MAX).map(|KnownReader { reader, reports, heard_ms_ago }| {
-                let Reader { namespaces, revision, polls, foreign_cluster, .. } = reader.clone();
-                let heard_at = now.checked_sub(Duration::from_millis(*heard_ms_ago)).unwrap_or(now);
-                let source =
-                    foreign_cluster.map_or(Source::Leader { polls, reports: *reports }, Source::Foreign);
-                (reader.key(), Known { namespaces, revision, heard_at, source })
-            });
+        let ago = |ms| now.checked_sub(Duration::from_millis(ms)).unwrap_or(now);
+        let adopted = readers.iter().take(2 * GATEWAYS_MAX).map(|known| {
+            let Reader { namespaces, revision, polls, foreign_cluster, rejection, .. } = known.reader.clone();
+            let source =
+                foreign_cluster.map_or(Source::Leader { polls, reports: known.reports }, Source::Foreign);
+            let rejected = rejection.map(|cause| (ago(known.rejected_ms_ago), cause));
+            let heard_at = ago(known.heard_ms_ago);
+            (known.reader.key(), Known { namespaces, revision, heard_at, source, rejected })
+        });
         self.gateways = adopted.collect();
     }
 
@@ -235,9 +280,11 @@ impl GatewayTable {
                 revision: known.revision,
                 polls: known.polls(),
                 foreign_cluster: known.foreign_cluster(),
+                rejection: known.rejected.as_ref().map(|(_, cause)| cause.clone()),
             },
             reports: known.reports(),
             heard_ms_ago: milliseconds(now - known.heard_at),
+            rejected_ms_ago: milliseconds(now - known.seen_at()),
         };
         counted.map(reader).collect()
     }
@@ -342,12 +389,32 @@ impl GatewayTable {
         self.forgotten.retain(|_, noted_at| now - *noted_at < GATEWAY_FORGOTTEN_AFTER);
         self.gateways.retain(|_, known| {
             let limit = if known.polls() { POLLER_FORGOTTEN_AFTER } else { GATEWAY_FORGOTTEN_AFTER };
-            now - known.heard_at < limit
+            now - known.seen_at() < limit
         });
     }
 }
 
 impl Known {
+    fn new(
+        namespaces: BTreeSet<NamespaceName>,
+        revision: Revision,
+        heard_at: Instant,
+        source: Source,
+    ) -> Self {
+        Self { namespaces, revision, heard_at, source, rejected: None }
+    }
+
+    /// Returns the last sign of life.
+    fn seen_at(&self) -> Instant {
+        self.rejected.as_ref().map_or(self.heard_at, |(at, _)| *at)
+    }
+
+    /// Returns why members reject it, while it keeps trying.
+    fn cut_off(&self, now: Instant) -> Option<Reason> {
+        let (at, cause) = self.rejected.as_ref()?;
+        (self.polls() || now - *at < SILENT_AFTER).then(|| cause.clone())
+    }
+
     fn polls(&self) -> bool {
         match self.source {
             Source::Reports { .. } | Source::Foreign(_) => false,
@@ -366,6 +433,7 @@ impl Known {
     /// A silent gateway has no diagnostics, because they may be out of date.
     fn diagnostics(&self, now: Instant) -> Diagnostics {
         let mut diagnostics = Diagnostics::default();
+        diagnostics.cut_off = self.cut_off(now);
         // Also of a silent gateway, so that Prometheus reports it as down.
         if let Source::Reports { last, .. } = &self.source {
             diagnostics.admin = last.diagnostics.admin;
@@ -405,7 +473,7 @@ impl Known {
         Gateway {
             name: name.clone(),
             status: match &self.source {
-                _ if self.is_silent(now) => GatewayStatus::Silent,
+                _ if self.is_silent(now) || self.rejected.is_some() => GatewayStatus::Silent,
                 Source::Foreign(_) => GatewayStatus::Silent,
                 Source::Notes { .. } => GatewayStatus::Unable,
                 Source::Reports { .. } | Source::Leader { .. } => GatewayStatus::Reporting,
@@ -431,8 +499,11 @@ impl Known {
     /// Returns the reason why this gateway does not meet the condition, or `None` if it does.
     fn delay(&self, condition: &Condition, now: Instant) -> Option<String> {
         let reason = self.unmet(condition, now)?;
+        if let Some(cause) = self.cut_off(now) {
+            return Some(reason::cut_off(cause).to_string());
+        }
         if self.is_silent(now) {
-            let seconds = (now - self.heard_at).as_secs();
+            let seconds = (now - self.seen_at()).as_secs();
             return Some(format!(
                 "silent for {seconds} s; if it is dead, remove it with `kengerctl gateway forget`"
             ));

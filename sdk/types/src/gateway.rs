@@ -230,8 +230,8 @@ pub struct DrainingNode {
 pub enum GatewayStatus {
     /// It reports.
     Reporting,
-    /// Its reports have stopped, or it follows [another cluster](Diagnostics::foreign_cluster). It may still route by its
-    /// last revision.
+    /// Its reports have stopped, it is [cut off](Diagnostics::cut_off), or it follows
+    /// [another cluster](Diagnostics::foreign_cluster). It may still route by its last revision.
     Silent,
     /// It cannot report: its token has the role `read`, it is older than Kenger 0.2, or it polls `sync`. Its revision is
     /// the last revision that was sent to it.
@@ -337,6 +337,10 @@ pub struct Diagnostics {
     /// The problems in [`GatewayReport::nodes`] with their codes, by node id. Since release 0.5.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub coded_problems: BTreeMap<NodeId, Reason>,
+    /// The gateway is running, but members reject it for this reason, such as an expired token. Set by the registry, and
+    /// ignored in reports. Since release 0.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_off: Option<Reason>,
 }
 
 impl Diagnostics {
@@ -348,9 +352,10 @@ impl Diagnostics {
         Some(reason::legacy::resolve(node.problem.as_ref()?, self.coded_problems.get(&node.id)))
     }
 
-    /// Explains [`Diagnostics::foreign_cluster`] and its remedy. The text continues the name of the gateway.
+    /// Explains [`Diagnostics::cut_off`] or [`Diagnostics::foreign_cluster`]. The text continues the name of the gateway.
     pub fn rejection(&self) -> Option<String> {
-        Some(reason::foreign_cluster(self.foreign_cluster?).to_string())
+        let cut_off = self.cut_off.clone().map(reason::cut_off);
+        Some(cut_off.or(self.foreign_cluster.map(reason::foreign_cluster))?.to_string())
     }
 }
 

@@ -68,7 +68,15 @@ fn reader(
     } else {
         filter.selected().cloned().collect()
     };
-    Some(Reader { name, process, namespaces, revision: Revision(0), polls, foreign_cluster: None })
+    Some(Reader {
+        name,
+        process,
+        namespaces,
+        revision: Revision(0),
+        polls,
+        foreign_cluster: None,
+        rejection: None,
+    })
 }
 
 fn by_address(client: &Client, headers: &HeaderMap) -> GatewayName {

@@ -4,6 +4,7 @@
 pub(crate) mod body;
 pub(crate) mod host;
 pub(crate) mod plaintext;
+pub(crate) mod rejection;
 pub(crate) mod revocation;
 
 use std::panic::AssertUnwindSafe;
@@ -99,8 +100,12 @@ async fn handle(
     };
     let is_open_probe = needed.is_none() && *kind == RequestKind::Probe;
     if !is_open_probe {
-        let caller = caller.as_ref().ok().and_then(Option::as_ref);
-        plaintext::check(api, client, path, request.headers(), caller)?;
+        let accepted = caller.as_ref().ok().and_then(Option::as_ref);
+        let checked = plaintext::check(api, client, path, request.headers(), accepted);
+        if let Some(error) = caller.as_ref().err().or(checked.as_ref().err()) {
+            rejection::note_reader(api, client, (request.uri(), request.headers()), accepted, error);
+        }
+        checked?;
     }
 
     let is_confidential = plaintext::plaintext_sender(client, path, request.headers()).is_none();

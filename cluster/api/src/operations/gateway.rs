@@ -92,6 +92,7 @@ async fn note_other_cluster(api: &Api, report: GatewayReport) -> Result<()> {
         revision: Revision(0),
         polls: false,
         foreign_cluster: (!is_replaced).then_some(report.cluster_id),
+        rejection: None,
     });
     Ok(())
 }

@@ -10,6 +10,7 @@ mod bad_input;
 mod certificates;
 mod config;
 mod contract;
+mod cut_off;
 mod departed;
 mod failover;
 mod gateways;

@@ -41,6 +41,7 @@ fn reader(name: &str, revision: u64, polls: bool) -> Reader {
         revision: Revision(revision),
         polls,
         foreign_cluster: None,
+        rejection: None,
     }
 }
 
@@ -280,4 +281,67 @@ fn a_forgotten_gateway_returns_by_a_report_but_not_by_its_open_feed() {
 
     table.report(report(1, 2, 4, 65 * SECOND), later);
     assert_eq!(reasons(&mut table, &routes_by(5), later), ["has not reported the change yet"]);
+}
+
+/// A request of the gateway `edge` with an expired token.
+fn rejected(process: u128) -> Reader {
+    let rejection = Some(reason::token_expired("edge", "noon"));
+    Reader { process: Some(ProcessId(process)), rejection, ..reader("edge", 0, false) }
+}
+
+#[test]
+fn a_rejected_gateway_delays_on_every_leader_until_it_stops_trying() {
+    let (mut table, mut now) = start();
+    table.report(report(1, 1, 4, SECOND), now);
+    for _ in 0..200 {
+        now += 500 * SECOND;
+        table.note(rejected(1), now);
+        let known = serde_json::to_string(&table.known(now)).unwrap();
+        table = GatewayTable::default();
+        table.adopt(&serde_json::from_str::<Vec<_>>(&known).unwrap(), now);
+
+        for condition in [routes_by(5), drained(5, true)] {
+            assert!(reasons(&mut table, &condition, now)[0].contains("expired at noon"));
+        }
+    }
+    let elsewhere = Condition { namespace: Some("shop".parse().unwrap()), ..routes_by(5) };
+    assert!(reasons(&mut table, &elsewhere, now).is_empty());
+    assert_eq!(table.forget(&"edge".parse().unwrap(), 2 * SECOND, now + SECOND).running, 1);
+
+    assert!(reasons(&mut table, &routes_by(5), now + 30 * SECOND)[0].starts_with("silent for 30 s"));
+    assert!(reasons(&mut table, &routes_by(5), now + 600 * SECOND).is_empty());
+}
+
+#[test]
+fn a_gateway_that_another_member_accepts_is_not_cut_off() {
+    let (mut table, now) = start();
+    table.report(report(1, 1, 5, SECOND), now);
+    table.note(rejected(1), now + SECOND);
+    assert_eq!(list(&mut table, 5, now + SECOND)[0].status, GatewayStatus::Reporting);
+
+    table.note(rejected(1), now + 3 * SECOND);
+    assert_eq!(list(&mut table, 5, now + 3 * SECOND)[0].status, GatewayStatus::Silent);
+    table.report(report(1, 2, 6, 4 * SECOND), now + 4 * SECOND);
+    assert_eq!(list(&mut table, 6, now + 4 * SECOND)[0].diagnostics.cut_off, None);
+    assert_eq!(table.delays(&drained(6, false), now + 4 * SECOND), (1, Vec::new()));
+}
+
+#[test]
+fn a_successor_replaces_a_rejected_process_once_that_has_ended() {
+    let (mut table, now) = start();
+    table.note(rejected(1), now + 60 * SECOND);
+    table.report(report(2, 1, 5, 10 * SECOND), now + 61 * SECOND);
+    assert_eq!(reasons(&mut table, &routes_by(5), now + 61 * SECOND).len(), 1, "it finishes its requests");
+
+    table.report(report(2, 2, 5, 15 * SECOND), now + 66 * SECOND);
+    assert_eq!(table.delays(&routes_by(5), now + 66 * SECOND), (1, Vec::new()));
+}
+
+#[test]
+fn one_ended_token_cannot_fill_the_table() {
+    let (mut table, now) = start();
+    (0..2_000).for_each(|process| table.note(rejected(process), now));
+    let rejection = Some(reason::token_revoked("other", "noon"));
+    table.note(Reader { rejection, ..rejected(5_000) }, now);
+    assert_eq!(list(&mut table, 1, now).len(), REJECTED_ALIKE_MAX + 1);
 }

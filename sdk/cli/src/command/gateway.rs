@@ -98,6 +98,7 @@ fn text(gateways: &[WithDiagnostics<Gateway>]) -> String {
 
 fn status(gateway: &WithDiagnostics<Gateway>) -> &'static str {
     match gateway.status {
+        _ if gateway.diagnostics.cut_off.is_some() => "cut off",
         _ if gateway.diagnostics.foreign_cluster.is_some() => "rejects this cluster",
         GatewayStatus::Reporting => "reporting",
         GatewayStatus::Silent => "silent",
@@ -195,7 +196,7 @@ impl Affected {
     }
 }
 
-/// Fails if a gateway of one of these namespaces rejects this cluster, and therefore ignores their rollout.
+/// Fails if a gateway of one of these namespaces is cut off or rejects this cluster, and therefore ignores their rollout.
 pub(super) async fn check_rollout_is_followed(
     client: &Client,
     namespaces: &[&NamespaceName],

@@ -289,6 +289,9 @@ reasons! {
          {cluster}` after the services have registered, otherwise correct the gateway's --registry",
         "跟随集群 {cluster}，拒绝本集群；如果本集群已取代它，请在服务注册后运行 `kengerctl cluster replaces {cluster}`，\
          否则请更正网关的 --registry";
+    cut_off(cause: Reason)
+        "is running with outdated routing data, because the members reject it: {cause}",
+        "正在使用过时的路由数据，因为成员拒绝了它：{cause}";
 }
 
 /// Describes the error of a socket.

@@ -15,6 +15,7 @@ use kenger_types::resource::KindName;
 use kenger_types::{ClusterId, ErrorCode, Extended, Revision};
 
 use crate::access::{Caller, reader};
+use crate::admission::rejection;
 use crate::api::Api;
 use crate::endpoint::{Description, Http, Reply};
 use crate::error::{self, HttpError};
@@ -54,7 +55,9 @@ pub(crate) async fn watch(
     caller: &Authorized<role::Read>,
     request: Http<WatchQuery>,
 ) -> Result<Feed, HttpError> {
-    let filter = caller.filter(request.input.ns.clone().map(Into::into))?;
+    let filter = caller.filter(request.input.ns.clone().map(Into::into)).inspect_err(|error| {
+        rejection::note_reader(api, &request.client, (&request.uri, &request.headers), Some(caller), error);
+    })?;
     let filter = filter.with_kinds(resource_kinds(&request.headers)?);
     let filter = if reader::knows_splits(&request.headers) { filter } else { filter.with_folded_splits() };
     open(api.clone(), Caller::clone(caller), request, filter).await.map(Feed)

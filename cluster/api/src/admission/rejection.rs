@@ -1,0 +1,78 @@
+//! Notes the gateways whose requests for routing data are rejected. They keep routing by what they have, so drains must
+//! wait for them.
+
+use std::collections::BTreeSet;
+
+use axum::http::{HeaderMap, Uri};
+use kenger_cluster::{FeedFilter, Reader};
+use kenger_types::api::path;
+use kenger_types::limits::FILTER_MAX_NAMESPACES;
+use kenger_types::{ErrorCode, NamespaceName, parse};
+
+use crate::access::issued::IssuedToken;
+use crate::access::{Caller, Client, reader};
+use crate::api::Api;
+use crate::error::HttpError;
+
+/// `caller` is present if the token is valid, and the request was rejected for another reason.
+///
+/// A token that is or was valid can add a gateway for its own namespaces. Any other request can only keep a known one
+/// listed: a stranger does not know the random id of its process.
+pub(crate) fn note_reader(
+    api: &Api,
+    client: &Client,
+    (uri, headers): (&Uri, &HeaderMap),
+    caller: Option<&Caller>,
+    error: &HttpError,
+) {
+    let recognize = match uri.path() {
+        path::WATCH => reader::gateway,
+        path::SYNC => reader::poller,
+        _ => return,
+    };
+    if !matches!(error.error().error, ErrorCode::Unauthenticated | ErrorCode::PermissionDenied) {
+        return;
+    }
+
+    let requested = requested_namespaces(uri);
+    let allowed = token_namespaces(api, caller, error).and_then(|own| within(&requested, own));
+    let has_token = allowed.is_some();
+    let filter = FeedFilter::namespaces(allowed.unwrap_or(requested));
+    if let Some(reader) = recognize(client, headers, &Caller::default(), &filter)
+        && (has_token || api.member().knows_reader(&reader))
+    {
+        api.member().note_reader(Reader { rejection: Some(error.reason()), ..reader });
+    }
+}
+
+/// Here and below, an empty set means all namespaces.
+fn requested_namespaces(uri: &Uri) -> BTreeSet<NamespaceName> {
+    let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    let names = query.find(|(name, _)| name == "ns" || name == "namespace");
+    let names = names.and_then(|(_, names)| parse::list(&names).ok());
+    names.into_iter().flatten().take(FILTER_MAX_NAMESPACES).collect()
+}
+
+fn token_namespaces(
+    api: &Api,
+    caller: Option<&Caller>,
+    error: &HttpError,
+) -> Option<BTreeSet<NamespaceName>> {
+    if let Some(caller) = caller {
+        return Some(caller.own_namespaces().cloned().collect());
+    }
+    let token = api.member().state().resource::<IssuedToken>(error.ended_token_name()?)?;
+    Some(token.value.terms.rights.namespaces)
+}
+
+/// Returns `None` if the token has none of the requested namespaces.
+fn within(
+    requested: &BTreeSet<NamespaceName>,
+    own: BTreeSet<NamespaceName>,
+) -> Option<BTreeSet<NamespaceName>> {
+    match (requested.is_empty(), own.is_empty()) {
+        (true, _) => Some(own),
+        (false, true) => Some(requested.clone()),
+        (false, false) => Some(requested & &own).filter(|common| !common.is_empty()),
+    }
+}
