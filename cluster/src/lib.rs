@@ -26,7 +26,6 @@ mod leader;
 mod lease;
 pub mod member;
 mod membership;
-pub mod outbound;
 mod outcome;
 mod peer;
 mod raft;
@@ -37,6 +36,7 @@ mod storage;
 mod trust;
 pub mod webhook;
 
+pub use kenger_outbound as outbound;
 pub use kenger_state as state;
 pub use kenger_tls as tls;
 

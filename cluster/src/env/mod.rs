@@ -11,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use kenger_outbound::BoxFuture;
 use rand::Rng;
 use tokio::time::Instant;
 
@@ -22,7 +23,8 @@ pub(crate) use disk::NativeDisk;
 pub use disk::{Disk, DiskFile, DiskLock, FileId, FileStat, Space};
 pub(crate) use disk_io::DiskIo;
 pub use disk_io::Workers;
-pub use network::{BoxStream, Listener, Network, Stream};
+pub use kenger_outbound::{BoxStream, Network, Stream};
+pub use network::Listener;
 
 /// The wall clock. It may jump, so only times that people read come from it.
 pub trait WallClock: Send + Sync {
@@ -108,6 +110,12 @@ impl Env {
     /// Connects to another member, or for `outbound`, to `host:port`.
     pub async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         self.network.connect(address).await
+    }
+}
+
+impl Network for Env {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        self.network.connect(address)
     }
 }
 

@@ -1,29 +1,12 @@
 //! Connections between members.
 
-use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::time::Duration;
 
+use kenger_outbound::{BoxFuture, BoxStream, Network};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-
-/// A byte stream between two members.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-pub type BoxStream = Box<dyn Stream>;
-
-type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// Opens connections to other members.
-pub trait Network: Send + Sync {
-    /// Connects to `host:port`.
-    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>>;
-}
 
 /// Accepts connections from other members.
 pub trait Listener: Send {

@@ -1,49 +1,23 @@
 //! While this member leads: sends the oldest event of the outbox, and then removes it through the Raft log.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_outbound::webhook::{Retries, Webhook};
 use kenger_types::Timestamp;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::endpoint::Endpoint;
-use super::format::{Failure, Format};
-use super::retry::{EVENT_AGE_MAX, Retries};
+use super::message;
 use crate::Member;
 use crate::state::outbox::{Event, EventId};
 use crate::state::{Actor, Command, Schema};
 
 /// Interval between looks at the outbox, and the minimum pause between requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The settings of a webhook.
-pub struct Webhook {
-    endpoint: Endpoint,
-    format: Format,
-    secret: Option<String>,
-}
-
-impl Webhook {
-    pub fn new(endpoint: Endpoint, format: Format, secret: Option<String>) -> Self {
-        Self { endpoint, format, secret }
-    }
-
-    async fn send(&self, event: &Event, now: Timestamp) -> Result<(), Failure> {
-        let request = self.format.request(event, self.secret.as_deref(), now);
-        let response = self.endpoint.post(request).await.map_err(Failure::transient)?;
-        self.format.check(&response)
-    }
-}
-
-/// Omits the secrets.
-impl fmt::Debug for Webhook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({:?})", self.endpoint, self.format)
-    }
-}
+/// Older events are dropped. This bounds the retries across restarts and leader changes.
+const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);
 
 /// The counters of the webhook, which the API exports.
 #[derive(Debug, Clone, Default)]
@@ -109,7 +83,7 @@ impl Dispatcher {
             self.give_up(&event, &format!("not delivered within {EVENT_AGE_MAX:?}"));
             Duration::ZERO
         } else {
-            self.attempt(webhook, &event).await.unwrap_or_default().max(webhook.format.interval())
+            self.attempt(webhook, &event).await.unwrap_or_default().max(webhook.interval())
         };
 
         if self.delivery.is_settled {
@@ -141,7 +115,7 @@ impl Dispatcher {
 
     /// Sends the event once. Returns the delay before a retry, if there is to be one.
     async fn attempt(&mut self, webhook: &Webhook, event: &Event) -> Option<Duration> {
-        let Err(failure) = webhook.send(event, self.member.wall_clock()).await else {
+        let Err(failure) = webhook.send(&message::of_rollout(event), self.member.wall_clock()).await else {
             tracing::info!(event = %event.id, kind = ?event.kind, ?webhook, "webhook event delivered");
             self.metrics.delivered.inc();
             self.delivery.is_settled = true;

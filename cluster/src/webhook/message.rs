@@ -1,35 +1,27 @@
-//! The content of a notification: a JSON object for programs, and plain text for chats.
+//! The messages about rollouts.
 
-use serde_json::{Value, json};
+use kenger_outbound::webhook::Message;
+use serde_json::json;
 
 use crate::state::outbox::{Event, EventKind, Service};
 
-/// Maximum length of each of the three lines of a message. Slack accepts 3,000 characters in a section.
-const LINE_CHARS_MAX: usize = 900;
+pub(super) fn of_rollout(event: &Event) -> Message {
+    let Event { id, kind, time, services, step, steps, by, reason } = event;
+    let object = json!({
+        "event": kind,
+        "rollout": id.rollout,
+        "services": services,
+        "step": step,
+        "steps": steps,
+        "by": by,
+        "reason": reason,
+    });
 
-pub(super) fn object(event: &Event) -> Value {
-    json!({
-        "id": event.id.to_string(),
-        "event": event.kind,
-        "time": event.time,
-        "rollout": event.id.rollout,
-        "services": event.services,
-        "step": event.step,
-        "steps": event.steps,
-        "by": event.by,
-        "reason": event.reason,
-        "text": text(event),
-    })
-}
-
-/// Returns a message that starts with "Kenger", which can be the keyword that Feishu and DingTalk bots require.
-pub(super) fn text(event: &Event) -> String {
-    let Event { id, time, step, steps, by, reason, .. } = event;
     let position = match step {
         0 => "before the first step".to_owned(),
         _ => format!("at step {step} of {steps}"),
     };
-    let what = match event.kind {
+    let what = match kind {
         EventKind::Started => format!("started by {by}"),
         EventKind::Blocked => format!("blocked {position}"),
         EventKind::RolledBack => format!("rolled back {position}"),
@@ -37,41 +29,41 @@ pub(super) fn text(event: &Event) -> String {
         EventKind::Done => "done".to_owned(),
     };
     let service = |Service { ns, from, to }: &Service| format!("{ns} {} to {}", from.label(), to.label());
-    let services = event.services.iter().map(service).collect::<Vec<_>>().join(", ");
+    let services = services.iter().map(service).collect::<Vec<_>>().join(", ");
 
-    let lines = [&format!("Kenger rollout {what}: {services}"), reason, &format!("{time}, event {id}")];
-    lines.iter().filter(|line| !line.is_empty()).map(|line| sanitize(line)).collect::<Vec<_>>().join("\n")
-}
-
-/// Reasons contain request paths, which any client can choose. Chats have no common escape syntax, so the characters
-/// that form mentions, tags, entities and links are replaced with their full-width forms.
-fn sanitize(line: &str) -> String {
-    let line = line.replace("://", "：//").replace("](", "]（");
-    let mut chars = line.chars().map(|c| match c {
-        '@' => '＠',
-        '<' => '＜',
-        '>' => '＞',
-        '&' => '＆',
-        // Line separators and bidirectional controls.
-        '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => ' ',
-        _ if c.is_control() => ' ',
-        _ => c,
-    });
-
-    let mut sanitized: String = chars.by_ref().take(LINE_CHARS_MAX).collect();
-    sanitized.extend(chars.next().map(|_| '…'));
-    sanitized
+    Message::new(id.to_string(), *time, &format!("rollout {what}: {services}"), reason, object)
 }
 
 #[cfg(test)]
 mod tests {
+    use kenger_types::{Revision, Timestamp};
+
     use super::*;
+    use crate::state::outbox::EventId;
 
     #[test]
-    fn a_path_cannot_mention_link_or_add_lines() {
-        assert_eq!(sanitize("GET /a/*: 500 from [::1]:80"), "GET /a/*: 500 from [::1]:80");
-        assert_eq!(sanitize("/<!here>/@all/&lt;\n\u{202e}"), "/＜!here＞/＠all/＆lt;  ");
-        assert_eq!(sanitize("/[a](https://b)"), "/[a]（https：//b)");
-        assert_eq!(sanitize(&"长".repeat(5_000)), "长".repeat(LINE_CHARS_MAX) + "…");
+    fn json_has_the_verbatim_reason() {
+        let service =
+            Service { ns: "web".parse().unwrap(), from: "v1".parse().unwrap(), to: "v2".parse().unwrap() };
+        let event = Event {
+            id: EventId { revision: Revision(9), rollout: Revision(7) },
+            kind: EventKind::RolledBack,
+            time: Timestamp::from_unix_ms(1_000),
+            services: vec![service],
+            step: 1,
+            steps: 3,
+            by: "ci".to_owned(),
+            reason: "GET /<!here> returned 500".to_owned(),
+        };
+
+        let text = "Kenger rollout rolled back at step 1 of 3: web v1 to v2\n\
+                    GET /＜!here＞ returned 500\n\
+                    1970-01-01T00:00:01.000Z, event 7-9";
+        let expected = json!({
+            "id": "7-9", "event": "rolled_back", "time": "1970-01-01T00:00:01.000Z", "rollout": 7,
+            "services": [{ "ns": "web", "from": "v1", "to": "v2" }], "step": 1, "steps": 3, "by": "ci",
+            "reason": "GET /<!here> returned 500", "text": text,
+        });
+        assert_eq!(of_rollout(&event).object, expected);
     }
 }

@@ -67,6 +67,7 @@ pub mod trust;
 mod unique_keys;
 pub mod version_check;
 pub mod view;
+pub mod webhook;
 
 pub use address::{ForbiddenAddress, Network, check_node_address};
 pub use api::{Envelope, SyncEnvelope};

@@ -1,19 +1,13 @@
 //! Settings of the webhook that receives the events of rollouts.
 
+use kenger_cluster::outbound::webhook::{Endpoint, Webhook, parse_url, read_ca_file};
 use kenger_types::parse::trim;
+use kenger_types::webhook::Format;
 
 use crate::settings::reader::{Reader, is_off, non_empty};
-use kenger_cluster::webhook::{Endpoint, Format, Webhook, parse_url, read_ca_file};
 
 const URL: &str = "webhook_url";
 const SECRET: &str = "webhook_secret";
-const FORMATS: [(&str, Option<Format>); 5] = [
-    ("auto", None),
-    ("json", Some(Format::Json)),
-    ("slack", Some(Format::Slack)),
-    ("feishu", Some(Format::Feishu)),
-    ("dingtalk", Some(Format::DingTalk)),
-];
 
 pub(super) fn read(r: &mut Reader) -> Option<Webhook> {
     r.group("Webhook");
@@ -30,7 +24,7 @@ pub(super) fn read(r: &mut Reader) -> Option<Webhook> {
         .setting("webhook_format")
         .help("Message format: json, slack, feishu or dingtalk. auto selects it by the host of the URL")
         .reloaded()
-        .choice(&FORMATS, None);
+        .choice(Format::CHOICES, None);
     let secret = r
         .setting(SECRET)
         .help("Signing secret for the json, feishu and dingtalk formats")

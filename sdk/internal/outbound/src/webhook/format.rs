@@ -8,30 +8,18 @@ use hmac::{Hmac, Mac};
 use hyper::Response;
 use hyper::header::RETRY_AFTER;
 use kenger_types::Timestamp;
+use kenger_types::webhook::Format;
 use serde_json::{Value, json};
 use sha2::Sha256;
 
 use super::endpoint::Post;
-use super::message;
-use crate::state::outbox::Event;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Format {
-    Json,
-    /// An incoming webhook of Slack.
-    Slack,
-    /// A custom bot of Feishu or Lark.
-    Feishu,
-    /// A custom robot of DingTalk.
-    DingTalk,
-}
+use super::message::Message;
 
 /// A failed delivery attempt.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub struct Failure {
     /// Never quotes the response, which may echo the URL.
-    pub(super) message: String,
+    pub message: String,
     /// The receiver is available but does not accept the request, so retries are unlikely to succeed.
     pub(super) is_rejection: bool,
     pub(super) retry_after: Duration,
@@ -47,45 +35,44 @@ impl Failure {
     }
 }
 
-impl Format {
-    pub fn for_host(host: &str) -> Self {
-        match host {
-            "hooks.slack.com" => Self::Slack,
-            "open.feishu.cn" | "open.larksuite.com" => Self::Feishu,
-            "oapi.dingtalk.com" => Self::DingTalk,
-            _ => Self::Json,
-        }
-    }
-
+pub(super) trait Protocol {
     /// Returns the pause between requests that respects the receiver's rate limit.
-    pub(super) fn interval(self) -> Duration {
+    fn interval(self) -> Duration;
+
+    /// Builds the request of one attempt. Signatures with a timestamp expire, so a retry needs a new one.
+    fn request(self, message: &Message, secret: Option<&str>, now: Timestamp) -> Post;
+
+    /// Checks that the receiver has accepted the event. Feishu and DingTalk report errors with status 200.
+    fn check(self, response: &Response<Vec<u8>>) -> Result<(), Failure>;
+}
+
+impl Protocol for Format {
+    fn interval(self) -> Duration {
         match self {
-            Self::Json => Duration::ZERO,
             Self::Slack | Self::Feishu => Duration::from_secs(1),
             // More than 20 messages in a minute suspend the robot for ten minutes.
             Self::DingTalk => Duration::from_millis(3_100),
+            _ => Duration::ZERO,
         }
     }
 
-    /// Builds the request of one attempt. Signatures with a timestamp expire, so a retry needs a new one.
-    pub(super) fn request(self, event: &Event, secret: Option<&str>, now: Timestamp) -> Post {
+    fn request(self, message: &Message, secret: Option<&str>, now: Timestamp) -> Post {
         let mut post = match self {
-            Self::Json => generic(event, secret),
-            Self::Slack => slack(&message::text(event)),
-            Self::Feishu => feishu(&message::text(event), secret, now),
-            Self::DingTalk => dingtalk(&message::text(event), secret, now),
+            Self::Slack => slack(&message.text),
+            Self::Feishu => feishu(&message.text, secret, now),
+            Self::DingTalk => dingtalk(&message.text, secret, now),
+            _ => generic(message, secret),
         };
-        post.headers.push(("x-kenger-event-id", event.id.to_string()));
+        post.headers.push(("x-kenger-event-id", message.id.clone()));
         post
     }
 
-    /// Checks that the receiver has accepted the event. Feishu and DingTalk report errors with status 200.
-    pub(super) fn check(self, response: &Response<Vec<u8>>) -> Result<(), Failure> {
+    fn check(self, response: &Response<Vec<u8>>) -> Result<(), Failure> {
         check_status(response)?;
         let field = match self {
-            Self::Json | Self::Slack => return Ok(()),
             Self::Feishu => "code",
             Self::DingTalk => "errcode",
+            _ => return Ok(()),
         };
 
         let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
@@ -121,8 +108,8 @@ fn check_status(response: &Response<Vec<u8>>) -> Result<(), Failure> {
     }
 }
 
-fn generic(event: &Event, secret: Option<&str>) -> Post {
-    let body = message::object(event).to_string();
+fn generic(message: &Message, secret: Option<&str>) -> Post {
+    let body = message.object.to_string();
     let signature = secret.map(|secret| ("x-kenger-signature", format!("sha256={:x}", hmac(secret, &body))));
     Post { headers: signature.into_iter().collect(), body, ..Post::default() }
 }

@@ -1,40 +1,21 @@
 //! Requests and responses of each format. The expected signatures were computed with Python's `hmac`.
 
-use kenger_types::Revision;
-
 use super::*;
-use crate::state::outbox::{EventId, EventKind, Service};
 
-const TEXT: &str = "Kenger rollout rolled back at step 1 of 3: web v1 to v2\n\
-                    GET /＜!here＞ returned 500\n\
-                    1970-01-01T00:00:01.000Z, event 7-9";
+const TEXT: &str = "Kenger test\nGET /＜!here＞\n1970-01-01T00:00:01.000Z, event 7-9";
 
 fn request(format: Format, secret: Option<&str>) -> (Post, Value) {
-    let service =
-        Service { ns: "web".parse().unwrap(), from: "v1".parse().unwrap(), to: "v2".parse().unwrap() };
-    let event = Event {
-        id: EventId { revision: Revision(9), rollout: Revision(7) },
-        kind: EventKind::RolledBack,
-        time: Timestamp::from_unix_ms(1_000),
-        services: vec![service],
-        step: 1,
-        steps: 3,
-        by: "ci".to_owned(),
-        reason: "GET /<!here> returned 500".to_owned(),
-    };
-    let post = format.request(&event, secret, Timestamp::from_unix_ms(1_700_000_000_500));
+    let time = Timestamp::from_unix_ms(1_000);
+    let message = Message::new("7-9".to_owned(), time, "test", "GET /<!here>", json!({ "event": "test" }));
+    let post = format.request(&message, secret, Timestamp::from_unix_ms(1_700_000_000_500));
     let body = serde_json::from_str(&post.body).unwrap();
     (post, body)
 }
 
 #[test]
-fn json_has_the_verbatim_reason_and_a_signature_of_the_body() {
+fn json_has_a_signature_of_the_body() {
     let (post, body) = request(Format::Json, Some("key"));
-    let expected = json!({
-        "id": "7-9", "event": "rolled_back", "time": "1970-01-01T00:00:01.000Z", "rollout": 7,
-        "services": [{ "ns": "web", "from": "v1", "to": "v2" }], "step": 1, "steps": 3, "by": "ci",
-        "reason": "GET /<!here> returned 500", "text": TEXT,
-    });
+    let expected = json!({ "id": "7-9", "event": "test", "time": "1970-01-01T00:00:01.000Z", "text": TEXT });
     assert_eq!(body, expected);
 
     let signature = format!("sha256={:x}", hmac("key", &post.body));

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use super::format::Failure;
 
-/// Older events are dropped. This bounds the retries across restarts and leader changes.
-pub(super) const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);
 /// Rejections are retried briefly, because a proxy may respond with 404 while the receiver restarts.
 const REJECTIONS_MAX: u32 = 5;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -13,15 +11,15 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 
 /// The retry state of one event.
-#[derive(Default)]
-pub(super) struct Retries {
+#[derive(Debug, Default)]
+pub struct Retries {
     backoff: Duration,
     rejections: u32,
 }
 
 impl Retries {
     /// Returns the delay before the next attempt, or `None` to give up.
-    pub(super) fn after(&mut self, failure: &Failure) -> Option<Duration> {
+    pub fn after(&mut self, failure: &Failure) -> Option<Duration> {
         self.rejections += u32::from(failure.is_rejection);
         self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
         (self.rejections < REJECTIONS_MAX).then(|| failure.retry_after.clamp(self.backoff, RETRY_AFTER_MAX))

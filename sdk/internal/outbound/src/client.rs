@@ -1,7 +1,7 @@
-//! HTTP requests from a member to the outside: to an ACME CA, a probed host or a webhook. Each uses a new connection,
+//! HTTP requests to an ACME CA, a probed host or a webhook. Each uses a new connection,
 //! and redirects are not followed.
 //!
-//! A URL may contain credentials, so no error quotes it. reqwest is not used because it would bypass [`Env`].
+//! A URL may contain credentials, so no error quotes it. reqwest is not used because it would bypass the [`Network`].
 
 use std::error::Error;
 use std::iter;
@@ -22,7 +22,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 
-use crate::env::{BoxStream, Env};
+use crate::network::{BoxStream, Network};
 
 /// The rest of a longer response body is ignored.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -33,14 +33,14 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// Speaks either plain HTTP or HTTPS, whatever the scheme of a URL is.
 #[derive(Clone)]
 pub struct HttpClient {
-    env: Env,
+    network: Arc<dyn Network>,
     tls: Option<TlsConnector>,
     uses_proxy: bool,
 }
 
 /// An extension of a response whose connection failed during the body.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Truncated;
+pub struct Truncated;
 
 /// Returns the root certificates of the system. Blocks.
 pub fn system_roots() -> RootCertStore {
@@ -50,21 +50,21 @@ pub fn system_roots() -> RootCertStore {
 }
 
 impl HttpClient {
-    pub fn plain(env: Env) -> Self {
-        Self { env, tls: None, uses_proxy: false }
+    pub fn plain(network: impl Network + 'static) -> Self {
+        Self { network: Arc::new(network), tls: None, uses_proxy: false }
     }
 
     /// Trusts only `roots`, and connects as `HTTPS_PROXY` and `NO_PROXY` say.
-    pub fn https(env: Env, roots: RootCertStore) -> Result<Self, String> {
+    pub fn https(network: impl Network + 'static, roots: RootCertStore) -> Result<Self, String> {
         let config = ClientConfig::builder_with_provider(kenger_tls::provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        Ok(Self { env, tls: Some(Arc::new(config).into()), uses_proxy: true })
+        Ok(Self { network: Arc::new(network), tls: Some(Arc::new(config).into()), uses_proxy: true })
     }
 
-    pub(crate) fn without_proxy(self) -> Self {
+    pub fn without_proxy(self) -> Self {
         Self { uses_proxy: false, ..self }
     }
 
@@ -114,7 +114,7 @@ impl HttpClient {
 
     async fn connect(&self, host: &str, port: Option<u16>) -> Result<BoxStream, BoxError> {
         let Some(tls) = &self.tls else {
-            return Ok(self.env.connect(&format!("{host}:{}", port.unwrap_or(80))).await?);
+            return Ok(self.network.connect(&format!("{host}:{}", port.unwrap_or(80))).await?);
         };
 
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
@@ -125,7 +125,7 @@ impl HttpClient {
     async fn connect_through_proxy(&self, address: &str) -> Result<BoxStream, BoxError> {
         let origin: Uri = format!("https://{address}").parse()?;
         let Some(proxy) = Matcher::from_env().intercept(&origin).filter(|_| self.uses_proxy) else {
-            return Ok(self.env.connect(address).await?);
+            return Ok(self.network.connect(address).await?);
         };
 
         let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());

@@ -14,8 +14,8 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use url::Url;
 
-use crate::Env;
-use crate::outbound::{HttpClient, system_roots};
+use crate::client::{HttpClient, system_roots};
+use crate::network::Tcp;
 
 /// Timeout of one request, from name resolution to the end of the response.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ impl Endpoint {
     /// An HTTPS endpoint trusts `roots` and the root certificates of the system.
     pub fn new(url: Url, roots: Option<RootCertStore>) -> Result<Self, String> {
         if url.scheme() == "http" {
-            return Ok(Self { url, client: HttpClient::plain(Env::system()) });
+            return Ok(Self { url, client: HttpClient::plain(Tcp) });
         }
 
         let mut roots = roots.unwrap_or_else(RootCertStore::empty);
@@ -84,7 +84,7 @@ impl Endpoint {
             );
         }
 
-        Ok(Self { url, client: HttpClient::https(Env::system(), roots)? })
+        Ok(Self { url, client: HttpClient::https(Tcp, roots)? })
     }
 
     pub(super) async fn post(&self, post: Post) -> Result<Response<Vec<u8>>, String> {

@@ -1,0 +1,10 @@
+//! HTTP requests of members and gateways to the outside.
+//!
+//! Modules import each other in one direction: `network` ← `client` ← [`webhook`].
+
+mod client;
+mod network;
+pub mod webhook;
+
+pub use client::{HttpClient, Truncated, system_roots};
+pub use network::{BoxFuture, BoxStream, Network, Stream};

@@ -1,0 +1,63 @@
+//! The content of a notification: a JSON object for programs, and plain text for chats.
+
+use kenger_types::Timestamp;
+use serde_json::Value;
+
+/// Maximum length of each of the three lines of a message. Slack accepts 3,000 characters in a section.
+const LINE_CHARS_MAX: usize = 900;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Message {
+    /// Stays the same when the message is sent again.
+    pub id: String,
+    pub text: String,
+    pub object: Value,
+}
+
+impl Message {
+    /// Adds the fields `id`, `time` and `text` to `object`. The text starts with "Kenger", which can be the keyword that
+    /// Feishu and DingTalk bots require.
+    pub fn new(id: String, time: Timestamp, title: &str, detail: &str, mut object: Value) -> Self {
+        let lines = [&format!("Kenger {title}"), detail, &format!("{time}, event {id}")];
+        let lines = lines.iter().filter(|line| !line.is_empty()).map(|line| sanitize(line));
+        let text = lines.collect::<Vec<_>>().join("\n");
+
+        object["id"] = id.as_str().into();
+        object["time"] = time.to_string().into();
+        object["text"] = text.as_str().into();
+        Self { id, text, object }
+    }
+}
+
+/// Reasons contain request paths, which any client can choose. Chats have no common escape syntax, so the characters
+/// that form mentions, tags, entities and links are replaced with their full-width forms.
+fn sanitize(line: &str) -> String {
+    let line = line.replace("://", "：//").replace("](", "]（");
+    let mut chars = line.chars().map(|c| match c {
+        '@' => '＠',
+        '<' => '＜',
+        '>' => '＞',
+        '&' => '＆',
+        // Line separators and bidirectional controls.
+        '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => ' ',
+        _ if c.is_control() => ' ',
+        _ => c,
+    });
+
+    let mut sanitized: String = chars.by_ref().take(LINE_CHARS_MAX).collect();
+    sanitized.extend(chars.next().map(|_| '…'));
+    sanitized
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_cannot_mention_link_or_add_lines() {
+        assert_eq!(sanitize("GET /a/*: 500 from [::1]:80"), "GET /a/*: 500 from [::1]:80");
+        assert_eq!(sanitize("/<!here>/@all/&lt;\n\u{202e}"), "/＜!here＞/＠all/＆lt;  ");
+        assert_eq!(sanitize("/[a](https://b)"), "/[a]（https：//b)");
+        assert_eq!(sanitize(&"长".repeat(5_000)), "长".repeat(LINE_CHARS_MAX) + "…");
+    }
+}
