@@ -13,6 +13,7 @@ use kenger_cluster::{Env, Member, MemberConfig, PIN_FILE};
 use kenger_sdk::{Client, Error};
 use kenger_types::ClusterId;
 use kenger_types::cluster::DiskStatus;
+use kenger_types::reason;
 use kenger_types::trust::{self, Pin};
 use nix::sys::resource::{Resource, getrlimit};
 use serde::Serialize;
@@ -167,7 +168,7 @@ fn disk(data_dir: &Path) -> Vec<Finding> {
         DiskStatus { free_bytes: space.free_bytes, total_bytes: space.total_bytes, sync_micros: None };
     let found = format!("{} MB of {} MB are free", space.free_bytes >> 20, space.total_bytes >> 20);
     let space = if space.is_nearly_full() {
-        Finding::warning("space", found, "free up space: a member stops when its disk is full")
+        Finding::warning("space", found, reason::free_up_space().text())
     } else {
         Finding::ok("space", found)
     };

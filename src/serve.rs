@@ -153,6 +153,9 @@ impl Server {
         let dispatcher = Dispatcher::new(member.clone(), api.webhook_metrics());
         let dispatching = dispatcher.run(self.reload.webhook.subscribe(), stop.clone());
         let dispatching = AbortOnDropHandle::new(tokio::spawn(dispatching));
+        let _watching = AbortOnDropHandle::new(tokio::spawn(
+            stop.clone().run_until_cancelled_owned(kenger_api::watch_problems(api.clone())),
+        ));
         let serving = tokio::spawn(kenger_adapters::serve(
             clients,
             api.clone(),

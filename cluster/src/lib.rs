@@ -5,7 +5,7 @@
 //! signatures.
 //!
 //! Modules import each other in one direction: `webhook` → `member` → `membership`, `lease`, `rollout`, `acme` → `gateways` → `leader` → `raft` → `backup`
-//! → `peer`, `certificates` → `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
+//! → `peer`, `certificates`, `problems` → `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
 //!
 //! Data also flows in one direction: `leader` (propose) → `storage` (log) → `raft` (apply) → `lease` and
 //! `feed`. There is one loop: `lease` proposes the expiry and the return of nodes like any other write.
@@ -28,6 +28,7 @@ pub mod member;
 mod membership;
 mod outcome;
 mod peer;
+pub mod problems;
 mod raft;
 mod raft_types;
 mod rollout;
@@ -50,7 +51,7 @@ pub use gateways::{Condition, Draining, Reader};
 pub use kenger_types::rollout::AUTO_ROLLOUT_AUTHOR;
 pub use leader::Leadership;
 pub use lease::LeaseStats;
-pub use member::{DirectoryLoss, Member, MemberStats};
+pub use member::{DirectoryLoss, Member, MemberStats, OwnReport};
 pub use outcome::{Committed, HeartbeatOutcome};
 pub use peer::{ClusterOutline, JoinClient, MemberChange};
 pub use rollout::{RolloutPlan, has_auto_rollouts};

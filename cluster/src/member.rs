@@ -18,8 +18,10 @@ use kenger_state::{Actor, Command, NodeRecord, Schema, State};
 use kenger_types::api::{NodeAddress, RolloutDetails, RolloutNow};
 use kenger_types::cluster::{ClusterStatus, MemberAddress, MemberProgress, MemberStep};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
+use kenger_types::problem::{Problem, Subject};
 use kenger_types::{
     ClusterId, Extended, GatewayName, MemberId, NamespaceName, NodeId, Revision, ServiceVersion, Timestamp,
+    reason,
 };
 use tokio::sync::{OnceCell, watch};
 
@@ -52,6 +54,10 @@ mod tls_report;
 mod trust;
 
 pub use stats::MemberStats;
+pub use tls_report::OwnReport;
+
+/// A failed backup is listed for this time. It is retried every ten seconds.
+const BACKUP_FAILURE_LASTS: Duration = Duration::from_secs(30);
 
 /// What remains of a member whose data directory was deleted, moved or replaced while it ran.
 pub struct DirectoryLoss {
@@ -425,6 +431,18 @@ impl Member {
         self.parts().reporter.cluster().await
     }
 
+    /// Lists a problem that only this member can see, for this time.
+    pub fn raise_problem(&self, problem: Problem, lasts: Duration) {
+        let now = self.parts().leader.env.now();
+        self.parts().tls_reporter.problems.raise(problem, now, now + lasts);
+    }
+
+    /// Asks all members for what only they know. Those that take longer than `timeout` report nothing.
+    pub async fn own_reports(&self, timeout: Duration) -> Vec<OwnReport> {
+        let parts = self.parts();
+        parts.tls_reporter.collect(&parts.leader, self.id(), self.state().schema(), timeout).await
+    }
+
     /// Returns the API addresses of all members, as far as this one knows them.
     pub fn members(&self) -> Vec<MemberAddress> {
         self.parts().leader.observer.members()
@@ -467,7 +485,14 @@ impl Member {
 
         // A restarted member first applies its log again.
         let take = || self.is_ready().then(|| self.backup()).flatten();
-        let written = |at_ms| self.0.last_backup_ms.store(at_ms, Ordering::Relaxed);
+        let written = |outcome| match outcome {
+            Ok(at_ms) => self.0.last_backup_ms.store(at_ms, Ordering::Relaxed),
+            Err(error) => {
+                let failing = reason::backup_failing(self.id().0, error);
+                let problem = Problem::new(Subject::Member, self.id(), failing, reason::check_backup_dir());
+                self.raise_problem(problem, BACKUP_FAILURE_LASTS);
+            }
+        };
         schedule.run(&self.parts().leader.env, self.id(), take, written).await;
     }
 

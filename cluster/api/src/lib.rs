@@ -6,7 +6,7 @@
 //! [`adapter`] offers the same operations to the protocols of other registries.
 //!
 //! Modules import each other in one direction: `token`, `fold`, `figures`, `tls` ← `error` ← `access`, `wire` ← `registration`,
-//! `metrics` ← `api` ← `admission`, `operations` ← `adapter`, `endpoint` ← `handlers`, `dashboard` ← `routes` ← `server`.
+//! `metrics` ← `api` ← `problems` ← `admission`, `operations` ← `adapter`, `endpoint` ← `handlers`, `dashboard` ← `routes` ← `server`.
 
 mod access;
 pub mod adapter;
@@ -20,6 +20,7 @@ mod fold;
 mod handlers;
 mod metrics;
 mod operations;
+mod problems;
 mod registration;
 mod routes;
 mod server;
@@ -29,6 +30,7 @@ mod wire;
 
 pub use api::{Api, ApiConfig};
 pub use metrics::WebhookMetrics;
+pub use problems::watch_problems;
 pub use registration::{HostPattern, RegistrationLimits};
 pub use routes::endpoints;
 pub use server::{Listener, serve, serve_http2, serve_with_adapters};

@@ -2,6 +2,7 @@
 //! the names of certificates, and the namespaces and versions of rollouts.
 
 mod certificates;
+mod problems;
 mod rollouts;
 
 use std::fmt;
@@ -13,6 +14,7 @@ use kenger_cluster::state::outbox::Outbox;
 pub use kenger_cluster::webhook::WebhookMetrics;
 use kenger_cluster::{Member, MemberStats};
 use kenger_types::exposition::prometheus_text;
+use kenger_types::problem::Problem;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, NoLabelSet};
@@ -23,10 +25,12 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
+use tokio::sync::watch;
 
 use crate::access::{Caller, Quota};
 use crate::tls::TlsMetrics;
 use certificates::CertificateMetrics;
+use problems::ProblemMetrics;
 use rollouts::RolloutMetrics;
 
 /// Label of all paths that do not exist.
@@ -50,6 +54,8 @@ pub(crate) struct Metrics {
     connections: Gauge,
     unmatched: RouteMetrics,
     pub(crate) webhook: WebhookMetrics,
+    /// The last list. A scrape must not wait for other members.
+    problems: watch::Sender<Vec<Problem>>,
 }
 
 fn register_webhook(registry: &mut Registry) -> WebhookMetrics {
@@ -106,7 +112,19 @@ impl Metrics {
         tls.register(&mut registry);
         let unmatched = route_metrics(UNMATCHED, &requests, &durations);
         let webhook = register_webhook(&mut registry);
-        Self { registry, requests, durations, connections, unmatched, webhook }
+        Self {
+            registry,
+            requests,
+            durations,
+            connections,
+            unmatched,
+            webhook,
+            problems: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) fn set_problems(&self, problems: Vec<Problem>) {
+        self.problems.send_replace(problems);
     }
 
     pub(crate) fn route(&self, route: &'static str) -> RouteMetrics {
@@ -127,6 +145,7 @@ impl Metrics {
         let mut per_scrape = Registry::with_prefix("kenger");
         per_scrape.register_collector(Box::new(CertificateMetrics::collect(member).await));
         per_scrape.register_collector(Box::new(RolloutMetrics::collect(member, caller)));
+        per_scrape.register_collector(Box::new(ProblemMetrics::collect(&self.problems.borrow(), caller)));
 
         let mut text = String::new();
         text::encode_registry(&mut text, &self.registry)?;

@@ -65,6 +65,7 @@ fn api_endpoints() -> Vec<Endpoint> {
         get(path::GATEWAY_WAIT, Poll, gateway::wait, "Wait until gateways have applied a revision"),
         post(path::GATEWAY_FORGET, Write, gateway::forget, "Forget a dead gateway"),
         get(path::CLUSTER_STATUS, Read, cluster::status, "Get the status of all members"),
+        get(path::CLUSTER_PROBLEMS, Read, cluster::problems, "List the current problems"),
         post(path::CLUSTER_REPLACES, Write, cluster::replaces, "Take over the gateways of another cluster"),
         get(path::BACKUP, Read, backup::download, "Download a backup"),
         post(path::TRANSFER_LEADER, Write, cluster::transfer_leader, "Transfer leadership"),

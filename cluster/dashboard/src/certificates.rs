@@ -37,7 +37,7 @@ pub(crate) fn certificates(viewer: &Viewer, list: &CertificateList) -> Markup {
     }
 }
 
-pub(crate) fn needs_attention(status: &CertificateStatus) -> bool {
+fn needs_attention(status: &CertificateStatus) -> bool {
     use CertificateState::{Expired, Expiring, Failing};
     matches!(status.state, Failing | Expiring | Expired) || !status.missing_on.is_empty()
 }

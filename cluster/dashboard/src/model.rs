@@ -11,6 +11,7 @@ use kenger_types::cluster::ClusterStatus;
 use kenger_types::config::ValueType;
 use kenger_types::feed::Change;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
+use kenger_types::problem::Problem;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::traffic::{Rates, VersionRate};
@@ -81,6 +82,7 @@ pub struct Figures {
     /// Otherwise the leader has not responded, and `gateways` is its last list.
     pub are_gateways_current: bool,
     pub certificates: Arc<CertificateList>,
+    pub problems: Arc<Vec<Problem>>,
     /// `None` if the traffic is unknown, which is not the same as no traffic.
     pub rates: Option<Arc<Rates>>,
     pub history: Arc<History>,

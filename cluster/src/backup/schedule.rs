@@ -32,13 +32,13 @@ pub struct Schedule {
 
 impl Schedule {
     /// Writes backups as long as it is polled. `take` returns the present state, and `written` gets the time of the last
-    /// backup in milliseconds since 1970.
+    /// backup in milliseconds since 1970, or the error.
     pub(crate) async fn run(
         &self,
         env: &Env,
         member: MemberId,
         take: impl Fn() -> Option<Backup>,
-        written: impl Fn(u64),
+        written: impl Fn(Result<u64, String>),
     ) {
         let mut logged = String::new();
         loop {
@@ -48,11 +48,12 @@ impl Schedule {
                         if let Some(path) = path {
                             tracing::info!(file = %path.display(), "wrote a backup");
                         }
-                        written(last_ms);
+                        written(Ok(last_ms));
                         logged.clear();
                     }
                     Err(error) => {
                         let error = error.to_string();
+                        written(Err(error.clone()));
                         if error != logged {
                             let directory = self.directory.display();
                             tracing::error!(

@@ -439,6 +439,7 @@ impl Known {
             diagnostics.admin = last.diagnostics.admin;
         }
         if self.is_silent(now) {
+            diagnostics.down = self.reports() && diagnostics.cut_off.is_none();
             return diagnostics;
         }
 

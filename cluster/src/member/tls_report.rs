@@ -1,5 +1,5 @@
-//! Collects what the API of each member knows about its certificates and clients. Reports travel as JSON between
-//! members, because a client may be able to reach only one of them.
+//! Collects what only each member knows: the certificates and clients of its API, and its own problems. Reports travel
+//! as JSON between members, because a client may be able to reach only one of them.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -7,21 +7,27 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kenger_state::Schema;
-use kenger_types::MemberId;
 use kenger_types::api::tls::MemberTls;
+use kenger_types::problem::ProblemList;
+use kenger_types::{Extended, MemberId};
+use tokio::time::Instant;
 
 use crate::leader::LeaderCall;
 use crate::peer::{PeerAddress, Purpose, Request, Response};
+use crate::problems::ProblemBoard;
 
-/// Another member may take this long to report.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Members of release 0.4 send no problems.
+pub type OwnReport = Extended<MemberTls, ProblemList>;
 
 #[derive(Default)]
-pub(super) struct TlsReporter(OnceLock<Box<dyn Fn() -> MemberTls + Send + Sync>>);
+pub(super) struct TlsReporter {
+    source: OnceLock<Box<dyn Fn() -> MemberTls + Send + Sync>>,
+    pub(super) problems: ProblemBoard,
+}
 
 impl TlsReporter {
     pub(super) fn provide(&self, report: impl Fn() -> MemberTls + Send + Sync + 'static) {
-        self.0.get_or_init(|| Box::new(report));
+        self.source.get_or_init(|| Box::new(report));
     }
 
     pub(super) fn respond(&self) -> Response {
@@ -31,29 +37,39 @@ impl TlsReporter {
         }
     }
 
-    pub(super) async fn collect(&self, leader: &LeaderCall, own: MemberId, schema: Schema) -> Vec<MemberTls> {
+    /// Another member may take `timeout` to report.
+    pub(super) async fn collect(
+        &self,
+        leader: &LeaderCall,
+        own: MemberId,
+        schema: Schema,
+        timeout: Duration,
+    ) -> Vec<OwnReport> {
         let metrics = leader.observer.metrics();
         let nodes = metrics.membership_config.membership().nodes();
         let members: Vec<_> = nodes.map(|(id, node)| PeerAddress::of(*id, node)).collect();
 
         let report = |to: PeerAddress| async move {
-            let report = if to.member == own { self.own() } else { ask(leader, &to, schema).await };
-            report.unwrap_or_else(|| MemberTls::unreported(to.member))
+            let report = if to.member == own { self.own() } else { ask(leader, &to, schema, timeout).await };
+            report.unwrap_or_else(|| MemberTls::unreported(to.member).into())
         };
         join_all(members.into_iter().map(report)).await
     }
 
-    fn own(&self) -> Option<MemberTls> {
-        self.0.get().map(|report| report())
+    fn own(&self) -> Option<OwnReport> {
+        Some(Extended {
+            inner: self.source.get()?(),
+            extension: self.problems.current(Instant::now()).into(),
+        })
     }
 }
 
-async fn ask(leader: &LeaderCall, to: &PeerAddress, schema: Schema) -> Option<MemberTls> {
+async fn ask(leader: &LeaderCall, to: &PeerAddress, schema: Schema, timeout: Duration) -> Option<OwnReport> {
     let request = Request::TlsReport;
     if schema < request.since() {
         return None;
     }
-    match leader.peers.call(to, Purpose::Client, &request, REPORT_TIMEOUT).await {
+    match leader.peers.call(to, Purpose::Client, &request, timeout).await {
         Ok(Response::TlsReport(json)) => serde_json::from_slice(&json).ok(),
         _ => None,
     }

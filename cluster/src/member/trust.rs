@@ -1,6 +1,7 @@
 //! The part of a [`Member`]'s interface that concerns TLS and the peer secret.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kenger_state::Actor;
 use kenger_tls::Authority;
@@ -11,6 +12,9 @@ use tokio::sync::watch;
 use super::Member;
 use crate::error::TrustError;
 use crate::trust::PUBLIC_SECRET;
+
+/// Another member may take this long to report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Member {
     /// Follows the CAs of the API: one, or two during a rotation with the older one first. There is none before
@@ -61,8 +65,7 @@ impl Member {
 
     /// Asks all members for the certificates and recent clients of their API.
     pub async fn tls_reports(&self) -> Vec<MemberTls> {
-        let parts = self.parts();
-        parts.tls_reporter.collect(&parts.leader, self.id(), self.state().schema()).await
+        self.own_reports(REPORT_TIMEOUT).await.into_iter().map(|report| report.inner).collect()
     }
 
     /// Returns the peer secret, unless a new member could not use it: it is a placeholder, or changes at each start.

@@ -341,6 +341,10 @@ pub struct Diagnostics {
     /// ignored in reports. Since release 0.5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_off: Option<Reason>,
+    /// The gateway used to report, and has fallen silent without a last report. Set by the registry, and ignored in
+    /// reports. Since release 0.5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub down: bool,
 }
 
 impl Diagnostics {

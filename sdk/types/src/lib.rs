@@ -48,6 +48,7 @@ pub mod outcome;
 pub mod parse;
 pub mod places;
 pub mod policy;
+pub mod problem;
 pub mod reason;
 pub mod resource;
 pub mod rollout;

@@ -387,16 +387,22 @@ async fn the_status_of_a_cluster_without_a_leader_has_exit_code_69() {
             "revision": 42, "members": [unreachable.clone()]
         })
     };
-    let member = Member::answering_in_turn(vec![ok(&status(Value::Null)), ok(&status(json!(2)))]).await;
+    // A member of release 0.4 has no list of problems.
+    let no_list = || error(ErrorCode::PathNotFound, "there is no such path");
+    let responses = vec![ok(&status(Value::Null)), no_list(), ok(&status(json!(2))), no_list()];
+    let member = Member::answering_in_turn(responses).await;
     let ran = run(&member.url(), &["cluster", "status"]).await;
     assert_eq!(ran.code, 69);
     assert!(ran.out.contains("unreachable") && ran.out.contains("0 of 1 reachable"), "{}", ran.out);
-    assert!(ran.out.ends_with("\n\nmember 2 runs with another data directory\n"), "{}", ran.out);
-    assert!(ran.err.contains("no quorum") && ran.err.contains("member 2 (10.0.0.2:5000)"), "{}", ran.err);
+    assert!(ran.out.contains("member 2 runs with another data directory\n  check its"), "{}", ran.out);
+    assert!(ran.err.contains("no quorum") && ran.err.contains("from 2 (10.0.0.2:5000)"), "{}", ran.err);
     let ran = run(&member.url(), &["cluster", "status", "-o", "json"]).await;
     assert_eq!(ran.code, 69, "the leader does not answer");
     assert!(ran.err.contains("member 2") && ran.err.contains("another leader"), "{}", ran.err);
-    assert_eq!(serde_json::from_str::<Value>(&ran.out).unwrap(), status(json!(2)));
+    let mut printed: Value = serde_json::from_str(&ran.out).unwrap();
+    let problems = printed.as_object_mut().unwrap().remove("problems").unwrap();
+    assert_eq!([&problems[0]["code"], &problems[1]["code"]], ["leader_silent", "member_down"]);
+    assert_eq!(printed, status(json!(2)));
 }
 
 #[tokio::test]

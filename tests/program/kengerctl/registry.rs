@@ -175,7 +175,12 @@ async fn the_status_reports_why_a_member_is_unreachable() {
     let leader = cluster.json("cluster status").await["leader_id"].as_u64().unwrap();
     let (away, other) = (1 + leader % 3, 1 + (leader + 1) % 3);
     cluster.kill(away);
-    status_with(&cluster, other, &format!("member {away}: Connection refused")).await;
+    status_with(
+        &cluster,
+        other,
+        &format!("member {away} ({}) does not respond: Connection refused", cluster.api_address(away)),
+    )
+    .await;
     cluster.start_member_with(away, |command| {
         command.env("KENGER_PEER_SECRET", "another secret, as long");
     });
@@ -185,14 +190,20 @@ async fn the_status_reports_why_a_member_is_unreachable() {
     std::fs::remove_dir_all(cluster.data_dir(away)).unwrap();
     cluster.start_member(away);
     let advice = format!("`kengerctl member replace {away}`");
-    status_with(&cluster, other, &advice).await;
+    eventually("the cause has the advice", async || {
+        let status =
+            cluster.json(&format!("cluster status --endpoints {}", cluster.api_address(other))).await;
+        status["problems"].as_array().unwrap().iter().any(|it| it["text"].as_str().unwrap().contains(&advice))
+    })
+    .await;
     // The member has no cluster id, but its cluster exists: advice for the first start of a cluster is wrong
     // here.
     let (code, out, err) = status_with(&cluster, away, &advice).await;
     assert_eq!((code, err.contains("first start")), (69, false), "{out}{err}");
     let client = client(std::slice::from_ref(&cluster.api_address(away)));
     let ready = client.readyz(&client.endpoints()[0]).await.unwrap_err().to_string();
-    let problem = out.lines().find_map(|line| line.strip_prefix(&format!("member {away}: "))).unwrap();
+    let (_, remedy) = out.split_once(&format!("member {away} waits for an operator\n  ")).unwrap();
+    let problem = remedy.lines().next().unwrap();
     assert!(ready.contains(problem), "{ready} and {problem}");
 }
 

@@ -9,7 +9,7 @@ use kenger_types::{ApiError, ErrorCode, Host, parse};
 
 use super::{Principal, Result};
 use crate::access::{Client, Origin, Reservation};
-use crate::admission::{self, body, plaintext};
+use crate::admission::{body, plaintext, rejection};
 use crate::api::Api;
 
 #[derive(Clone)]
@@ -42,7 +42,7 @@ impl Connection {
         let Self { api, client } = self;
         let token = token.map(|token| token.trim().as_bytes());
         let caller = api.authenticator().authenticate_token(token, headers).await;
-        let caller = caller.inspect_err(|error| admission::log_wrong_token(error, client, operation));
+        let caller = caller.inspect_err(|error| rejection::note_token(api, client, operation, error));
         plaintext::check(api, client, operation, headers, caller.as_ref().ok())?;
 
         let is_confidential = plaintext::plaintext_sender(client, operation, headers).is_none();

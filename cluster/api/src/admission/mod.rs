@@ -146,18 +146,11 @@ async fn authenticate(
     role: Role,
 ) -> Result<Caller, HttpError> {
     let caller = admission.api.authenticator().authenticate(headers, session).await;
-    let caller = caller.inspect_err(|error| log_wrong_token(error, client, admission.path))?;
+    let caller =
+        caller.inspect_err(|error| rejection::note_token(&admission.api, client, admission.path, error))?;
     caller.check_role(role)?;
     client.activity.recognize();
     Ok(caller)
-}
-
-pub(crate) fn log_wrong_token(error: &HttpError, client: &Client, path: &str) {
-    if error.is_invalid_token() {
-        let address = client.address;
-        let reason = &error.error().message;
-        tracing::warn!(target: kenger_types::log::THROTTLED, reason, "{address} sent a wrong token to {path}");
-    }
 }
 
 pub(crate) async fn within_limits<T>(

@@ -1,18 +1,38 @@
-//! Notes the gateways whose requests for routing data are rejected. They keep routing by what they have, so drains must
-//! wait for them.
+//! Notes rejected clients: those with an ended token for the list of problems, and gateways for drains, because they keep
+//! routing by what they have.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use axum::http::{HeaderMap, Uri};
 use kenger_cluster::{FeedFilter, Reader};
 use kenger_types::api::path;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
-use kenger_types::{ErrorCode, NamespaceName, parse};
+use kenger_types::log::THROTTLED;
+use kenger_types::problem::{Problem, Subject};
+use kenger_types::{ErrorCode, NamespaceName, parse, reason};
 
 use crate::access::issued::IssuedToken;
 use crate::access::{Caller, Client, reader};
 use crate::api::Api;
 use crate::error::HttpError;
+
+/// A token is listed as rejected for this time after its last use.
+const REJECTION_LASTS: Duration = Duration::from_mins(5);
+
+/// An unknown token is only logged, because anyone can send one.
+pub(crate) fn note_token(api: &Api, client: &Client, path: &str, error: &HttpError) {
+    let address = client.address;
+    if error.is_invalid_token() {
+        let reason = &error.error().message;
+        tracing::warn!(target: THROTTLED, reason, "{address} sent a wrong token to {path}");
+    }
+    if let Some(name) = error.ended_token_name() {
+        let rejected = reason::token_rejected(address.ip().to_canonical(), error.reason());
+        let problem = Problem::new(Subject::Token, name, rejected, reason::replace_client_token());
+        api.member().raise_problem(problem, REJECTION_LASTS);
+    }
+}
 
 /// `caller` is present if the token is valid, and the request was rejected for another reason.
 ///

@@ -14,6 +14,7 @@ use kenger_types::traffic::LastReports;
 use tokio::time::{Instant, timeout};
 
 use crate::api::Api;
+use crate::problems::{REPORT_TIMEOUT, Sources};
 
 /// The time between two measurements without a viewer, and between two points of the graphs.
 const INTERVAL: Duration = Duration::from_secs(INTERVAL_SECONDS as u64);
@@ -112,6 +113,7 @@ impl Collector {
         let (member, has_viewers) = (self.api.member().clone(), self.api.latest_figures().has_viewers());
         // It reads the size of the data directory, and asks all members.
         let cluster = OptionFuture::from(has_viewers.then(|| member.cluster_status()));
+        let reports = OptionFuture::from(has_viewers.then(|| member.own_reports(REPORT_TIMEOUT)));
         let gateways = async {
             if has_viewers {
                 member.refresh_gateways().await?;
@@ -120,8 +122,9 @@ impl Collector {
         };
         let is_releasing = member.state().namespaces().any(|namespace| namespace.active_rollout().is_some());
         let rollouts = OptionFuture::from(is_releasing.then(|| timeout(ANSWER_MAX, member.rollouts())));
-        let (cluster, gateways, rollouts) = tokio::join!(cluster, timeout(ANSWER_MAX, gateways), rollouts);
-        self.figures.cluster = cluster.map(Arc::new);
+        let (cluster, reports, gateways, rollouts) =
+            tokio::join!(cluster, reports, timeout(ANSWER_MAX, gateways), rollouts);
+        self.figures.cluster = cluster.clone().map(Arc::new);
         if let Some(Ok(Ok(rollouts))) = rollouts {
             self.figures.rollouts = rollouts;
         }
@@ -131,6 +134,13 @@ impl Collector {
         if let Some(gateways) = &gateways {
             self.figures.gateways = Arc::new(gateways.clone());
         }
+        let sources = cluster.zip(reports).map(|(status, reports)| Sources {
+            status,
+            reports,
+            gateways: gateways.clone(),
+        });
+        self.figures.problems = Arc::new(sources.map(|it| it.problems(&member)).unwrap_or_default());
+
         let gateways = gateways.map(|list| list.into_iter().map(|gateway| gateway.inner).collect::<Vec<_>>());
         self.update_rates(gateways.as_deref());
     }

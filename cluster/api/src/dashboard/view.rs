@@ -18,6 +18,7 @@ use crate::access::{Access, Caller};
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::operations::{audit, gateway, token};
+use crate::problems::is_visible;
 use crate::wire::query;
 
 const ROWS_PER_PAGE: usize = 50;
@@ -262,11 +263,12 @@ impl Page<'_> {
 
 /// Returns the latest figures without what the caller may not see.
 pub(super) fn visible(api: &Api, caller: &Caller, figures: Arc<Figures>) -> Arc<Figures> {
-    if !caller.is_scoped() {
+    if !caller.is_scoped() && figures.problems.iter().all(|problem| is_visible(problem, caller, &[])) {
         return figures;
     }
     let mut figures = Figures::clone(&figures);
     gateway::restrict(Arc::make_mut(&mut figures.gateways), &api.member().state(), caller);
+    Arc::make_mut(&mut figures.problems).retain(|problem| is_visible(problem, caller, &figures.gateways));
     figures.changes.retain(|change| caller.allows(change.change.namespace()));
     Arc::make_mut(&mut figures.history).retain(|name| caller.allows(name));
     if let Some(rates) = &mut figures.rates {

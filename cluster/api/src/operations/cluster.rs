@@ -8,15 +8,28 @@ use kenger_types::cluster::{
     ClusterReplaces, ClusterStatus, MemberAdd, MemberAddress, MemberProgress, MemberReplace, MemberSelect,
     TransferLeader,
 };
+use kenger_types::problem::ProblemList;
 use kenger_types::{ClusterId, ErrorCode, parse};
 
-use super::{At, Authorized, ReadQuery, Result, current_state, propose, read, role};
+use super::{At, Authorized, ReadQuery, Result, current_state, gateway, propose, read, role};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
+use crate::problems::{Sources, is_visible};
 
 pub(crate) async fn status(api: &Api, _: &Authorized<role::Read>, (): ()) -> Result<ClusterStatus> {
     Ok(api.member().cluster_status().await)
+}
+
+/// Works without a leader, because that is one of the problems.
+pub(crate) async fn problems(api: &Api, caller: &Authorized<role::Read>, (): ()) -> Result<ProblemList> {
+    let sources = Sources::ask(api.member()).await;
+    let mut problems = sources.problems(api.member());
+
+    let mut gateways = sources.gateways.unwrap_or_default();
+    gateway::restrict(&mut gateways, &api.member().state(), caller);
+    problems.retain(|problem| is_visible(problem, caller, &gateways));
+    Ok(problems.into())
 }
 
 /// Clients poll this to learn their endpoints, so a member that is cut off or removed must not respond.

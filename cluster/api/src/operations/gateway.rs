@@ -20,6 +20,7 @@ use super::{Authorized, Result, role};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
+use crate::problems;
 
 /// The list waits this long for the gateways that have not reported the current revision.
 const LIST_WAIT: Duration = Duration::from_millis(300);
@@ -103,7 +104,7 @@ pub(crate) async fn forget(
     caller: &Authorized<role::ClusterAdmin>,
     GatewayForget { gateway, .. }: GatewayForget,
 ) -> Result<ForgetOutcome> {
-    let Some(outcome) = api.member().forget_gateway(&gateway).await? else {
+    let Some(mut outcome) = api.member().forget_gateway(&gateway).await? else {
         let message = "the leader runs a release before 0.4, which cannot forget gateways; upgrade it, or transfer \
                        leadership to an upgraded member";
         return Err(HttpError::new(ErrorCode::Conflict, message));
@@ -114,6 +115,9 @@ pub(crate) async fn forget(
         return Err(HttpError::new(ErrorCode::Conflict, message));
     }
 
+    if problems::dismiss_gateway(api.member(), &gateway).await? {
+        outcome.forgotten = outcome.forgotten.max(1);
+    }
     if outcome.forgotten > 0 {
         let before = Some(format!("dead processes: {}", outcome.forgotten));
         let event = AuditEvent { kind: "gateway".to_owned(), name: gateway.into(), before, after: None };

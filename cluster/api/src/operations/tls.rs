@@ -13,12 +13,11 @@ use super::{At, Authorized, Consistency, Result, current_state, propose, read, r
 use crate::access::issued::IssuedToken;
 use crate::api::Api;
 use crate::error::HttpError;
+use crate::problems::API_CERTIFICATE_WARNING_MS;
 use crate::tls::TlsMode;
 
 /// Maximum number of clients that an error names.
 const CLIENTS_NAMED_MAX: usize = 5;
-/// The status warns of an operator's certificate that expires within this time.
-const EXPIRY_WARNING_MS: u64 = 7 * 86_400_000;
 
 type Admin = Authorized<role::ClusterAdmin>;
 
@@ -133,7 +132,7 @@ fn warning(api: &Api, report: &MemberTls) -> Option<String> {
     if let Some(error) = &report.certificate_error {
         return Some(format!("member {id} keeps its previous certificate: {error}"));
     }
-    let soon_ms = api.member().wall_clock().unix_ms() + EXPIRY_WARNING_MS;
+    let soon_ms = api.member().wall_clock().unix_ms() + API_CERTIFICATE_WARNING_MS;
     match report.certificate_expires_at {
         Some(expiry) if expiry.unix_ms() < soon_ms => {
             Some(format!("member {id}: renew tls_cert_file, whose validity ends at {expiry}"))

@@ -19,6 +19,7 @@ mod invitations;
 mod operations;
 mod page;
 mod page_editors;
+mod problems;
 mod registry;
 mod replaces;
 mod resources;

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use kenger_sdk::{Client, Consistency, Error};
-use kenger_types::MemberId;
-use kenger_types::cluster::{ClusterStatus, MemberStatus, Outage};
+use kenger_sdk::{Answer, Client, Consistency, Error};
+use kenger_types::cluster::{ClusterStatus, MemberStatus};
+use kenger_types::problem::{ProblemList, Subject};
+use kenger_types::{Extended, MemberId};
 use tokio::time::{Instant, timeout_at};
 
 use crate::args::ClusterCommand;
@@ -42,7 +43,7 @@ pub(super) async fn run(
 
 /// Asks all members at once, because some may hang. Prefers a member that knows the leader: one without a cluster, or behind
 /// a cut cable, knows less than the others.
-async fn best_status(client: &Client) -> Result<ClusterStatus, Error> {
+async fn best_status(client: &Client) -> Result<Answer<ClusterStatus>, Error> {
     let ask = |endpoint| client.cluster_status_of(endpoint);
     let mut answers: FuturesUnordered<_> = client.endpoints().iter().map(ask).collect();
     let (mut best, mut deadline, mut refused, mut failures) = (None, None, None, Vec::new());
@@ -53,12 +54,12 @@ async fn best_status(client: &Client) -> Result<ClusterStatus, Error> {
             Some(deadline) => timeout_at(deadline, next).await.ok().flatten(),
         };
         match answer {
-            Some(Ok(answer)) if answer.data.leader_id.is_some() => return Ok(answer.data),
+            Some(Ok(answer)) if answer.data.leader_id.is_some() => return Ok(answer),
             Some(Err(Error::Unavailable { failures: more })) => {
                 failures.extend(more);
                 continue;
             }
-            Some(Ok(answer)) => best = Some(answer.data),
+            Some(Ok(answer)) => best = Some(answer),
             Some(Err(error)) => refused = Some(error),
             None => return best.ok_or_else(|| refused.unwrap_or(Error::Unavailable { failures })),
         }
@@ -67,41 +68,21 @@ async fn best_status(client: &Client) -> Result<ClusterStatus, Error> {
 }
 
 async fn status(client: &Client, output: Output) -> Result<(), CommandError> {
-    let status = best_status(client).await?;
-    output.answer(&status, || text(&status, output.is_wide()))?;
-    problem(&status).map_or(Ok(()), |problem| Err(CommandError::Unavailable(problem)))
+    let Answer { data: status, endpoint, .. } = best_status(client).await?;
+    let problems = client.cluster_problems_of(&endpoint).await.unwrap_or_else(|error| {
+        output.remark(&format!("only the problems of members are listed: {error}"));
+        status.problems().into()
+    });
+
+    let status = Extended { inner: status, extension: problems };
+    output.answer(&status, || text(&status, output.is_wide()) + &problems_text(&status.extension))?;
+    status.outage_problem().map_or(Ok(()), |outage| Err(CommandError::Unavailable(outage.to_string())))
 }
 
-/// Explains why there is no leader or why it does not answer, and what to do about it. `None` if a leader
-/// answers.
-fn problem(status: &ClusterStatus) -> Option<String> {
-    let asked = status.member_id;
-    Some(match status.outage()? {
-        Outage::SilentLeader(leader) => format!(
-            "the leader, member {leader}, does not respond to member {asked}; if it is down, the other members elect \
-             another leader within seconds, so check again"
-        ),
-        Outage::WaitsForOperator => format!(
-            "member {asked} does not take part in a cluster before that; for the others, use --endpoints"
-        ),
-        Outage::NotStarted { all } => format!(
-            "member {asked} does not belong to a cluster yet: the first start needs all {all} members; if the others are \
-             running, check again in a few seconds"
-        ),
-        Outage::NoQuorum { reachable, all, silent } => {
-            let silent = silent.iter().map(|member| format!("member {} ({})", member.id, member.api));
-            let (silent, majority) = (silent.collect::<Vec<_>>().join(" and "), all / 2 + 1);
-            format!(
-                "no quorum: member {asked} reaches {reachable} of {all} members, but {majority} are needed; no response from {silent}\n  \
-                 start the missing members with their data directories, or repair the network; the logs of the members name \
-                 other reasons; until then, only reads with --stale work\n  \
-                 if they are permanently lost, run `kenger recover` on a surviving member"
-            )
-        }
-        Outage::Election => format!(
-            "no leader, although member {asked} reaches a majority; an election takes about a second, so check again"
-        ),
-    })
+/// Omits an outage, which is the command's error.
+fn problems_text(list: &ProblemList) -> String {
+    let listed = list.problems.iter().filter(|problem| problem.subject != Subject::Cluster);
+    listed.map(|problem| format!("\nproblem: {problem}\n")).collect()
 }
 
 fn text(status: &ClusterStatus, wide: bool) -> String {
@@ -119,7 +100,7 @@ fn text(status: &ClusterStatus, wide: bool) -> String {
             format!("replaces  {}\n", ids.join(", "))
         }
     };
-    let mut text = format!(
+    let text = format!(
         "cluster   {cluster}\n{replaces}leader    {leader}\nterm      {}\nrevision  {}\n{}members   {reachable} of {} reachable\n\n",
         status.term,
         status.revision,
@@ -134,19 +115,7 @@ fn text(status: &ClusterStatus, wide: bool) -> String {
     for member in &status.members {
         table.row(row(member, wide, status.member_id));
     }
-    text += &table.render();
-    let problems = status
-        .members
-        .iter()
-        .flat_map(|member| member.problem.iter().chain(&member.warning).map(|problem| (member.id, problem)));
-    for (n, (id, problem)) in problems.enumerate() {
-        let name = format!("member {id}");
-        // Problems that a member reports about itself already begin with its name.
-        let subject =
-            if problem.starts_with(&format!("{name} ")) { String::new() } else { format!("{name}: ") };
-        text += &format!("{}{subject}{problem}\n", if n == 0 { "\n" } else { "" });
-    }
-    text
+    text + &table.render()
 }
 
 /// Returns a line with the last checksum of the state, and how many members have it. A member that has just started has an

@@ -7,6 +7,7 @@ use kenger_types::cluster::{
     ClusterReplaces, ClusterStatus, Health, MemberAdd, MemberAddress, MemberProgress, MemberReplace,
     MemberSelect, TransferLeader,
 };
+use kenger_types::problem::ProblemList;
 use kenger_types::{ClusterId, MemberId};
 use serde::Serialize;
 
@@ -33,6 +34,23 @@ impl Client {
     pub async fn cluster_status_of(&self, endpoint: &Endpoint) -> Result<Answer<ClusterStatus>, Error> {
         let raw = self.send_to(endpoint, &Call::get(path::CLUSTER_STATUS)).await?;
         decode(endpoint.clone(), &raw)
+    }
+
+    /// Returns the current problems that the token may see. Works without a leader, but then lacks those of gateways.
+    ///
+    /// # Errors
+    /// See [`Error`]. Members before release 0.5 respond with `path_not_found`; [`ClusterStatus::problems`] has a part.
+    pub async fn cluster_problems(&self) -> Result<ProblemList, Error> {
+        Ok(self.call(&Call::get(path::CLUSTER_PROBLEMS)).await?.data)
+    }
+
+    /// As [`Client::cluster_problems`], as seen by the member at `endpoint`.
+    ///
+    /// # Errors
+    /// See [`Error`]. Only this member is asked.
+    pub async fn cluster_problems_of(&self, endpoint: &Endpoint) -> Result<ProblemList, Error> {
+        let raw = self.send_to(endpoint, &Call::get(path::CLUSTER_PROBLEMS)).await?;
+        Ok(decode(endpoint.clone(), &raw)?.data)
     }
 
     /// Returns the API addresses of all members. Unlike [`Client::cluster_status`], it is cheap enough for polling.

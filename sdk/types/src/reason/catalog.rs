@@ -292,6 +292,132 @@ reasons! {
     cut_off(cause: Reason)
         "is running with outdated routing data, because the members reject it: {cause}",
         "正在使用过时的路由数据，因为成员拒绝了它：{cause}";
+
+    // Current problems of a cluster, each followed by its remedies.
+    not_started(member: Number, all: Number)
+        "member {member} does not belong to a cluster yet: the first start needs all {all} members",
+        "成员 {member} 尚未加入集群：首次启动需要全部 {all} 个成员";
+    start_all_members()
+        "start the missing members; if they are running, check again in a few seconds",
+        "请启动缺少的成员；如果它们已在运行，请几秒后再查看";
+    not_joined(member: Number)
+        "member {member} cannot join the cluster without manual intervention",
+        "成员 {member} 无法加入集群，需要人工处理";
+    follow_instructions()
+        "follow its instructions; to ask the other members, use `--endpoints`",
+        "请按它的提示操作；要查询其他成员，请使用 `--endpoints`";
+    no_quorum(member: Number, reachable: Number, all: Number, silent: Text)
+        "no quorum: member {member} reaches {reachable} of {all} members; no response from {silent}",
+        "没有多数派：成员 {member} 只能连接 {all} 个成员中的 {reachable} 个；没有响应的是 {silent}";
+    restore_quorum()
+        "start the missing members with their data directories, or repair the network; until then, gateways keep \
+         serving, and only reads with `--stale` work; if the members are permanently lost, run `kenger recover` on a \
+         surviving one",
+        "请用原有的数据目录启动缺少的成员，或修复网络；在此之前网关继续转发请求，但只能用 `--stale` 读取；\
+         如果这些成员无法恢复，请在剩下的一个成员上运行 `kenger recover`";
+    no_leader(member: Number)
+        "no leader, although member {member} reaches a majority",
+        "没有 leader，但成员 {member} 能连接多数成员";
+    leader_silent(leader: Number, member: Number)
+        "the leader, member {leader}, does not respond to member {member}",
+        "leader（成员 {leader}）没有响应成员 {member}";
+    await_election()
+        "the members elect another leader within seconds, so check again",
+        "成员会在几秒内选出新的 leader，请稍后再查看";
+    member_down(member: Number, address: Text, cause: Text)
+        "member {member} ({address}) does not respond: {cause}",
+        "成员 {member}（{address}）没有响应：{cause}";
+    check_member() "check its process, its log and the network", "请检查它的进程、日志和网络";
+    restart_member(member: Number)
+        "start it again; if its disk is lost, run `kengerctl member replace {member}`",
+        "请重新启动它；如果磁盘已损坏，请运行 `kengerctl member replace {member}`";
+    quorum_at_risk(remedy: Reason)
+        "{remedy}; if one more member fails, nothing can be changed any more",
+        "{remedy}；再有一个成员出现故障，就无法做任何更改";
+    member_waits(member: Number) "member {member} waits for an operator", "成员 {member} 正在等待人工处理";
+    member_warning(member: Number, warning: Text)
+        "member {member} warns: {warning}",
+        "成员 {member} 发出警告：{warning}";
+    read_member_log() "see the member's log for details", "详情见该成员的日志";
+    disk_full(member: Number, free: Number, total: Number)
+        "the disk of member {member} is nearly full: {free} MB of {total} MB are free",
+        "成员 {member} 的磁盘即将写满：共 {total} MB，剩余 {free} MB";
+    free_up_space() "free up space: a member stops when its disk is full", "请释放空间：磁盘写满后成员会停止";
+    disk_slow(member: Number, ms: Number)
+        "the disk of member {member} is slow: a sync of the log takes {ms} ms",
+        "成员 {member} 的磁盘很慢：日志落盘耗时 {ms} 毫秒";
+    use_faster_disk()
+        "use a local SSD without other busy programs; `kenger doctor` measures it",
+        "请使用没有其他繁忙程序的本地 SSD；可用 `kenger doctor` 测量";
+    backup_failing(member: Number, cause: Text)
+        "member {member} cannot write its periodic backup: {cause}",
+        "成员 {member} 无法写入定期备份：{cause}";
+    check_backup_dir()
+        "check the free space and the permissions of `backup_dir`",
+        "请检查 `backup_dir` 的剩余空间和权限";
+    member_certificate_expiring(member: Number, time: Text)
+        "the validity of the API certificate of member {member} ends at {time}",
+        "成员 {member} 的 API 证书有效期至 {time}";
+    renew_cert_file() "renew `tls_cert_file`", "请更新 `tls_cert_file`";
+    gateway_down(gateway: Text) "gateway {gateway} has stopped reporting", "网关 {gateway} 已停止上报";
+    restart_gateway(gateway: Text)
+        "check its process and its connection to the members, because it may still route by outdated data; if it is gone \
+         for good, run `kengerctl gateway forget {gateway}`",
+        "请检查它的进程以及它到成员的连接，它可能仍按过时的数据转发请求；如果它已永久下线，请运行 \
+         `kengerctl gateway forget {gateway}`";
+    gateway_cut_off(gateway: Text, cause: Reason)
+        "gateway {gateway} routes by outdated data, because the members reject it: {cause}",
+        "网关 {gateway} 正按过时的数据转发请求，因为成员拒绝了它：{cause}";
+    replace_credentials()
+        "restart it with a valid token, or stop it; until then, `node drain` and `--wait` fail",
+        "请用有效的令牌重启它，或将其停止；在此之前 `node drain` 和 `--wait` 都会失败";
+    gateway_foreign(gateway: Text, cluster: Text)
+        "gateway {gateway} follows cluster {cluster} and rejects all changes of this one",
+        "网关 {gateway} 跟随的是集群 {cluster}，不接受本集群的任何变更";
+    replace_cluster(cluster: Text)
+        "if this cluster replaces it, run `kengerctl cluster replaces {cluster}` after the services have registered; \
+         otherwise correct the gateway's `--registry`",
+        "如果本集群用于取代它，请在服务注册完成后运行 `kengerctl cluster replaces {cluster}`；否则请更正网关的 `--registry`";
+    gateway_lacks_keys(gateway: Text, count: Number, cause: Text)
+        "gateway {gateway} lacks the private keys of {count} of the certificates: {cause}",
+        "网关 {gateway} 缺少 {count} 个证书的私钥：{cause}";
+    grant_keys()
+        "see `kengerctl cert list`; a gateway needs a token from `kengerctl token create NAME --role gateway --keys`",
+        "见 `kengerctl cert list`；网关需要使用 `kengerctl token create NAME --role gateway --keys` 创建的令牌";
+    namespace_unserved(ns: Text, cause: Reason)
+        "no node serves the requests for {ns}: {cause}",
+        "没有节点能处理 {ns} 的请求：{cause}";
+    no_weighted_node() "none is online with a weight above 0", "没有权重大于 0 的在线节点";
+    start_service(ns: Text)
+        "start or repair the service, or delete its routes; see `kengerctl node list {ns}`",
+        "请启动或修复该服务，或删除它的路由；见 `kengerctl node list {ns}`";
+    certificate_not_issued(name: Text, cause: Text)
+        "the certificate {name} cannot be issued: {cause}",
+        "证书 {name} 无法签发：{cause}";
+    certificate_not_renewed(name: Text, time: Text, cause: Text)
+        "the certificate {name} expires at {time} and is not being renewed: {cause}",
+        "证书 {name} 将于 {time} 过期，且未能续期：{cause}";
+    certificate_expired(name: Text, time: Text)
+        "the certificate {name} expired at {time}",
+        "证书 {name} 已于 {time} 过期";
+    retry_order(host: Text)
+        "fix the cause that `kengerctl cert list` shows, then run `kengerctl cert renew {host}`",
+        "请排除 `kengerctl cert list` 显示的原因，然后运行 `kengerctl cert renew {host}`";
+    upload_certificate()
+        "upload a new one with `kengerctl cert add`, or delete it",
+        "请用 `kengerctl cert add` 上传新证书，或将其删除";
+    token_expiring(name: Text, time: Text)
+        "the token \"{name}\" expires at {time}",
+        "令牌“{name}”将于 {time} 过期";
+    replace_token(name: Text)
+        "give its clients a new one from `kengerctl token create`, then run `kengerctl token revoke {name}`",
+        "请用 `kengerctl token create` 为其客户端创建新令牌，然后运行 `kengerctl token revoke {name}`";
+    token_rejected(address: Text, cause: Reason)
+        "requests from {address} are rejected: {cause}",
+        "来自 {address} 的请求被拒绝：{cause}";
+    replace_client_token()
+        "give that client a new token from `kengerctl token create`, or stop it",
+        "请用 `kengerctl token create` 为该客户端创建新令牌，或将其停止";
 }
 
 /// Describes the error of a socket.

@@ -1,0 +1,84 @@
+//! Puts the list together, and decides who sees what.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kenger_cluster::problems::ProblemRecord;
+use kenger_cluster::{Member, OwnReport, certificates};
+use kenger_types::cluster::ClusterStatus;
+use kenger_types::gateway::{Gateway, WithDiagnostics};
+use kenger_types::problem::{Problem, Subject};
+use tokio::time::timeout;
+
+use super::rules::{self, Gateways};
+use crate::access::Caller;
+use crate::access::issued::IssuedToken;
+
+/// Another member may take this long to report its own problems, as for its status.
+pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The leader may take this long to list the gateways.
+const GATEWAYS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a member has learned from the others.
+pub(crate) struct Sources {
+    pub(crate) status: ClusterStatus,
+    pub(crate) reports: Vec<OwnReport>,
+    /// `None` if no leader has responded.
+    pub(crate) gateways: Option<Vec<WithDiagnostics<Gateway>>>,
+}
+
+impl Sources {
+    pub(crate) async fn ask(member: &Member) -> Self {
+        let gateways = async {
+            member.leadership().leader?;
+            timeout(GATEWAYS_TIMEOUT, member.gateways()).await.ok()?.ok()
+        };
+        let (status, reports, gateways) =
+            tokio::join!(member.cluster_status(), member.own_reports(REPORT_TIMEOUT), gateways);
+        Self { status, reports, gateways }
+    }
+
+    /// Returns all current problems, sorted.
+    pub(crate) fn problems(&self, member: &Member) -> Vec<Problem> {
+        let state = member.state();
+        let now = member.wall_clock();
+        let gateways = self.gateways.as_deref().unwrap_or_default();
+
+        let mut found = self.status.problems();
+        for report in &self.reports {
+            found.extend(rules::of_api_certificate(report, now));
+            found.extend(report.extension.problems.iter().cloned());
+        }
+        found.extend(gateways.iter().filter_map(|gateway| rules::of_gateway(gateway, gateways)));
+        found.extend(rules::of_namespaces(&state, gateways));
+        let certificates = certificates::list(&state, gateways, now).certificates;
+        found.extend(certificates.iter().filter_map(|status| rules::of_certificate(status, now)));
+        let tokens = state.resources::<IssuedToken>();
+        found.extend(tokens.filter_map(|it| rules::of_token(it.record.key.name.as_str(), &it.value, now)));
+
+        let mut problems: BTreeMap<_, _> = found.into_iter().map(|it| (it.key(), it)).collect();
+        for record in state.resources::<ProblemRecord>().map(|stored| stored.value) {
+            let key = record.problem.key();
+            if let Some(current) = problems.get_mut(&key) {
+                current.since = record.problem.since;
+            } else if record.is_retained && !has_gateway(gateways, &record.problem.name) {
+                problems.insert(key, record.problem);
+            }
+        }
+        problems.into_values().collect()
+    }
+}
+
+/// A problem is as visible as its subject. `gateways` are those that the caller may see.
+pub(crate) fn is_visible(problem: &Problem, caller: &Caller, gateways: &Gateways) -> bool {
+    match problem.subject {
+        Subject::Cluster | Subject::Member | Subject::Certificate => true,
+        Subject::Gateway => !caller.is_scoped() || has_gateway(gateways, &problem.name),
+        Subject::Namespace => problem.name.parse().is_ok_and(|ns| caller.allows(&ns)),
+        _ => caller.is_cluster_admin(),
+    }
+}
+
+fn has_gateway(gateways: &Gateways, name: &str) -> bool {
+    gateways.iter().any(|gateway| gateway.name.as_str() == name)
+}

@@ -1,0 +1,18 @@
+//! The one list of current problems. Any member can put it together, from the status of the members, their own reports,
+//! the gateways and its state.
+//!
+//! To add a problem, declare it and its remedy in `kenger_types::reason`. Then add a rule to `rules`, or, if only one
+//! member can see it, call [`Member::raise_problem`](kenger_cluster::Member::raise_problem).
+//!
+//! Modules import each other in one direction: `rules` (what is a problem) ← `list` ← `tracker` (when one starts and
+//! ends) ← `watcher`.
+
+mod list;
+mod rules;
+mod tracker;
+mod watcher;
+
+pub(crate) use list::{REPORT_TIMEOUT, Sources, is_visible};
+pub(crate) use rules::API_CERTIFICATE_WARNING_MS;
+pub(crate) use watcher::dismiss_gateway;
+pub use watcher::watch_problems;

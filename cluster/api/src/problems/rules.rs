@@ -1,0 +1,189 @@
+//! Decides which gateways, namespaces, certificates and tokens have a problem. Reads no clock.
+
+use std::collections::BTreeSet;
+
+use kenger_cluster::state::{NodeRecord, State};
+use kenger_types::api::tls::MemberTls;
+use kenger_types::certificate::{ACME_PREFIX, CertificateState, CertificateStatus};
+use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
+use kenger_types::problem::{Problem, Subject};
+use kenger_types::reason::{self, Reason};
+use kenger_types::resource::Kind;
+use kenger_types::route::Route;
+use kenger_types::text::shell_word;
+use kenger_types::{NamespaceName, NodeStatus, Timestamp};
+
+use crate::access::issued::IssuedToken;
+
+const HOUR_MS: u64 = 3_600_000;
+/// A token is about to expire in the last quarter of its lifetime, and for at most this time.
+const TOKEN_WARNING_MS: u64 = 14 * 24 * HOUR_MS;
+/// The same for a member's `tls_cert_file`, whatever its lifetime.
+pub(crate) const API_CERTIFICATE_WARNING_MS: u64 = 7 * 24 * HOUR_MS;
+/// A renewal without an error is a problem if it takes longer.
+const RENEWAL_MAX_MS: u64 = HOUR_MS;
+
+pub(super) type Gateways = [WithDiagnostics<Gateway>];
+
+pub(super) fn of_gateway(gateway: &WithDiagnostics<Gateway>, all: &Gateways) -> Option<Problem> {
+    let WithDiagnostics { inner: Gateway { name, .. }, diagnostics, .. } = gateway;
+    let has_successor = || all.iter().any(|it| it.name == *name && it.status != GatewayStatus::Silent);
+
+    let (reason, remedy) = if let Some(cause) = &diagnostics.cut_off {
+        (reason::gateway_cut_off(name, cause.clone()), reason::replace_credentials())
+    } else if let Some(cluster) = diagnostics.foreign_cluster {
+        (reason::gateway_foreign(name, cluster), reason::replace_cluster(cluster))
+    } else if is_down(gateway) && !has_successor() {
+        (reason::gateway_down(name), reason::restart_gateway(shell_word(name.as_str())))
+    } else {
+        let ingress = diagnostics.ingress.as_ref().filter(|ingress| ingress.keys_missing > 0)?;
+        (
+            reason::gateway_lacks_keys(name, ingress.keys_missing, ingress.key_error.as_ref()?),
+            reason::grant_keys(),
+        )
+    };
+    Some(Problem::new(Subject::Gateway, name, reason, remedy))
+}
+
+/// A leader of release 0.4 does not say so, but has the version of a gateway that has reported.
+fn is_down(gateway: &WithDiagnostics<Gateway>) -> bool {
+    gateway.diagnostics.down || (gateway.status == GatewayStatus::Silent && gateway.version.is_some())
+}
+
+/// Checks the namespaces that a route or a gateway's listener forwards to.
+pub(super) fn of_namespaces(state: &State, gateways: &Gateways) -> Vec<Problem> {
+    let has_reported =
+        |it: &&WithDiagnostics<Gateway>| it.status == GatewayStatus::Reporting && it.version.is_some();
+    let reporting: Vec<_> = gateways.iter().filter(has_reported).collect();
+    // Without routes, the list of a routing gateway may be that of its token.
+    let listened =
+        reporting.iter().filter(|it| it.diagnostics.ingress.is_none()).flat_map(|it| it.namespaces.keys());
+    let routed = state.resource_records(Route::NAME).filter_map(|route| route.ns.as_ref());
+
+    let problem = |ns: &NamespaceName| {
+        let serving: Vec<_> = reporting.iter().copied().filter(|it| it.namespaces.contains_key(ns)).collect();
+        let unserved = reason::namespace_unserved(ns, why_unserved(state, ns, &serving)?);
+        Some(Problem::new(Subject::Namespace, ns, unserved, reason::start_service(ns)))
+    };
+    routed.chain(listened).collect::<BTreeSet<_>>().into_iter().filter_map(problem).collect()
+}
+
+/// A node serves if one gateway finds it fit. It may be draining, or have no heartbeats.
+fn why_unserved(state: &State, ns: &NamespaceName, gateways: &[&WithDiagnostics<Gateway>]) -> Option<Reason> {
+    let is_weighted = |node: &NodeRecord| node.own_weight().get() > 0 && !node.declared.is_not_serving;
+    let mut cause = None;
+    for node in state.candidates_of(state.namespace(ns)?.id).iter().filter(|node| is_weighted(node)) {
+        let is_online = node.status == NodeStatus::Online;
+        if is_online && gateways.is_empty() {
+            return None;
+        }
+        for gateway in gateways {
+            match gateway.nodes.iter().find(|used| used.id == node.id) {
+                Some(used) if used.problem.is_none() => return None,
+                Some(used) if cause.is_none() => {
+                    let problem = gateway.diagnostics.problem(used);
+                    cause = problem.map(|problem| reason::at_node(node.host.authority(node.port), problem));
+                }
+                None if is_online => return None,
+                _ => {}
+            }
+        }
+    }
+    Some(cause.unwrap_or_else(reason::no_weighted_node))
+}
+
+pub(super) fn of_certificate(status: &CertificateStatus, now: Timestamp) -> Option<Problem> {
+    use CertificateState::{Expired, Expiring, Failing, Pending, Renewing};
+
+    let name = &status.name;
+    let expiry = status.certificate.as_ref().map(|certificate| certificate.not_after);
+    let is_late = status.next_order_at.is_some_and(|due| due.unix_ms() + RENEWAL_MAX_MS < now.unix_ms());
+    let is_stuck = matches!(status.state, Pending | Renewing) && (status.detail.is_some() || is_late);
+    let cause =
+        status.last_error.as_ref().or(status.detail.as_ref()).map_or("the order is not complete", |it| it);
+
+    let reason = match expiry {
+        _ if !is_stuck && !matches!(status.state, Failing | Expiring | Expired) => return None,
+        Some(time) if time < now => reason::certificate_expired(name, time),
+        Some(time) => reason::certificate_not_renewed(name, time, cause),
+        None => reason::certificate_not_issued(name, cause),
+    };
+    let remedy = name.strip_prefix(ACME_PREFIX).map_or_else(reason::upload_certificate, reason::retry_order);
+    Some(Problem::new(Subject::Certificate, name, reason, remedy))
+}
+
+pub(super) fn of_api_certificate(report: &MemberTls, now: Timestamp) -> Option<Problem> {
+    let is_soon = |expiry: &Timestamp| expiry.unix_ms() < now.unix_ms() + API_CERTIFICATE_WARNING_MS;
+    let expiring =
+        reason::member_certificate_expiring(report.id.0, report.certificate_expires_at.filter(is_soon)?);
+    Some(Problem::new(Subject::Member, report.id, expiring, reason::renew_cert_file()))
+}
+
+/// Invitations are meant to expire. A token that has ended is a problem only if a client still sends it.
+pub(super) fn of_token(name: &str, token: &IssuedToken, now: Timestamp) -> Option<Problem> {
+    let expiry = token.terms.expires_at?;
+    let lifetime_ms = expiry.unix_ms().saturating_sub(token.created_at.unix_ms());
+    let is_soon = expiry.unix_ms() <= now.unix_ms() + TOKEN_WARNING_MS.min(lifetime_ms / 4);
+
+    (is_soon && token.end(now).is_none() && token.terms.rights.invites.is_empty()).then(|| {
+        Problem::new(Subject::Token, name, reason::token_expiring(name, expiry), reason::replace_token(name))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use kenger_types::certificate::Source;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_a_problem_if_nothing_is_renewing_it() {
+        use CertificateState::*;
+
+        let hour = |hours: u64| Timestamp::from_unix_ms(hours * HOUR_MS);
+        let pem = include_str!("../../../../sdk/internal/tls/tests/shop.test.pem");
+        let certificate = kenger_cluster::tls::Identity::from_pem(pem).unwrap().describe(Source::Acme);
+        for (state, expiry, due, detail, expected) in [
+            (Valid, Some(200), 150, None, None),
+            (Unused, Some(50), 0, Some("no route"), None),
+            (Pending, None, 100, None, None),
+            (Renewing, Some(200), 99, None, None),
+            (Renewing, Some(200), 98, None, Some("certificate_not_renewed")),
+            (Renewing, Some(200), 100, Some("no gateway"), Some("certificate_not_renewed")),
+            (Failing, Some(200), 101, None, Some("certificate_not_renewed")),
+            (Expiring, Some(200), 0, None, Some("certificate_not_renewed")),
+            (Failing, None, 101, None, Some("certificate_not_issued")),
+            (Expired, Some(99), 101, None, Some("certificate_expired")),
+        ] {
+            let mut status = CertificateStatus::new("acme:shop.test".to_owned(), Source::Acme, state);
+            status.certificate = expiry.map(|expiry| {
+                let mut certificate = certificate.clone();
+                certificate.not_after = hour(expiry);
+                certificate
+            });
+            status.next_order_at = Some(hour(due));
+            status.detail = detail.map(str::to_owned);
+
+            let problem = of_certificate(&status, hour(100));
+            assert_eq!(problem.as_ref().map(|it| it.reason.code()), expected, "{status:?}");
+            assert!(problem.is_none_or(|it| it.remedy.text().ends_with("cert renew shop.test`")));
+        }
+    }
+
+    #[test]
+    fn a_silent_gateway_is_down_if_it_has_reported_and_has_no_successor() {
+        let gateway = |status: &str, down: bool| -> WithDiagnostics<Gateway> {
+            let json = json!({
+                "name": "edge 1", "status": status, "revision": 1, "lag": 0, "namespaces": {}, "heard_ms_ago": 0,
+                "down": down,
+            });
+            serde_json::from_value(json).unwrap()
+        };
+        let dead = gateway("silent", true);
+
+        assert!(of_gateway(&dead, &[]).unwrap().remedy.text().ends_with("forget 'edge 1'`"));
+        assert_eq!(of_gateway(&dead, &[gateway("reporting", false)]), None);
+        assert_eq!(of_gateway(&gateway("silent", false), &[]), None);
+    }
+}

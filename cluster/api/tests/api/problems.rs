@@ -1,0 +1,124 @@
+//! The list of current problems: what is in it, and who sees it.
+
+use kenger_api::token::Role;
+use kenger_cluster::backup::Schedule;
+use kenger_cluster::problems::ProblemRecord;
+use kenger_cluster::state::{Actor, Command, ResourceWrite};
+use kenger_types::problem::{Problem, Subject};
+use kenger_types::reason;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::support::{ADMIN, Options, SOON, Server, answer, cluster, token, until, upgraded};
+use crate::{gateways, tokens};
+
+/// Returns the code and name of each problem, without those that depend on the machine's disk.
+async fn listed(server: &Server, token: &str) -> Vec<String> {
+    let response = tokens::get(server, token, "/api/cluster/problems").await;
+    let problems: Vec<Problem> = serde_json::from_value(response.data()["problems"].clone()).unwrap();
+    let problems = problems.iter().filter(|problem| !problem.reason.code().starts_with("disk_"));
+    problems.map(|problem| format!("{} {}", problem.reason.code(), problem.name)).collect()
+}
+
+async fn until_listed(server: &Server, expected: &[&str]) {
+    until(&format!("{expected:?}"), async || listed(server, ADMIN).await == expected).await;
+}
+
+async fn page(server: &Server, token: &str, language: &str) -> String {
+    let request = server.bare(Method::GET, "/ui/cluster").bearer_auth(token);
+    answer(request.header("accept-language", language)).await.text
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_member_lists_what_only_another_one_can_see() {
+    let mut servers = cluster(3, Options::default()).await;
+    let token = tokens::create(&servers[0], "ci", json!({"role": "read"})).await;
+    tokens::revoke(&servers[1], "ci").await.data();
+    until_listed(&servers[0], &[]).await;
+
+    for token in [&token, "guessed"] {
+        assert_eq!(tokens::get(&servers[1], token, "/api/upstream/node/list").await.status, 401);
+    }
+    let schedule = Schedule { directory: "/dev/null/backups".into(), interval: SOON, keep: 1 };
+    let member = servers[1].member.clone();
+    let backing_up = tokio::spawn(async move { member.write_backups(&schedule).await });
+    servers.remove(2).stop().await;
+
+    until_listed(&servers[0], &["backup_failing 2", "member_down 3", "token_rejected ci"]).await;
+    backing_up.abort();
+
+    servers.remove(1).stop().await;
+    until_listed(&servers[0], &["no_quorum ", "member_down 2", "member_down 3"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_is_listed_before_it_expires_and_only_to_admins() {
+    let tokens = vec![token(ADMIN, Role::Admin, &[]), token("reader", Role::Read, &[])];
+    let server = upgraded(Options { tokens, ..Options::default() }).await;
+    server.clock.stop();
+    for (name, ttl) in [("year", "365d"), ("revoked", "365d"), ("week", "7d")] {
+        let request = json!({"name": name, "rights": {"role": "read"}, "ttl_seconds": ttl});
+        server.post("/api/token/create", request).await.data();
+    }
+    tokens::revoke(&server, "revoked").await.data();
+
+    for (days, expected) in [(5, None), (1, Some("week")), (344, None), (2, Some("year"))] {
+        server.clock.advance_ms(days * 86_400_000);
+        assert_eq!(
+            listed(&server, ADMIN).await,
+            Vec::from_iter(expected.map(|it| format!("token_expiring {it}")))
+        );
+    }
+    until("it is shown", async || page(&server, ADMIN, "zh-CN").await.contains("令牌“year”将于")).await;
+    until("so is its remedy", async || page(&server, ADMIN, "en").await.contains("token revoke year</code>"))
+        .await;
+
+    assert_eq!(listed(&server, "reader").await, [""; 0]);
+    assert!(!page(&server, "reader", "en").await.contains("revoke year"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_routed_namespace_needs_a_node_that_one_gateway_can_use() {
+    let tokens = vec![token(ADMIN, Role::Admin, &[]), token("shop", Role::Admin, &["shop"])];
+    let server = upgraded(Options { tokens, ..Options::default() }).await;
+    for name in ["web", "unrouted"] {
+        server.post("/api/upstream/namespace/add", json!({"name": name})).await.data();
+    }
+    let route = json!({"kind": "route", "name": "web.test", "spec": {"namespace": "web"}});
+    server.post("/api/resource/batch", json!({"put": [route]})).await.data();
+    let unserved = ["namespace_unserved web"];
+    until_listed(&server, &unserved).await;
+    assert_eq!(listed(&server, "shop").await, [""; 0]);
+
+    let mut node = json!({"ns": "web", "host": "127.0.0.1", "port": 1});
+    let id = server.post("/api/upstream/node/register", node.clone()).await.data()["id"].clone();
+    until_listed(&server, &[]).await;
+
+    let failing = json!({"nodes": [{"id": id, "in_flight": 0, "problem": "503 from /up"}]});
+    gateways::report(&server, 1, &json!(1), failing).await;
+    until_listed(&server, &unserved).await;
+    assert!(server.get("/api/cluster/problems").await.text.contains("127.0.0.1:1: 503 from /up"));
+    gateways::report(&server, 1, &json!(1), json!({"gateway": "other", "process": "1".repeat(32)})).await;
+    until_listed(&server, &[]).await;
+
+    node["weight"] = Value::from(0);
+    server.post("/api/upstream/node/weight", node).await.data();
+    until_listed(&server, &unserved).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_gateway_stays_listed_until_it_returns_or_an_operator_forgets_it() {
+    let server = upgraded(Options::default()).await;
+    for name in ["edge", "gone"] {
+        let problem =
+            Problem::new(Subject::Gateway, name, reason::gateway_down(name), reason::check_member());
+        let write = ResourceWrite::put(name, &ProblemRecord::new(problem)).unwrap();
+        server.member.propose(Command::write_resources([write]), Actor::Leader).await.unwrap();
+    }
+    until_listed(&server, &["gateway_down edge", "gateway_down gone"]).await;
+
+    gateways::report(&server, 1, &json!(1), json!({})).await;
+    let forgotten = server.post("/api/upstream/gateway/forget", json!({"gateway": "gone"})).await;
+    assert_eq!(forgotten.data()["forgotten"], 1);
+    until_listed(&server, &[]).await;
+}
