@@ -52,6 +52,7 @@ mod start;
 mod stats;
 mod tls_report;
 mod trust;
+mod webhook;
 
 pub use stats::MemberStats;
 pub use tls_report::OwnReport;

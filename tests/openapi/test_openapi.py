@@ -26,6 +26,7 @@ NOT_FUZZED = [
     "/api/acme/enable",
     "/api/cluster/member/add",
     "/api/cluster/member/replace",
+    "/api/webhook/set",
     # These responses never end.
     "/api/upstream/watch",
     "/api/config/watch",

@@ -22,7 +22,7 @@ use crate::error::HttpError;
 use crate::handlers::{backup, ca, email, heartbeat, probe, sync, watch};
 use crate::operations::{
     self, Authorized, audit, certificate, cluster, config, gateway, invitation, namespace, node, resource,
-    role, rollout, split, tls, token,
+    role, rollout, split, tls, token, webhook,
 };
 use crate::token::Role;
 
@@ -100,6 +100,10 @@ fn api_endpoints() -> Vec<Endpoint> {
         post(path::TOKEN_CREATE, Write, token::create, "Create a token"),
         post(path::TOKEN_REVOKE, Write, token::revoke, "Revoke a token"),
         post(path::TOKEN_REDEEM, Write, invitation::redeem, "Exchange an invitation for credentials"),
+        get(path::WEBHOOK_STATUS, Read, webhook::status, "Get the webhook without its secrets"),
+        post(path::WEBHOOK_SET, Write, webhook::set, "Set the webhook"),
+        post(path::WEBHOOK_TEST, Write, webhook::test, "Send a test message to the webhook"),
+        post(path::WEBHOOK_DELETE, Write, webhook::delete, "Delete the webhook"),
         get(path::AUDIT_LIST, Read, audit::list, "List the audit log"),
         post(path::AUDIT_UNDO, Write, audit::undo, "Undo a change"),
         post(path::EMAIL_SEND, Write, email::send, "Not supported: always responds with 501"),

@@ -1,10 +1,10 @@
 //! The replicated record of a problem that has lasted, so that the next leader continues where the last one stopped.
 
 use kenger_state::{ResourceWrite, Typed};
-use kenger_types::Invalid;
 use kenger_types::problem::Problem;
 use kenger_types::reason::code;
 use kenger_types::resource::{Descriptor, Kind, Quota, Scope, Visibility};
+use kenger_types::{Invalid, Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// One occurrence of a problem. Later ones have greater names. Since schema V5.
@@ -14,6 +14,10 @@ pub struct ProblemRecord {
     pub problem: Problem,
     /// The problem stays listed although nothing shows it any more: the leader forgets a dead gateway.
     pub is_retained: bool,
+    /// The `mod_revision` of the webhook that was sent the start.
+    pub announced_to: Option<Revision>,
+    /// The record is deleted when the end has been sent.
+    pub ended_at: Option<Timestamp>,
 }
 
 impl Kind for ProblemRecord {
@@ -24,7 +28,12 @@ impl Kind for ProblemRecord {
 
 impl ProblemRecord {
     pub fn new(problem: Problem) -> Self {
-        Self { is_retained: problem.reason.code() == code::gateway_down, problem }
+        Self {
+            is_retained: problem.reason.code() == code::gateway_down,
+            problem,
+            announced_to: None,
+            ended_at: None,
+        }
     }
 
     /// Returns the write that replaces or deletes a record, unless it has changed meanwhile.

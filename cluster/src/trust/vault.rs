@@ -1,4 +1,5 @@
-//! Private keys other than the CA's: those of certificates, of pending ACME orders and of the ACME account.
+//! Private keys other than the CA's: those of certificates, of pending ACME orders and of the ACME account. Also
+//! the settings of the webhook.
 //!
 //! They are sealed with the secret that seals the CA, which every member has even during a rotation. The CA is resealed
 //! after them, so its [`SealState`](super::SealState) stands for all keys.
@@ -27,11 +28,11 @@ pub(crate) struct SealedKey {
 
 impl Kind for SealedKey {
     const NAME: &str = "sealed-key";
-    /// A key for each certificate and for its pending order, and the account's.
+    /// A key for each certificate and for its pending order, the account's, and the webhook's settings.
     const DESCRIPTOR: Descriptor = Descriptor::new(
         Scope::Cluster,
         Visibility::Internal,
-        Quota { count: 2 * CERTIFICATES_MAX + 1, bytes: 32 << 20 },
+        Quota { count: 2 * CERTIFICATES_MAX + 2, bytes: 32 << 20 },
     );
 }
 

@@ -1,22 +1,26 @@
-//! While this member leads: sends the oldest event of the outbox, and then removes it through the Raft log.
+//! While this member leads: sends the oldest notice of each topic, and then settles it through the Raft log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_outbound::webhook::{Retries, Webhook};
-use kenger_types::Timestamp;
+use kenger_types::log::THROTTLED;
+use kenger_types::webhook::{Topic, WebhookStatus};
+use kenger_types::{Revision, Timestamp};
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::message;
+use super::notice::Notice;
 use crate::Member;
-use crate::state::outbox::{Event, EventId};
-use crate::state::{Actor, Command, Schema};
+use crate::state::{Actor, Command, Schema, State, Typed};
 
 /// Interval between looks at the outbox, and the minimum pause between requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Older events are dropped. This bounds the retries across restarts and leader changes.
+/// Interval between looks for a webhook, and at the records of problems.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Older events of rollouts are dropped. This bounds the retries across restarts and leader changes.
 const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);
 
 /// The counters of the webhook, which the API exports.
@@ -27,117 +31,219 @@ pub struct WebhookMetrics {
     pub failed_requests: Counter,
 }
 
-/// The progress with one event.
+/// The webhook of the member's settings, and the stored one, if they are to get a notice.
+type Receivers<'a> = [Option<&'a Webhook>; 2];
+
+/// The progress with the oldest notice of one topic.
 #[derive(Default)]
 struct Delivery {
-    id: Option<EventId>,
+    id: String,
     retries: Retries,
-    /// The event was delivered or dropped. It is not sent again if its removal fails.
-    is_settled: bool,
+    /// For each of the [`Receivers`]: the notice was delivered or dropped. It is not sent again if settling it fails.
+    is_done: [bool; 2],
+    not_before: Option<Instant>,
+}
+
+/// The webhook of `kengerctl webhook set`.
+struct Stored {
+    status: Typed<WebhookStatus>,
+    webhook: Webhook,
+}
+
+impl Stored {
+    fn wants(&self, topic: Topic) -> bool {
+        self.status.value.events.contains(&topic)
+    }
+
+    fn revision(&self) -> Revision {
+        self.status.record.mod_revision
+    }
 }
 
 pub struct Dispatcher {
-    member: Member,
-    metrics: WebhookMetrics,
-    /// Since when this process has had a webhook.
+    sender: Sender,
+    /// Since when this process has had a webhook in its settings.
     enabled_at: Timestamp,
-    delivery: Delivery,
+    stored: Option<Stored>,
+    // Separate, so that a receiver that fails holds back no other topic.
+    rollouts: Delivery,
+    problems: Delivery,
 }
 
 impl Dispatcher {
     pub fn new(member: Member, metrics: WebhookMetrics) -> Self {
-        Self { enabled_at: member.wall_clock(), member, metrics, delivery: Delivery::default() }
+        Self {
+            enabled_at: member.wall_clock(),
+            sender: Sender { member, metrics },
+            stored: None,
+            rollouts: Delivery::default(),
+            problems: Delivery::default(),
+        }
     }
 
     /// Runs until `stop` is cancelled. A request in flight is completed, so that the next leader does not repeat it.
     pub async fn run(mut self, mut settings: watch::Receiver<Option<Arc<Webhook>>>, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            let webhook = settings.borrow_and_update().clone();
-            let pause = match &webhook {
-                Some(webhook) => self.step(webhook).await.max(POLL_INTERVAL),
-                None => Duration::MAX,
+            let configured = settings.borrow_and_update().clone();
+            self.load_stored().await;
+            let pause = match configured.is_some() || self.stored.is_some() {
+                true => self.step(configured.as_deref()).await.unwrap_or_default().max(POLL_INTERVAL),
+                false => SLOW_POLL_INTERVAL,
             };
 
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                Ok(()) = settings.changed() => {}
+                Ok(()) = settings.changed() => self.rollouts.not_before = None,
                 () = stop.cancelled() => {}
             }
-            if webhook.is_none() {
-                self.enabled_at = self.member.wall_clock();
+            if configured.is_none() {
+                self.enabled_at = self.sender.member.wall_clock();
             }
         }
     }
 
-    /// Makes at most one request. Returns the pause before the next step.
-    async fn step(&mut self, webhook: &Webhook) -> Duration {
-        let Some(event) = self.next_event().await else { return Duration::ZERO };
-        if self.delivery.id != Some(event.id) {
-            self.delivery = Delivery { id: Some(event.id), ..Delivery::default() };
+    async fn load_stored(&mut self) {
+        let member = &self.sender.member;
+        let state = member.state();
+        let status = state.resource::<WebhookStatus>(WebhookStatus::RESOURCE);
+        if status.as_ref() == self.stored.as_ref().map(|stored| &stored.status) {
+            return;
         }
 
-        let age_ms = self.member.wall_clock().unix_ms().saturating_sub(event.time.unix_ms());
-        let pause = if self.delivery.is_settled {
-            Duration::ZERO
-        } else if Duration::from_millis(age_ms) > EVENT_AGE_MAX {
-            self.give_up(&event, &format!("not delivered within {EVENT_AGE_MAX:?}"));
-            Duration::ZERO
-        } else {
-            self.attempt(webhook, &event).await.unwrap_or_default().max(webhook.interval())
+        let open = async {
+            let Some((status, settings)) = status.zip(member.webhook_settings(&state)?) else {
+                return Ok(None);
+            };
+            let webhook =
+                Webhook::open(&settings).await.map_err(|(field, error)| format!("{field}: {error}"))?;
+            Ok(Some(Stored { status, webhook }))
         };
-
-        if self.delivery.is_settled {
-            self.propose(Command::RemoveEvent { id: event.id }).await;
+        self.stored = open.await.unwrap_or_else(|error: String| {
+            tracing::error!(target: THROTTLED, error, "this member cannot use the cluster's webhook");
+            None
+        });
+        if self.stored.is_some() {
+            self.rollouts.not_before = None;
+            self.problems = Delivery::default();
         }
-        pause
     }
 
-    /// Returns the oldest event, if this member is to send it.
-    async fn next_event(&self) -> Option<Arc<Event>> {
-        let state = self.member.state();
-        if state.schema() < Schema::V4 || !self.member.is_ready() {
-            return None;
-        }
-        if !state.outbox().is_subscribed() {
-            self.propose(Command::SubscribeEvents { since: self.enabled_at }).await;
+    /// Makes at most one request. Returns the pause that its receiver needs.
+    async fn step(&mut self, configured: Option<&Webhook>) -> Option<Duration> {
+        let Self { sender, stored, rollouts, problems, .. } = self;
+        let state = sender.member.state();
+        if state.schema() < Schema::V4 || !sender.member.is_ready() {
             return None;
         }
 
-        let oldest = || {
-            let event = self.member.state().outbox().events().next().cloned();
-            event.filter(|_| self.member.leadership().is_leader)
+        let of_rollouts = stored.as_ref().filter(|stored| stored.wants(Topic::Rollouts));
+        if !state.outbox().is_subscribed() {
+            let set_at =
+                of_rollouts.map(|stored| Timestamp::from_unix_ms(stored.status.record.updated_at_ms));
+            if let Some(since) = configured.map(|_| self.enabled_at).or(set_at) {
+                sender.propose(Command::SubscribeEvents { since }).await;
+            }
+        } else if let Some(notice) = sender.next(rollouts, Notice::of_rollouts).await {
+            let existed = |stored: &&Stored| {
+                notice.time >= Some(Timestamp::from_unix_ms(stored.status.record.created_at_ms))
+            };
+            let receivers = [configured, of_rollouts.filter(existed).map(|stored| &stored.webhook)];
+            return sender.deliver(notice, receivers, rollouts).await;
+        }
+
+        let stored = stored.as_ref().filter(|stored| stored.wants(Topic::Problems))?;
+        let Some(notice) = sender.next(problems, |state| Notice::of_problems(state, stored.revision())).await
+        else {
+            problems.not_before.get_or_insert_with(|| Instant::now() + SLOW_POLL_INTERVAL);
+            return None;
         };
+        sender.deliver(notice, [None, Some(&stored.webhook)], problems).await
+    }
+}
+
+struct Sender {
+    member: Member,
+    metrics: WebhookMetrics,
+}
+
+impl Sender {
+    /// Returns the oldest notice, if this member is to send it now.
+    async fn next(&self, delivery: &mut Delivery, find: impl Fn(&State) -> Option<Notice>) -> Option<Notice> {
+        if delivery.not_before.is_some_and(|time| Instant::now() < time) {
+            return None;
+        }
+        delivery.not_before = None;
+
+        let oldest = || self.member.leadership().is_leader.then(|| find(&self.member.state())).flatten();
         oldest()?;
-        // A deposed leader may not know yet that its successor has sent the event.
+        // A deposed leader may not know yet that its successor has sent the notice.
         self.member.read_barrier().await.ok()?;
         oldest()
     }
 
-    /// Sends the event once. Returns the delay before a retry, if there is to be one.
-    async fn attempt(&mut self, webhook: &Webhook, event: &Event) -> Option<Duration> {
-        let Err(failure) = webhook.send(&message::of_rollout(event), self.member.wall_clock()).await else {
-            tracing::info!(event = %event.id, kind = ?event.kind, ?webhook, "webhook event delivered");
+    /// Makes one attempt with the first receiver that lacks the notice. Returns the pause that it needs.
+    async fn deliver(
+        &self,
+        notice: Notice,
+        receivers: Receivers<'_>,
+        delivery: &mut Delivery,
+    ) -> Option<Duration> {
+        if delivery.id != notice.message.id {
+            *delivery = Delivery { id: notice.message.id.clone(), ..Delivery::default() };
+        }
+        let waiting = |is_done: [bool; 2]| {
+            (0..receivers.len())
+                .find_map(|index| Some((index, receivers[index].filter(|_| !is_done[index])?)))
+        };
+
+        let mut pause = None;
+        if let Some((index, webhook)) = waiting(delivery.is_done) {
+            let age_ms = notice
+                .time
+                .map_or(0, |time| self.member.wall_clock().unix_ms().saturating_sub(time.unix_ms()));
+            if Duration::from_millis(age_ms) > EVENT_AGE_MAX {
+                self.give_up(&notice, &format!("not delivered within {EVENT_AGE_MAX:?}"));
+            } else {
+                pause = Some(webhook.interval());
+                let retry_after = self.attempt(webhook, &notice, &mut delivery.retries).await;
+                delivery.not_before = retry_after.map(|delay| Instant::now() + delay);
+            }
+            if delivery.not_before.is_none() {
+                delivery.is_done[index] = true;
+                delivery.retries = Retries::default();
+            }
+        }
+
+        if waiting(delivery.is_done).is_none() {
+            self.propose(notice.settle).await;
+        }
+        pause
+    }
+
+    /// Sends the notice once. Returns the delay before a retry, if there is to be one.
+    async fn attempt(&self, webhook: &Webhook, notice: &Notice, retries: &mut Retries) -> Option<Duration> {
+        let message = &notice.message;
+        let Err(failure) = webhook.send(message, self.member.wall_clock()).await else {
+            tracing::info!(event = %message.id, kind = message.kind(), ?webhook, "webhook event delivered");
             self.metrics.delivered.inc();
-            self.delivery.is_settled = true;
             return None;
         };
 
-        tracing::warn!(event = %event.id, ?webhook, error = failure.message, "webhook request failed");
+        tracing::warn!(event = %message.id, ?webhook, error = failure.message, "webhook request failed");
         self.metrics.failed_requests.inc();
-        let delay = self.delivery.retries.after(&failure);
+        let delay = retries.after(&failure);
         if delay.is_none() {
-            self.give_up(event, &failure.message);
+            self.give_up(notice, &failure.message);
         }
         delay
     }
 
-    fn give_up(&mut self, event: &Event, error: &str) {
-        tracing::error!(event = %event.id, kind = ?event.kind, error, "webhook event dropped");
+    fn give_up(&self, Notice { message, .. }: &Notice, error: &str) {
+        tracing::error!(event = %message.id, kind = message.kind(), error, "webhook event dropped");
         self.metrics.dropped.inc();
-        self.delivery.is_settled = true;
     }
 
-    /// The commands of the outbox are idempotent. After a failure, the next step proposes the command again.
+    /// The commands are idempotent or conditional. After a failure, the next step proposes the command again.
     async fn propose(&self, command: Command) {
         if let Err(error) = self.member.propose(command, Actor::Leader).await {
             tracing::debug!(%error, "cannot update the webhook outbox");

@@ -1,5 +1,6 @@
 //! Webhooks of real members. All secrets contain the word `geheim`, which no output may contain.
 
+mod problems;
 mod receiver;
 
 use std::fs;

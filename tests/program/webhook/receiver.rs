@@ -33,9 +33,14 @@ pub(super) struct Call {
 impl Call {
     /// Returns the body of the request.
     pub(super) fn respond(self, status: u16, body: &str) -> Value {
+        self.try_respond(status, body).expect("the sender waits")
+    }
+
+    /// Returns `None` if the sender has gone.
+    pub(super) fn try_respond(self, status: u16, body: &str) -> Option<Value> {
         let response = Response::builder().status(status).header("location", "/moved");
-        self.response.send(response.body(body.to_owned()).unwrap()).unwrap();
-        self.body
+        self.response.send(response.body(body.to_owned()).unwrap()).ok()?;
+        Some(self.body)
     }
 }
 

@@ -57,7 +57,8 @@ impl Sources {
         found.extend(tokens.filter_map(|it| rules::of_token(it.record.key.name.as_str(), &it.value, now)));
 
         let mut problems: BTreeMap<_, _> = found.into_iter().map(|it| (it.key(), it)).collect();
-        for record in state.resources::<ProblemRecord>().map(|stored| stored.value) {
+        let records = state.resources::<ProblemRecord>().map(|stored| stored.value);
+        for record in records.filter(|record| record.ended_at.is_none()) {
             let key = record.problem.key();
             if let Some(current) = problems.get_mut(&key) {
                 current.since = record.problem.since;

@@ -9,6 +9,7 @@ use kenger_cluster::{Member, ProposeError};
 use kenger_types::log::THROTTLED;
 use kenger_types::problem::Problem;
 use kenger_types::reason::code;
+use kenger_types::webhook::{DELAY_DEFAULT_SECONDS, Topic, WebhookStatus};
 use kenger_types::{GatewayName, Invalid, Revision, Timestamp};
 use tokio::time::Instant;
 
@@ -18,8 +19,8 @@ use crate::api::Api;
 use crate::error::HttpError;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// A problem starts when it has lasted this long, and ends when it has been absent as long.
-const DELAY: Duration = Duration::from_secs(60);
+/// A problem whose start could not be sent is dropped this long after its end.
+const UNSENT_MAX_MS: u64 = 3_600_000;
 /// Maximum number of records with one code, so that one kind of problem leaves room for the others.
 const RECORDS_PER_CODE_MAX: usize = 200;
 
@@ -31,7 +32,8 @@ pub async fn watch_problems(api: Api) {
         // A deposed leader may not know the records of its successor.
         let leads = member.leadership().is_leader && member.read_barrier().await.is_ok();
         let state = member.state();
-        let delay = DELAY;
+        let delay = subscription(&state).map_or(DELAY_DEFAULT_SECONDS, |webhook| webhook.delay_seconds);
+        let delay = Duration::from_secs(delay.into());
 
         let sources = Sources::ask(member).await;
         let problems = sources.problems(member);
@@ -47,6 +49,12 @@ pub async fn watch_problems(api: Api) {
     }
 }
 
+/// Returns the webhook if it gets problems.
+fn subscription(state: &State) -> Option<WebhookStatus> {
+    let webhook = state.resource::<WebhookStatus>(WebhookStatus::RESOURCE)?.value;
+    webhook.events.contains(&Topic::Problems).then_some(webhook)
+}
+
 /// Returns the writes that bring the records up to date.
 fn record(
     tracker: &mut Tracker,
@@ -56,21 +64,26 @@ fn record(
     now: Timestamp,
 ) -> Vec<Result<ResourceWrite, Invalid>> {
     let records: Vec<_> = state.resources::<ProblemRecord>().collect();
-    let open: BTreeSet<_> = records.iter().map(|stored| stored.value.problem.key()).collect();
+    let open = records.iter().filter(|stored| stored.value.ended_at.is_none());
+    let open: BTreeSet<_> = open.map(|stored| stored.value.problem.key()).collect();
     let current: BTreeSet<_> = problems.iter().map(Problem::key).collect();
     let changes = tracker.update(problems, &open, delay, Instant::now());
 
+    let is_subscribed = subscription(state).is_some();
     let mut writes = Vec::new();
     for stored in &records {
-        let key = stored.value.problem.key();
-        let is_retained = key.2 == code::gateway_down && current.contains(&key);
-        if changes.ended.contains(&key) {
+        let mut record = stored.value.clone();
+        let key = record.problem.key();
+        record.ended_at = record.ended_at.or(changes.ended.contains(&key).then_some(now));
+        record.is_retained =
+            record.ended_at.is_none() && key.2 == code::gateway_down && current.contains(&key);
+
+        let is_outdated =
+            |end: Timestamp| record.announced_to.is_none() && end.unix_ms() + UNSENT_MAX_MS < now.unix_ms();
+        if record.ended_at.is_some_and(|end| !is_subscribed || is_outdated(end)) {
             writes.push(ProblemRecord::replace(stored, None));
-        } else if is_retained != stored.value.is_retained {
-            writes.push(ProblemRecord::replace(
-                stored,
-                Some(&ProblemRecord { is_retained, ..stored.value.clone() }),
-            ));
+        } else if record != stored.value {
+            writes.push(ProblemRecord::replace(stored, Some(&record)));
         }
     }
 

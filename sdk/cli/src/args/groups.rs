@@ -20,7 +20,7 @@ pub const COMMAND_GROUPS: &[CommandGroup] = &[
     CommandGroup { heading: "Change commands", commands: &["history", "undo", "export", "apply"] },
     CommandGroup {
         heading: "Cluster commands",
-        commands: &["cluster", "member", "token", "tls", "backup", "bench"],
+        commands: &["cluster", "member", "token", "tls", "webhook", "backup", "bench"],
     },
     CommandGroup { heading: "Client commands", commands: &["context", "completions"] },
 ];

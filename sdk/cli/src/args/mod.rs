@@ -19,6 +19,7 @@ mod split;
 mod tls;
 mod token;
 mod values;
+mod webhook;
 
 use std::time::Duration;
 
@@ -56,6 +57,7 @@ pub(crate) use tls::TlsCommand;
 pub(crate) use token::{TokenCommand, TokenCreateArgs};
 use values::List;
 pub(crate) use values::{Address, OrDefault, Stale, WaitOption};
+pub(crate) use webhook::{WebhookCommand, WebhookSetArgs};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -223,6 +225,9 @@ pub(crate) enum Command {
     /// Create, list and revoke API tokens
     #[command(subcommand, arg_required_else_help = true)]
     Token(TokenCommand),
+    /// Send notifications about rollouts and problems to a chat or any URL
+    #[command(subcommand, arg_required_else_help = true)]
+    Webhook(WebhookCommand),
     /// Save the endpoints and credentials of clusters, and choose one
     #[command(subcommand, arg_required_else_help = true)]
     Context(ContextCommand),

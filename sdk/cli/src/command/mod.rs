@@ -20,6 +20,7 @@ mod tls;
 mod token;
 mod top;
 mod watch;
+mod webhook;
 
 use std::io::{Write, stdout};
 
@@ -64,6 +65,7 @@ pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), Comm
         Command::Gateway(command) => gateway::run(&client?, command, output).await,
         Command::Config(command) => config::run(&client?, command, output).await,
         Command::Token(command) => token::run(&client?, command, output).await,
+        Command::Webhook(command) => webhook::run(&client?, command, output).await,
         Command::Backup(args) => backup::run(&client?, args, output).await,
         Command::History(args) => audit::history(&client?, args, output).await,
         Command::Undo(args) => audit::undo(&client?, args, output).await,

@@ -95,10 +95,10 @@ impl Client {
 
     /// A member would reject the request too, but only after the key has been exposed. A plaintext client that
     /// passes this check learns only loopback addresses.
-    fn check_confidential(&self) -> Result<(), Error> {
+    pub(super) fn check_confidential(&self) -> Result<(), Error> {
         match self.endpoints().iter().find(|endpoint| !endpoint.is_loopback()) {
             Some(endpoint) if !self.uses_tls() => Err(Error::Config(format!(
-                "the key was not sent, because the connection to {endpoint} is not encrypted; use a pinned token, or \
+                "the secret was not sent, because the connection to {endpoint} is not encrypted; use a pinned token, or \
                  set KENGER_PIN to the output of `kenger pin` on a member"
             ))),
             _ => Ok(()),

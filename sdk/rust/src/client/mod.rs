@@ -20,6 +20,7 @@ mod rollouts;
 mod sync;
 mod tls;
 mod token;
+mod webhook;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -46,6 +46,7 @@ pub mod path {
     pub use crate::gateway::paths::*;
     pub use crate::problem::paths::*;
     pub use crate::token::paths::*;
+    pub use crate::webhook::paths::*;
 
     /// `POST`: sends an email in the original system. Answered with an error.
     pub const EMAIL_SEND: &str = "/api/tools/email/_send";

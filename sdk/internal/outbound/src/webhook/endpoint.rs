@@ -44,13 +44,18 @@ pub fn parse_url(text: &str) -> Result<Url, String> {
 
 /// Reads CA certificates from a PEM file.
 pub fn read_ca_file(path: &str) -> Result<RootCertStore, String> {
+    parse_roots(&parse::read_text(path)?, path)
+}
+
+/// Errors begin with `name`.
+pub(super) fn parse_roots(pem: &str, name: &str) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(parse::read_text(path)?.as_bytes()) {
-        let certificate = certificate.map_err(|_| format!("{path} is not a valid PEM file"))?;
-        roots.add(certificate).map_err(|_| format!("{path} contains an invalid certificate"))?;
+    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+        let certificate = certificate.map_err(|_| format!("{name} is not a valid PEM file"))?;
+        roots.add(certificate).map_err(|_| format!("{name} contains an invalid certificate"))?;
     }
     if roots.is_empty() {
-        return Err(format!("{path} contains no PEM certificate"));
+        return Err(format!("{name} contains no PEM certificate"));
     }
     Ok(roots)
 }

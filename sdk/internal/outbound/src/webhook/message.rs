@@ -1,7 +1,8 @@
 //! The content of a notification: a JSON object for programs, and plain text for chats.
 
 use kenger_types::Timestamp;
-use serde_json::Value;
+use kenger_types::problem::Problem;
+use serde_json::{Value, json};
 
 /// Maximum length of each of the three lines of a message. Slack accepts 3,000 characters in a section.
 const LINE_CHARS_MAX: usize = 900;
@@ -26,6 +27,33 @@ impl Message {
         object["time"] = time.to_string().into();
         object["text"] = text.as_str().into();
         Self { id, text, object }
+    }
+
+    /// Reports the start of a problem, or its end. `occurrence` is the same for both.
+    pub fn of_problem(occurrence: &str, problem: &Problem, ended_at: Option<Timestamp>) -> Self {
+        let since = problem.since.unwrap_or(Timestamp::from_unix_ms(0));
+        let (phase, time, title, detail) = match ended_at {
+            None => ("started", since, "problem", problem.remedy.to_string()),
+            Some(time) => ("ended", time, "problem ended", format!("It began at {since}")),
+        };
+        let object = json!({ "event": format!("problem_{phase}"), "problem": problem });
+        Self::new(
+            format!("{occurrence}-{phase}"),
+            time,
+            &format!("{title}: {}", problem.reason),
+            &detail,
+            object,
+        )
+    }
+
+    /// Returns the field `event`.
+    pub fn kind(&self) -> &str {
+        self.object["event"].as_str().unwrap_or_default()
+    }
+
+    pub fn test(now: Timestamp) -> Self {
+        let id = format!("{}-test", now.unix_ms());
+        Self::new(id, now, "test message: this webhook works", "", json!({ "event": "test" }))
     }
 }
 

@@ -1,0 +1,144 @@
+//! The webhook of `kengerctl webhook set`, and notifications about problems.
+
+use std::fs;
+
+use kenger_harness::http_client;
+use serde_json::Value;
+
+use super::receiver::{self, Call, Receiver};
+use super::{cluster, log, restart, summary, wait_for_metric};
+use crate::support::{Cluster, TOKEN, eventually};
+
+async fn subscribe(cluster: &Cluster, receiver: &Receiver) {
+    cluster
+        .json(&format!("webhook set http://{}/geheim --events problems --delay 1s", receiver.address))
+        .await;
+}
+
+/// Returns the next request about a problem with this code. Accepts the others: a busy machine can cause any problem.
+async fn next_about(receiver: &mut Receiver, code: &str) -> Call {
+    loop {
+        let call = receiver.next().await;
+        if call.body["problem"]["code"] == code {
+            return call;
+        }
+        assert!(call.body["problem"].is_object(), "{}", call.body);
+        call.try_respond(200, "");
+    }
+}
+
+/// Returns the event and the name of its subject.
+fn about(event: &Value) -> String {
+    format!("{} {}", event["event"].as_str().unwrap(), event["problem"]["name"].as_str().unwrap())
+}
+
+#[tokio::test]
+async fn a_new_leader_repeats_no_start_and_loses_no_end() {
+    let mut cluster = cluster(3).await;
+    let mut receiver = Receiver::start(None).await;
+    subscribe(&cluster, &receiver).await;
+    let mut next = async || next_about(&mut receiver, "namespace_unserved").await;
+    for ns in ["a", "b"] {
+        cluster.json(&format!("ns add {ns}")).await;
+    }
+    cluster.json("rollout start web --to v2 --manual").await;
+
+    cluster.json("route set a.test a").await;
+    let started = next().await.respond(200, "");
+    assert_eq!(about(&started), "problem_started a");
+    assert!(started["text"].as_str().unwrap().contains("kengerctl node list a"), "{started}");
+    let status = cluster.ctl("cluster status").await.1;
+    assert!(status.contains("problem: no node serves the requests for a: "), "{status}");
+    eventually("each member counts it", async || {
+        let request =
+            http_client().build().unwrap().get(format!("http://{}/metrics", cluster.api_address(2)));
+        let metrics = request.bearer_auth(TOKEN).send().await.unwrap().text().await.unwrap();
+        metrics.contains("kenger_problems_by_code{code=\"namespace_unserved\"} 1\n")
+    })
+    .await;
+
+    // The leader sends the second start only after it has recorded the first one as sent.
+    cluster.json("route set b.test b").await;
+    let hanging = next().await;
+    assert_eq!(about(&hanging.body), "problem_started b");
+    let leader = cluster.wait_for_leader().await;
+    cluster.kill(leader);
+    assert_eq!(next().await.respond(200, ""), hanging.body);
+
+    cluster.json("node register a 127.0.0.1:2 --ttl 600").await;
+    let ended = next().await.respond(503, "");
+    assert_eq!((about(&ended), &ended["problem"]), ("problem_ended a".to_owned(), &started["problem"]));
+    assert_eq!(next().await.respond(200, ""), ended);
+}
+
+#[tokio::test]
+async fn one_command_sets_and_tests_the_webhook_and_nothing_shows_its_url() {
+    let mut cluster = cluster(1).await;
+    restart(&mut cluster, &[]).await;
+    let [ca, secret, backup] = ["ca.pem", "secret", "backup"].map(|name| cluster.directory().join(name));
+    fs::write(&secret, "geheim\n").unwrap();
+    let mut receiver = Receiver::start(Some(receiver::tls(&ca))).await;
+    let url = format!("https://{}/geheim", receiver.address);
+    let set =
+        format!("webhook set {url} --test --receiver-ca {} --secret-file {}", ca.display(), secret.display());
+    // Only rollouts, so that the next request is the test.
+    let set = format!("{set} --events rollouts");
+
+    for (status, code, expected) in [(404, 73, "not delivered: status 404"), (200, 0, "was delivered")] {
+        let respond = async { receiver.next().await.respond(status, "") };
+        let ((exit, out, err), message) = tokio::join!(cluster.ctl(&set), respond);
+        assert_eq!((exit, &message["event"]), (code, &Value::from("test")), "{err}");
+        assert!(err.contains(expected) && out.contains("(json, signed") && !(out + &err).contains("geheim"));
+    }
+    cluster.json("rollout start web --to v2 --manual").await;
+    assert_eq!(summary(&receiver.next().await.respond(200, "")), "started v2");
+
+    for (flags, expected) in [
+        ("127.0.0.1/geheim", "must start with https://"),
+        ("http://user:geheim@127.0.0.1/", "user or password"),
+        ("http://127.0.0.1/geheim --delay 1h", "1 to 300"),
+        ("http://127.0.0.1/geheim --events all", "rollouts, problems"),
+        ("http://127.0.0.1/geheim --format teams", "dingtalk"),
+        ("http://127.0.0.1/geheim --secret-file /dev/null", "1 to 1024 bytes"),
+    ] {
+        let (code, _, err) = cluster.ctl(&format!("webhook set {flags}")).await;
+        assert!(code != 0 && err.contains(expected) && !err.contains("geheim"), "{flags}: {err}");
+    }
+
+    assert_eq!(cluster.ctl(&format!("backup {}", backup.display())).await.0, 0);
+    assert!(!String::from_utf8_lossy(&fs::read(backup).unwrap()).contains("geheim"));
+    for line in ["webhook status", "history", "webhook delete"] {
+        let printed = cluster.json(line).await.to_string();
+        assert!(printed.contains(&receiver.address.to_string()) && !printed.contains("geheim"), "{printed}");
+    }
+    assert_eq!(cluster.json("webhook status").await, Value::Null);
+    assert_eq!(cluster.ctl("webhook test").await.0, 73);
+    log(&cluster);
+}
+
+#[tokio::test]
+async fn the_webhook_of_the_settings_keeps_getting_rollouts_and_nothing_else() {
+    let mut cluster = cluster(1).await;
+    let mut configured = Receiver::start(None).await;
+    let mut stored = Receiver::start(None).await;
+    restart(&mut cluster, &[("KENGER_WEBHOOK_URL", &format!("http://{}/geheim", configured.address))]).await;
+    cluster.json(&format!("webhook set http://{}/geheim --delay 1s", stored.address)).await;
+
+    cluster.json("ns add a").await;
+    cluster.json("route set a.test a").await;
+    next_about(&mut stored, "namespace_unserved").await.respond(200, "");
+
+    cluster.json("rollout start web --to v2 --manual").await;
+    let accept_until_rollout = async {
+        loop {
+            let event = stored.next().await.respond(200, "");
+            if event["problem"].is_null() {
+                return event;
+            }
+        }
+    };
+    let (first, second) =
+        tokio::join!(async { configured.next().await.respond(200, "") }, accept_until_rollout);
+    assert_eq!((summary(&first).as_str(), &first), ("started v2", &second));
+    wait_for_metric(&cluster, 1, "queue_events 0").await;
+}
