@@ -23,6 +23,7 @@ use crate::discovery::{self, cache};
 use crate::error::RunError;
 use crate::health::{self, run_synthetic_checks};
 use crate::open_files;
+use crate::outage;
 use crate::registry_copy::RegistryCopy;
 use crate::report::{self, Reporter};
 use crate::request_rate::RequestRates;
@@ -163,6 +164,8 @@ impl Gateway {
             let writing = cache::write_on_change(path, registry_changed, router, feed, last_write.clone());
             (spawn(&mut tasks, "the cache", writing), last_write)
         });
+        let outages = outage::report(reporter.client.clone(), reporter.name.clone(), cache_file.clone());
+        spawn_until(&mut tasks, "the reports of outages", &stop_admin, outages);
         if let Some((path, store)) = cache_file.zip(reporter.certificates.clone()) {
             spawn_until(
                 &mut tasks,

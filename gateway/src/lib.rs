@@ -16,6 +16,7 @@
 //! * `registry_copy`: lets the program's name server read the state that `routing` has;
 //! * `request_rate`: estimates the requests per second of each namespace;
 //! * `report`: reports to the registry which revision the gateway routes by;
+//! * `outage`: reports to the cluster's webhook that the registry is unreachable;
 //! * `admin`: the admin API and the metrics;
 //! * `gateway`: starts and stops all of them.
 //!
@@ -38,6 +39,7 @@ mod grpc_health;
 mod head;
 mod health;
 mod open_files;
+mod outage;
 mod proxy;
 mod registry_copy;
 mod report;

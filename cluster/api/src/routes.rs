@@ -101,6 +101,12 @@ fn api_endpoints() -> Vec<Endpoint> {
         post(path::TOKEN_REVOKE, Write, token::revoke, "Revoke a token"),
         post(path::TOKEN_REDEEM, Write, invitation::redeem, "Exchange an invitation for credentials"),
         get(path::WEBHOOK_STATUS, Read, webhook::status, "Get the webhook without its secrets"),
+        get(
+            path::WEBHOOK_SETTINGS,
+            Read,
+            webhook::settings,
+            "Fetch the webhook with its secrets; for gateways",
+        ),
         post(path::WEBHOOK_SET, Write, webhook::set, "Set the webhook"),
         post(path::WEBHOOK_TEST, Write, webhook::test, "Send a test message to the webhook"),
         post(path::WEBHOOK_DELETE, Write, webhook::delete, "Delete the webhook"),

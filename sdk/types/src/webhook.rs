@@ -17,6 +17,8 @@ pub(crate) mod paths {
     pub const WEBHOOK_STATUS: &str = "/api/webhook/status";
     /// `POST` [`WebhookSettings`](super::WebhookSettings), responds with a [`WebhookStatus`](super::WebhookStatus).
     pub const WEBHOOK_SET: &str = "/api/webhook/set";
+    /// `GET`: the [`WebhookSettings`](super::WebhookSettings) with their secrets, or null. For gateways.
+    pub const WEBHOOK_SETTINGS: &str = "/api/webhook/settings";
     /// `POST`: sends a test message.
     pub const WEBHOOK_TEST: &str = "/api/webhook/test";
     /// `POST`: removes the webhook.

@@ -1,13 +1,14 @@
 //! The webhook of `kengerctl webhook set`, and notifications about problems.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
-use kenger_harness::http_client;
+use kenger_harness::{Process, http_client};
 use serde_json::Value;
 
 use super::receiver::{self, Call, Receiver};
 use super::{cluster, log, restart, summary, wait_for_metric};
-use crate::support::{Cluster, TOKEN, eventually};
+use crate::support::{Cluster, TOKEN, eventually, free_address, kenger};
 
 async fn subscribe(cluster: &Cluster, receiver: &Receiver) {
     cluster
@@ -141,4 +142,70 @@ async fn the_webhook_of_the_settings_keeps_getting_rollouts_and_nothing_else() {
         tokio::join!(async { configured.next().await.respond(200, "") }, accept_until_rollout);
     assert_eq!((summary(&first).as_str(), &first), ("started v2", &second));
     wait_for_metric(&cluster, 1, "queue_events 0").await;
+}
+
+/// Starts the gateway `edge` for the namespace `web`, and waits until it has cached the webhook.
+async fn start_gateway(cluster: &Cluster, token: &str) -> Process {
+    let mut command = kenger();
+    command.args(["gateway", "--name", "edge", "--registry", &cluster.endpoints().join(",")]);
+    command.args(["--listen", &format!("{}=web", free_address()), "--admin", &free_address().to_string()]);
+    command.arg("--cache-file").arg(cluster.directory().join("cache")).env("KENGER_GATEWAY_TOKEN", token);
+    let process = Process::start("gateway", &mut command, &cluster.directory().join("gateway.log"), None);
+    eventually("the webhook is cached", async || cached(cluster).contains("geheim")).await;
+    process
+}
+
+fn cached(cluster: &Cluster) -> String {
+    fs::read_to_string(cluster.directory().join("cache.webhook")).unwrap_or_default()
+}
+
+#[tokio::test]
+async fn a_gateway_reports_a_registry_without_a_quorum_once_also_across_its_restart() {
+    let mut cluster = cluster(3).await;
+    let mut receiver = Receiver::start(None).await;
+    subscribe(&cluster, &receiver).await;
+    let mut gateway = start_gateway(&cluster, TOKEN).await;
+    let file = fs::metadata(cluster.directory().join("cache.webhook")).unwrap();
+    assert_eq!(file.permissions().mode() & 0o777, 0o600);
+
+    cluster.kill(2);
+    cluster.kill(3);
+    let started = next_about(&mut receiver, "registry_unreachable").await.respond(503, "");
+    assert_eq!(about(&started), "problem_started edge");
+    let retried = next_about(&mut receiver, "registry_unreachable").await.respond(200, "");
+    assert_eq!(retried["id"], started["id"]);
+    eventually("the start is recorded", async || cached(&cluster).contains("registry_unreachable")).await;
+
+    gateway.kill();
+    let _restarted = start_gateway(&cluster, TOKEN).await;
+    cluster.start_member(2);
+    let ended = next_about(&mut receiver, "registry_unreachable").await.respond(200, "");
+    assert_eq!((about(&ended), &ended["problem"]), ("problem_ended edge".to_owned(), &retried["problem"]));
+    assert!(!fs::read_to_string(cluster.directory().join("gateway.log")).unwrap().contains("geheim"));
+}
+
+#[tokio::test]
+async fn a_gateway_with_a_revoked_token_is_reported_and_blocks_drains_after_all_members_restart() {
+    let mut cluster = cluster(1).await;
+    let mut receiver = Receiver::start(None).await;
+    subscribe(&cluster, &receiver).await;
+    let token = cluster.json("token create edge --role gateway").await;
+    let mut gateway = start_gateway(&cluster, token["token"].as_str().unwrap()).await;
+
+    cluster.json("token revoke edge").await;
+    restart(&mut cluster, &[]).await;
+    let started = next_about(&mut receiver, "gateway_cut_off").await.respond(200, "");
+    assert_eq!(started["problem"]["args"]["cause"]["code"], "token_revoked");
+    for line in ["node weight web 127.0.0.1:1 7 --wait", "node drain web 127.0.0.1:1"] {
+        let (code, _, err) = cluster.ctl(&format!("{line} --timeout 3s")).await;
+        assert!(code == 75 && err.contains("was revoked"), "{line}: {code}: {err}");
+    }
+
+    gateway.kill();
+    let _replaced = start_gateway(&cluster, TOKEN).await;
+    cluster.json("node weight web 127.0.0.1:1 8 --wait --timeout 50s").await;
+    assert_eq!(
+        about(&next_about(&mut receiver, "gateway_cut_off").await.respond(200, "")),
+        "problem_ended edge"
+    );
 }

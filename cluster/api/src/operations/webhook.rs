@@ -11,6 +11,7 @@ use serde::Deserialize;
 use super::{Authorized, Result, current_state, propose, role};
 use crate::api::Api;
 use crate::error::HttpError;
+use crate::token::Role;
 
 type Admin = Authorized<role::ClusterAdmin>;
 
@@ -21,6 +22,23 @@ pub(crate) struct WebhookAction {}
 
 pub(crate) async fn status(api: &Api, caller: &Admin, (): ()) -> Result<Option<WebhookStatus>> {
     Ok(stored(&*current_state(api, caller).await?))
+}
+
+/// Gateways need the secrets to report an outage. The read is linearizable, so that it also shows them one.
+pub(crate) async fn settings(
+    api: &Api,
+    caller: &Authorized<role::Read>,
+    (): (),
+) -> Result<Option<WebhookSettings>> {
+    let is_gateway =
+        caller.check_role(Role::Gateway).is_ok() && !caller.is_scoped() && caller.session().is_none();
+    if !is_gateway && caller.check_keys().is_err() {
+        let message =
+            "the webhook's URL needs a token with the role gateway for all namespaces, or with --keys";
+        return Err(HttpError::new(ErrorCode::PermissionDenied, message));
+    }
+    caller.check_confidential()?;
+    api.member().webhook_settings(&*current_state(api, caller).await?).map_err(conflict)
 }
 
 pub(crate) async fn set(api: &Api, caller: &Admin, settings: WebhookSettings) -> Result<WebhookStatus> {

@@ -122,3 +122,20 @@ async fn a_dead_gateway_stays_listed_until_it_returns_or_an_operator_forgets_it(
     assert_eq!(forgotten.data()["forgotten"], 1);
     until_listed(&server, &[]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_url_of_the_webhook_crosses_no_network_in_plaintext() {
+    let server = upgraded(Options::default()).await;
+    let webhook = json!({"url": "http://127.0.0.1:1/secret", "events": ["problems"]});
+    server.post("/api/webhook/set", webhook.clone()).await.data();
+
+    let rights = json!({"role": "gateway", "namespaces": ["shop"], "keys": true});
+    let scoped = tokens::create(&server, "edge", rights).await;
+    assert_eq!(tokens::get(&server, &scoped, "/api/webhook/settings").await.data(), &webhook);
+
+    let set = server.request(Method::POST, "/api/webhook/set").json(&webhook);
+    for request in [set, server.request(Method::GET, "/api/webhook/settings")] {
+        let relayed = request.header("x-kenger-plaintext-client", "192.0.2.7");
+        assert_eq!(answer(relayed).await.error(), "permission_denied");
+    }
+}

@@ -291,6 +291,7 @@ async fn serve(
 ) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut last_event_id = None;
+    let mut is_for_webhook = false;
     let (mut is_post, mut is_for_keys, mut length) = (false, false, 0);
     loop {
         let mut line = String::new();
@@ -300,6 +301,7 @@ async fn serve(
         if line.trim().is_empty() {
             break;
         }
+        is_for_webhook |= line.contains(kenger_types::api::path::WEBHOOK_SETTINGS);
         is_post |= line.starts_with("POST");
         is_for_keys |= line.contains(kenger_types::api::path::CERT_KEYS);
         let line = line.to_ascii_lowercase();
@@ -310,11 +312,13 @@ async fn serve(
             length = bytes.trim().parse().unwrap();
         }
     }
-    if is_post {
+    if is_post || is_for_webhook {
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await?;
         let (status, answer) = if is_for_keys {
             state.lock().unwrap().key_response(&body)
+        } else if is_for_webhook {
+            (200, json!({"code": 0, "message": "ok", "data": null}))
         } else {
             state.lock().unwrap().reports.push(serde_json::from_slice(&body).unwrap());
             waker.send_modify(|_| ());

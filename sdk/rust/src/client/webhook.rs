@@ -23,6 +23,14 @@ impl Client {
         Ok(self.call(&Call::get(path::WEBHOOK_STATUS)).await?.data)
     }
 
+    /// Returns the webhook with its secrets, for a gateway.
+    ///
+    /// # Errors
+    /// See [`Error`]. Members require the role `gateway` for all namespaces or the grant `keys`, and TLS or loopback.
+    pub async fn webhook_settings(&self) -> Result<Option<WebhookSettings>, Error> {
+        Ok(self.call(&Call::get(path::WEBHOOK_SETTINGS)).await?.data)
+    }
+
     /// Sets or replaces the webhook. Idempotent.
     ///
     /// # Errors

@@ -384,6 +384,12 @@ reasons! {
     grant_keys()
         "see `kengerctl cert list`; a gateway needs a token from `kengerctl token create NAME --role gateway --keys`",
         "见 `kengerctl cert list`；网关需要使用 `kengerctl token create NAME --role gateway --keys` 创建的令牌";
+    registry_unreachable(gateway: Text, cause: Text)
+        "gateway {gateway} cannot reach a working registry, and routes by its last data: {cause}",
+        "网关 {gateway} 无法连接可用的注册中心，正按最后的数据转发请求：{cause}";
+    check_registry()
+        "run `kengerctl cluster status`; check the members, their disks, the network and the gateway's token",
+        "请运行 `kengerctl cluster status`，并检查成员、它们的磁盘、网络以及网关的令牌";
     namespace_unserved(ns: Text, cause: Reason)
         "no node serves the requests for {ns}: {cause}",
         "没有节点能处理 {ns} 的请求：{cause}";

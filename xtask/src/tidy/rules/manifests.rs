@@ -49,6 +49,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "kenger-sdk",
             "kenger-judge",
             "kenger-net",
+            "kenger-outbound",
             "kenger-process",
             "kenger-tls",
             "kenger-types",
