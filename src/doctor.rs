@@ -29,7 +29,7 @@ const SYNC_SLOW: Duration = Duration::from_millis(20);
 const SYNC_IMPOSSIBLE: Duration = Duration::from_micros(5);
 /// With fewer places, a member refuses clients soon.
 const CLIENTS_MIN: u64 = 1_000;
-/// Times that people read come from these clocks.
+/// Clocks that NTP synchronizes differ by far less.
 const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// The round-trip time is the minimum of this many measurements.
@@ -308,7 +308,8 @@ async fn api(subject: &str, url: String, pins: Vec<Pin>) -> Finding {
             "start that member, and check its addresses and the firewall",
         ),
         Ok(Some(ms)) if Duration::from_millis(ms) > CLOCK_DIFFERENCE_MAX => {
-            let advice = "synchronize the clocks (NTP): times in lists, logs and backups are wrong. Nothing else depends on them";
+            let advice = "synchronize the clocks (NTP). Tokens, sessions and invitations expire by the median of the members' \
+                          clocks; certificate renewals, backups and the history use a single clock";
             Finding::warning(subject, format!("{url} responds; its clock differs by {ms} ms"), advice)
         }
         Ok(_) => Finding::ok(subject, format!("{url} responds; its clock agrees")),

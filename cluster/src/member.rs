@@ -143,6 +143,22 @@ impl Member {
         Timestamp::from_unix_ms(self.parts().leader.env.unix_ms())
     }
 
+    /// Returns the median of the members' wall clocks, by which credentials expire. A member that has just started
+    /// knows only its own clock: see [`Member::learn_cluster_time`].
+    pub fn cluster_time(&self) -> Timestamp {
+        Timestamp::from_unix_ms(self.parts().reporter.clock.unix_ms())
+    }
+
+    /// Returns immediately if this member has read another clock since its start. Otherwise tries, for up to two seconds.
+    pub async fn learn_cluster_time(&self) {
+        self.parts().reporter.clock.learn().await;
+    }
+
+    /// Returns by how many milliseconds each member's clock is ahead of [`Member::cluster_time`].
+    pub fn clock_skews_ms(&self) -> BTreeMap<MemberId, i64> {
+        self.parts().reporter.clock.skews_ms()
+    }
+
     /// Returns random bits for secrets. Outside simulations, they come from a cryptographic generator.
     pub fn random_u128(&self) -> u128 {
         self.parts().leader.env.random_u128()

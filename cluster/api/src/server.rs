@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tower::ServiceExt;
 
-use crate::access::Client;
+use crate::access::{Client, record_expiries};
 use crate::adapter::{Connection, HttpAdapter};
 use crate::api::Api;
 use crate::tls::{Protocol, Security};
@@ -108,6 +108,7 @@ pub async fn serve_with_adapters(listener: impl Listener, api: Api, adapters: Ve
     let authenticator = Arc::clone(api.authenticator());
     let _replicating =
         AbortOnDropHandle::new(tokio::spawn(async move { authenticator.sessions().replicate().await }));
+    let _expiring = AbortOnDropHandle::new(tokio::spawn(record_expiries(api.member().clone())));
     api.tls().load_certificate(api.config().certificate.clone()).await;
     let _following = AbortOnDropHandle::new(tokio::spawn(follow_tls_settings(api.clone())));
 

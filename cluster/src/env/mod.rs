@@ -26,7 +26,7 @@ pub use disk_io::Workers;
 pub use kenger_outbound::{BoxStream, Network, Stream};
 pub use network::Listener;
 
-/// The wall clock. It may jump, so only times that people read come from it.
+/// The wall clock. It may jump or be wrong, so leases never use it, and credentials expire by the median of all members'.
 pub trait WallClock: Send + Sync {
     /// Milliseconds since 1970.
     fn unix_ms(&self) -> u64;

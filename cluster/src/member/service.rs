@@ -92,6 +92,7 @@ impl Service for PeerSession {
                 answer(async move { Response::Gateways(parts.gateways.answer(&question).await) })
             }
             Request::TlsReport => answer(async move { parts.tls_reporter.respond() }),
+            Request::Clock => answer(async move { parts.reporter.clock.respond() }),
             Request::ChangeMembers(change, actor) => {
                 answer(async move { Response::MembersChanged(parts.change_members(change, actor).await) })
             }

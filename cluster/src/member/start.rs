@@ -28,8 +28,8 @@ use crate::leader::{
 };
 use crate::lease::{LeaseKeeper, LeaseSessions, RaftCluster};
 use crate::membership::{
-    AuthorityKeeper, Bootstrap, ConsistencyChecks, Membership, Obstacles, OwnDigest, PositionReports,
-    Readmission, StatusReporter, Upgrade,
+    AuthorityKeeper, Bootstrap, ClusterClock, ConsistencyChecks, Membership, Obstacles, OwnDigest,
+    PositionReports, Readmission, StatusReporter, Upgrade,
 };
 use crate::peer::{LocalMember, RunningRaft, Server};
 use crate::raft;
@@ -91,6 +91,7 @@ pub(super) async fn start(
         obstacles: Arc::clone(&obstacles),
         digest,
         authorities: Arc::clone(&replica.authorities),
+        clock: Arc::new(ClusterClock::new(leader.clone(), replica.state.clone())),
         disk: ArcSwapOption::default(),
     });
     let authority_keeper =
@@ -256,6 +257,7 @@ fn spawn_membership_tasks(parts: &Arc<Parts>) {
     if env.uses_tls() {
         tokio::spawn(Arc::clone(&parts.authority_keeper).run());
     }
+    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&parts.reporter.clock).run()));
     tokio::spawn(follow_moves(Arc::clone(parts)));
     let readmission =
         Readmission { observer: leader.observer.clone(), membership: Arc::clone(&parts.membership) };

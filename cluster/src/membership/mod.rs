@@ -1,11 +1,12 @@
 //! Manages the members of the cluster: the first start, adding and replacing members, their status, the comparison of
-//! their states, upgrades, and the CA.
+//! their states and clocks, upgrades, and the CA.
 //!
 //! Imported by `member`.
 
 mod authority;
 mod bootstrap;
 mod changes;
+mod clock;
 mod consistency;
 mod digest;
 mod founding;
@@ -19,6 +20,7 @@ mod upgrade;
 pub(crate) use authority::AuthorityKeeper;
 pub(crate) use bootstrap::Bootstrap;
 pub(crate) use changes::Membership;
+pub(crate) use clock::ClusterClock;
 pub(crate) use consistency::ConsistencyChecks;
 pub(crate) use digest::{Checkpoint, OwnDigest};
 pub(crate) use founding::{FoundingGuard, check_not_duplicate};

@@ -14,6 +14,7 @@ use kenger_types::{MemberId, Revision};
 use openraft::ServerState;
 use tokio::time::Instant;
 
+use super::clock::{ClusterClock, skew_warning};
 use super::digest::OwnDigest;
 use super::obstacle::Obstacles;
 use crate::config::StaticMember;
@@ -41,6 +42,7 @@ pub(crate) struct StatusReporter {
     pub(crate) obstacles: Arc<Obstacles>,
     pub(crate) digest: Arc<OwnDigest>,
     pub(crate) authorities: Arc<Authorities>,
+    pub(crate) clock: Arc<ClusterClock>,
     /// The last measurement.
     pub(crate) disk: ArcSwapOption<DiskStatus>,
 }
@@ -149,9 +151,13 @@ impl StatusReporter {
 
     fn add_warnings(&self, members: &mut [MemberStatus], trust: &[Option<TrustReport>]) {
         let (me, digest) = (self.identity.member(), self.digest.last());
+        let skews_ms = self.clock.skews_ms();
         for (member, report) in members.iter_mut().zip(trust) {
             let about_secrets = report.and_then(|report| report.warning(trust)).map(str::to_owned);
-            member.warning = member.disk.and_then(|disk| disk.warning()).or(about_secrets);
+            let about_disk = member.disk.and_then(|disk| disk.warning());
+            let about_clock = skews_ms.get(&member.id).copied().and_then(skew_warning);
+            let warnings = [about_disk, about_secrets, about_clock].into_iter().flatten();
+            member.warning = warnings.reduce(|all, next| format!("{all}; {next}"));
             if let (Some(own), Some(other)) = (digest, member.digest)
                 && (own.index, own.format) == (other.index, other.format)
                 && own.checksum != other.checksum

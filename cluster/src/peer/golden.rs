@@ -72,6 +72,7 @@ fn requests() -> Vec<Request> {
         Request::Gateways(Bytes::from_static(b"\"list\"")),
         Request::StateDiffers(StateDifference { index: 1_000, majority: Some(7 << 20) }),
         Request::TlsReport,
+        Request::Clock,
     ]
 }
 
@@ -129,6 +130,7 @@ fn responses() -> Vec<Response> {
         Response::Gateways(Ok(Bytes::from_static(b"\"noted\""))),
         Response::Removed,
         Response::TlsReport(Bytes::from_static(b"{}")),
+        Response::Clock { own_ms: 1_700_000_000_123, cluster_ms: Some(1_700_000_060_123) },
     ]
 }
 

@@ -60,6 +60,8 @@ pub(crate) enum Request {
     StateDiffers(StateDifference),
     /// Asks for the certificates and recent clients of the member's API.
     TlsReport,
+    /// Asks for the receiver's wall clock.
+    Clock,
 }
 
 /// The state of a member differs from that of others after a log entry.
@@ -91,6 +93,7 @@ impl Request {
             Request::Gateways(_) => "gateways",
             Request::StateDiffers(_) => "state differs",
             Request::TlsReport => "tls report",
+            Request::Clock => "clock",
         }
     }
 
@@ -103,6 +106,7 @@ impl Request {
             | Request::Gateways(_)
             | Request::StateDiffers(_) => Schema::V2,
             Request::TlsReport => Schema::V4,
+            Request::Clock => Schema::V5,
             _ => Schema::V1,
         }
     }
@@ -126,7 +130,8 @@ impl Request {
             | Request::ChangeMembers(..)
             | Request::Gateways(_)
             | Request::StateDiffers(_)
-            | Request::TlsReport => matches!(purpose, Purpose::Client),
+            | Request::TlsReport
+            | Request::Clock => matches!(purpose, Purpose::Client),
             Request::Heartbeats(_) | Request::LastHeard(_) => matches!(purpose, Purpose::Lease),
         }
     }
@@ -170,6 +175,8 @@ pub(crate) enum Response {
     Removed,
     /// To [`Request::TlsReport`], as JSON.
     TlsReport(Bytes),
+    /// To [`Request::Clock`]: the member's wall clock and the cluster's time if it knows it, in milliseconds since 1970.
+    Clock { own_ms: u64, cluster_ms: Option<u64> },
 }
 
 impl Response {
@@ -180,6 +187,7 @@ impl Response {
                 Schema::V2
             }
             Response::TlsReport(_) => Schema::V4,
+            Response::Clock { .. } => Schema::V5,
             _ => Schema::V1,
         }
     }
@@ -203,6 +211,7 @@ impl Response {
             Response::Gateways(_) => "gateways",
             Response::Removed => "removed",
             Response::TlsReport(_) => "tls report",
+            Response::Clock { .. } => "clock",
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::token::{Token, TokenHash};
 
 /// Maximum number of requests with unknown credentials that wait for the leader. Anyone can send them.
 const LOOKUPS_MAX: usize = 256;
-/// A stream whose token will expire rereads the wall clock at least this often, because the clock may jump.
+/// A stream whose token will expire rereads the cluster's time at least this often, because it may jump.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A dashboard stream checks its session this often.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -111,21 +111,28 @@ impl Authenticator {
     async fn by_token(&self, presented: &[u8]) -> Result<Caller, HttpError> {
         let look_up = || {
             let table = self.tokens();
-            self.caller(&table, &table.find(presented)?, None)
+            table.find(presented).map(|hash| (table, hash))
         };
-        if let Some(result) = look_up() {
-            return result;
-        }
+        let mut found = look_up();
 
         // Without a leader this fails with 503, not 401, so that the client tries another member.
-        if str::from_utf8(presented).is_ok_and(|text| token_secret(text).starts_with(SECRET_PREFIX)) {
+        if found.is_none()
+            && str::from_utf8(presented).is_ok_and(|text| token_secret(text).starts_with(SECRET_PREFIX))
+        {
             self.catch_up().await?;
+            found = look_up();
         }
-        look_up().unwrap_or_else(|| Err(HttpError::unknown_token()))
+        let (table, hash) = found.ok_or_else(HttpError::unknown_token)?;
+
+        if table.expires(&hash) {
+            self.member.learn_cluster_time().await;
+        }
+        self.caller(&table, &hash, None).unwrap_or_else(|| Err(HttpError::unknown_token()))
     }
 
     async fn by_session(&self, secret: &SessionSecret) -> Result<Caller, HttpError> {
         let id = secret.id();
+        self.member.learn_cluster_time().await;
         self.catch_up_for_session(&id).await;
         let session = self.sessions.get(&id).ok_or_else(session_ended)?;
 
@@ -140,7 +147,7 @@ impl Authenticator {
         hash: &TokenHash,
         session: Option<String>,
     ) -> Option<Result<Caller, HttpError>> {
-        let token = table.get(hash, self.member.wall_clock())?;
+        let token = table.get(hash, self.member.cluster_time())?;
         Some(token.map(|token| Caller::new(Arc::clone(token), session)))
     }
 
@@ -174,7 +181,7 @@ impl Authenticator {
 
         let table = self.tokens();
         let is_unchanged = match caller.token() {
-            Some(token) => table.get(&token.hash, self.member.wall_clock()).transpose()? == Some(token),
+            Some(token) => table.get(&token.hash, self.member.cluster_time()).transpose()? == Some(token),
             None => table.is_open(),
         };
         if is_unchanged { Ok(()) } else { Err(HttpError::invalid_token("the token was changed")) }
@@ -235,7 +242,7 @@ impl CallerWatch {
             return Some(SESSION_CHECK_INTERVAL);
         }
         let expires_at = self.caller.token()?.expires_at?;
-        let left_ms = expires_at.unix_ms().saturating_sub(self.authenticator.member.wall_clock().unix_ms());
+        let left_ms = expires_at.unix_ms().saturating_sub(self.authenticator.member.cluster_time().unix_ms());
         Some(Duration::from_millis(left_ms).min(CLOCK_CHECK_INTERVAL))
     }
 }

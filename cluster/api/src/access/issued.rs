@@ -35,6 +35,9 @@ pub(crate) struct Terms {
     pub(crate) rights: Rights,
     pub(crate) expires_at: Option<Timestamp>,
     pub(crate) revoked_at: Option<Timestamp>,
+    /// The leader has seen `expires_at` pass, so no clock revives the token. Since schema V5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) expired: bool,
 }
 
 impl Kind for IssuedToken {
@@ -53,7 +56,12 @@ impl Kind for IssuedToken {
 impl IssuedToken {
     /// Returns `None` while the token is active.
     pub(crate) fn end(&self, now: Timestamp) -> Option<TokenEnd> {
-        let expired = self.terms.expires_at.filter(|at| *at <= now).map(TokenEnd::Expired);
+        self.final_end().or(self.terms.expires_at.filter(|at| *at <= now).map(TokenEnd::Expired))
+    }
+
+    /// Returns the end that holds whatever the time is.
+    pub(crate) fn final_end(&self) -> Option<TokenEnd> {
+        let expired = self.terms.expires_at.filter(|_| self.terms.expired).map(TokenEnd::Expired);
         self.terms.revoked_at.map(TokenEnd::Revoked).or(expired)
     }
 

@@ -64,7 +64,7 @@ impl SessionStore {
     pub(super) fn get(&self, id: &str) -> Option<Session> {
         let pending = self.pending.borrow();
         let session = pending.logins.get(id).cloned().or_else(|| self.stored(id))?;
-        (!pending.logouts.contains(id) && self.member.wall_clock() < session.expires_at).then_some(session)
+        (!pending.logouts.contains(id) && self.member.cluster_time() < session.expires_at).then_some(session)
     }
 
     fn stored(&self, id: &str) -> Option<Session> {
@@ -72,7 +72,8 @@ impl SessionStore {
     }
 
     pub(crate) async fn log_in(&self, token_name: &str, token: &TokenHash) -> SessionSecret {
-        let now = self.member.wall_clock();
+        self.member.learn_cluster_time().await;
+        let now = self.member.cluster_time();
         let secret = SessionSecret(random_secret(&self.member));
         let id = secret.id();
         self.pending.send_modify(|pending| {
@@ -139,7 +140,7 @@ impl SessionStore {
         let mut wanted = stored.clone();
         wanted.extend(batch.logins);
         wanted.retain(|id, _| !batch.logouts.contains(id));
-        evict(&mut wanted, self.member.wall_clock());
+        evict(&mut wanted, self.member.cluster_time());
         if let Err(error) = self.member.propose(difference(&stored, &wanted)?, Actor::Unknown).await {
             self.pending.send_modify(|pending| pending.fail_write(&error));
             return Err(error.into());

@@ -76,16 +76,16 @@ impl TokenTable {
             configured.map(|token| (token.hash, Entry::Known(token.into()))).collect();
 
         for Typed { value, record } in state.resources::<IssuedToken>() {
-            let IssuedToken { hash, terms: Terms { rights, expires_at, revoked_at }, predecessors, .. } =
-                value;
+            let end = value.final_end();
+            let IssuedToken { hash, terms: Terms { rights, expires_at, .. }, predecessors, .. } = value;
             let name = record.key.name.to_string();
             entries.extend(
                 predecessors.into_iter().map(|(hash, end)| (hash, Entry::Ended { name: name.clone(), end })),
             );
 
             let source = TokenSource::Issued;
-            let entry = match revoked_at {
-                Some(at) => Entry::Ended { name, end: TokenEnd::Revoked(at) },
+            let entry = match end {
+                Some(end) => Entry::Ended { name, end },
                 None => Entry::Known(KnownToken { name, source, rights, hash, expires_at }.into()),
             };
             entries.insert(hash, entry);
@@ -126,6 +126,11 @@ impl TokenTable {
                 _ => Ok(token),
             },
         })
+    }
+
+    /// Returns true if the token's validity depends on the time.
+    pub(super) fn expires(&self, hash: &TokenHash) -> bool {
+        matches!(self.entries.get(hash), Some(Entry::Known(token)) if token.expires_at.is_some())
     }
 
     pub(super) fn hashes(&self) -> impl Iterator<Item = TokenHash> {

@@ -18,6 +18,7 @@ pub(crate) async fn check_before_write(
     if !api.member().is_ready() {
         let _permit = api.limits().reserve(kind, caller)?;
         Box::pin(api.member().read_barrier()).await?;
+        api.member().learn_cluster_time().await;
     }
     api.authenticator().verify(caller)
 }

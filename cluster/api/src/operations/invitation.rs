@@ -30,7 +30,7 @@ pub(crate) async fn redeem(
 
     let Rights { invites, namespaces, .. } = invitation.terms.rights.clone();
     let peer_secret = invites.contains(&MachineRole::Member).then(|| peer_secret(api)).transpose()?;
-    let now = api.member().wall_clock();
+    let now = api.member().cluster_time();
 
     let mut enrollment = Enrollment::default();
     enrollment.roles.clone_from(&invites);

@@ -28,7 +28,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) fn all(api: &Api, state: &State) -> Vec<TokenInfo> {
-    let now = api.member().wall_clock();
+    let now = api.member().cluster_time();
     let table = api.authenticator().tokens();
     let issued =
         state.resources::<IssuedToken>().map(|token| token.value.info(token.record.key.name.as_str(), now));
@@ -78,7 +78,7 @@ impl<'a> Issuer<'a> {
         rights: Rights,
         ttl_seconds: Option<u32>,
     ) -> Result<CreatedToken> {
-        let now = self.api.member().wall_clock();
+        let now = self.api.member().cluster_time();
         let name = name.as_str();
 
         let (predecessors, if_revision) = match self.state.resource::<IssuedToken>(name) {
@@ -102,7 +102,7 @@ impl<'a> Issuer<'a> {
             hash: TokenHash::of(secret.as_bytes()),
             created_at: now,
             created_by: self.caller.name().to_owned(),
-            terms: Terms { rights, expires_at, revoked_at: None },
+            terms: Terms { rights, expires_at, revoked_at: None, expired: false },
             predecessors,
         };
         self.writes.push(put(name, &token, if_revision)?);
@@ -120,7 +120,7 @@ pub(crate) async fn revoke(
     request: TokenRevoke,
 ) -> Result<At<TokenInfo>> {
     let state = current_state(api, caller).await?;
-    let now = api.member().wall_clock();
+    let now = api.member().cluster_time();
     let name = request.name.as_str();
     let Typed { value: mut token, record } =
         state.resource::<IssuedToken>(name).ok_or_else(|| not_issued(api, name))?;

@@ -58,7 +58,7 @@ async fn a_gateway_that_no_leader_has_seen_blocks_drains_with_a_revoked_token() 
 async fn an_expired_token_blocks_only_its_namespaces_and_a_stranger_none() {
     let server = upgraded(Options::default()).await;
     let token = tokens::create(&server, "lua", json!({"role": "read", "namespaces": ["web"]})).await;
-    server.clock.advance_ms(400 * 86_400_000);
+    server.clock.set_offset_ms(400 * 86_400_000);
 
     assert_eq!(answer(watch(&server, "guessed", "")).await.status, 401);
     assert_eq!(answer(watch(&server, &token, "ns=shop")).await.status, 401);

@@ -8,6 +8,7 @@ mod auth;
 mod auto_rollout;
 mod bad_input;
 mod certificates;
+mod clocks;
 mod config;
 mod contract;
 mod cut_off;

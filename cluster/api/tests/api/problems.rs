@@ -55,15 +55,14 @@ async fn any_member_lists_what_only_another_one_can_see() {
 async fn a_token_is_listed_before_it_expires_and_only_to_admins() {
     let tokens = vec![token(ADMIN, Role::Admin, &[]), token("reader", Role::Read, &[])];
     let server = upgraded(Options { tokens, ..Options::default() }).await;
-    server.clock.stop();
     for (name, ttl) in [("year", "365d"), ("revoked", "365d"), ("week", "7d")] {
         let request = json!({"name": name, "rights": {"role": "read"}, "ttl_seconds": ttl});
         server.post("/api/token/create", request).await.data();
     }
     tokens::revoke(&server, "revoked").await.data();
 
-    for (days, expected) in [(5, None), (1, Some("week")), (344, None), (2, Some("year"))] {
-        server.clock.advance_ms(days * 86_400_000);
+    for (days, expected) in [(5, None), (6, Some("week")), (350, None), (352, Some("year"))] {
+        server.clock.set_offset_ms(days * 86_400_000);
         assert_eq!(
             listed(&server, ADMIN).await,
             Vec::from_iter(expected.map(|it| format!("token_expiring {it}")))

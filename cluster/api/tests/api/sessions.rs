@@ -23,7 +23,7 @@ async fn log_out(server: &Server, cookie: &str) {
     answer(browser(server, Method::POST, "/ui/logout", cookie).json(&json!({}))).await.data();
 }
 
-async fn status(server: &Server, cookie: &str) -> u16 {
+pub(crate) async fn status(server: &Server, cookie: &str) -> u16 {
     answer(browser(server, Method::GET, "/ui/", cookie)).await.status
 }
 
@@ -56,7 +56,9 @@ async fn a_session_is_valid_on_every_member_until_logout_revocation_or_expiry() 
     assert_eq!(status(&servers[1], &viewer).await, 401, "a new token of the same name does not revive it");
 
     assert_ends(&servers[0], &laptop, log_out(&servers[2], &laptop)).await;
-    assert_ends(&servers[0], &desktop, async { servers[0].clock.advance_ms(12 * 60 * 60 * 1_000) }).await;
+    let twelve_hours =
+        async { servers.iter().for_each(|it| it.clock.set_offset_ms(12 * 60 * 60 * 1_000 + 5_000)) };
+    assert_ends(&servers[0], &desktop, twelve_hours).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

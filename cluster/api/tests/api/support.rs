@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use kenger_api::token::{Role, Token, TokenHash};
@@ -99,27 +100,21 @@ impl Default for Options {
     }
 }
 
-/// A member's wall clock, which follows the system's until a test stops it.
+/// A member's wall clock, which a test can set apart from the system's.
 #[derive(Default)]
 pub(crate) struct Clock {
-    stopped_at_ms: Mutex<Option<u64>>,
+    offset_ms: AtomicI64,
 }
 
 impl Clock {
-    pub(crate) fn stop(&self) {
-        self.advance_ms(0);
-    }
-
-    /// Also stops the clock.
-    pub(crate) fn advance_ms(&self, ms: u64) {
-        let now_ms = self.unix_ms();
-        *self.stopped_at_ms.lock().unwrap() = Some(now_ms + ms);
+    pub(crate) fn set_offset_ms(&self, ms: i64) {
+        self.offset_ms.store(ms, Ordering::SeqCst);
     }
 }
 
 impl WallClock for Clock {
     fn unix_ms(&self) -> u64 {
-        self.stopped_at_ms.lock().unwrap().unwrap_or_else(|| Env::system().unix_ms())
+        Env::system().unix_ms().saturating_add_signed(self.offset_ms.load(Ordering::SeqCst))
     }
 }
 

@@ -19,7 +19,11 @@ const REGISTER: &str = "/api/upstream/node/register";
 
 /// Creates a token that is valid for a minute.
 pub(crate) async fn create(server: &Server, name: &str, rights: Value) -> String {
-    let created = server.post(CREATE, json!({"name": name, "rights": rights, "ttl_seconds": "1m"})).await;
+    create_with_ttl(server, name, rights, 60).await
+}
+
+pub(crate) async fn create_with_ttl(server: &Server, name: &str, rights: Value, seconds: u32) -> String {
+    let created = server.post(CREATE, json!({"name": name, "rights": rights, "ttl_seconds": seconds})).await;
     created.data()["token"].as_str().unwrap().to_owned()
 }
 
@@ -168,13 +172,11 @@ async fn api_tokens_cannot_list_an_issued_token() {
 #[tokio::test(flavor = "multi_thread")]
 async fn expiry_ends_requests_and_streams_without_any_write() {
     let server = one(Options::default()).await;
-    server.clock.stop();
     let token = create(&server, "app", json!({"role": "read"})).await;
 
-    server.clock.advance_ms(59_999);
     let mut stream = watch(&server, &token, "/api/upstream/watch").await;
     stream.snapshot().await;
-    server.clock.advance_ms(1);
+    server.clock.set_offset_ms(60_000);
 
     assert!(end_of(stream).await.contains("expired"));
     assert_error(&get(&server, &token, NODES).await, 401, "the token \"app\" expired at 2");
@@ -187,6 +189,8 @@ async fn without_a_quorum_known_tokens_read_stale_data_until_they_expire() {
     let server = servers.remove(0);
     let token = create(&server, "app", json!({"role": "admin"})).await;
     get(&server, &token, NODES).await.data();
+    let brief = create_with_ttl(&server, "brief", json!({"role": "read"}), 3).await;
+    server.member.read_barrier().await.unwrap();
     for other in servers {
         other.stop().await;
     }
@@ -197,8 +201,8 @@ async fn without_a_quorum_known_tokens_read_stale_data_until_they_expire() {
     assert_eq!(get(&server, "kgt_created_elsewhere", STALE_NODES).await.error(), "no_leader");
     assert_eq!(get(&server, "wrong", STALE_NODES).await.status, 401);
 
-    server.clock.advance_ms(60_000);
-    assert_error(&get(&server, &token, STALE_NODES).await, 401, "expired");
+    until("the token ends", async || get(&server, &brief, STALE_NODES).await.status != 200).await;
+    assert_error(&get(&server, &brief, STALE_NODES).await, 401, "expired");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -101,7 +101,7 @@ pub struct TokenInfo {
     pub name: String,
     /// Where the token is defined.
     pub source: TokenSource,
-    /// By the clock of the responding member.
+    /// By the median of the members' clocks.
     pub status: TokenStatus,
     /// What the token allows while it is active.
     pub rights: Rights,
