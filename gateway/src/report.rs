@@ -168,6 +168,7 @@ impl Reporter {
             nodes,
         });
         report.diagnostics.coded_problems = coded_problems;
+        report.diagnostics.lost_nodes = self.router.lost_nodes(REPORT_MAX_NODES);
         report.diagnostics.requests_per_minute =
             Some(self.rates.per_minute(&report.namespaces, Instant::now()));
         report.diagnostics.ineffective_checks =

@@ -184,6 +184,7 @@ fn release_commands() -> Vec<Command> {
             first: Some("v1".parse().unwrap()),
         },
         Command::Declare { key: address(), declared: declared(), if_revision: Some(Revision(300)) },
+        Command::Displace { id: NodeId(300), if_revision: Revision(300) },
     ]
 }
 
@@ -399,9 +400,15 @@ fn stored() -> Vec<Sample> {
             &entry(start_rollout(rollout_options())),
         ),
         snapshot_body(Schema::V5),
+        Sample::new("entry_register_with_claim", Kind::LogEntry, &entry(register_with_claim())),
         Sample::new("entry_steer_rollout_with_code", Kind::LogEntry, &entry(block_with_code())),
     ]);
     samples
+}
+
+fn register_with_claim() -> Command {
+    let node = NodeSpec { claim: kenger_state::AddressClaim::Remote, ..NodeSpec::default() };
+    Command::Register { key: address(), node, create_namespace: true, if_revision: None }
 }
 
 fn block_with_code() -> Command {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kenger_judge::StepReports;
+use kenger_state::NodeRecord;
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
 use kenger_types::reason::legacy;
@@ -237,6 +238,11 @@ impl GatewayKeeper {
             Answer::Delays(done, delays) => Ok((done, delays)),
             _ => Err(unexpected()),
         }
+    }
+
+    /// See [`GatewayTable::is_lost`]. Only the leader knows.
+    pub(crate) fn is_lost(&self, node: &NodeRecord) -> Option<bool> {
+        lock(&self.shared.table).is_lost(node)
     }
 
     /// Notes that a client was sent data and may route by it. Gateways that report themselves may be noted, too.

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use kenger_judge::StepReports;
+use kenger_state::NodeRecord;
 use kenger_types::gateway::{
     Delay, Diagnostics, ForgetOutcome, Gateway, GatewayReport, GatewayStatus, NamespaceTraffic,
     WithDiagnostics,
@@ -337,6 +338,19 @@ impl GatewayTable {
         let mut reporting =
             self.gateways.values().filter(|known| matches!(known.source, Source::Reports { .. }));
         reporting.all(|known| known.heard_at >= since || known.is_silent(since))
+    }
+
+    /// Returns whether all gateways that name a silent node's namespace have lost the node; `None` if there are none.
+    pub(super) fn is_lost(&self, node: &NodeRecord) -> Option<bool> {
+        let has_lost = |known: &Known| match &known.source {
+            Source::Reports { last, .. } => {
+                last.revision >= node.mod_revision && last.diagnostics.lost_nodes.contains(&node.id)
+            }
+            _ => false,
+        };
+        let serving =
+            self.gateways.values().filter(|known| known.reports() && known.namespaces.contains(&node.ns));
+        serving.map(has_lost).reduce(|all, next| all && next)
     }
 
     /// Returns the reports about the rollout of a namespace.

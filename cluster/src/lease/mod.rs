@@ -23,11 +23,13 @@
 //!
 //! Modules import each other in one direction: `clock` ← `table` ← `sessions` ← `returns`, `expiry` ←
 //! `recorder` ← `relay` ← `keeper`. `cluster` connects them to the rest of the member.
+//! [`displacement`] ends silent nodes early if another service has their address.
 //!
 //! Imported by `member`.
 
 mod clock;
 mod cluster;
+mod displacement;
 mod expiry;
 mod keeper;
 mod recorder;
@@ -40,6 +42,7 @@ mod table;
 mod tests;
 
 pub(crate) use cluster::RaftCluster;
+pub(crate) use displacement::Displacer;
 pub(crate) use keeper::LeaseKeeper;
 pub(crate) use sessions::LeaseSessions;
 pub use table::LeaseStats;

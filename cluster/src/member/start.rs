@@ -26,7 +26,7 @@ use crate::gateways::GatewayKeeper;
 use crate::leader::{
     Failover, FirstWrite, LeaderCall, LeaderContact, LeadershipChanges, Observer, Proposer, Reader,
 };
-use crate::lease::{LeaseKeeper, LeaseSessions, RaftCluster};
+use crate::lease::{Displacer, LeaseKeeper, LeaseSessions, RaftCluster};
 use crate::membership::{
     AuthorityKeeper, Bootstrap, ClusterClock, ConsistencyChecks, Membership, Obstacles, OwnDigest,
     PositionReports, Readmission, StatusReporter, Upgrade,
@@ -191,6 +191,12 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
         fatal: Arc::clone(&parts.fatal),
     };
     tokio::spawn(checks.run(changes.subscribe_lead(), parts.stopping().clone()));
+    let displacer = Displacer {
+        gateways: Arc::clone(&parts.gateways),
+        proposer: Arc::clone(&parts.proposer),
+        state: replica.state.clone(),
+    };
+    tokio::spawn(parts.stopping().clone().run_until_cancelled_owned(displacer.run(changes.subscribe_lead())));
     spawn_rollout_tasks(parts);
     spawn_acme(parts);
     spawn_membership_tasks(parts);

@@ -22,7 +22,7 @@ use crate::actor::Actor;
 use crate::audit::{AuditEvent, Retention};
 use crate::outbox::EventId;
 pub use crate::record::Declared;
-use crate::record::NodeRecord;
+use crate::record::{AddressClaim, NodeRecord};
 use crate::resource::{self, ResourceWrite};
 use crate::schema::Schema;
 use crate::since;
@@ -180,6 +180,8 @@ pub enum Command {
     },
     /// Replaces what a node has declared about itself. Unlike a registration, it keeps the node's lease and draining mark.
     Declare { key: NodeAddress, declared: Declared, if_revision: Option<Revision> },
+    /// Removes an offline or expired node whose address the leader has found to belong to another namespace now.
+    Displace { id: NodeId, if_revision: Revision },
 }
 
 /// A rollout in a certain step and state.
@@ -246,11 +248,13 @@ pub struct NodeSpec {
     pub is_static: bool,
     #[serde(with = "since::v4")]
     pub declared: Declared,
+    #[serde(with = "since::v5")]
+    pub claim: AddressClaim,
 }
 
 impl NodeSpec {
     pub(crate) fn apply_to(&self, node: &mut NodeRecord) {
-        let Self { weight, health_path, metadata, ttl_seconds, zone, is_static, declared } = self;
+        let Self { weight, health_path, metadata, ttl_seconds, zone, is_static, declared, claim } = self;
         node.registered_weight = *weight;
         node.health_path.clone_from(health_path);
         node.metadata.clone_from(metadata);
@@ -258,6 +262,7 @@ impl NodeSpec {
         node.zone.clone_from(zone);
         node.is_static = *is_static;
         node.declared.clone_from(declared);
+        node.claim = *claim;
     }
 }
 
@@ -331,6 +336,7 @@ impl Command {
             | Command::RecordEvent { .. }
             | Command::HoldNewVersions { .. }
             | Command::Declare { .. } => Schema::V4,
+            Command::Displace { .. } => Schema::V5,
         }
     }
 
@@ -344,6 +350,8 @@ impl Command {
             | Command::Checkpoint
             | Command::SubscribeEvents { .. }
             | Command::RemoveEvent { .. } => false,
+            // Whichever command displaces a node, the removal gets a separate record.
+            Command::Displace { .. } => false,
             Command::Register { node, .. } => has_reason || node.is_static,
             Command::Deregister { .. } | Command::Declare { .. } => has_reason,
             Command::Drain { .. } => has_reason || actor.is_admin(),
@@ -385,6 +393,7 @@ impl Command {
             Command::RecordEvent { .. } => "record_event",
             Command::HoldNewVersions { .. } => "hold_new_versions",
             Command::Declare { .. } => "declare",
+            Command::Displace { .. } => "displace",
         }
     }
 }

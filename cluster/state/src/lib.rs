@@ -26,7 +26,7 @@ pub use command::{
     SeenRollout,
 };
 pub use outcome::{Applied, ConfigEffect, LeaseEffect, Output, Rejection};
-pub use record::{ConfigRecord, NamespaceRecord, NodeRecord};
+pub use record::{AddressClaim, ConfigRecord, NamespaceRecord, NodeRecord};
 pub use resource::{ResourceEffect, ResourceRecord, ResourceWrite, Typed};
 pub use schema::Schema;
 pub use state::{

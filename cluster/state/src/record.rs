@@ -125,6 +125,8 @@ pub struct NodeRecord {
     pub is_static: bool,
     #[serde(with = "crate::since::v4")]
     pub declared: Declared,
+    #[serde(with = "crate::since::v5")]
+    pub claim: AddressClaim,
     /// Changes with each registration and each return from offline, so that an expiry that was decided
     /// earlier is refused. No two nodes ever have the same epoch.
     pub epoch: u64,
@@ -134,6 +136,18 @@ pub struct NodeRecord {
     pub updated_at_ms: u64,
     /// The revision that last changed the node.
     pub mod_revision: Revision,
+}
+
+/// How well a registration proves that the silent nodes of other namespaces have left its address. The strongest first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum AddressClaim {
+    /// Its token is valid for all namespaces, and could remove those nodes anyway.
+    #[default]
+    Trusted,
+    /// Its token is limited to some namespaces, and the request came from the node's IP address.
+    FromHost,
+    /// Its token is limited to some namespaces, and the request came from elsewhere.
+    Remote,
 }
 
 /// The properties of a node that only the adapters for other registries' protocols set.
@@ -171,6 +185,7 @@ impl NodeRecord {
             is_draining: false,
             is_static: false,
             declared: Declared::default(),
+            claim: AddressClaim::default(),
             epoch: 0,
             heard_at_ms: at_ms,
             created_at_ms: at_ms,

@@ -19,7 +19,7 @@ pub enum Schema {
     V3,
     /// Release 0.4: rollouts have options, and can start while the new version has most of the nodes.
     V4,
-    /// Release 0.5: the reasons of rollouts have codes.
+    /// Release 0.5: the reasons of rollouts have codes, and namespaces cannot crowd each other out.
     V5,
 }
 

@@ -21,7 +21,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::audit::AuditLog;
 use crate::outbox::Outbox;
-use crate::record::{ConfigRecord, Declared, NamespaceRecord, NodeRecord};
+use crate::record::{AddressClaim, ConfigRecord, Declared, NamespaceRecord, NodeRecord};
 use crate::schema::Schema;
 use crate::since;
 use crate::state::{Departed, Resources, State, StateAge};
@@ -222,6 +222,8 @@ stored_node! {
     is_static: bool,
     #[serde(with = "since::v4")]
     declared: Declared,
+    #[serde(with = "since::v5")]
+    claim: AddressClaim,
     epoch: u64,
     heard_at_ms: u64,
     created_at_ms: u64,

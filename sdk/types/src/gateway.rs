@@ -345,6 +345,9 @@ pub struct Diagnostics {
     /// reports. Since release 0.5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub down: bool,
+    /// Nodes without heartbeats whose process has ended, as far as the gateway can tell. Only in reports, since release 0.5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_nodes: Vec<NodeId>,
 }
 
 impl Diagnostics {

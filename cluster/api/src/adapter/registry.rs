@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kenger_cluster::state::{Actor, Command, Declared, NodeRecord, NodeSpec};
+use kenger_cluster::state::{Actor, AddressClaim, Command, Declared, NodeRecord, NodeSpec};
 use kenger_cluster::{FeedFilter, Subscription};
 use kenger_types::Revision;
 use kenger_types::api::NodeAddress;
@@ -74,6 +74,11 @@ impl Registry {
 
     /// Registers an expired node again, unless another one has taken its address.
     pub async fn restore(&self, expired: &NodeRecord, declared: Declared) -> Result<()> {
+        // The check may have reached the service that has taken over the address.
+        if self.0.member().state().rival_claim(expired) == Some(AddressClaim::FromHost) {
+            return Ok(());
+        }
+
         let node = NodeSpec {
             weight: expired.registered_weight,
             health_path: expired.health_path.clone(),
@@ -82,6 +87,7 @@ impl Registry {
             zone: expired.zone.clone(),
             is_static: false,
             declared,
+            claim: expired.claim,
         };
         let key = expired.address();
         self.propose(Command::Register { key, node, create_namespace: false, if_revision: Some(Revision(0)) })

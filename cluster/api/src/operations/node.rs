@@ -1,11 +1,12 @@
 //! Lists, registers, changes and removes nodes.
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use kenger_cluster::state::{
-    Command, Declared, NamespaceKey, NodePatch, NodeRecord, NodeSpec, Output, Rejection, Schema,
-    State as Registry,
+    AddressClaim, Command, Declared, NamespaceKey, NodePatch, NodeRecord, NodeSpec, Output, Rejection,
+    Schema, State as Registry,
 };
 use kenger_cluster::{Committed, Condition, Draining, FeedFilter, Member};
 use kenger_types::api::{
@@ -13,7 +14,7 @@ use kenger_types::api::{
 };
 use kenger_types::gateway::DrainProgress;
 use kenger_types::log::THROTTLED;
-use kenger_types::{Extended, Node, NodeExtension, NodeId, NodeStatus, Timestamp, Weight};
+use kenger_types::{Extended, Host, Node, NodeExtension, NodeId, NodeStatus, Timestamp, Weight};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -173,8 +174,9 @@ async fn put(
     };
     api.member().hold_new_versions(&ns, metadata.version().unwrap_or_default().parse().ok()).await?;
 
+    let claim = address_claim(api, caller, &host).await?;
     let key = NodeAddress { ns, host, port };
-    let node = NodeSpec { weight, health_path, metadata, ttl_seconds, zone, is_static, declared };
+    let node = NodeSpec { weight, health_path, metadata, ttl_seconds, zone, is_static, declared, claim };
     let committed =
         propose(api, caller, Command::Register { key, node, create_namespace, if_revision }).await?;
     if let Output::Node(node) = &committed.output
@@ -187,6 +189,30 @@ async fn put(
         );
     }
     changed(api, &committed)
+}
+
+async fn address_claim(api: &Api, caller: &Caller, host: &Host) -> Result<AddressClaim> {
+    if !caller.is_scoped() {
+        return Ok(AddressClaim::Trusted);
+    }
+    // The cluster may have a newer schema than this member has applied.
+    if !api.member().supports(Schema::V5).await {
+        api.prepare_read(false).await?;
+    }
+
+    // Members of release 0.4 could not read another claim.
+    if api.member().state().schema() < Schema::V5 {
+        return Ok(AddressClaim::Trusted);
+    }
+    Ok(limited_claim(caller.address().map(|address| address.ip()), host))
+}
+
+/// Every machine has the loopback addresses, so they prove nothing.
+fn limited_claim(sender: Option<IpAddr>, host: &Host) -> AddressClaim {
+    match sender {
+        Some(ip) if !ip.is_loopback() && host.address() == Some(ip) => AddressClaim::FromHost,
+        _ => AddressClaim::Remote,
+    }
 }
 
 /// Removes a node at the request of its service. Returns its last state.
@@ -321,5 +347,26 @@ async fn check(api: &Api, caller: &Caller, id: NodeId) -> Result<()> {
     match state.node_by_id(id).or_else(|| state.departed_node_by_id(id)) {
         Some(node) => caller.check(&node.ns),
         None => Err(Rejection::NodeNotFound(format!("with id {id}")).into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_request_from_the_node_s_own_address_is_from_its_host() {
+        for (sender, host, expected) in [
+            ("192.0.2.7", "192.0.2.7", AddressClaim::FromHost),
+            ("192.0.2.8", "192.0.2.7", AddressClaim::Remote),
+            ("192.0.2.7", "web.example", AddressClaim::Remote),
+            ("127.0.0.1", "127.0.0.1", AddressClaim::Remote),
+        ] {
+            assert_eq!(
+                limited_claim(sender.parse().ok(), &host.parse().unwrap()),
+                expected,
+                "{sender} {host}"
+            );
+        }
     }
 }

@@ -17,6 +17,7 @@ mod failover;
 mod gateways;
 mod heartbeat;
 mod invitations;
+mod isolation;
 mod operations;
 mod page;
 mod page_editors;

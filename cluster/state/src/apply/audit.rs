@@ -37,6 +37,23 @@ impl State {
         });
     }
 
+    /// Records the nodes that `proposal` has removed because another namespace has taken over their addresses.
+    pub(super) fn record_displacement(&mut self, proposal: &Proposal, deltas: Vec<Delta>) {
+        if deltas.is_empty() {
+            return;
+        }
+        self.audit.push(AuditRecord {
+            id: self.audit.next_id(),
+            revision: Some(self.revision),
+            at_ms: proposal.proposed_at_ms,
+            actor: proposal.actor.clone(),
+            action: "node/displace".to_owned(),
+            undoes: None,
+            retention: Retention::Routine,
+            deltas,
+        });
+    }
+
     /// Returns the objects that may have changed.
     fn targets(&self, before: &State, actor: &Actor, applied: &Applied) -> BTreeSet<Target> {
         let mut targets = BTreeSet::new();

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use kenger_types::feed::NodeCause;
-use kenger_types::{NamespaceName, NodeStatus, Revision, Weight};
+use kenger_types::{NamespaceName, NodeId, NodeStatus, Revision, Weight};
 
 use super::transition::{Transition, check_revision};
+use crate::audit::{Delta, Subject, Target};
 use crate::outcome::{LeaseEffect, Output, Rejection};
-use crate::record::{NamespaceRecord, NodeRecord};
+use crate::record::{AddressClaim, NamespaceRecord, NodeRecord};
 use crate::schema::Schema;
 use crate::state::{Departed, NodeKey};
 
@@ -59,19 +60,48 @@ impl Transition<'_> {
     }
 
     /// Ends the expired nodes that other namespaces have at the address of `node`, which is online: another
-    /// service answers there now.
+    /// service responds there now. A token for some namespaces could stop the others this way, so the leader verifies its claim.
     pub(super) fn end_expired_nodes_at_address_of(&mut self, node: &NodeRecord) {
+        if node.claim != AddressClaim::Trusted {
+            return;
+        }
         for other in self.state.departed.expired_elsewhere(&NodeKey::of(node)) {
-            self.depart(&other.node, NodeCause::Registered);
+            self.end_expired_node(&other.node);
         }
     }
 
-    /// Ends a node that has just expired if another namespace has an online node at its address.
+    /// Ends a node that has just expired if another namespace has a trusted claim to its address.
     pub(super) fn end_expired_node_if_address_is_reused(&mut self, node: &Arc<NodeRecord>) {
         let has_record = self.state.departed.get(&NodeKey::of(node)).is_some();
-        if has_record && self.state.is_online_elsewhere(node) {
-            self.depart(node, NodeCause::Registered);
+        if has_record && self.state.is_address_reused(node) {
+            self.end_expired_node(node);
         }
+    }
+
+    pub(super) fn displace(&mut self, id: NodeId, if_revision: Revision) -> Result<Output, Rejection> {
+        let offline = self.state.node_by_id(id).filter(|node| node.status == NodeStatus::Offline).cloned();
+        let expired = self.state.departed.by_id(id).filter(|departed| departed.has_expired);
+        let node = offline.clone().or_else(|| Some(Arc::clone(&expired?.node)));
+        let node = node.ok_or_else(|| Rejection::NodeNotFound(format!("with id {id}")))?;
+        check_revision(Some(if_revision), node.mod_revision)?;
+
+        // Subscribers know this cause only for expired nodes.
+        if offline.is_some() {
+            self.remove_node(&node, NodeCause::Expired);
+        }
+        self.end_expired_node(&node);
+        Ok(Output::NodeDeleted(node))
+    }
+
+    /// Ends an expired node whose address belongs to another namespace now.
+    fn end_expired_node(&mut self, node: &Arc<NodeRecord>) {
+        if self.state.schema >= Schema::V5 {
+            let target =
+                Target { ns_id: Some(node.ns_id), subject: Subject::Node(node.host.clone(), node.port) };
+            let before = self.state.value_of(&target);
+            self.displaced.push(Delta { target, ns: Some(node.ns.clone()), before, after: None });
+        }
+        self.depart(node, NodeCause::Registered);
     }
 
     /// Removes a departed node for another reason than before.

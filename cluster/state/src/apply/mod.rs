@@ -37,7 +37,7 @@ impl State {
             Some(key) if !actor.is_admin() => Err(Rejection::StaticNode(key.to_string())),
             _ => transition.run(command),
         };
-        let Transition { revision, changes, config, resources, leases, .. } = transition;
+        let Transition { revision, changes, config, resources, leases, displaced, .. } = transition;
         debug_assert!(
             result.is_ok()
                 || (changes.is_empty() && config.is_none() && resources.is_empty() && leases.is_empty()),
@@ -49,6 +49,7 @@ impl State {
             self.revision = revision;
             applied.revision = revision;
         }
+        self.record_displacement(proposal, displaced);
         if let Some(before) = before {
             self.record_audit(&before, proposal, &applied);
         }
@@ -84,6 +85,7 @@ impl Transition<'_> {
             Command::ReplaceCluster { cluster_id } => Ok(self.replace_cluster(*cluster_id)),
             Command::Drain { key, is_draining, if_revision } => self.drain(key, *is_draining, *if_revision),
             Command::Declare { key, declared, if_revision } => self.declare(key, declared, *if_revision),
+            Command::Displace { id, if_revision } => self.displace(*id, *if_revision),
             Command::AddConfig { key, value, description } => self.add_config(key, value, description),
             Command::UpdateConfig { id, value, description, if_revision } => {
                 self.update_config(*id, value, description.as_ref(), *if_revision)

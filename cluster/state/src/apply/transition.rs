@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kenger_types::Revision;
 use kenger_types::feed::{Change, NodeCause};
 
+use crate::audit::Delta;
 use crate::outcome::{ConfigEffect, LeaseEffect, Rejection};
 use crate::record::NodeRecord;
 use crate::resource::ResourceEffect;
@@ -21,6 +22,8 @@ pub(super) struct Transition<'a> {
     pub(super) config: Option<ConfigEffect>,
     pub(super) resources: Vec<ResourceEffect>,
     pub(super) leases: Vec<LeaseEffect>,
+    /// The removals of nodes whose address another namespace has taken over.
+    pub(super) displaced: Vec<Delta>,
 }
 
 impl<'a> Transition<'a> {
@@ -34,6 +37,7 @@ impl<'a> Transition<'a> {
             config: None,
             resources: Vec::new(),
             leases: Vec::new(),
+            displaced: Vec::new(),
         }
     }
 }

@@ -43,7 +43,7 @@ impl StateAge {
 pub(crate) struct Departed {
     /// The last version of the node, with the status offline.
     pub(crate) node: Arc<NodeRecord>,
-    /// True if the node expired and no other namespace has registered its address since. Other records exist for
+    /// True if the node expired and no other namespace has taken over its address since. Other records exist for
     /// the operator's weight only.
     pub(crate) has_expired: bool,
     /// The state's age when the node was removed.

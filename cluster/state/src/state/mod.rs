@@ -31,7 +31,7 @@ use self::departed::DepartedNodes;
 use self::keys::{AddressHash, NamespaceEdge};
 use crate::audit::AuditLog;
 use crate::outbox::Outbox;
-use crate::record::{ConfigRecord, NamespaceRecord, NodeRecord};
+use crate::record::{AddressClaim, ConfigRecord, NamespaceRecord, NodeRecord};
 use crate::resource::{ResourceRecord, Typed};
 use crate::schema::Schema;
 
@@ -206,7 +206,7 @@ impl State {
     /// Returns the nodes of a namespace that may receive traffic: all online nodes, and also the nodes without heartbeats
     /// (offline or expired) while these have more than half of the namespace's weight, or are all that the stable version has.
     ///
-    /// An offline node is left out if another namespace has an online node at its address: another service
+    /// An offline node is left out if another namespace has a trusted claim to its address: another service
     /// answers there now.
     pub fn candidates_of(&self, id: NamespaceId) -> Vec<Arc<NodeRecord>> {
         let with_silent = self.has_silent_candidates(id);
@@ -216,7 +216,7 @@ impl State {
             with_silent || stable.is_some_and(|(shares, position)| shares.position(version) == Some(position))
         };
         let is_candidate = |node: &&Arc<NodeRecord>| {
-            node.status == NodeStatus::Online || (may_be_silent(node) && !self.is_online_elsewhere(node))
+            node.status == NodeStatus::Online || (may_be_silent(node) && !self.is_address_reused(node))
         };
 
         let mut nodes: Vec<_> = self.nodes_of(id).filter(is_candidate).cloned().collect();
@@ -264,14 +264,20 @@ impl State {
         split.is_some_and(|split| split.shares.of(node.metadata.version().unwrap_or_default()) == Share::NONE)
     }
 
-    /// Returns whether another namespace has an online node at this node's address.
-    pub(crate) fn is_online_elsewhere(&self, node: &NodeRecord) -> bool {
+    pub(crate) fn is_address_reused(&self, node: &NodeRecord) -> bool {
+        self.rival_claim(node) == Some(AddressClaim::Trusted)
+    }
+
+    /// Returns the strongest claim of the online nodes that other namespaces have at this node's address.
+    pub fn rival_claim(&self, node: &NodeRecord) -> Option<AddressClaim> {
         let hash = AddressHash::of(node);
         self.addresses
             .range((hash, NodeId(0))..=(hash, NodeId(u64::MAX)))
             .filter_map(|(_, id)| self.node_by_id(*id))
             .filter(|other| other.ns_id != node.ns_id && other.host == node.host && other.port == node.port)
-            .any(|other| other.status == NodeStatus::Online)
+            .filter(|other| other.status == NodeStatus::Online)
+            .map(|other| other.claim)
+            .min()
     }
 
     /// Former names of namespaces that were deleted or renamed within [`DELETED_NAMESPACE_KEPT_MS`], except names

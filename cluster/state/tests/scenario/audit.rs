@@ -351,3 +351,35 @@ fn a_batch_is_undone_whole_or_not_at_all() {
     assert_eq!(registry.policies(), ["a=1", "b=1"]);
     assert_eq!(registry.0.namespace_count(), 4);
 }
+
+#[test]
+fn a_node_that_loses_its_address_to_another_namespace_is_in_the_history_from_v5_on() {
+    let offline = "expire offline=1@1";
+    let expired = "expire delete=1@1";
+    for (schema, lines, is_recorded) in [
+        (5, &[offline, expired, "register shop/a:1"][..], true),
+        (5, &[offline, "register shop/a:1", expired], true),
+        (5, &[offline, "register shop/a:1 scoped", "displace #1 if=3"], true),
+        (5, &[offline, expired, "register shop/a:1 scoped"], false),
+        (4, &[offline, expired, "register shop/a:1"], false),
+    ] {
+        let mut registry = Registry(State::default());
+        registry.run(&format!("upgrade schema={schema}"));
+        registry.service("register pay/a:1");
+        lines.iter().for_each(|line| registry.service(line));
+
+        let records = registry.0.audit().records().map(|record| {
+            let delta = &record.deltas[0];
+            (
+                &*record.action,
+                delta.ns.as_ref().unwrap().as_str(),
+                delta.before.is_some(),
+                delta.after.is_some(),
+            )
+        });
+        assert!(
+            records.eq(is_recorded.then_some(("node/displace", "pay", true, false))),
+            "{schema} {lines:?}"
+        );
+    }
+}

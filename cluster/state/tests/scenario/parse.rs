@@ -6,8 +6,8 @@ use std::fmt::Debug;
 use std::str::FromStr;
 
 use kenger_state::{
-    ClientActor, Command, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, RolloutAction,
-    RolloutReason, Schema, SeenRollout,
+    AddressClaim, ClientActor, Command, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal,
+    RolloutAction, RolloutReason, Schema, SeenRollout,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
@@ -164,6 +164,10 @@ fn command(name: &str, from: &mut Arguments<'_>) -> Command {
                 zone: from.named("zone"),
                 is_static: from.positional.contains(&"static"),
                 declared: declared(from),
+                claim: match from.positional.contains(&"scoped") {
+                    true => AddressClaim::Remote,
+                    false => AddressClaim::Trusted,
+                },
             },
             create_namespace: !from.positional.contains(&"no-create"),
             if_revision,
@@ -185,6 +189,7 @@ fn command(name: &str, from: &mut Arguments<'_>) -> Command {
             if_revision,
         },
         "delete-node" => Command::DeleteNode { id: node_id(from.position(0)), if_revision },
+        "displace" => Command::Displace { id: node_id(from.position(0)), if_revision: if_revision.unwrap() },
         "expire" => Command::Expire { offline: from.epochs("offline"), delete: from.epochs("delete") },
         "upgrade" => Command::Upgrade {
             schema: from.named("schema").and_then(Schema::from_number).unwrap_or(Schema::NEWEST),

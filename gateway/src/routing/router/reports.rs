@@ -3,10 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use kenger_types::NamespaceName;
-use kenger_types::Reason;
 use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse};
 use kenger_types::step_report::StepReport;
+use kenger_types::{NamespaceName, NodeId, Reason};
 
 use super::Router;
 use crate::routing::tables::namespace::ServedNamespace;
@@ -18,6 +17,13 @@ impl Router {
         let mut state = self.lock();
         let are_routes_settled = state.are_routes_settled();
         state.namespaces.draining(are_routes_settled)
+    }
+
+    /// Returns at most `limit` silent nodes whose process seems to have ended.
+    pub(crate) fn lost_nodes(&self, limit: usize) -> Vec<NodeId> {
+        let mut lost = interleave(self.lock().namespaces.values().map(ServedNamespace::lost_nodes));
+        lost.truncate(limit);
+        lost
     }
 
     /// Returns at most `limit` health checks that cannot detect a broken node.
@@ -93,4 +99,11 @@ impl Router {
         totals.truncate(limit);
         (totals, others)
     }
+}
+
+/// Takes items from the namespaces in turn, so that one namespace cannot push the others out of a truncated list.
+fn interleave<T>(namespaces: impl Iterator<Item = impl Iterator<Item = T>>) -> Vec<T> {
+    let mut ranked: Vec<_> = namespaces.flat_map(Iterator::enumerate).collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, item)| item).collect()
 }

@@ -466,6 +466,14 @@ impl Target {
         self.presence == Presence::Lost
     }
 
+    /// Returns true if the node is lost, or is silent and no longer responds to checks with the status that it used to.
+    pub(super) fn seems_gone(&self) -> bool {
+        let responds_differently = self.history.had_expected_status()
+            && self.check_status().is_some()
+            && self.history.passes(true) == Some(false);
+        self.is_lost() || (self.presence == Presence::Silent && responds_differently)
+    }
+
     /// Returns the end of the time in which a lost node counts as silent; `None` if the node is not lost.
     pub(super) fn counts_as_silent_until(&self) -> Option<Instant> {
         self.is_lost().then(|| self.presence_since + LOST_COUNTS_FOR)

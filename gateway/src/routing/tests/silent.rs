@@ -37,6 +37,19 @@ async fn nodes_that_cannot_reach_the_registry_serve_while_they_respond() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_silent_node_is_reported_as_lost_if_it_refuses_connections_or_another_program_responds() {
+    let mut sim = Sim::new(equal(&[1, 2, 3, 4]));
+    sim.pass(10 * SECOND).await;
+    sim.apply([1, 2, 3].map(|port| put(offline(port))).into());
+    sim.pass(10 * SECOND).await;
+    assert!(sim.router.lost_nodes(10).is_empty());
+
+    sim.results.extend([(2, REFUSED), (3, MISSING), (4, REFUSED)]);
+    sim.pass(20 * SECOND).await;
+    assert_eq!(sim.router.lost_nodes(10), [2, 3].map(kenger_types::NodeId));
+}
+
+#[tokio::test(start_paused = true)]
 async fn nodes_that_died_long_ago_do_not_count_as_silent() {
     let mut sim = Sim::new(equal(&[1, 2, 3]));
     sim.pass(10 * SECOND).await;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use kenger_types::ServiceVersion;
 use kenger_types::gateway::{
     BadUsers, DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse, StepTraffic,
 };
 use kenger_types::reason::{self, Reason};
 use kenger_types::step_report::{StepReport, VersionHealth};
+use kenger_types::{NodeId, ServiceVersion};
 
 use super::ServedNamespace;
 use crate::routing::tables::target::{NodeHealth, Target};
@@ -32,6 +32,10 @@ impl ServedNamespace {
     /// Returns the nodes that are not fit to serve, and those with requests in flight.
     pub(in crate::routing) fn node_uses(&self) -> impl Iterator<Item = (NodeUse, Option<Reason>)> {
         self.targets.values().filter_map(|target| target.node_use(&self.strict_versions))
+    }
+
+    pub(in crate::routing) fn lost_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.targets.values().filter(|target| target.seems_gone()).map(|target| target.node.id)
     }
 
     /// Returns the requests since the start, by the version of the nodes.

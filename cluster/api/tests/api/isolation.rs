@@ -1,0 +1,97 @@
+//! A token for one namespace cannot stop, block or crowd out another.
+
+use std::time::Duration;
+
+use kenger_api::token::Role;
+use kenger_cluster::config::LeaseTimes;
+use kenger_cluster::state::{Actor, AddressClaim, Command, NodeSpec};
+use serde_json::{Value, json};
+
+use crate::gateways::report;
+use crate::support::{ADMIN, Options, Server, one, token, until};
+use crate::tokens::post;
+
+const REGISTER: &str = "/api/upstream/node/register";
+
+async fn start() -> Server {
+    let tokens = vec![token(ADMIN, Role::Admin, &[]), token("shop", Role::Register, &["shop"])];
+    let lease = LeaseTimes {
+        ttl: Duration::from_millis(200),
+        delete_after: Duration::from_millis(400),
+        tick: Duration::from_millis(20),
+    };
+    one(Options { tokens, lease, ..Options::default() }).await
+}
+
+/// Registers nodes, and waits until they have expired. Returns their ids.
+async fn expired_nodes(server: &Server, nodes: &[(&str, &str, u16)]) -> Vec<Value> {
+    let mut ids = Vec::new();
+    for (ns, host, port) in nodes {
+        ids.push(
+            server.post(REGISTER, json!({"ns": ns, "host": host, "port": port})).await.data()["id"].clone(),
+        );
+    }
+    until("the nodes expire", async || server.member.state().total_counts().0 == 0).await;
+    ids
+}
+
+fn shop_node(host: &str, port: u16) -> Value {
+    json!({"ns": "shop", "host": host, "port": port, "ttl_seconds": 3_600})
+}
+
+async fn ports(server: &Server, ns: &str) -> Vec<u64> {
+    let synced = server.get("/api/upstream/sync").await;
+    synced.data()[ns]["nodes"].as_array().unwrap().iter().map(|node| node["port"].as_u64().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limited_token_takes_over_an_address_only_if_the_gateways_have_lost_its_node() {
+    let server = start().await;
+    let ids = expired_nodes(&server, &[("pay", "127.0.0.2", 1), ("pay", "127.0.0.2", 2)]).await;
+    for port in [1, 2] {
+        post(&server, "shop", REGISTER, shop_node("127.0.0.2", port)).await.data();
+    }
+    assert_eq!(ports(&server, "pay").await, [1, 2]);
+
+    let revision = json!(server.member.state().revision());
+    let pay = json!({"pay": {"versions": {}}});
+    let other =
+        json!({"gateway": "other", "process": "f".repeat(32), "namespaces": pay, "lost_nodes": [ids[1]]});
+    report(&server, 1, &revision, other).await;
+    report(&server, 1, &revision, json!({"namespaces": pay, "lost_nodes": ids})).await;
+
+    // The leader judges the nodes in order.
+    until("the second node is removed", async || !ports(&server, "pay").await.contains(&2)).await;
+    assert_eq!(ports(&server, "pay").await, [1]);
+    assert_eq!(ports(&server, "shop").await, [1, 2]);
+
+    let history = server.get("/api/audit/list?ns=pay").await;
+    let entry = &history.data()["entries"][0];
+    assert_eq!(
+        (&entry["action"], &entry["changes"][0]["name"]),
+        (&json!("node/displace"), &json!("127.0.0.2:2"))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_gateways_only_a_registration_from_the_address_itself_takes_it_over() {
+    const HOST: &str = "127.0.0.1";
+    let server = start().await;
+    expired_nodes(&server, &[("cart", HOST, 1), ("pay", HOST, 2), ("pay", HOST, 3)]).await;
+    let revision = json!(server.member.state().revision());
+    report(&server, 1, &revision, json!({"namespaces": {"cart": {"versions": {}}}})).await;
+
+    post(&server, "shop", REGISTER, shop_node(HOST, 2)).await.data();
+    // No request from loopback gets this claim.
+    for port in [1, 3] {
+        let key = serde_json::from_value(json!({"ns": "shop", "host": HOST, "port": port})).unwrap();
+        let ttl_seconds = Some(3_600.try_into().unwrap());
+        let node = NodeSpec { claim: AddressClaim::FromHost, ttl_seconds, ..NodeSpec::default() };
+        let command = Command::Register { key, node, create_namespace: true, if_revision: None };
+        server.member.propose(command, Actor::Unknown).await.unwrap();
+    }
+
+    until("the last node is removed", async || !ports(&server, "pay").await.contains(&3)).await;
+    assert_eq!(ports(&server, "pay").await, [2]);
+    assert_eq!(ports(&server, "cart").await, [1], "its gateway still uses it");
+}
