@@ -3,6 +3,7 @@
 //! An event is recorded by the command that causes it, so it is as durable as the decision. Whether members have a
 //! webhook is not replicated: events are always recorded, and the oldest make room for new ones.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -10,6 +11,8 @@ use std::sync::Arc;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{NamespaceName, Revision, ServiceVersion, Timestamp};
 use serde::{Deserialize, Serialize};
+
+use crate::schema::Schema;
 
 /// Maximum number of events in the outbox.
 pub const EVENTS_MAX: usize = 512;
@@ -101,7 +104,13 @@ impl Outbox {
     }
 
     /// Records that the rollout of a namespace has changed at `revision`, if that is an event.
-    pub(crate) fn record(&mut self, revision: Revision, ns: &NamespaceName, rollout: &Rollout) {
+    pub(crate) fn record(
+        &mut self,
+        revision: Revision,
+        ns: &NamespaceName,
+        rollout: &Rollout,
+        schema: Schema,
+    ) {
         let Some(kind) = EventKind::of(rollout, revision) else { return };
         let id = EventId { revision, rollout: rollout.id };
         let service = Service { ns: ns.clone(), from: rollout.from.clone(), to: rollout.to.clone() };
@@ -117,7 +126,7 @@ impl Outbox {
             self.holds.remove(&rollout.id);
         }
         if self.events.len() >= EVENTS_MAX {
-            self.events.pop_first();
+            self.make_room(schema);
             self.overflows += u64::from(self.is_subscribed);
         }
 
@@ -132,6 +141,18 @@ impl Outbox {
             reason: rollout.reason.clone(),
         };
         self.events.insert(id, Arc::new(event));
+    }
+
+    /// Drops the oldest event: from [`Schema::V5`] on, of a namespace with the most events.
+    fn make_room(&mut self, schema: Schema) {
+        let mut ids: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for event in self.events.values() {
+            let ns = event.services.first().filter(|_| schema >= Schema::V5).map(|service| &service.ns);
+            ids.entry(ns).or_default().push(event.id);
+        }
+        if let Some(most) = ids.into_values().min_by_key(|ids| (Reverse(ids.len()), ids[0])) {
+            self.events.remove(&most[0]);
+        }
     }
 
     /// Keeps a flapping hold from flooding the receiver.

@@ -25,7 +25,7 @@ impl State {
         }
 
         let operation = actor.client().and_then(|client| client.operation.as_deref());
-        self.audit.push(AuditRecord {
+        let record = AuditRecord {
             id: self.audit.next_id(),
             revision: applied.has_changes().then_some(applied.revision),
             at_ms: *proposed_at_ms,
@@ -34,7 +34,9 @@ impl State {
             undoes: if let Command::Undo { revision } = command { Some(*revision) } else { None },
             retention: retention(command, &deltas),
             deltas,
-        });
+            is_superseded: false,
+        };
+        self.audit.push(record, self.schema);
     }
 
     /// Records the nodes that `proposal` has removed because another namespace has taken over their addresses.
@@ -42,7 +44,7 @@ impl State {
         if deltas.is_empty() {
             return;
         }
-        self.audit.push(AuditRecord {
+        let record = AuditRecord {
             id: self.audit.next_id(),
             revision: Some(self.revision),
             at_ms: proposal.proposed_at_ms,
@@ -51,7 +53,9 @@ impl State {
             undoes: None,
             retention: Retention::Routine,
             deltas,
-        });
+            is_superseded: false,
+        };
+        self.audit.push(record, self.schema);
     }
 
     /// Returns the objects that may have changed.

@@ -16,8 +16,9 @@ impl Transition<'_> {
     pub(super) fn record_events(&mut self, after: &NamespaceRecord) {
         let Some(before) = self.state.namespace_by_id(after.id).cloned() else { return };
         let revision = self.revision;
+        let schema = self.state.schema;
         for rollout in after.rollouts.iter().filter(|rollout| !before.rollouts.contains(rollout)) {
-            self.update_outbox(|outbox| outbox.record(revision, &after.name, rollout));
+            self.update_outbox(|outbox| outbox.record(revision, &after.name, rollout, schema));
         }
     }
 
@@ -31,7 +32,8 @@ impl Transition<'_> {
             ..Rollout::clone(rollout)
         };
         let revision = self.revision;
-        self.update_outbox(|outbox| outbox.record(revision, &namespace.name, &aborted));
+        let schema = self.state.schema;
+        self.update_outbox(|outbox| outbox.record(revision, &namespace.name, &aborted, schema));
     }
 
     /// Does nothing in earlier schemas, which have no outbox.

@@ -1,5 +1,6 @@
 //! Stores audit records within the limits of their classes, and finds conflicts between them.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -8,8 +9,9 @@ use kenger_types::Revision;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::delta::{Delta, Subject, Target};
-use super::record::{AuditRecord, Retention};
+use super::delta::{Delta, Subject, Target, Value};
+use super::record::{AuditRecord, Owner, Retention};
+use crate::schema::Schema;
 
 /// The most recent audit records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,6 +23,14 @@ pub struct AuditLog {
 /// The records of one [`Retention`] class.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Usage {
+    records: usize,
+    bytes: usize,
+    /// Only of owners that have records.
+    shares: OrdMap<Owner, Share>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Share {
     /// Oldest first.
     ids: Vector<u64>,
     bytes: usize,
@@ -41,27 +51,91 @@ impl AuditLog {
         self.records.get_max().map_or(1, |(id, _)| id.saturating_add(1))
     }
 
-    /// Appends a record without its secrets, and drops the oldest ones beyond the limits of its class.
-    pub(crate) fn push(&mut self, mut record: AuditRecord) {
+    /// Appends a record without its secrets, and drops others beyond the limits of its class.
+    pub(crate) fn push(&mut self, mut record: AuditRecord, schema: Schema) {
         record.strip();
         let retention = record.retention;
         self.insert(record);
 
-        // The newest record always stays, because the next id follows from it.
-        let usage = self.usage.entry(retention).or_default();
-        while usage.ids.len() > retention.max_records()
-            || (usage.bytes > retention.max_bytes() && usage.ids.len() > 1)
-        {
-            let oldest = usage.ids.pop_front().and_then(|id| self.records.remove(&id));
-            usage.bytes -= oldest.map_or(0, |record| record.bytes());
+        while let Some(dropped) = self.excess(retention, schema).and_then(|id| self.remove(id)) {
+            self.supersede_earlier(&dropped, schema);
         }
     }
 
+    /// Returns the record to drop if a class exceeds its limits: the oldest one, from [`Schema::V5`] on of the owner that uses
+    /// most. So one token cannot displace the history of others.
+    fn excess(&self, retention: Retention, schema: Schema) -> Option<u64> {
+        let usage = self.usage.get(&retention)?;
+        let has_too_many = usage.records > retention.max_records();
+        if !has_too_many && usage.bytes <= retention.max_bytes() {
+            return None;
+        }
+
+        let size = |share: &Share| match has_too_many {
+            _ if schema < Schema::V5 => 0,
+            true => share.ids.len(),
+            false => share.bytes,
+        };
+        // The newest record always stays, because the next id follows from it.
+        let (newest, _) = self.records.get_max()?;
+        let oldest =
+            usage.shares.values().filter_map(|share| Some((Reverse(size(share)), *share.ids.front()?)));
+        oldest.filter(|(_, id)| id != newest).min().map(|(_, id)| id)
+    }
+
     fn insert(&mut self, record: AuditRecord) {
+        let bytes = record.bytes();
         let usage = self.usage.entry(record.retention).or_default();
-        usage.ids.push_back(record.id);
-        usage.bytes += record.bytes();
+        usage.records += 1;
+        usage.bytes += bytes;
+
+        let share = usage.shares.entry(record.owner()).or_default();
+        share.ids.push_back(record.id);
+        share.bytes += bytes;
         self.records.insert(record.id, Arc::new(record));
+    }
+
+    /// Removes the oldest record of an owner.
+    fn remove(&mut self, id: u64) -> Option<Arc<AuditRecord>> {
+        let record = self.records.remove(&id)?;
+        let bytes = record.bytes();
+        let usage = self.usage.get_mut(&record.retention)?;
+        usage.records -= 1;
+        usage.bytes -= bytes;
+
+        let owner = record.owner();
+        let share = usage.shares.get_mut(&owner)?;
+        share.ids.pop_front();
+        share.bytes -= bytes;
+        if share.ids.is_empty() {
+            usage.shares.remove(&owner);
+        }
+        Some(record)
+    }
+
+    /// Marks the earlier records that conflict with a dropped one, which [`AuditLog::conflict`] can no longer find.
+    fn supersede_earlier(&mut self, dropped: &AuditRecord, schema: Schema) {
+        if schema < Schema::V5 || !matches!(dropped.retention, Retention::General | Retention::Config) {
+            return;
+        }
+
+        let targets: BTreeSet<_> = dropped.deltas.iter().map(|delta| &delta.target).collect();
+        // An undo fails anyway if its own namespace was deleted, but a route names its namespace.
+        let freed: Vec<_> = (dropped.deltas.iter())
+            .filter(|delta| delta.target.subject == Subject::Namespace && delta.before.is_some())
+            .collect();
+        let conflicts = |delta: &Delta| {
+            let references = || delta.before.iter().filter_map(Value::reference).collect();
+            targets.contains(&delta.target) || freed.iter().any(|freed| freed.frees_any(&references()))
+        };
+
+        let earlier = self.records.range(..dropped.id).map(|(_, record)| record);
+        let superseded: Vec<_> = earlier
+            .filter(|record| record.retention == dropped.retention && !record.is_superseded)
+            .filter(|record| record.deltas.iter().any(conflicts))
+            .map(|record| AuditRecord { is_superseded: true, ..AuditRecord::clone(record) })
+            .collect();
+        self.records.extend(superseded.into_iter().map(|record| (record.id, Arc::new(record))));
     }
 
     /// Returns the newest change after `revision` that affects one of `deltas` and has not been undone.

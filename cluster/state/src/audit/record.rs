@@ -1,6 +1,6 @@
 //! One command in the audit log.
 
-use kenger_types::Revision;
+use kenger_types::{NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::delta::{Delta, OVERHEAD_BYTES, Subject, Value, length};
@@ -47,6 +47,12 @@ impl Retention {
     }
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Owner {
+    Token(String),
+    Namespace(Option<NamespaceName>),
+}
+
 /// Who changed what with one command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
@@ -61,6 +67,9 @@ pub struct AuditRecord {
     pub undoes: Option<Revision>,
     pub retention: Retention,
     pub deltas: Vec<Delta>,
+    /// The log has dropped a later record that conflicts with this one.
+    #[serde(with = "crate::since::v5")]
+    pub is_superseded: bool,
 }
 
 impl AuditRecord {
@@ -77,6 +86,10 @@ impl AuditRecord {
     /// # Errors
     /// The reason why the record cannot be undone, whatever has happened since.
     pub fn undoable_deltas(&self) -> Result<Vec<&Delta>, &'static str> {
+        if self.is_superseded {
+            return Err("it was overwritten by a later change, which is no longer in the audit log");
+        }
+
         // Namespaces that a batch has created stay, because nodes may have registered in them.
         let is_reverted =
             |delta: &&Delta| delta.target.subject != Subject::Namespace || delta.before.is_some();
@@ -92,6 +105,14 @@ impl AuditRecord {
             _ => Err(
                 "it changed something other than a weight, a split, policies, routes or the configuration",
             ),
+        }
+    }
+
+    /// Returns whose share of the log the record uses: its token's, or else its namespace's.
+    pub(super) fn owner(&self) -> Owner {
+        match self.actor.client().and_then(|client| client.token.clone()) {
+            Some(name) => Owner::Token(name),
+            None => Owner::Namespace(self.deltas.first().and_then(|delta| delta.ns.clone())),
         }
     }
 

@@ -383,3 +383,53 @@ fn a_node_that_loses_its_address_to_another_namespace_is_in_the_history_from_v5_
         );
     }
 }
+
+#[test]
+fn a_token_displaces_only_its_own_records_from_v5_on() {
+    for (schema, is_kept) in [(4, false), (5, true)] {
+        let mut registry = Registry(State::default());
+        registry.run(&format!("upgrade schema={schema}"));
+        registry.service("register pay/a:1");
+        registry.service("register shop/a:2");
+        let pay = || client("pay", true);
+        let revisions = ["drain pay/a:1", "add-config pay int=1"].map(|line| registry.run_as(pay(), line));
+
+        // Beyond the number of records in one class, and beyond the bytes in another.
+        for _ in 0..Retention::Routine.max_records() / 2 + 1 {
+            registry.run("drain shop/a:2");
+            registry.run("drain shop/a:2 off");
+        }
+        registry.run("add-config shop int=1");
+        for round in 0..25 {
+            registry.run(&format!("update-config #2 str={round}{}", "x".repeat(200_000)));
+        }
+
+        assert_eq!(
+            revisions.map(|revision| registry.0.audit().at_revision(revision).is_some()),
+            [is_kept; 2]
+        );
+        if is_kept {
+            assert!(
+                bincode::deserialize::<State>(&bincode::serialize(&registry.0).unwrap()).unwrap()
+                    == registry.0
+            );
+            registry.undo(revisions[1]);
+        }
+    }
+}
+
+#[test]
+fn a_conflict_outlives_its_record() {
+    let mut registry = Registry::new();
+    let first = registry.run_as(client("bob", true), "add-config a int=1");
+    let overwritten = registry.run("update-config #1 int=2");
+    registry.run("update-config #1 int=1");
+
+    registry.run("add-config b int=1");
+    for round in 0..25 {
+        registry.run(&format!("update-config #2 str={round}{}", "x".repeat(200_000)));
+    }
+
+    assert!(registry.0.audit().at_revision(overwritten).is_none());
+    registry.assert_undo_fails(first, "overwritten by a later change");
+}

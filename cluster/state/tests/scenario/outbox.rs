@@ -101,6 +101,18 @@ fn a_full_outbox_drops_the_oldest_event() {
 }
 
 #[test]
+fn a_namespace_with_many_events_displaces_only_its_own_from_v5_on() {
+    for (schema, is_kept) in [(Schema::V4, false), (Schema::V5, true)] {
+        let mut state = started(schema);
+        run(&mut state, &["@1 register shop/127.0.0.1:3 meta=version:v1"]);
+        run(&mut state, &["@2 start-rollout shop v3 replace again"; EVENTS_MAX]);
+
+        let events = take(&mut state);
+        assert_eq!((events.len(), events[0] == "Started web,orders"), (EVENTS_MAX, is_kept), "{schema}");
+    }
+}
+
+#[test]
 fn earlier_schemas_and_restored_clusters_have_no_events() {
     assert!(take(&mut started(Schema::V3)).is_empty());
 
