@@ -35,6 +35,7 @@ mod rollout;
 mod secret;
 mod storage;
 mod trust;
+pub mod turns;
 pub mod webhook;
 
 pub use kenger_outbound as outbound;

@@ -1,4 +1,5 @@
-//! Limits for registrations: forbidden addresses, and limits for tokens with the role `register`.
+//! Limits for registrations: forbidden addresses, and limits for tokens with the role `register`. The quotas also apply to
+//! admins of some namespaces.
 //!
 //! A registered node may register again with the same values even if a limit is lower now. The limits are
 //! checked against this member's own state, so concurrent requests can exceed them slightly.
@@ -8,12 +9,12 @@ use std::str::FromStr;
 use kenger_cluster::state::{Declared, NodeRecord, State as Registry};
 use kenger_types::ApiError;
 use kenger_types::api::NodeRegister;
-use kenger_types::{ErrorCode, Host, Invalid, Network, Weight};
+use kenger_types::{ErrorCode, Host, Invalid, NamespaceId, Network, Weight};
 
 use crate::access::Caller;
 use crate::error::HttpError;
 
-/// With this many namespaces, only a token with the role `admin` can create another one.
+/// With this many namespaces, a `register` token for all namespaces cannot create another one.
 const NAMESPACES_MAX: u64 = 10_000;
 /// The limits for all namespaces together are this many times the limits for one.
 const FULL_NAMESPACES_MAX: u64 = 16;
@@ -95,11 +96,19 @@ impl RegistrationLimits {
             );
             return Err(HttpError::invalid("metadata", what));
         }
-        if caller.is_admin() {
+        if caller.is_cluster_admin() {
             return Ok(());
         }
         let before = state.node(&node.ns, &node.host, node.port).map(|node| &**node);
-        self.check_host_and_weight(before, node)?;
+        if !caller.is_admin() {
+            self.check_host_and_weight(before, node)?;
+        }
+        if !caller.is_scoped()
+            && state.namespace(&node.ns).is_none()
+            && state.namespace_count() >= NAMESPACES_MAX
+        {
+            return Err(refused("ns", &format!("{NAMESPACES_MAX} namespaces exist already")));
+        }
         self.check_quotas(before, state, node, declared)
     }
 
@@ -129,33 +138,45 @@ impl RegistrationLimits {
         node: &NodeRegister,
         declared: &Declared,
     ) -> Result<(), HttpError> {
-        let namespace = state.namespace(&node.ns);
-        if namespace.is_none() && state.namespace_count() >= NAMESPACES_MAX {
-            return Err(refused("ns", &format!("{NAMESPACES_MAX} namespaces exist already")));
-        }
-        let id = namespace.map(|namespace| namespace.id);
-        let is_full = |of_namespace: u64, of_all: u64, max: u64| {
-            of_namespace > max || of_all > max.saturating_mul(FULL_NAMESPACES_MAX)
+        let id = state.namespace(&node.ns).map(|namespace| namespace.id);
+        // A namespace beyond its own limit takes nothing from the others.
+        let is_full = |usage: &dyn Fn(NamespaceId) -> u64, total: u64, more: u64, max: u64| {
+            let total_max = max.saturating_mul(FULL_NAMESPACES_MAX);
+            let counted = || state.namespaces().map(|namespace| usage(namespace.id).min(max)).sum::<u64>();
+            id.map_or(0, usage) + more > max || (total + more > total_max && counted() + more > total_max)
         };
-        let (nodes, _) = id.map_or((0, 0), |id| state.counts(id));
-        if before.is_none() && is_full(nodes + 1, state.total_counts().0 + 1, self.nodes_max) {
+
+        if before.is_none() && is_full(&|id| state.counts(id).0, state.total_counts().0, 1, self.nodes_max) {
             let what = format!("another node would exceed `register_nodes_max` ({})", self.nodes_max);
-            return Err(refused("ns", &what));
+            return Err(over_quota("ns", &what));
         }
         let bytes_before = before.map_or(0, NodeRecord::metadata_bytes);
         let more = (node.metadata.bytes() + declared.bytes()).saturating_sub(bytes_before);
-        let bytes = id.map_or(0, |id| state.metadata_bytes(id));
-        if more > 0 && is_full(bytes + more, state.total_metadata_bytes() + more, self.metadata_bytes_max) {
+        if more > 0
+            && is_full(
+                &|id| state.metadata_bytes(id),
+                state.total_metadata_bytes(),
+                more,
+                self.metadata_bytes_max,
+            )
+        {
             let max = self.metadata_bytes_max;
             let what = format!("{more} more bytes would exceed `register_metadata_bytes_max` ({max})");
-            return Err(refused("metadata", &what));
+            return Err(over_quota("metadata", &what));
         }
         Ok(())
     }
 }
 
 fn refused(field: &str, what: &str) -> HttpError {
-    let message = format!("{field}: {what}; only a token with the role admin may do this");
+    denied(field, format!("{field}: {what}; only a token with the role admin may do this"))
+}
+
+fn over_quota(field: &str, what: &str) -> HttpError {
+    denied(field, format!("{field}: {what}; only a token with the role admin for all namespaces may do this"))
+}
+
+fn denied(field: &str, message: String) -> HttpError {
     ApiError { field: Some(field.to_owned()), ..ApiError::new(ErrorCode::PermissionDenied, message) }.into()
 }
 
@@ -167,7 +188,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::access::testing::caller;
+    use crate::access::testing::{caller, scoped};
+    use crate::token::Role;
 
     const NONE: Declared = Declared { is_not_serving: false, opaque: None };
 
@@ -224,6 +246,35 @@ mod tests {
         let error = full.check(&caller("a service's"), &state, &node(&json!({"host": "10.1.0.1"})), &NONE);
         assert!(error.unwrap_err().to_string().contains("register_nodes_max"));
         assert!(full.check(&caller("a service's"), &state, &node(&json!({})), &NONE).is_ok());
+    }
+
+    #[test]
+    fn one_namespace_cannot_use_up_the_quota_of_all() {
+        let limits =
+            RegistrationLimits { nodes_max: 2, metadata_bytes_max: 150, ..RegistrationLimits::default() };
+        let register = |state: &mut Registry, ns: &str, port: u64| {
+            let NodeRegister { ns, host, port, .. } = node(&json!({"ns": ns, "port": port}));
+            let key = NodeAddress { ns, host, port };
+            let command = Command::Register {
+                key,
+                node: NodeSpec::default(),
+                create_namespace: true,
+                if_revision: None,
+            };
+            state.apply(&Proposal::new(0, command)).result.unwrap();
+        };
+        let allows = |state: &Registry, ns: &str, role, metadata_bytes| {
+            let node = node(&json!({"ns": ns, "port": 999, "metadata": {"a": "x".repeat(metadata_bytes)}}));
+            limits.check(&scoped(ns, role), state, &node, &NONE).is_ok()
+        };
+
+        let mut state = state();
+        assert!(allows(&state, "web", Role::Admin, 49) && !allows(&state, "web", Role::Admin, 50));
+        (1..=40).for_each(|port| register(&mut state, "web", port));
+        assert!(!allows(&state, "web", Role::Admin, 1) && allows(&state, "pay", Role::Register, 1));
+
+        (1..=30).for_each(|number| register(&mut state, &format!("ns{number}"), 1));
+        assert!(!allows(&state, "pay", Role::Register, 1), "the total is still bounded");
     }
 
     #[test]

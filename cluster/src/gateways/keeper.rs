@@ -23,6 +23,7 @@ use crate::error::ReadError;
 use crate::leader::{LeadTerm, Leader, LeaderCall};
 use crate::peer::{PeerAddress, Purpose, Request, Response};
 use crate::raft::StateHandle;
+use crate::turns::Turns;
 
 /// The leader holds a question about delays for this time, so that the answer comes as soon as there are none. Requests
 /// between members must not wait for long, because the number of them under way is limited.
@@ -30,6 +31,7 @@ const HOLD_MAX: Duration = Duration::from_millis(500);
 
 /// Most questions about delays that this member asks at the same time. Others wait.
 const HELD_MAX: usize = 256;
+const HELD_PER_NAMESPACE_MAX: usize = HELD_MAX / 4 * 3;
 
 /// Gateways are asked for reports about the same revision only this often.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
@@ -78,6 +80,7 @@ struct Shared {
     /// The last revision that reports were wanted for, and the time.
     asked: Mutex<Option<(Revision, Instant)>>,
     held: Semaphore,
+    held_by_namespace: Turns<Option<NamespaceName>>,
     /// Clients that were sent data since the last message to the leader.
     notes: Mutex<BTreeMap<Key, Reader>>,
     noted: Notify,
@@ -104,6 +107,7 @@ impl GatewayKeeper {
             wanted: watch::Sender::default(),
             asked: Mutex::default(),
             held: Semaphore::new(HELD_MAX),
+            held_by_namespace: Turns::new(HELD_PER_NAMESPACE_MAX),
             notes: Mutex::default(),
             noted: Notify::new(),
             rollouts: Mutex::default(),
@@ -232,6 +236,7 @@ impl GatewayKeeper {
         condition: Condition,
         wait: Duration,
     ) -> Result<(u64, Vec<Delay>), ReadError> {
+        let _turn = self.shared.held_by_namespace.take(condition.namespace.clone()).await;
         let _place = self.shared.held.acquire().await.map_err(|_| ReadError::Stopping)?;
         let wait_ms = u64::try_from(wait.min(HOLD_MAX).as_millis()).unwrap_or_default();
         match self.shared.ask(&Question::Delays { condition, wait_ms }).await? {

@@ -32,6 +32,9 @@ const ACCEPTED_WITHIN: Duration = Duration::from_secs(2);
 /// A rejected process cannot report that it stops. Its successor replaces it after this time without a request.
 const REJECTED_REPLACED_AFTER: Duration = Duration::from_secs(5);
 
+/// A namespace may have this many gateways for each free slot, so that it always leaves some to the others.
+const USED_PER_FREE_MAX: usize = 8;
+
 /// Gateways in one part of the list. Each has at most [`REPORT_MAX_BYTES`](kenger_types::limits::REPORT_MAX_BYTES), and
 /// members exchange messages of 8 MiB.
 const LIST_PART: usize = 24;
@@ -115,15 +118,17 @@ impl GatewayTable {
         if report.stopped {
             self.gateways.remove(&key);
             self.stopped.retain(|_, at| now - *at < STOPPED_FORGOTTEN_AFTER);
-            if self.stopped.len() < GATEWAYS_MAX {
-                self.stopped.insert(report.process, now);
+            if self.stopped.len() >= GATEWAYS_MAX {
+                let oldest = self.stopped.iter().min_by_key(|(_, at)| **at).map(|(process, _)| *process);
+                self.stopped.retain(|process, _| Some(*process) != oldest);
             }
+            self.stopped.insert(report.process, now);
         }
         if self.stopped.contains_key(&report.process) {
             return true;
         }
         self.remove_predecessors(&report, now);
-        if !self.has_room(&key, false, now) {
+        if !self.has_room(&key, report.namespaces.keys(), false, now) {
             return false;
         }
         let requests = requests(&report);
@@ -172,7 +177,7 @@ impl GatewayTable {
         let key = reader.key();
         let Reader { namespaces, revision, polls, foreign_cluster, rejection, .. } = reader;
         let is_stopped = key.process.is_some_and(|process| self.stopped.contains_key(&process));
-        if is_stopped || !self.has_room(&key, true, now) {
+        if is_stopped || !self.has_room(&key, namespaces.iter(), true, now) {
             return;
         }
         if let Some(cause) = rejection {
@@ -317,7 +322,8 @@ impl GatewayTable {
     pub(super) fn delays(&mut self, condition: &Condition, now: Instant) -> (u64, Vec<Delay>) {
         self.expire(now);
         let (mut done, mut delays) = (0, Vec::new());
-        if [true, false].into_iter().any(|is_noted| self.count(is_noted) >= GATEWAYS_MAX) {
+        if [true, false].into_iter().any(|is_noted| self.is_full_for(condition.namespace.as_ref(), is_noted))
+        {
             let reason = format!("there may be more than the {GATEWAYS_MAX} that the registry knows");
             delays.push(Delay { gateway: GatewayName::lossy("further gateways"), reason });
         }
@@ -384,19 +390,34 @@ impl GatewayTable {
     }
 
     /// Returns true if this gateway is known, or another one of its kind can be added.
-    fn has_room(&mut self, key: &Key, is_noted: bool, now: Instant) -> bool {
-        if self.gateways.contains_key(key) || self.gateways.len() < GATEWAYS_MAX {
+    fn has_room<'a>(
+        &mut self,
+        key: &Key,
+        mut namespaces: impl ExactSizeIterator<Item = &'a NamespaceName>,
+        is_noted: bool,
+        now: Instant,
+    ) -> bool {
+        if self.gateways.contains_key(key) || self.gateways.len() < GATEWAYS_MAX / 2 {
             return true;
         }
         self.expire(now);
-        self.count(is_noted) < GATEWAYS_MAX
+        self.of_kind(is_noted).count() < GATEWAYS_MAX
+            && (namespaces.len() == 0 || namespaces.any(|name| !self.is_full_for(Some(name), is_noted)))
     }
 
-    fn count(&self, is_noted: bool) -> usize {
-        self.gateways
-            .values()
-            .filter(|known| matches!(known.source, Source::Notes { .. } | Source::Foreign(_)) == is_noted)
-            .count()
+    /// Returns true if there is no room for another gateway of this namespace. `None` stands for any namespace.
+    fn is_full_for(&self, namespace: Option<&NamespaceName>, is_noted: bool) -> bool {
+        let free = GATEWAYS_MAX.saturating_sub(self.of_kind(is_noted).count());
+        let own = self
+            .of_kind(is_noted)
+            .filter(|known| namespace.is_none_or(|name| known.namespaces.contains(name)));
+        own.count() >= free * USED_PER_FREE_MAX
+    }
+
+    fn of_kind(&self, is_noted: bool) -> impl Iterator<Item = &Known> {
+        self.gateways.values().filter(move |known| {
+            matches!(known.source, Source::Notes { .. } | Source::Foreign(_)) == is_noted
+        })
     }
 
     fn expire(&mut self, now: Instant) {

@@ -281,7 +281,12 @@ pub struct ConfigRecord {
 impl ConfigRecord {
     /// Returns the length of all texts.
     pub(crate) fn bytes(&self) -> u64 {
-        (self.key.as_str().len() + self.value.json().len() + self.description.as_str().len()) as u64
+        Self::bytes_of(&self.key, &self.value, &self.description) as u64
+    }
+
+    /// Returns the size that an entry counts against the limit of the store.
+    pub fn bytes_of(key: &ConfigKey, value: &ConfigValue, description: &Description) -> usize {
+        key.as_str().len() + value.json().len() + description.as_str().len()
     }
 
     /// Returns the entry as clients see it.

@@ -12,8 +12,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kenger_api::adapter::{Registry, View};
 use kenger_cluster::state::NodeRecord;
-use kenger_types::Revision;
+use kenger_cluster::turns::Turns;
 use kenger_types::api::NodeAddress;
+use kenger_types::{NamespaceId, Revision};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -32,8 +33,8 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(PERSISTENT_TTL_SECONDS as u
 /// Keeps one task for each such node while this member leads. Never returns.
 pub(crate) async fn run(registry: Registry) {
     let probes = Arc::new(Permits {
-        reachable: Semaphore::new(PROBES_MAX - UNREACHABLE_PROBES_MAX),
-        unreachable: Semaphore::new(UNREACHABLE_PROBES_MAX),
+        reachable: Pool::new(PROBES_MAX - UNREACHABLE_PROBES_MAX),
+        unreachable: Pool::new(UNREACHABLE_PROBES_MAX),
     });
     let mut tasks: HashMap<NodeAddress, (u64, AbortOnDropHandle<()>)> = HashMap::new();
     let mut scanned = None;
@@ -83,8 +84,20 @@ struct Supervised {
 }
 
 struct Permits {
-    reachable: Semaphore,
-    unreachable: Semaphore,
+    reachable: Pool,
+    unreachable: Pool,
+}
+
+/// One namespace gets three quarters of the permits, so that its slow probes never delay those of another.
+struct Pool {
+    all: Semaphore,
+    by_namespace: Turns<NamespaceId>,
+}
+
+impl Pool {
+    fn new(permits: usize) -> Self {
+        Self { all: Semaphore::new(permits), by_namespace: Turns::new(permits / 4 * 3) }
+    }
 }
 
 /// The node as the leader's state has it.
@@ -147,7 +160,8 @@ impl Supervised {
         let run = async |(index, check): (usize, &Check)| {
             let permits =
                 if check.status.is_unreachable() { &self.probes.unreachable } else { &self.probes.reachable };
-            let _permit = permits.acquire().await.ok()?;
+            let _turn = permits.by_namespace.take(node.ns_id).await;
+            let _permit = permits.all.acquire().await.ok()?;
             Some((index, check.status.after(probe::run(&node.host, check.probe.as_ref()?).await)))
         };
         let mut checked = data.clone();

@@ -201,6 +201,12 @@ impl Caller {
         self.is_cluster_admin() || self.rights().is_some_and(|rights| !rights.write_config.is_empty())
     }
 
+    /// Returns the prefixes of the keys that the caller may write; `None` if that is the whole configuration.
+    pub(crate) fn writable_prefixes(&self) -> Option<&BTreeSet<KeyPrefix>> {
+        let prefixes = &self.rights().filter(|rights| !rights.is_cluster_admin())?.write_config;
+        (!prefixes.contains(&KeyPrefix::ALL)).then_some(prefixes)
+    }
+
     /// A session never reaches `api_tokens`, because a stolen cookie must not yield a lasting credential.
     pub(crate) fn may_read_key(&self, key: &str) -> bool {
         if key == API_TOKENS && self.session.is_some() {
@@ -258,6 +264,13 @@ pub(super) mod tests {
 
     pub(crate) fn caller(name: &str) -> Caller {
         with_rights(name, Rights::new(Role::Register))
+    }
+
+    /// Returns a caller for the namespace of its name.
+    pub(crate) fn scoped(name: &str, role: Role) -> Caller {
+        let mut rights = Rights::new(role);
+        rights.namespaces.insert(name.parse().unwrap());
+        with_rights(name, rights)
     }
 
     #[test]

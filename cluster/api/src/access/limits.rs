@@ -2,14 +2,20 @@
 
 use std::sync::Arc;
 
+use kenger_cluster::turns::{Turn, Turns};
 use kenger_types::ErrorCode;
 
 use super::caller::Caller;
 use super::quota::{Quota, Reservation};
 use crate::error::HttpError;
+use crate::token::TokenHash;
 
 const HEARTBEATS_MAX: usize = 8_192;
 const WRITES_MAX: usize = 4_096;
+/// A token for some namespaces must not fill the leader's queue of proposals, even through five members.
+const SCOPED_PROPOSALS_MAX: usize = 1_024;
+/// The nodes in the pending heartbeats of such tokens. A follower queues as many for the leader.
+const SCOPED_HEARTBEAT_NODES_MAX: usize = 100_000;
 const READS_MAX: usize = 1_024;
 const POLLS_MAX: usize = 20_000;
 const WATCH_STREAMS_MAX: usize = 20_000;
@@ -41,6 +47,9 @@ pub(crate) struct RequestLimits {
     watch_streams: Arc<Quota>,
     bodies: Arc<Quota>,
     adapter_bodies: Arc<Quota>,
+    heartbeat_nodes: Arc<Quota>,
+    proposals: Turns<Option<TokenHash>>,
+    config_writes: Turns<Option<TokenHash>>,
 }
 
 impl RequestLimits {
@@ -55,6 +64,9 @@ impl RequestLimits {
             watch_streams: Quota::new(WATCH_STREAMS_MAX.min(connections_max / 8 * 5)),
             bodies: Quota::new(BODIES_MAX_BYTES),
             adapter_bodies: Quota::new(ADAPTER_BODIES_MAX_BYTES),
+            heartbeat_nodes: Quota::new(SCOPED_HEARTBEAT_NODES_MAX),
+            proposals: Turns::new(SCOPED_PROPOSALS_MAX),
+            config_writes: Turns::new(1),
         }
     }
 
@@ -82,6 +94,26 @@ impl RequestLimits {
         reserve(&self.watch_streams, caller)
     }
 
+    /// Reserves room for the nodes of a batch of heartbeats, if the caller's token is limited to some namespaces.
+    pub(crate) fn reserve_heartbeat_nodes(
+        &self,
+        caller: &Caller,
+        nodes: usize,
+    ) -> Result<Reservation, HttpError> {
+        let mut reservation = self.heartbeat_nodes.reserve_nothing(caller);
+        (!caller.is_scoped() || reservation.grow(nodes)).then_some(reservation).ok_or_else(too_many)
+    }
+
+    /// Waits while a token for some namespaces has too many proposals in flight.
+    pub(crate) async fn proposal_turn(&self, caller: &Caller) -> Option<Turn> {
+        if caller.is_scoped() { Some(self.proposals.take(caller.token_hash()).await) } else { None }
+    }
+
+    /// Waits for the token's other writes of the configuration.
+    pub(crate) async fn config_turn(&self, caller: &Caller) -> Turn {
+        self.config_writes.take(caller.token_hash()).await
+    }
+
     /// Returns a reservation of no memory, which grows while a body arrives.
     pub(crate) fn reserve_body(&self, caller: &Caller) -> Reservation {
         self.bodies.reserve_nothing(caller)
@@ -98,8 +130,35 @@ impl RequestLimits {
 }
 
 fn reserve(quota: &Arc<Quota>, caller: &Caller) -> Result<Reservation, HttpError> {
-    quota.reserve_one(caller).ok_or_else(|| {
-        let message = "too many requests of this kind are in progress; try again, or ask another member";
-        HttpError::new(ErrorCode::TooManyRequests, message)
-    })
+    quota.reserve_one(caller).ok_or_else(too_many)
+}
+
+fn too_many() -> HttpError {
+    let message = "too many requests of this kind are in progress; try again, or ask another member";
+    HttpError::new(ErrorCode::TooManyRequests, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::access::testing::scoped;
+    use crate::token::Role;
+
+    #[test]
+    fn a_token_for_one_namespace_leaves_room_in_the_queues_of_heartbeats_and_proposals() {
+        let limits = RequestLimits::new(1_000);
+        let [shop, pay] = ["shop", "pay"].map(|ns| scoped(ns, Role::Register));
+
+        let batches: Vec<_> =
+            std::iter::from_fn(|| limits.reserve_heartbeat_nodes(&shop, 5_000).ok()).collect();
+        let turns: Vec<_> = std::iter::from_fn(|| limits.proposal_turn(&shop).now_or_never()).collect();
+        assert_eq!((batches.len(), turns.len()), (17, SCOPED_PROPOSALS_MAX));
+
+        for other in [pay, Caller::default()] {
+            assert!(limits.reserve_heartbeat_nodes(&other, 5_000).is_ok());
+            assert!(limits.proposal_turn(&other).now_or_never().is_some());
+        }
+    }
 }

@@ -24,12 +24,12 @@ pub(crate) use client::Client;
 pub(crate) use expiry::record_expiries;
 pub(crate) use limits::{RequestKind, RequestLimits};
 pub(crate) use origin::Origin;
-pub(crate) use quota::{Quota, Reservation};
+pub(crate) use quota::{Quota, Reservation, is_fair_share};
 pub(crate) use rule::Access;
 pub(crate) use session::SessionSecret;
 
 #[cfg(test)]
 pub(crate) mod testing {
-    pub(crate) use super::caller::tests::caller;
+    pub(crate) use super::caller::tests::{caller, scoped};
     pub(crate) use super::client::tests::client;
 }

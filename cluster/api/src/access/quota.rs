@@ -10,6 +10,11 @@ use crate::token::TokenHash;
 /// the resource, two can hold 8/17 each, and some is always left for another caller.
 const HELD_PER_FREE_MAX: usize = 8;
 
+/// Returns true if a caller that holds `own` leaves enough for the others.
+pub(crate) fn is_fair_share(own: usize, free: usize) -> bool {
+    own <= free.saturating_mul(HELD_PER_FREE_MAX)
+}
+
 /// A bounded resource: places for requests, or bytes.
 #[derive(Debug)]
 pub(crate) struct Quota {
@@ -77,7 +82,7 @@ impl Reservation {
         let own = held.by_token.get(&self.token).copied().unwrap_or(0) + by;
         let Some(free) = self.quota.max.checked_sub(held.total + by) else { return false };
         // A single unit is allowed even if nothing is left then: a quota can be that small.
-        if own > 1 && own > free.saturating_mul(HELD_PER_FREE_MAX) {
+        if own > 1 && !is_fair_share(own, free) {
             return false;
         }
         held.total += by;

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use kenger_cluster::state::{Command, ConfigRecord, Output, Rejection};
+use kenger_cluster::turns::Turn;
 use kenger_cluster::{Committed, ProposeError};
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
 use kenger_types::config::{API_TOKENS, ConfigEntry, ConfigValue, ValueType};
-use kenger_types::limits::CONFIG_MAX_ENTRIES;
-use kenger_types::{ConfigId, ConfigKey};
+use kenger_types::limits::{CONFIG_MAX_BYTES, CONFIG_MAX_ENTRIES};
+use kenger_types::{ConfigId, ConfigKey, Description};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{At, Authorized, Consistency, List, Result, current_state, propose, read, role};
-use crate::access::{Caller, api_tokens};
+use crate::access::{Caller, api_tokens, is_fair_share};
 use crate::api::Api;
 use crate::error::HttpError;
 
@@ -78,7 +79,9 @@ pub(crate) async fn add(
     ConfigAdd { key, value, value_type, description }: ConfigAdd,
 ) -> Result<At<ConfigEntry>> {
     let value = checked(api, caller, &key, value_type, value).await?;
-    change(api, caller, Command::AddConfig { key, value, description: description.unwrap_or_default() }).await
+    let description = description.unwrap_or_default();
+    let _turn = check_share(api, caller, &key, &value, &description).await?;
+    change(api, caller, Command::AddConfig { key, value, description }).await
 }
 
 pub(crate) async fn update(
@@ -94,6 +97,8 @@ pub(crate) async fn update(
         let value_type = value_type.unwrap_or(before.value.value_type());
         let value = value.clone().unwrap_or_else(|| before.value.value());
         let value = checked(api, caller, &before.key, value_type, value).await?;
+        let new_description = description.as_ref().unwrap_or(&before.description);
+        let _turn = check_share(api, caller, &before.key, &value, new_description).await?;
         let command = Command::UpdateConfig {
             id: before.id,
             value,
@@ -120,6 +125,41 @@ pub(crate) async fn delete(
     let record = find(api, caller, id, key.as_ref()).await?;
     caller.check_write_key(&record.key)?;
     change(api, caller, Command::DeleteConfig { id: record.id, if_revision }).await
+}
+
+/// Fails if a token for some keys would leave too little of the store to others. Until the write has ended, the caller
+/// keeps the turn, so that concurrent writes cannot pass the check together.
+pub(super) async fn check_share(
+    api: &Api,
+    caller: &Caller,
+    key: &ConfigKey,
+    value: &ConfigValue,
+    description: &Description,
+) -> Result<Option<Turn>> {
+    let Some(prefixes) = caller.writable_prefixes() else { return Ok(None) };
+    let turn = api.limits().config_turn(caller).await;
+    let state = current_state(api, caller).await?;
+
+    let check = |unit: &str, max: u64, size: fn(&ConfigKey, &ConfigValue, &Description) -> usize| {
+        let size_of = |entry: &Arc<ConfigRecord>| size(&entry.key, &entry.value, &entry.description);
+        let before = state.config_entry(key.as_str()).map_or(0, size_of);
+        let more = size(key, value, description).saturating_sub(before);
+
+        let own =
+            state.config().filter(|entry| prefixes.iter().any(|prefix| prefix.covers(entry.key.as_str())));
+        let own = own.map(size_of).sum::<usize>() + more;
+        let free = (max as usize).saturating_sub(state.config().map(size_of).sum::<usize>() + more);
+        if more == 0 || is_fair_share(own, free) {
+            return Ok(());
+        }
+        Err(Rejection::ConfigFull(format!(
+            "{max} {unit}, and the keys of the token {:?} would take {own} and leave too few to others",
+            caller.name()
+        )))
+    };
+    check("entries", CONFIG_MAX_ENTRIES, |_, _, _| 1)?;
+    check("bytes", CONFIG_MAX_BYTES, ConfigRecord::bytes_of)?;
+    Ok(Some(turn))
 }
 
 async fn change(api: &Api, caller: &Caller, command: Command) -> Result<At<ConfigEntry>> {

@@ -57,5 +57,6 @@ async fn current_state(api: &Api, caller: &Caller) -> Result<Arc<State>> {
 
 /// Changes the replicated state on behalf of a caller. Nothing else in this crate proposes a caller's command.
 async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Committed, ProposeError> {
+    let _turn = api.limits().proposal_turn(caller).await;
     api.member().propose(command, caller.actor()).await
 }

@@ -14,7 +14,7 @@ use kenger_types::api::{
 };
 use kenger_types::gateway::DrainProgress;
 use kenger_types::log::THROTTLED;
-use kenger_types::{Extended, Host, Node, NodeExtension, NodeId, NodeStatus, Timestamp, Weight};
+use kenger_types::{Extended, Host, Metadata, Node, NodeExtension, NodeId, NodeStatus, Timestamp, Weight};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -131,15 +131,26 @@ pub(crate) async fn declare(
     declared: Declared,
 ) -> Result<At<NodeView>> {
     caller.check(&node.ns)?;
-    let request = NodeRegister {
-        weight: node.registered_weight,
-        metadata: node.metadata.clone(),
-        ..NodeRegister::new(node.ns.clone(), node.host.clone(), node.port)
-    };
-    api.config().registration.check(caller, &api.member().state(), &request, &declared)?;
+    check_limits(api, caller, node, &node.metadata, &declared)?;
 
     let if_revision = Some(node.mod_revision);
     change(api, caller, Command::Declare { key: node.address(), declared, if_revision }).await
+}
+
+/// Fails if the caller could not register the node again with these properties.
+fn check_limits(
+    api: &Api,
+    caller: &Caller,
+    node: &NodeRecord,
+    metadata: &Metadata,
+    declared: &Declared,
+) -> Result<()> {
+    let request = NodeRegister {
+        weight: node.registered_weight,
+        metadata: metadata.clone(),
+        ..NodeRegister::new(node.ns.clone(), node.host.clone(), node.port)
+    };
+    api.config().registration.check(caller, &api.member().state(), &request, declared)
 }
 
 /// Registers a node that needs no heartbeats, or makes a registered node static.
@@ -289,6 +300,11 @@ pub(crate) async fn update(
         && api.member().state().node_by_id(id).is_some_and(|node| node.is_static)
     {
         return Err(HttpError::invalid("ttl_seconds", STATIC_WITH_TTL));
+    }
+    if let Some(metadata) = metadata.as_ref().filter(|_| caller.is_scoped())
+        && let Some(node) = api.member().state().node_by_id(id)
+    {
+        check_limits(api, caller, node, metadata, &node.declared)?;
     }
     let patch = NodePatch { weight, health_path, metadata, ttl_seconds };
     change(api, caller, Command::UpdateNode { id, patch, if_revision }).await

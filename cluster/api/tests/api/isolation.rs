@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::gateways::report;
 use crate::support::{ADMIN, Options, Server, one, token, until};
-use crate::tokens::post;
+use crate::tokens::{assert_error, create_with_ttl, post};
 
 const REGISTER: &str = "/api/upstream/node/register";
 
@@ -94,4 +94,36 @@ async fn without_gateways_only_a_registration_from_the_address_itself_takes_it_o
     until("the last node is removed", async || !ports(&server, "pay").await.contains(&3)).await;
     assert_eq!(ports(&server, "pay").await, [2]);
     assert_eq!(ports(&server, "cart").await, [1], "its gateway still uses it");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_for_some_keys_leaves_room_in_the_configuration() {
+    let server = start().await;
+    let writer = async |name: &str| {
+        create_with_ttl(&server, name, json!({"role": "read", "write_config": [format!("{name}.")]}), 3_600)
+            .await
+    };
+    let cart = writer("cart").await;
+    let pay = writer("pay").await;
+    let large = "x".repeat(250_000);
+    let write = async |token: &str, action: &str, key: &str, value: &str| {
+        let entry = json!({"key": key, "value": value, "value_type": "str"});
+        post(&server, token, &format!("/api/config/{action}"), entry).await
+    };
+
+    for number in 0..55 {
+        write(&cart, "add", &format!("cart.{number}"), &large).await.data();
+    }
+    let shrunk = write(&cart, "update", "cart.0", "").await.data()["mod_revision"].clone();
+
+    let keys: Vec<_> = (55..70).map(|number| format!("cart.{number}")).collect();
+    let concurrent =
+        futures_util::future::join_all(keys.iter().map(|key| write(&cart, "add", key, &large))).await;
+    assert_eq!(concurrent.iter().filter(|answer| answer.status == 200).count(), 5);
+
+    let full = "leave too few to others";
+    assert_error(&write(&cart, "update", "cart.0", &large).await, 409, full);
+    assert_error(&post(&server, &cart, "/api/audit/undo", json!({"revision": shrunk})).await, 409, full);
+    write(&pay, "add", "pay.key", &large).await.data();
+    write(&cart, "update", "cart.1", &large.replace('x', "y")).await.data();
 }

@@ -195,9 +195,31 @@ fn the_number_of_gateways_is_bounded() {
         reasons(&mut table, &routes_by(1), now),
         ["there may be more than the 1000 that the registry knows"]
     );
+    let gateway = |index| GatewayReport { namespaces: BTreeMap::new(), ..gateway(index) };
     assert!((0..GATEWAYS_MAX).all(|index| table.report(gateway(index), now)));
     assert!(!table.report(gateway(GATEWAYS_MAX), now));
     assert!(table.report(gateway(GATEWAYS_MAX), now + 600 * SECOND), "the others are forgotten");
+}
+
+#[test]
+fn the_clients_of_one_namespace_neither_fill_the_table_nor_delay_another_namespace() {
+    let (mut table, now) = start();
+    let shop: NamespaceName = "shop".parse().unwrap();
+    for index in 0..GATEWAYS_MAX {
+        let name = format!("shop {index}");
+        table.note(Reader { namespaces: [shop.clone()].into(), ..reader(&name, 1, false) }, now);
+        let namespaces = [(shop.clone(), NamespaceTraffic::default())].into();
+        table.report(GatewayReport { namespaces, ..report(100 + index as u128, 1, 1, SECOND) }, now);
+    }
+
+    let mut shared = report(1, 1, 1, SECOND);
+    shared.namespaces.insert(shop.clone(), NamespaceTraffic::default());
+    assert!(table.report(shared, now) && table.report(report(2, 1, 1, SECOND), now));
+    assert_eq!(table.delays(&routes_by(1), now), (2, Vec::new()));
+    assert_eq!(
+        reasons(&mut table, &Condition { namespace: Some(shop), ..routes_by(1) }, now),
+        ["there may be more than the 1000 that the registry knows"]
+    );
 }
 
 /// Its token may not be valid for the namespaces of the other gateway.

@@ -4,7 +4,7 @@ mod rights;
 mod view;
 
 use kenger_cluster::has_auto_rollouts;
-use kenger_cluster::state::audit::{AuditRecord, Delta};
+use kenger_cluster::state::audit::{AuditRecord, Delta, Subject, Value};
 use kenger_cluster::state::{Command, Proposal, Rejection, State};
 use kenger_types::audit::{
     AuditEntry, AuditPage, PAGE_DEFAULT_ENTRIES, PAGE_MAX_ENTRIES, Since, Undo, Undone,
@@ -13,7 +13,7 @@ use kenger_types::{NamespaceName, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{At, Authorized, Consistency, Result, propose, read, role, split};
+use super::{At, Authorized, Consistency, Result, config, propose, read, role, split};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -141,6 +141,13 @@ pub(crate) async fn undo(
 
     let namespaces: Vec<_> = deltas.iter().filter_map(|delta| rights::namespace(&state, delta)).collect();
     check_holds(&state, revision, &namespaces)?;
+
+    let _turn = match deltas.first().map(|delta| (&delta.target.subject, &delta.before)) {
+        Some((Subject::Config(key), Some(Value::Config { value, description }))) => {
+            config::check_share(api, caller, key, value, description).await?
+        }
+        _ => None,
+    };
 
     let mut undone = Undone::default();
     undone.revision = propose(api, caller, Command::Undo { revision }).await?.revision;
