@@ -25,6 +25,9 @@ pub struct StepReport {
     /// Synthetic checks of all steps by path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<PathCounts>,
+    /// The pages that the checks have found, but not yet loaded from both versions. Since release 0.5.
+    #[serde(default)]
+    pub unvisited: u32,
     /// The health of the canary's nodes.
     #[serde(default)]
     pub canary_health: VersionHealth,
@@ -52,6 +55,7 @@ impl StepReport {
             cohorts: Vec::new(),
             paths: Vec::new(),
             checks: Vec::new(),
+            unvisited: 0,
             canary_health: VersionHealth::default(),
             stable_health: VersionHealth::default(),
             stopped: None,
@@ -118,12 +122,15 @@ pub struct OutcomeDetail {
     /// The first few distinct cohorts.
     #[serde(default)]
     pub cohorts: Vec<u8>,
+    /// Why one of them has failed although its status does not say so. Since release 0.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<Reason>,
 }
 
 impl OutcomeDetail {
     /// Returns a detail with empty lists.
     pub const fn new(outcome: Outcome) -> Self {
-        Self { outcome, statuses: Vec::new(), nodes: Vec::new(), cohorts: Vec::new() }
+        Self { outcome, statuses: Vec::new(), nodes: Vec::new(), cohorts: Vec::new(), fault: None }
     }
 }
 

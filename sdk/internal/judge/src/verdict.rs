@@ -52,7 +52,9 @@ pub(crate) fn describe(
         |detail: &&OutcomeDetail| matches!(signal, Signal::Ended(it) if it.contains(detail.outcome));
     let mut statuses = Vec::new();
     let mut nodes = Vec::new();
+    let mut fault = None;
     for detail in details.into_iter().filter(is_relevant) {
+        fault = fault.or(detail.fault.as_ref());
         detail.statuses.iter().for_each(|status| add_example(&mut statuses, *status));
         detail.nodes.iter().for_each(|node| add_example(&mut nodes, node.as_str()));
     }
@@ -64,7 +66,8 @@ pub(crate) fn describe(
     };
     let (bad, total) = tally(&counts.canary);
     let (stable_bad, stable_total) = tally(&counts.stable);
-    let outcome = predicate(signal, &statuses);
+    let outcome =
+        fault.map_or_else(|| predicate(signal, &statuses), |fault| reported(fault.text(), Some(fault)));
 
     let mut verdict = reason::comparison(name, bad, total, outcome, stable, stable_bad, stable_total);
     if !nodes.is_empty() {

@@ -8,11 +8,12 @@ mod paths;
 mod pattern;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use kenger_types::Revision;
 use kenger_types::outcome::{Counter, LATENCY_BOUNDS, Outcome, latency_bound_us};
 use kenger_types::step_report::{CohortCounts, StepReport};
+use kenger_types::{Reason, Revision};
 
 use self::cell::Cell;
 use self::paths::{PathEntry, PathTable};
@@ -39,6 +40,7 @@ pub enum Client {
 struct Tables {
     paths: PathTable,
     checks: PathTable,
+    unvisited: AtomicU32,
 }
 
 /// The counters of one worker in one step. Aligned, so that workers do not share the cache line of a reference count.
@@ -90,7 +92,11 @@ pub struct Meter {
 impl Meter {
     pub fn new(rollout: Revision, step: u8, workers: usize) -> Self {
         let shards = workers.clamp(1, SHARDS_MAX);
-        let tables = Arc::new(Tables { paths: PathTable::new(shards), checks: PathTable::new(shards) });
+        let tables = Arc::new(Tables {
+            paths: PathTable::new(shards),
+            checks: PathTable::new(shards),
+            unvisited: AtomicU32::new(0),
+        });
         Self { rollout, step, current: StepCells::new(shards, &tables), earlier: Vec::new(), tables }
     }
 
@@ -123,9 +129,15 @@ impl Meter {
 
         let shard = Arc::clone(&self.current.0[worker % self.current.0.len()]);
         let cohort = cohort.map(|cohort| cohort as u8);
-        let attempt = Attempt { shard, path, arm, cohort, exceeded: 0, status: None, retry: None };
+        let attempt =
+            Attempt { shard, path, arm, cohort, exceeded: 0, status: None, retry: None, fault: None };
         attempt.increment(Counter::Requests);
         attempt
+    }
+
+    /// Sets the number of pages that the checks have found, but not yet loaded. The first step waits for them.
+    pub fn set_unvisited(&self, pages: u32) {
+        self.tables.unvisited.store(pages, Ordering::Relaxed);
     }
 
     /// Returns all counts. The caller adds the health of the versions.
@@ -134,6 +146,7 @@ impl Meter {
         report.cohorts = (0..COHORTS).filter_map(|cohort| self.report_cohort(cohort)).collect();
         report.paths = self.tables.paths.report();
         report.checks = self.tables.checks.report();
+        report.unvisited = self.tables.unvisited.load(Ordering::Relaxed);
         report
     }
 
@@ -176,6 +189,7 @@ pub struct Attempt {
     exceeded: u8,
     status: Option<u16>,
     retry: Option<Counter>,
+    fault: Option<Reason>,
 }
 
 impl Attempt {
@@ -214,14 +228,25 @@ impl Attempt {
         self.retry = Some(if has_failed { Counter::FailedOnBoth } else { Counter::FailedOnCanaryOnly });
     }
 
+    /// Makes the request a server failure, whatever its status. In a verdict, `fault` follows a count such as "3 of 4".
+    pub fn record_fault(&mut self, fault: Reason) {
+        self.fault.get_or_insert(fault);
+    }
+
     /// Records the outcome. `node` is the address of the node, for the verdict.
     pub fn finish(mut self, outcome: Outcome, node: &str) {
+        let outcome = match (&self.fault, self.status) {
+            (None, _) => outcome,
+            (Some(_), Some(..400)) => Outcome::BrokenBody,
+            (Some(_), _) => Outcome::ServerError,
+        };
+
         self.admit_path(outcome);
         if self.arm == Arm::Canary
             && outcome != Outcome::Success
             && let Some(entry) = self.path_entry()
         {
-            entry.describe(outcome, self.status, node, self.cohort.unwrap_or_default());
+            entry.describe(outcome, self.status, node, self.cohort.unwrap_or_default(), self.fault.as_ref());
         }
 
         if let Some(retry) = self.retry {

@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 
+use kenger_types::Reason;
 use kenger_types::outcome::Outcome;
 use kenger_types::step_report::{OutcomeDetail, PathCounts, StepReport};
 
@@ -30,7 +31,14 @@ impl PathEntry {
     }
 
     /// Records an example of an outcome, unless another thread is doing so.
-    pub(super) fn describe(&self, outcome: Outcome, status: Option<u16>, node: &str, cohort: u8) {
+    pub(super) fn describe(
+        &self,
+        outcome: Outcome,
+        status: Option<u16>,
+        node: &str,
+        cohort: u8,
+        fault: Option<&Reason>,
+    ) {
         let Ok(mut details) = self.details.try_lock() else { return };
         let index = details.iter().position(|detail| detail.outcome == outcome).unwrap_or_else(|| {
             details.push(OutcomeDetail::new(outcome));
@@ -39,6 +47,9 @@ impl PathEntry {
 
         let detail = &mut details[index];
         add_example(&mut detail.cohorts, cohort);
+        if detail.fault.is_none() {
+            detail.fault = fault.cloned();
+        }
         if let Some(status) = status {
             add_example(&mut detail.statuses, status);
         }
