@@ -20,7 +20,7 @@ use kenger_types::config::{ConfigValue, ValueType};
 use kenger_types::reason;
 use kenger_types::resource::{Descriptor, Quota, ResourceKey, Scope, Visibility};
 use kenger_types::rollout::{Evidence, Replacement, RolloutSettings, RolloutState};
-use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
+use kenger_types::rollout_options::{AllowedChange, RolloutOptions, TextRule};
 use kenger_types::{
     ClusterId, ConfigId, Incarnation, Metadata, NamespaceId, NamespaceName, NodeId, Revision, Timestamp,
     TtlSeconds, Weight,
@@ -287,6 +287,15 @@ fn rollout_options() -> RolloutOptions {
     options
 }
 
+fn options_with_vetoes() -> RolloutOptions {
+    let mut options = rollout_options();
+    options.accepted = ["GET /old/*".to_owned()].into();
+    options.texts =
+        vec![TextRule::new("/cart".parse().ok(), "Total", false), TextRule::new(None, "Oops", true)];
+    options.queries = vec!["errors{version='{{canary}}'} < 0.01".parse().unwrap()];
+    options
+}
+
 fn start_rollout(options: RolloutOptions) -> Command {
     Command::StartRollout {
         services: vec![Replacement {
@@ -402,6 +411,11 @@ fn stored() -> Vec<Sample> {
         snapshot_body(Schema::V5),
         Sample::new("entry_register_with_claim", Kind::LogEntry, &entry(register_with_claim())),
         Sample::new("entry_steer_rollout_with_code", Kind::LogEntry, &entry(block_with_code())),
+        Sample::new(
+            "entry_start_rollout_with_vetoes",
+            Kind::LogEntry,
+            &entry(start_rollout(options_with_vetoes())),
+        ),
     ]);
     samples
 }
@@ -453,7 +467,11 @@ fn snapshot_body(schema: Schema) -> Sample {
     if schema >= Schema::V3 {
         apply(&mut state, set_split());
         apply(&mut state, register_old_version());
-        let options = if schema >= Schema::V4 { rollout_options() } else { RolloutOptions::default() };
+        let options = match schema {
+            Schema::V3 => RolloutOptions::default(),
+            Schema::V4 => rollout_options(),
+            _ => options_with_vetoes(),
+        };
         apply(&mut state, start_rollout(options));
         assert!(state.namespaces().any(|namespace| namespace.active_rollout().is_some()));
     }

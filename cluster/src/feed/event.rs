@@ -110,8 +110,9 @@ fn resource_bytes(effect: &ResourceEffect) -> usize {
 }
 
 fn extension_bytes(extension: &NamespaceExtension) -> usize {
-    let checks: usize = extension.rollout_options.checks.iter().map(|path| path.as_str().len()).sum();
-    ENCODED_CHANGE_BYTES + checks
+    let options = &extension.rollout_options;
+    let texts: usize = options.flags().iter().chain(&options.accepted).map(String::len).sum();
+    ENCODED_CHANGE_BYTES + 2 * texts
 }
 
 fn split_bytes(split: &Split) -> usize {

@@ -22,11 +22,12 @@ pub struct RolloutPlan<'a> {
 
 impl<'a> RolloutPlan<'a> {
     /// # Errors
-    /// The policies disagree, a version is mistyped, or a member could not store the options.
+    /// The policies disagree, a version is mistyped, or the options are too many or too new for a member.
     pub fn new(state: &'a State, mut request: RolloutRequest) -> Result<Self, Invalid> {
         request.apply_defaults(|ns| {
             state.resource::<Policy>(ns.as_str()).map(|it| it.value.rollout_defaults()).unwrap_or_default()
         })?;
+        request.options().validate()?;
         check_members(state, &request.options())?;
 
         let services = request.services();
@@ -114,6 +115,10 @@ pub(super) fn is_traffic_known(gateways: &[WithDiagnostics<Gateway>], ns: &Names
 
 /// Fails if a member could not store the options.
 fn check_members(state: &State, options: &RolloutOptions) -> Result<(), Invalid> {
+    if options.has_vetoes() && state.schema() < Schema::V5 {
+        let message = "a member still runs a release before 0.5; upgrade all members, or start without texts and queries";
+        return Err(Invalid(message.to_owned()));
+    }
     if *options == RolloutOptions::default() || state.schema() >= Schema::V4 {
         return Ok(());
     }
@@ -133,7 +138,8 @@ fn check_gateways(
     let serving = || gateways.iter().filter(|gateway| gateway.namespaces.contains_key(ns));
     let reporting = || serving().filter(|gateway| gateway.status == GatewayStatus::Reporting);
     if reporting().any(|gateway| options.checks.is_empty() || !gateway.predates_0_4()) {
-        return Ok(());
+        let ignores_texts = !options.texts.is_empty() && reporting().all(|gateway| gateway.predates_0_5());
+        return if ignores_texts { Err(reason::no_gateway_for_texts(ns)) } else { Ok(()) };
     }
 
     Err(match serving().find_map(|it| Some((&it.name, it.diagnostics.foreign_cluster?))) {

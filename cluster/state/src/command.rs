@@ -142,7 +142,7 @@ pub enum Command {
         replace: bool,
         /// Concerns the first namespace.
         if_revision: Option<Revision>,
-        #[serde(with = "since::v4")]
+        #[serde(with = "crate::stored_options")]
         options: RolloutOptions,
     },
     /// Changes the active rollout of a namespace, and the others of its release.

@@ -19,6 +19,7 @@ mod schema;
 pub mod since;
 mod state;
 mod stored;
+mod stored_options;
 
 pub use actor::{Actor, ClientActor};
 pub use command::{

@@ -40,7 +40,7 @@ pub struct NamespaceRecord {
     #[serde(with = "crate::since::v3")]
     pub rollouts: Vec<Arc<Rollout>>,
     /// The options of the last rollout.
-    #[serde(with = "crate::since::v4")]
+    #[serde(with = "crate::stored_options")]
     pub rollout_options: RolloutOptions,
     /// The reasons of `rollouts` with their codes, by rollout id. Those from before schema V5 are missing: read them with
     /// [`NamespaceRecord::rollout_reason`].

@@ -275,6 +275,11 @@ impl Gateway {
             .as_ref()
             .is_some_and(|release| release.starts_with("0.2.") || release.starts_with("0.3."))
     }
+
+    /// Returns whether it has reported a release before 0.5, whose checks ignore required and forbidden texts.
+    pub fn predates_0_5(&self) -> bool {
+        self.predates_0_4() || self.version.as_ref().is_some_and(|release| release.starts_with("0.4."))
+    }
 }
 
 /// Answer of `gateway/wait`: whether every gateway routes by a revision.

@@ -284,7 +284,7 @@ impl Host {
     }
 }
 
-fn check_length(text: &str, what: &str, max: usize) -> Result<(), Invalid> {
+pub(crate) fn check_length(text: &str, what: &str, max: usize) -> Result<(), Invalid> {
     match text.len() {
         0 => Err(Invalid(format!("a {what} must not be empty"))),
         n if n > max => Err(Invalid(format!("a {what} has at most {max} bytes, this one has {n}"))),
@@ -392,7 +392,7 @@ fn read_field_name(text: &str) -> Result<Cow<'_, str>, Invalid> {
     }
 }
 
-fn check_printable<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Invalid> {
+pub(crate) fn check_printable<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Invalid> {
     match text.chars().find(|c| c.is_control()) {
         Some(bad) => Err(Invalid(format!("a {what} has no control characters, this one has {bad:?}"))),
         None => Ok(text.into()),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kenger_cluster::Committed;
-use kenger_cluster::state::{Command, Output, Proposal, ResourceRecord, ResourceWrite};
+use kenger_cluster::state::{Command, Output, Proposal, ResourceRecord, ResourceWrite, Schema};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
 use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
 use kenger_types::policy::Policy;
@@ -75,6 +75,7 @@ pub(crate) async fn batch(
         writes.push(checked_write(caller, &format!("delete[{index}]"), &key, None, if_revision)?);
     }
     check_size(writes.iter().map(size).sum(), RESOURCE_BATCH_MAX_BYTES, "bytes")?;
+    check_members(api, &writes).await?;
 
     let command = Command::WriteResources { writes, create_namespaces: request.create_namespaces };
     let Committed { revision, output } =
@@ -87,6 +88,22 @@ pub(crate) async fn batch(
 
     let resources = records.iter().map(|record| record.view()).collect();
     Ok(At::new(revision, ResourceBatchResult::new(revision, resources)))
+}
+
+/// A member of release 0.4 would take a policy with later fields for a missing one.
+async fn check_members(api: &Api, writes: &[ResourceWrite]) -> Result<()> {
+    let policies = writes.iter().filter(|write| write.key.kind.as_str() == Policy::NAME);
+    let mut policies = policies.filter_map(|write| write.spec.as_ref()?.decode::<Policy>().ok());
+    if !policies.any(|policy| policy.rollout.has_veto_fields()) {
+        return Ok(());
+    }
+
+    api.prepare_read(false).await?;
+    if api.member().supports(Schema::V5).await {
+        return Ok(());
+    }
+    let message = "a member still runs a release before 0.5; upgrade all members, or set the policy without texts and queries";
+    Err(HttpError::new(ErrorCode::Conflict, message))
 }
 
 fn is_auto_rollout_policy(record: &ResourceRecord) -> bool {

@@ -1,6 +1,6 @@
 //! Requests about rollouts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,8 @@ pub(crate) mod paths {
     pub const ROLLOUT_PROMOTE: &str = "/api/upstream/rollout/promote";
     /// As [`ROLLOUT_PAUSE`].
     pub const ROLLOUT_ABORT: &str = "/api/upstream/rollout/abort";
+    /// `POST` [`RolloutAccept`](super::RolloutAccept), responds with [`AcceptedPaths`](super::AcceptedPaths).
+    pub const ROLLOUT_ACCEPT: &str = "/api/upstream/rollout/accept";
 }
 
 /// Body of `rollout/start` with the fields of release 0.3. [`RolloutRequest`] has all fields.
@@ -173,6 +175,39 @@ impl RolloutPromote {
     }
 }
 
+/// Body of `rollout/accept`: declares that the changes of some paths of one namespace are intended. Since release 0.5.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RolloutAccept {
+    /// The name of the namespace.
+    #[serde(alias = "namespace")]
+    pub ns: NamespaceName,
+    /// Names such as `POST /orders/*`; `/old` means `GET /old`. Default: the rollout's current `changed_paths`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+    /// If set, the request is rejected unless the active rollout has this id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Revision>,
+}
+
+impl RolloutAccept {
+    /// Accepts these paths, or without any, all that have changed.
+    pub fn new(ns: NamespaceName, paths: Vec<String>) -> Self {
+        Self { ns, paths, rollout: None }
+    }
+}
+
+/// Response of `rollout/accept`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AcceptedPaths {
+    /// All accepted paths of the rollout, also those of earlier requests.
+    pub accepted: BTreeSet<String>,
+    /// The paths that still hold the rollout.
+    pub changed_paths: Vec<String>,
+}
+
 /// The fields that [extend](crate::Extended) responses about the last rollout of a namespace since release 0.4.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -189,6 +224,9 @@ pub struct RolloutDetails {
     /// The reasons of the listed rollouts with their codes, by rollout id. Since release 0.5.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub coded_reasons: BTreeMap<Revision, Reason>,
+    /// The paths that hold the rollout until they work or are accepted, such as `GET /old/*`. Since release 0.5.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub changed_paths: Vec<String>,
 }
 
 impl RolloutDetails {

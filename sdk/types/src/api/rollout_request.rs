@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::parse::SecondsVisitor;
 use crate::rollout::{Replacement, RolloutSettings, Steps};
-use crate::rollout_options::{AllowedChange, RolloutOptions};
+use crate::rollout_options::{AllowedChange, MetricQuery, PageText, RolloutOptions};
 use crate::{HealthPath, NamespaceName, Revision, ServiceVersion};
 
 /// Body of `rollout/start`: gives a new version more and more of the traffic of a namespace.
@@ -65,6 +65,18 @@ pub struct RolloutRequest {
     /// See [`RolloutOptions::no_cookie`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_cookie: Option<bool>,
+    /// Texts without which a check fails. Since release 0.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = RolloutOptions::TEXTS_MAX))]
+    pub require_text: Option<Vec<PageText>>,
+    /// Texts with which a check fails. Since release 0.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = RolloutOptions::TEXTS_MAX))]
+    pub forbid_text: Option<Vec<PageText>>,
+    /// Prometheus queries whose thresholds the new version must meet. Since release 0.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = RolloutOptions::QUERIES_MAX))]
+    pub queries: Option<Vec<MetricQuery>>,
     /// Start it although this version was rolled back or aborted before.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub again: bool,
@@ -95,6 +107,9 @@ impl RolloutRequest {
             allow: None,
             no_retry: None,
             no_cookie: None,
+            require_text: None,
+            forbid_text: None,
+            queries: None,
             again: false,
             replace: false,
             if_revision: None,
@@ -123,10 +138,15 @@ impl RolloutRequest {
     /// Returns the options, which apply to all services of the release.
     pub fn options(&self) -> RolloutOptions {
         RolloutOptions {
-            checks: self.checks.clone().unwrap_or_default(),
             allow: self.allow.clone().unwrap_or_default(),
             no_retry: self.no_retry.unwrap_or_default(),
             no_cookie: self.no_cookie.unwrap_or_default(),
+            ..RolloutOptions::with_vetoes(
+                self.checks.as_deref(),
+                self.require_text.as_deref(),
+                self.forbid_text.as_deref(),
+                self.queries.as_deref(),
+            )
         }
     }
 }

@@ -21,7 +21,7 @@ pub use self::values::{HostHeader, Period, StatusSet};
 use crate::api::rollout_request::{checks, seconds};
 use crate::resource::{Descriptor, Kind, Quota, Scope, Visibility};
 use crate::rollout::Steps;
-use crate::rollout_options::{AllowedChange, RolloutOptions};
+use crate::rollout_options::{AllowedChange, MetricQuery, PageText, RolloutOptions};
 use crate::{HealthPath, Invalid};
 
 /// The method that a [gRPC health check](HealthPolicy::grpc) calls.
@@ -145,6 +145,18 @@ pub struct RolloutPolicy {
     /// No cookie keeps a page and its assets on one version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_cookie: Option<bool>,
+    /// Texts without which a check fails. Since release 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = RolloutOptions::TEXTS_MAX))]
+    pub require_text: Option<Vec<PageText>>,
+    /// Texts with which a check fails. Since release 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = RolloutOptions::TEXTS_MAX))]
+    pub forbid_text: Option<Vec<PageText>>,
+    /// Prometheus queries whose thresholds the new version must meet. Since release 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = RolloutOptions::QUERIES_MAX))]
+    pub queries: Option<Vec<MetricQuery>>,
 }
 
 impl Policy {
@@ -164,6 +176,11 @@ impl RolloutPolicy {
     pub fn is_auto(&self) -> bool {
         self.auto == Some(true)
     }
+
+    /// Returns whether a field is set that members before release 0.5 cannot read, even if its list is empty.
+    pub fn has_veto_fields(&self) -> bool {
+        self.require_text.is_some() || self.forbid_text.is_some() || self.queries.is_some()
+    }
 }
 
 impl Kind for Policy {
@@ -181,6 +198,15 @@ impl Kind for Policy {
         check_range("timeouts.connect", timeouts.connect, TIMEOUTS)?;
         check_range("timeouts.response", timeouts.response, TIMEOUTS)?;
         check_range("timeouts.tunnel_idle", timeouts.tunnel_idle, TIMEOUTS)?;
+
+        let rollout = self.rollout_defaults();
+        RolloutOptions::with_vetoes(
+            rollout.checks.as_deref(),
+            rollout.require_text.as_deref(),
+            rollout.forbid_text.as_deref(),
+            rollout.queries.as_deref(),
+        )
+        .validate()?;
         check_protocol(self)
     }
 }
@@ -285,6 +311,8 @@ mod tests {
             ("upstream", "server_name", json!("a.example"), "needs the protocol https or h2"),
             ("upstream", "ca", json!("ca.pem"), "found no certificate"),
             ("upstream", "ca", json!("-----BEGIN CERTIFICATE-----\nMII"), "certificate 1 is truncated"),
+            ("rollout", "queries", json!(vec!["a < 1"; 5]), "at most 4 queries"),
+            ("rollout", "forbid_text", (0..9).map(|page| format!("/{page} a")).collect(), "at most 8 checks"),
             ("health", "fall", json!(0), "from 1 to 100"),
             ("health", "intervall", json!("1s"), "unknown field"),
             ("timeouts", "response", json!(0), "from 1ms"),

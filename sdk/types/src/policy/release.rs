@@ -24,12 +24,19 @@ impl RolloutRequest {
         release.fill("--manual", &mut self.manual, |it| it.manual);
 
         // These describe one service or turn a safeguard off, so no namespace inherits them from another.
-        release.fill("--check", &mut self.checks, |it| Some(sorted(it.checks.clone().unwrap_or_default())));
+        release.fill("--check", &mut self.checks, |it| Some(sorted(it.checks.as_deref())));
         release.fill("--allow", &mut self.allow, |it| Some(it.allow.clone().unwrap_or_default()));
         release.fill("--quiet-ok", &mut self.quiet_ok, |it| it.quiet_ok.or(Some(false)));
         release.fill("--hold-new", &mut self.hold_new, |it| it.hold_new.or(Some(false)));
         release.fill("--no-retry", &mut self.no_retry, |it| it.no_retry.or(Some(false)));
         release.fill("--no-cookie", &mut self.no_cookie, |it| it.no_cookie.or(Some(false)));
+        release.fill("--require-text", &mut self.require_text, |policy| {
+            Some(sorted(policy.require_text.as_deref()))
+        });
+        release.fill("--forbid-text", &mut self.forbid_text, |policy| {
+            Some(sorted(policy.forbid_text.as_deref()))
+        });
+        release.fill("--query", &mut self.queries, |policy| Some(sorted(policy.queries.as_deref())));
 
         if release.disputed.is_empty() {
             return Ok(());
@@ -69,7 +76,8 @@ impl Release {
     }
 }
 
-fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
+fn sorted<T: Ord + Clone>(items: Option<&[T]>) -> Vec<T> {
+    let mut items = items.unwrap_or_default().to_vec();
     items.sort();
     items
 }
@@ -117,6 +125,17 @@ mod tests {
         assert_eq!(request.settings(), RolloutSettings::default());
         assert_eq!(request.options(), RolloutOptions::default());
         assert_eq!(request.steps, Some(Steps::default()));
+    }
+
+    #[test]
+    fn a_text_implies_a_check_and_each_kind_of_veto_has_a_separate_default() {
+        let policy = json!({"require_text": ["/cart Total", "/cart Pay"], "forbid_text": ["Oops"], "queries": ["a < 1"]});
+        let options = |body| complete(body, &policy, &policy).unwrap().options();
+
+        assert_eq!(json!(options(json!({"checks": ["/a"]})).checks), json!(["/a", "/cart"]));
+        let flags = options(json!({"require_text": []})).quoted_flags();
+        assert_eq!(flags, "--check=/ '--forbid-text=* Oops' '--query=a < 1'");
+        assert!(complete(json!({}), &policy, &json!({})).is_err());
     }
 
     #[test]

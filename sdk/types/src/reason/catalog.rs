@@ -266,6 +266,24 @@ reasons! {
     unsupported() "unsupported", "不支持";
     other_error() "other error", "其他错误";
 
+    // Texts and Prometheus queries of a rollout.
+    no_gateway_for_texts(ns: Text)
+        "required and forbidden texts need a gateway of release 0.5 or later, but none reports for {ns}; see \
+         `kengerctl gateway list`",
+        "必需文本和禁止文本需要 0.5 或更高版本的网关，但没有这样的网关上报 {ns}；见 `kengerctl gateway list`";
+    no_prometheus()
+        "the rollout has a query, but the leader has no `prometheus_url`; set it on every member",
+        "此发布带有查询，但 leader 没有设置 `prometheus_url`；请在每个成员上设置";
+    query_pending(query: Text) "waiting for results of the query `{query}`", "等待查询 `{query}` 的结果";
+    query_error(query: Text) "cannot evaluate the Prometheus query `{query}`", "无法执行 Prometheus 查询 `{query}`";
+    query_without_data(query: Text)
+        "Prometheus has no data, or NaN, for the query `{query}`",
+        "Prometheus 对查询 `{query}` 没有返回数据，或返回了 NaN";
+    query_not_met(to: Text, query: Text)
+        "{to} misses the threshold of the query `{query}`",
+        "{to} 未满足查询 `{query}` 的阈值";
+    query_value(value: Text) "the value is {value}", "值为 {value}";
+
     // Errors of the API that a program must tell from others with the same `ErrorCode`.
     token_expired(name: Text, time: Text)
         "the token \"{name}\" expired at {time}; ask an admin for a new one",
