@@ -2,8 +2,8 @@
 //!
 //! The modules form a strict order; each uses only modules above it:
 //!
-//! * [`config`], `error`, `cache_file`, `clock`, `counters`, `grpc_health`, `head`, `open_files`, `tcp_keepalive`: the settings,
-//!   and small types and functions;
+//! * [`config`], `error`, `cache_file`, `clock`, `counters`, `fault`, `grpc_health`, `head`, `open_files`, `tcp_keepalive`: the
+//!   settings, and small types and functions;
 //! * `access_log`: formats and writes the access log;
 //! * `certificates`: fetches and caches the keys that HTTPS listeners serve;
 //! * `sockets`: binds listening sockets, or takes them over from a running gateway;
@@ -34,6 +34,7 @@ mod counters;
 mod dial;
 mod discovery;
 mod error;
+mod fault;
 mod gateway;
 mod grpc_health;
 mod head;

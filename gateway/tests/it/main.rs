@@ -19,6 +19,7 @@ mod differential;
 mod discovery;
 mod draining;
 mod errors;
+mod faults;
 mod grpc_outcomes;
 mod gunicorn;
 mod handover;

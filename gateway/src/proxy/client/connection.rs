@@ -71,8 +71,8 @@ pub(super) async fn serve(client: &mut Stream, context: &ClientContext) -> Optio
                 // means that the connection is already closed.
                 let _ = if rules.is_http_1_0 { client.socket().set_zero_linger() } else { Ok(()) };
             }
-            After::Tunnel(mut upstream) => {
-                Box::pin(tunnel::run(context, client, &mut upstream)).await;
+            After::Tunnel(mut upstream, watch) => {
+                Box::pin(tunnel::run(context, client, &mut upstream, watch)).await;
             }
         }
         return None;

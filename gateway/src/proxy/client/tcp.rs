@@ -6,6 +6,6 @@ use crate::proxy::stream::Stream;
 
 pub(super) async fn serve(client: &mut Stream, context: &ClientContext) {
     if let Ok(mut upstream) = Box::pin(connect_tcp(context, context.forwarded.peer.address)).await {
-        tunnel::run(context, client, &mut upstream).await;
+        tunnel::run(context, client, &mut upstream, None).await;
     }
 }

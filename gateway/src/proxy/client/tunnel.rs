@@ -6,9 +6,9 @@ use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::task::{Context, Poll, ready};
 
-use crate::proxy::exchange::ClientContext;
-use crate::proxy::stall_timer::{Awaited, StallTimer};
-use crate::proxy::stream::{Buffers, Stream};
+use crate::proxy::exchange::{ClientContext, Peer, WebSocketWatch};
+use crate::proxy::stall_timer::Awaited;
+use crate::proxy::stream::Stream;
 use crate::proxy::upstream::UpstreamConnection;
 
 /// After this many reads in one direction, other connections of the worker have their turn.
@@ -24,8 +24,13 @@ enum Direction {
 }
 
 /// Forwards bytes until both sides have closed their direction, one of them fails, or the idle timeout expires.
-pub(super) async fn run(context: &ClientContext, client: &mut Stream, upstream: &mut UpstreamConnection) {
-    let ClientContext { worker, timer, .. } = context;
+pub(super) async fn run(
+    context: &ClientContext,
+    client: &mut Stream,
+    upstream: &mut UpstreamConnection,
+    mut watch: Option<Box<WebSocketWatch>>,
+) {
+    let timer = &context.timer;
     let idle_timeout = context.timeouts().tunnel_idle;
     upstream.prepare_for_body(None);
     timer.set_awaited(Awaited::Other);
@@ -36,8 +41,17 @@ pub(super) async fn run(context: &ClientContext, client: &mut Stream, upstream: 
     let mut to_client = Direction::default();
     let ended = poll_fn(|cx| {
         upstream.keep_alive_in_pause(cx, timer);
-        let uploaded = to_node.poll(cx, client, &mut upstream.stream, &worker.buffers, timer);
-        let downloaded = to_client.poll(cx, &mut upstream.stream, client, &worker.buffers, timer);
+        let mut observe = |sender, bytes: Option<&[u8]>| {
+            if let Some(watch) = &mut watch {
+                watch.observe(sender, bytes);
+            }
+        };
+        let uploaded =
+            to_node.poll(cx, client, &mut upstream.stream, context, |bytes| observe(Peer::Client, bytes));
+        let downloaded =
+            to_client.poll(cx, &mut upstream.stream, client, context, |bytes| observe(Peer::Node, bytes));
+        watch.take_if(|watch| watch.is_decided(cx));
+
         match (uploaded?, downloaded?) {
             (Poll::Ready(()), Poll::Ready(())) => Poll::Ready(Ok(())),
             _ => timer.poll_stalled(idle_timeout, cx).map(|()| Err(io::Error::from(ErrorKind::TimedOut))),
@@ -52,15 +66,16 @@ pub(super) async fn run(context: &ClientContext, client: &mut Stream, upstream: 
 
 impl Direction {
     /// Only a failed read is an error. After a failed write, the receiver's last words, such as its reason for closing, may
-    /// still be unread; the opposite direction forwards them, and then ends.
+    /// still be unread; the opposite direction forwards them, and then ends. `observe` gets what is read, and `None` at its end.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
         from: &mut Stream,
         to: &mut Stream,
-        buffers: &Buffers,
-        timer: &StallTimer,
+        context: &ClientContext,
+        mut observe: impl FnMut(Option<&[u8]>),
     ) -> Poll<io::Result<()>> {
+        let ClientContext { worker, timer, .. } = context;
         for _ in 0..READS_PER_TURN {
             if *self == Direction::Ending {
                 ready!(to.poll_end(cx, || timer.record_progress()));
@@ -71,9 +86,12 @@ impl Direction {
                 return Poll::Ready(Ok(()));
             }
 
-            let forward = |bytes: &[u8]| (bytes.len(), to.send(&mut Vec::new(), bytes));
+            let forward = |bytes: &[u8]| {
+                observe(Some(bytes));
+                (bytes.len(), to.send(&mut Vec::new(), bytes))
+            };
             let forwarded = if from.unused().is_empty() {
-                ready!(from.poll_receive(cx, buffers, forward))?
+                ready!(from.poll_receive(cx, &worker.buffers, forward)).inspect_err(|_| observe(None))?
             } else {
                 Some(from.use_bytes(forward))
             };
@@ -81,7 +99,10 @@ impl Direction {
             match forwarded {
                 Some(Ok(())) => {}
                 Some(Err(_)) => *self = Direction::Ended,
-                None => *self = Direction::Ending,
+                None => {
+                    observe(None);
+                    *self = Direction::Ending;
+                }
             }
         }
 

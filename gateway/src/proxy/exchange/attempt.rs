@@ -5,17 +5,21 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use kenger_types::outcome::Outcome;
+use kenger_types::reason;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
+use super::client::After;
 use super::node::Node;
 use super::outcome::{AttemptOutcome, SILENCE_TIMER_MIN};
 use super::request_context::RequestContext;
 use super::response_head::{self, Responder};
+use super::websocket::WebSocketWatch;
 use crate::proxy::error::ProxyError;
 use crate::proxy::frame::{ClientEnd, NodeError};
 use crate::proxy::message::{NodeUrls, Request, ResponseHead, ResponseRules, Site};
 use crate::proxy::stall_timer::Awaited;
+use crate::proxy::upstream::UpstreamConnection;
 use crate::routing::{Endpoint, InFlight, Side};
 use crate::tcp_keepalive;
 
@@ -176,6 +180,9 @@ impl<'a> Attempt<'a> {
             endpoint.learn_public_origin(&self.request.head);
         }
         self.outcome.record_head(now);
+        if head.is_marked_failed && Outcome::of_status(head.status) != Outcome::ServerError {
+            self.outcome.fail(reason::marked_failed(), endpoint);
+        }
     }
 
     /// Counts the status of a response that is not gRPC.
@@ -239,9 +246,23 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Hands the node's connection over after an upgrade.
+    pub(super) fn tunnel(&self, upstream: Box<UpstreamConnection>) -> After {
+        let node = &upstream.usage.endpoint.authority;
+        let watch = self.outcome.take_metered().map(|attempt| Box::new(WebSocketWatch::new(attempt, node)));
+        After::Tunnel(upstream, watch)
+    }
+
+    fn has_opened_websocket(&self) -> bool {
+        self.outcome.is_upgrade()
+            && self.request.head.values("upgrade").any(|protocol| protocol.eq_ignore_ascii_case(b"websocket"))
+    }
+
     /// Counts how the response body has ended.
     pub(super) fn finish(&self, usage: &InFlight, transferred: Result<(), Failed>) {
         let transfer = match transferred {
+            // The tunnel decides.
+            Ok(()) if self.has_opened_websocket() => return,
             Ok(()) => Outcome::Success,
             Err(Failed::Receiver) => Outcome::Abandoned,
             Err(Failed::Silent) => Outcome::StalledBody,

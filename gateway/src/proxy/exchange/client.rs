@@ -3,6 +3,7 @@
 use std::task::{Context, Poll};
 
 use super::http1;
+use super::websocket::WebSocketWatch;
 use crate::proxy::frame::{BodySink, BodySource, ClientEnd, Closed, Frame};
 use crate::proxy::message::{Body, BodyWriter, BrokenBody, ResponseHead};
 use crate::proxy::stall_timer::StallTimer;
@@ -21,8 +22,8 @@ pub(crate) enum After {
     Linger,
     /// The response is incomplete.
     Abort,
-    /// The client and this node have changed to another protocol.
-    Tunnel(Box<UpstreamConnection>),
+    /// The client and this node have changed to another protocol. A rollout watches the beginning of a WebSocket.
+    Tunnel(Box<UpstreamConnection>, Option<Box<WebSocketWatch>>),
 }
 
 impl After {

@@ -250,7 +250,7 @@ impl<'a> FrameRelay<'a> {
         self.attempt.finish(self.node.end().usage(), transferred);
         match (self.node, transferred, self.sending) {
             (Node::Http1(node), Ok(()), Sending::Complete | Sending::Rejected) => {
-                After::Tunnel(node.upstream)
+                self.attempt.tunnel(node.upstream)
             }
             _ => After::Abort,
         }

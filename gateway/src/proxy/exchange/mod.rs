@@ -9,6 +9,7 @@
 //! * [`grpc_call`], [`attempt`], [`attempts`], [`shield`], [`outcome`]: selection, retries and counting, for all protocols;
 //! * [`response_head`]: the edits of response heads;
 //! * [`client`], [`node`], [`http1`]: the two sides;
+//! * [`websocket`]: the outcome of an upgrade;
 //! * [`request_context`], [`context`]: shared state.
 
 mod attempt;
@@ -31,8 +32,10 @@ mod retry_budget;
 mod shield;
 mod tcp;
 mod upload;
+mod websocket;
 
 pub(super) use client::After;
 pub(super) use context::{ClientContext, WorkerContext};
 pub(super) use handle::{handle, handle_stream, refuse, refuse_stream};
 pub(super) use tcp::connect_tcp;
+pub(super) use websocket::{Peer, WebSocketWatch};

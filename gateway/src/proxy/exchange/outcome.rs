@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kenger_judge::Attempt;
+use kenger_types::Reason;
 use kenger_types::outcome::Outcome;
 use tokio::time::Instant;
 
@@ -80,6 +81,10 @@ impl AttemptOutcome {
         self.metered.borrow().is_some()
     }
 
+    pub(super) fn is_upgrade(&self) -> bool {
+        self.status.get() == Some(http::StatusCode::SWITCHING_PROTOCOLS.as_u16())
+    }
+
     /// Notes that the gateway waits for the node, which has been silent since this time. Returns the length of the silence at
     /// which [`AttemptOutcome::record_silence`] is due, if ever.
     pub(super) fn await_node(&self, since: Instant) -> Option<Duration> {
@@ -131,6 +136,20 @@ impl AttemptOutcome {
         if let Some(metered) = self.metered.take() {
             metered.attempt.finish(outcome, &endpoint.authority);
         }
+    }
+
+    /// Counts a server failure that the status hides. Must precede [`AttemptOutcome::record_status`].
+    #[cold]
+    pub(super) fn fail(&self, fault: Reason, endpoint: &Endpoint) {
+        if let Some(metered) = &mut *self.metered.borrow_mut() {
+            metered.attempt.record_fault(fault);
+        }
+        self.finish(Outcome::ServerError, endpoint);
+    }
+
+    /// Leaves it to the caller to finish the attempt in the rollout's meter.
+    pub(super) fn take_metered(&self) -> Option<Attempt> {
+        self.metered.take().map(|metered| metered.attempt)
     }
 
     /// Ends an attempt that says nothing about its version. It has no outcome, so it is evidence neither of failure nor of success.

@@ -136,7 +136,7 @@ impl<'a, 'c> Relay<'a, 'c> {
     /// Releases the node after a complete response.
     fn end(self, head: &ResponseHead) -> After {
         if head.is_upgrade() {
-            return After::Tunnel(self.upstream);
+            return self.attempt.tunnel(self.upstream);
         }
 
         let has_whole_request = self.client.is_complete();

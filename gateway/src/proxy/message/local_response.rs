@@ -65,6 +65,7 @@ impl LocalResponse {
             client_keeps_connection: rules.keeps_connection,
             wants_rest: false,
             has_url: false,
+            is_marked_failed: false,
         };
         (head, body)
     }

@@ -13,6 +13,7 @@ use super::node_urls::is_url_field;
 use super::request::{ResponseRules, USUAL_LINES_MAX};
 use crate::clock::http_date;
 use crate::config::UpstreamConfig;
+use crate::fault::{self, OUTCOME_HEADER};
 use crate::head::push_line;
 
 const SWITCHING_PROTOCOLS: u16 = 101;
@@ -44,6 +45,8 @@ pub(crate) struct ResponseHead {
     pub(crate) wants_rest: bool,
     /// A header has a URL that may need a [`NodeUrls`](super::NodeUrls) rewrite.
     pub(crate) has_url: bool,
+    /// The application reports a failure in [`OUTCOME_HEADER`].
+    pub(crate) is_marked_failed: bool,
 }
 
 impl ResponseHead {
@@ -163,6 +166,7 @@ struct Facts<'a> {
     keep_alive: Option<Duration>,
     has_date: bool,
     has_url: bool,
+    is_marked_failed: bool,
     connection: ConnectionOptions<'a>,
     node_keeps_connection: bool,
     client_keeps_connection: bool,
@@ -179,6 +183,7 @@ impl<'a> Facts<'a> {
         let (mut length, mut coding, mut keep_alive) = (None, None, None);
         let mut forwards_upgrade = false;
         let mut has_url = false;
+        let mut is_marked_failed = false;
         let (mut has_date, mut connection) = (false, ConnectionOptions::default());
         for Header { name, value } in lines {
             match Field::of(name.as_bytes()) {
@@ -203,6 +208,9 @@ impl<'a> Facts<'a> {
                 Field::Connection => {
                     let all_fit = elements(value).all(|option| connection.add(option));
                     all_fit.then_some(()).ok_or(BadResponse)?;
+                }
+                _ if name.eq_ignore_ascii_case(OUTCOME_HEADER) => {
+                    is_marked_failed |= fault::is_marked_failed(value);
                 }
                 _ => has_url |= is_url_field(name.as_bytes()),
             }
@@ -241,6 +249,7 @@ impl<'a> Facts<'a> {
             keep_alive,
             has_date,
             has_url,
+            is_marked_failed,
             // While the node reads the rest of a request, the next one would have to wait.
             node_keeps_connection: is_kept
                 && (rules.is_private || !(may_have_hidden_body || rules.is_sending)),
@@ -261,6 +270,7 @@ impl<'a> Facts<'a> {
             client_keeps_connection: self.client_keeps_connection,
             wants_rest: self.wants_rest,
             has_url: self.has_url,
+            is_marked_failed: self.is_marked_failed,
         }
     }
 }
@@ -295,7 +305,8 @@ fn write_head(
     push_status(out, status, reason, rules);
     for Header { name, value } in lines {
         let field = Field::of(name.as_bytes());
-        if field != Field::ContentLength && !field.is_hop_by_hop() && !facts.connection.names(name) {
+        let is_for_gateway = field.is_hop_by_hop() || name.eq_ignore_ascii_case(OUTCOME_HEADER);
+        if field != Field::ContentLength && !is_for_gateway && !facts.connection.names(name) {
             push_line(out, name.as_bytes(), value);
         } else if field == Field::Upgrade && facts.forwards_upgrade {
             push_line(out, b"upgrade", value);

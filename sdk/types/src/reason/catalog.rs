@@ -196,6 +196,12 @@ reasons! {
          other nodes",
         "摘除 {duration}：{errors}/{total} 个响应为 5xx，其他节点为 {other_errors}/{other_total}";
 
+    // Failures that a status hides. Each follows a count, as in `comparison`.
+    marked_failed() "were marked as failed by the application", "被应用标记为失败";
+    html_for_asset() "returned HTML instead of a script or stylesheet", "返回了 HTML 而不是脚本或样式表";
+    own_asset_missing() "did not find a script or stylesheet of their page", "找不到所在页面的脚本或样式表";
+    websocket_closed() "were WebSockets that the node closed immediately", "的 WebSocket 连接被节点立即关闭";
+
     // Health checks.
     health_status(status: Number, path: Text) "{status} from {path}", "{path} 返回 {status}";
     only_connects() "it accepts connections but does not respond to requests", "节点接受连接，但不响应请求";

@@ -1,0 +1,97 @@
+//! Failures that a status hides. Those of scripts and stylesheets are in `skew`.
+
+use http::Response;
+use kenger_types::outcome::{Counter, Outcome};
+use kenger_types::{Reason, reason};
+use serde_json::json;
+use tokio::io::AsyncReadExt;
+
+use crate::rollouts::{begin, nodes, roll_out, step_report, wait_for_count};
+use crate::support::service::full;
+use crate::support::{RawClient, Service, TestGateway, eventually, run};
+
+pub(crate) async fn reported_faults(rig: &TestGateway) -> Vec<Reason> {
+    let details = step_report(rig).await.paths.into_iter().flat_map(|path| path.details);
+    details.filter_map(|detail| detail.fault).collect()
+}
+
+#[test]
+fn a_header_marks_a_failure_of_either_version_and_never_reaches_the_client() {
+    run(async {
+        let service = || {
+            Service::answering(|request| async move {
+                let value = &request.uri().path()[1..];
+                Response::builder().header("Kenger-Outcome", value).body(full("body")).unwrap()
+            })
+        };
+        let stable = service().await;
+        let canary = service().await;
+        let rig = TestGateway::start(nodes(&stable, &canary)).await;
+        assert_eq!(rig.get("/failure").await.header("kenger-outcome"), None);
+
+        for percent in [0, 100] {
+            roll_out(&rig, percent, json!({})).await;
+            for path in ["/Failure", "/success", "/failures"] {
+                let response = rig.get(path).await;
+                assert_eq!((response.status, response.header("kenger-outcome")), (200, None));
+                assert_eq!(response.text(), "body");
+            }
+
+            eventually("one of the three has failed", async || {
+                step_report(&rig).await.cohorts.iter().any(|cohort| {
+                    let counts = if percent == 0 { &cohort.stable } else { &cohort.canary };
+                    (counts.get(Counter::Ended(Outcome::ServerError)), counts.get(Counter::Accepted))
+                        == (1, 2)
+                })
+            })
+            .await;
+        }
+        assert_eq!(reported_faults(&rig).await, [reason::marked_failed()]);
+    });
+}
+
+/// `/d` drops the connection, and `/c` sends a Close frame. Otherwise, the connection ends when the client sends anything.
+async fn websockets() -> Service {
+    Service::raw(|mut stream| async move {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            let Ok(byte) = stream.read_u8().await else { return };
+            head.push(byte);
+        }
+
+        let upgrade = b"HTTP/1.1 101 X\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n\x81\x02hi";
+        let close: &[u8] = if head.starts_with(b"GET /c ") { b"\x88\x02\x03\xf3" } else { b"" };
+        let mut peer = RawClient::over(stream);
+        peer.send([upgrade, close].concat()).await;
+        if !head.starts_with(b"GET /d ") {
+            let _ = peer.stream.read_u8().await;
+        }
+    })
+    .await
+}
+
+#[test]
+fn a_websocket_fails_only_if_the_node_closes_it_immediately() {
+    run(async {
+        let stable = Service::named("v1").await;
+        let canary = websockets().await;
+        let rig = TestGateway::start(nodes(&stable, &canary)).await;
+        roll_out(&rig, 100, json!({})).await;
+        let open = async |request| {
+            let mut client = begin(&rig, request, "Connection: upgrade\r\nUpgrade: WebSocket\r\n").await;
+            assert_eq!(client.head().await.unwrap().status, 101);
+            assert_eq!(client.take(4).await, b"\x81\x02hi");
+            client
+        };
+
+        let _lasting = open("GET /").await;
+        drop(open("GET /").await);
+        let mut closing = open("GET /").await;
+        closing.send(b"\x88\x80mask").await;
+        wait_for_count(&rig, Counter::Ended(Outcome::Success), 3).await;
+
+        let _closed = [open("GET /d").await, open("GET /c").await];
+        wait_for_count(&rig, Counter::Ended(Outcome::BrokenBody), 2).await;
+        assert!(reported_faults(&rig).await.contains(&reason::websocket_closed()));
+    });
+}
