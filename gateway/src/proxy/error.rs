@@ -217,12 +217,14 @@ pub(crate) enum RetryReason {
     Disconnected,
     /// The canary of a rollout has failed, and the request goes to the stable version.
     CanaryFailed,
+    /// One version of a rollout does not have what a page requests, and the request goes to the other.
+    VersionSkew,
 }
 
 impl RetryReason {
     /// The names in the metrics, in the order of the reasons.
-    pub(crate) const NAMES: [&'static str; 4] =
-        ["stale_connection", "connect", "disconnected", "canary_failed"];
+    pub(crate) const NAMES: [&'static str; 5] =
+        ["stale_connection", "connect", "disconnected", "canary_failed", "version_skew"];
 }
 
 #[cfg(test)]

@@ -34,5 +34,5 @@ pub(crate) use tables::target::NodeHealth;
 pub(crate) use versions::active_rollout::final_outcome;
 pub(crate) use versions::choice::Choice;
 pub(crate) use versions::release::{Mark, Side};
-pub(crate) use versions::skew::VersionPin;
+pub(crate) use versions::skew::{Blame, Miss, OtherVersion, PageScanner, VersionPin};
 pub(crate) use versions::version_traffic::{TrafficCounters, VersionSlot};

@@ -1,4 +1,4 @@
-//! Failures that a status hides. Those of scripts and stylesheets are in `skew`.
+//! Failures that a status hides. Those of scripts and stylesheets are in `skew_retries`.
 
 use http::Response;
 use kenger_types::outcome::{Counter, Outcome};

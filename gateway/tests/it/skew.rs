@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kenger_types::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::rollouts::{begin, nodes, response, roll_out, step_report};
 use crate::support::{Answer, Service, TestGateway, eventually, run};
@@ -25,16 +25,25 @@ async fn start() -> (TestGateway, [Service; 2]) {
     (TestGateway::start(nodes(&sites[0], &sites[1])).await, sites)
 }
 
-async fn open(rig: &TestGateway, path: &str, headers: &str) -> Answer {
+pub(crate) async fn open(rig: &TestGateway, path: &str, headers: &str) -> Answer {
     begin(rig, &format!("GET {path}"), &format!("Accept: text/html\r\n{headers}")).await.answer().await
 }
 
-fn cookie(page: &Answer) -> String {
+pub(crate) fn cookie(page: &Answer) -> String {
     format!("Cookie: {}\r\n", page.header("set-cookie").unwrap().split(';').next().unwrap())
 }
 
 async fn script_of(rig: &TestGateway, page: &Answer) -> String {
     begin(rig, "GET /app.js", &cookie(page)).await.answer().await.text()
+}
+
+/// Returns the changes for a rollout that has ended in this state.
+#[expect(clippy::disallowed_methods, reason = "the grace period is measured by the wall clock")]
+pub(crate) fn ended(state: &str, seconds_ago: u64) -> Value {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let changed_at = Timestamp::from_unix_ms((now - seconds_ago) * 1_000);
+    let loser = if state == "done" { "v1" } else { "v2" };
+    json!({"state": state, "changed_at": changed_at, "shares": {"*": 100, loser: 0}})
 }
 
 #[test]
@@ -90,24 +99,62 @@ fn the_cookie_yields_to_rules_the_option_and_a_rollback() {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the grace period is measured by the wall clock")]
 fn the_replaced_version_serves_assets_for_five_minutes() {
     run(async {
         let (rig, _sites) = start().await;
-        let done = |seconds_ago: u64| {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-            let changed_at = Timestamp::from_unix_ms((now - seconds_ago) * 1_000);
-            json!({"state": "done", "changed_at": changed_at, "shares": {"*": 100, "v1": 0}})
-        };
         roll_out(&rig, 0, json!({})).await;
         let page = open(&rig, "/", "").await;
 
-        roll_out(&rig, 100, done(0)).await;
+        roll_out(&rig, 100, ended("done", 0)).await;
         assert_eq!(script_of(&rig, &page).await, "v1");
         let next = open(&rig, "/", &cookie(&page)).await;
         assert_eq!([next.text(), script_of(&rig, &next).await], ["v2"; 2]);
 
-        roll_out(&rig, 100, done(299)).await;
+        roll_out(&rig, 100, ended("done", 299)).await;
         eventually("the grace period ends", async || script_of(&rig, &page).await == "v2").await;
+    });
+}
+
+#[test]
+fn the_cookie_is_removed_after_any_end() {
+    run(async {
+        let (rig, _sites) = start().await;
+        roll_out(&rig, 50, json!({})).await;
+        let page = open(&rig, "/", "").await;
+        let name = page.header("set-cookie").unwrap().split('=').next().unwrap();
+
+        for (state, seconds_ago) in [("done", 0), ("done", 80_000), ("rolled_back", 0), ("aborted", 0)] {
+            roll_out(&rig, 0, ended(state, seconds_ago)).await;
+            let next = open(&rig, "/", &cookie(&page)).await;
+            assert_eq!(next.header("set-cookie").unwrap(), format!("{name}=; Path=/; Max-Age=0"));
+            assert_eq!(next.header("cache-control"), Some("private, no-cache"));
+
+            let other = open(&rig, "/", "Cookie: a=1\r\n").await;
+            assert_eq!([other.header("set-cookie"), other.header("cache-control")], [None; 2]);
+        }
+    });
+}
+
+#[test]
+fn the_stable_version_stands_by_when_the_last_step_grows_to_all_traffic() {
+    run(async {
+        let (rig, _sites) = start().await;
+        roll_out(&rig, 0, json!({})).await;
+        let old = open(&rig, "/", "").await;
+        roll_out(&rig, 84, json!({"step": 2})).await;
+        roll_out(&rig, 100, json!({"step": 2})).await;
+
+        for _ in 0..50 {
+            for request in 0..20 {
+                let (path, version) = if request < 3 { ("/broken", "v1") } else { ("/", "v2") };
+                assert_eq!(rig.get(path).await.text(), version);
+            }
+            // A gateway that is not asked for reports stops the canary.
+            step_report(&rig).await;
+        }
+
+        assert_eq!(rig.metric("retries_total", "canary_failed").await, 150.0);
+        assert_eq!(script_of(&rig, &old).await, "v1");
+        assert_eq!(begin(&rig, "POST /", &cookie(&old)).await.answer().await.text(), "v1");
     });
 }

@@ -55,6 +55,7 @@ pub(super) const TOOLS: &[Tool] = &[
     // It depends on dnsutils, without which it does not start.
     Tool { probe: Probe::Program("testssl"), package: "testssl.sh", needed_for: "the check of ciphers" },
     Tool { probe: Probe::Program("haproxy"), package: "haproxy", needed_for: "the PROXY protocol" },
+    Tool { probe: Probe::Program("varnishd"), package: "varnish", needed_for: "rollouts behind a cache" },
     Tool { probe: Probe::Program("dig"), package: "bind9-dnsutils", needed_for: "DNS" },
     Tool { probe: Probe::Program("man"), package: "man-db", needed_for: "the Debian package" },
     Tool { probe: Probe::Program("faketime"), package: "faketime", needed_for: "clock jumps" },

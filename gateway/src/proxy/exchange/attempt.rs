@@ -14,13 +14,14 @@ use super::node::Node;
 use super::outcome::{AttemptOutcome, SILENCE_TIMER_MIN};
 use super::request_context::RequestContext;
 use super::response_head::{self, Responder};
+use super::shield::Shield;
 use super::websocket::WebSocketWatch;
 use crate::proxy::error::ProxyError;
 use crate::proxy::frame::{ClientEnd, NodeError};
 use crate::proxy::message::{NodeUrls, Request, ResponseHead, ResponseRules, Site};
 use crate::proxy::stall_timer::Awaited;
 use crate::proxy::upstream::UpstreamConnection;
-use crate::routing::{Endpoint, InFlight, Side};
+use crate::routing::{Endpoint, InFlight, Miss, OtherVersion, PageScanner, Side};
 use crate::tcp_keepalive;
 
 /// After this many reads, other connections of the worker have their turn. One read may have 128 KiB.
@@ -47,7 +48,7 @@ pub(super) enum Failure {
     Reset,
     NoResponse(NoResponse),
     /// The [shield](super::shield) withholds the response with this head and its unedited text.
-    Withheld(Box<(ResponseHead, Vec<u8>)>),
+    Withheld(Box<(ResponseHead, Vec<u8>, Option<Miss>)>),
 }
 
 impl From<ProxyError> for Failure {
@@ -96,6 +97,7 @@ pub(super) struct Attempt<'a> {
     pub(super) is_private: bool,
     /// The node has read nothing for a [`READ_PROBE_INTERVAL`].
     pub(super) has_stopped_reading: bool,
+    miss: Option<Miss>,
 }
 
 impl<'a> Attempt<'a> {
@@ -115,6 +117,7 @@ impl<'a> Attempt<'a> {
             is_new_connection: false,
             is_private: false,
             has_stopped_reading: false,
+            miss: None,
         }
     }
 
@@ -188,7 +191,10 @@ impl<'a> Attempt<'a> {
     /// Counts the status of a response that is not gRPC.
     pub(super) fn record_status(&self, endpoint: &Endpoint, status: u16) {
         endpoint.count_response(self.context.client.worker.index, status);
-        self.outcome.record_status(status);
+        // How a miss counts depends on its retry.
+        if self.miss.is_none() {
+            self.outcome.record_status(status);
+        }
     }
 
     /// Returns whether the node's connection stays open. A node that rejects a large body may close it without notice, and the next
@@ -200,8 +206,32 @@ impl<'a> Attempt<'a> {
         head.node_keeps_connection && !closes && (head.status < 400 || self.is_private || is_small())
     }
 
-    pub(super) fn withholds(&self, status: u16) -> bool {
+    /// Returns whether another response may be better for the client. Must precede [`Attempt::record_status`].
+    #[inline]
+    pub(super) fn withholds(&mut self, status: u16, text: &[u8]) -> bool {
+        let Attempts { pin, shield, destination, .. } = self.attempts;
+        destination.table.home.learn(&self.request.head, status, text);
+        if let Some(pin) = pin {
+            let can_retry = *shield != Shield::Retrying && (self.request.is_repeatable || pin.keeps_body());
+            self.miss = pin.inspect(self.side, status, text).filter(|_| can_retry);
+
+            // Only a success replaces the miss of a read. A write that is no miss has run, so its response always does.
+            let is_read_retry = matches!(shield, Shield::Seeking(_)) && self.request.is_repeatable;
+            if self.miss.is_some() || (is_read_retry && !matches!(status, ..300 | 304)) {
+                return true;
+            }
+        }
         self.is_shielded && Outcome::of_status(status) == Outcome::ServerError
+    }
+
+    #[cold]
+    pub(super) fn withhold(&self, mut head: ResponseHead, text: &[u8]) -> Failure {
+        head.node_keeps_connection = self.node_keeps_connection(&head);
+        Failure::Withheld(Box::new((head, text.to_vec(), self.miss)))
+    }
+
+    pub(super) fn page_scanner(&self, text: &[u8]) -> Option<PageScanner> {
+        self.attempts.pin.as_ref()?.scanner(self.side, text)
     }
 
     pub(super) fn edit_head(&self, endpoint: &Endpoint, head: &ResponseHead, text: &mut Vec<u8>) {
@@ -235,8 +265,11 @@ impl<'a> Attempt<'a> {
     /// Makes this response the one that the client gets. No retry is possible afterwards.
     pub(super) fn commit(&self, endpoint: &Endpoint, status: u16, now: Instant) {
         let class = Outcome::of_status(status);
-        if let Some(withheld) = self.attempts.withheld.take() {
-            withheld.outcome.record_retry(class == Outcome::ServerError);
+        if let Some(mut withheld) = self.attempts.withheld.take() {
+            match &mut withheld.miss {
+                Some(miss) => miss.other = OtherVersion::Served,
+                None => withheld.outcome.record_retry(class == Outcome::ServerError),
+            }
             withheld.discard(&self.context.client.worker);
         }
 

@@ -48,7 +48,7 @@ pub(super) struct Attempts<'a> {
     count: usize,
     /// Retries that do not count against `attempts_max`.
     free: usize,
-    shield: Shield,
+    pub(super) shield: Shield,
     pub(super) withheld: Cell<Option<Box<WithheldResponse>>>,
 }
 
@@ -113,8 +113,7 @@ impl<'a> Attempts<'a> {
     /// Returns the session with the node on which it continues. A detour to the other version of a rollout moves no session.
     pub(super) fn session_node(&self) -> Option<(&Session, NodeKey)> {
         let session = self.session.as_ref()?;
-        let is_detour =
-            self.shield == Shield::Retrying || self.pin.as_ref().is_some_and(VersionPin::is_asset);
+        let is_detour = self.shield.detour().is_some() || self.pin.as_ref().is_some_and(VersionPin::is_asset);
         (!is_detour).then_some((session, self.node_key))
     }
 
@@ -154,6 +153,19 @@ impl<'a> Attempts<'a> {
         Some(self.add(&table, backend, head, claim(&backend.endpoint, uses_idle)))
     }
 
+    /// Picks a node of `side`, after a miss of the other version.
+    pub(super) fn seek<C>(
+        &mut self,
+        head: &RequestHead,
+        side: Side,
+        claim: impl Fn(&Arc<Endpoint>, bool) -> C,
+    ) -> Option<Picked<C>> {
+        self.context.timer.record_progress();
+        let table = self.destination.table.load();
+        let backend = self.begin_detour(&table, Shield::Seeking(side), RetryReason::VersionSkew)?;
+        Some(self.add(&table, backend, head, claim(&backend.endpoint, true)))
+    }
+
     /// Connects to the picked node by `open`. Gives up early if there are nodes that were not tried.
     pub(super) async fn connect<C, F: Future<Output = Result<C, ProxyError>>>(
         &self,
@@ -183,10 +195,19 @@ impl<'a> Attempts<'a> {
     }
 
     fn retry_on_stable<'t>(&mut self, table: &'t Table) -> Option<&'t Backend> {
-        let backend = self.pick_stable(table)?;
-        self.shield = Shield::Retrying;
+        self.begin_detour(table, Shield::Retrying, RetryReason::CanaryFailed)
+    }
+
+    fn begin_detour<'t>(
+        &mut self,
+        table: &'t Table,
+        shield: Shield,
+        reason: RetryReason,
+    ) -> Option<&'t Backend> {
+        let backend = self.pick_side(table, shield.detour()?)?;
+        self.shield = shield;
         self.free += 1;
-        self.context.client.counters().retries[RetryReason::CanaryFailed as usize].increment();
+        self.context.client.counters().retries[reason as usize].increment();
         Some(backend)
     }
 
@@ -229,17 +250,17 @@ impl<'a> Attempts<'a> {
 
     /// Picks a node that was not tried yet.
     fn pick<'t>(&self, table: &'t Table) -> Option<&'t Backend> {
-        if self.shield == Shield::Retrying {
-            return self.pick_stable(table);
+        if let Some(side) = self.shield.detour() {
+            return self.pick_side(table, side);
         }
 
         let random = &mut self.context.client.worker.random.borrow_mut();
         table.pick(random, &self.choice, self.session.as_ref(), |endpoint| self.has_tried(endpoint))
     }
 
-    fn pick_stable<'t>(&self, table: &'t Table) -> Option<&'t Backend> {
+    fn pick_side<'t>(&self, table: &'t Table, side: Side) -> Option<&'t Backend> {
         let random = &mut self.context.client.worker.random.borrow_mut();
-        table.pick_side(random, Side::Old, self.session.as_ref(), |endpoint| self.has_tried(endpoint))
+        table.pick_side(random, side, self.session.as_ref(), |endpoint| self.has_tried(endpoint))
     }
 
     fn has_tried(&self, endpoint: &Endpoint) -> bool {

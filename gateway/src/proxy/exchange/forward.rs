@@ -3,7 +3,7 @@
 //! After an error, a request is sent to another node if nothing of it can have reached the first one, or if it may be repeated
 //! (see [`Request::is_repeatable`]), but never after the response has begun. A retry after sending is taken from the retry
 //! budget. A retry after a failed attempt to connect is free if the next node is not known to be unreachable,
-//! because it adds no load. During a rollout, the [shield](super::shield) retries further failures of the canary.
+//! because it adds no load. During a rollout, the [shield](super::shield) retries further failures of the canary, and misses.
 //!
 //! If an idle connection turns out to be closed, this says nothing about the node. Under the same conditions,
 //! the request is then sent to the same node over a new connection.
@@ -27,10 +27,11 @@ use super::relay::Relay;
 use super::request_context::RequestContext;
 use super::shield::WithheldResponse;
 use super::upload::Upload;
+use crate::clock::unix_now;
 use crate::proxy::dispatch::Destination;
 use crate::proxy::error::{ProxyError, RetryReason};
 use crate::proxy::message::Request;
-use crate::routing::{Endpoint, FAILURES_MAX, InFlight};
+use crate::routing::{Endpoint, FAILURES_MAX, InFlight, OtherVersion, VersionPin};
 
 /// The result of [`Connection::take`].
 type Claimed = Result<Connection, InFlight>;
@@ -55,16 +56,20 @@ pub(super) async fn send_with_retries(
     let mut picked = attempts
         .begin(&request.head, request.is_repeatable, claim(context, request))
         .map_err(NoResponse::Error)?;
+    if attempts.pin.as_ref().is_some_and(VersionPin::keeps_body) {
+        upload.extend_replay(&context.client.worker.storage);
+    }
+
     let why = loop {
         if !request.names_host() {
             let usage = picked.connection.as_mut().map_or_else(|usage| usage, Connection::usage);
             request.head.replace("host", usage.endpoint.authority.as_bytes());
         }
         let mark = picked.mark.take().inspect(|mark| mark.write(&mut request.head));
-        if let Some(pin) = &attempts.pin {
-            pin.prepare(picked.side, &mut request.head);
+        if let Some(pin) = &mut attempts.pin {
+            pin.prepare(picked.side, unix_now, &mut request.head);
         }
-        let is_shielded = picked.is_shielded;
+        let Picked { side, is_shielded, .. } = picked;
 
         let Unserved { why, retry } = match send_to(&attempts, picked, client, request, upload).await {
             Ok(after) => return Ok(after),
@@ -75,10 +80,16 @@ pub(super) async fn send_with_retries(
         let Ok(destination) = context.refresh(request) else {
             break why;
         };
-        let is_shielded = attempts.follow(destination, &request.head) && is_shielded;
-        let Some(next) = attempts.retry(&request.head, retry, is_shielded, claim(context, request)) else {
-            break why;
+        let is_same = attempts.follow(destination, &request.head);
+        let claim = claim(context, request);
+        let next = match attempts.withheld.get_mut().as_ref().and_then(|withheld| withheld.miss) {
+            Some(miss) if attempts.shield.detour().is_none() => {
+                let may_retry = is_same && miss.may_retry && upload.rewind();
+                if may_retry { attempts.seek(&request.head, side.other(), claim) } else { None }
+            }
+            _ => attempts.retry(&request.head, retry, is_same && is_shielded, claim),
         };
+        let Some(next) = next else { break why };
         picked = next;
         // After a rollback this gateway marks no requests, but the next one may still follow the earlier mark.
         picked.mark = picked.mark.or_else(|| Some(mark?.into_old()));
@@ -160,10 +171,10 @@ async fn send_to(
                 return Err(Unserved { why, retry: None });
             }
             Failure::Withheld(response) => {
-                let (head, text) = *response;
+                let (head, text, miss) = *response;
                 let withheld =
-                    WithheldResponse { head, text, node, outcome, side, received_at: Instant::now() };
-                attempts.withheld.set(Some(Box::new(withheld)));
+                    WithheldResponse { head, text, miss, node, outcome, side, received_at: Instant::now() };
+                withhold(attempts, withheld);
                 return Err(Unserved { why: NoResponse::Error(ProxyError::BadResponse), retry: None });
             }
         };
@@ -185,12 +196,34 @@ async fn send_to(
             continue;
         }
 
+        // The write may have run here, so the client must not be told that nothing ran.
+        if may_have_arrived
+            && !request.is_repeatable
+            && let Some(withheld) = attempts.withheld.take()
+        {
+            withheld.discard(&context.worker);
+        }
         record_error(error, is_stale, request, usage, &outcome);
         return Err(Unserved {
             why: NoResponse::Error(error),
             retry: may_repeat.then_some(RetryReason::Disconnected),
         });
     }
+}
+
+/// Keeps a response until its retry is over. If the retry's response is no better, the first one stays.
+fn withhold(attempts: &Attempts<'_>, response: WithheldResponse) {
+    let kept = match attempts.withheld.take() {
+        None => Box::new(response),
+        Some(mut first) => {
+            if let Some(miss) = &mut first.miss {
+                miss.other = OtherVersion::Lacks;
+            }
+            response.discard(&attempts.context.client.worker);
+            first
+        }
+    };
+    attempts.withheld.set(Some(kept));
 }
 
 /// Records an error before the response head. If the client has caused it, the gateway responds with 4xx.
@@ -217,14 +250,15 @@ fn record_error(
     }
 }
 
-/// Sends the canary's response after all, because the stable version has none.
+/// Sends the first response after all, because the other version has no better one.
 async fn send_withheld(
     attempts: &Attempts<'_>,
-    withheld: Box<WithheldResponse>,
+    mut withheld: Box<WithheldResponse>,
     client: &mut Client<'_>,
     request: &Request,
     upload: &mut Upload,
 ) -> After {
+    withheld.count_miss();
     let WithheldResponse { head, text, node, outcome, side, .. } = *withheld;
     let attempt = Attempt::new(attempts, request, &outcome, side);
     FrameRelay::new(attempt, client.end(), upload, node).resume_at_head(head, text).await

@@ -16,6 +16,7 @@ use super::upload::Upload;
 use crate::proxy::frame::{ClientEnd, Closed, Frame};
 use crate::proxy::message::{BrokenBody, ResponseHead, filter_trailers};
 use crate::proxy::stall_timer::Awaited;
+use crate::routing::PageScanner;
 
 /// The part of a response body that arrives together with its head.
 type First = Result<Frame, BrokenBody>;
@@ -28,6 +29,7 @@ pub(super) struct FrameRelay<'a> {
     sending: Sending,
     /// Present until the status of a gRPC call is known.
     grpc: Option<GrpcCall>,
+    scanner: Option<PageScanner>,
 }
 
 /// The progress of the request body.
@@ -50,7 +52,7 @@ impl<'a> FrameRelay<'a> {
         node: Node,
     ) -> Self {
         let download = Download::new(attempt.context, client);
-        Self { attempt, upload, download, node, sending: Sending::Flushing, grpc: None }
+        Self { attempt, upload, download, node, sending: Sending::Flushing, grpc: None, scanner: None }
     }
 
     /// Forwards both messages.
@@ -167,6 +169,7 @@ impl<'a> FrameRelay<'a> {
         let endpoint = &node.usage().endpoint;
         let now = Instant::now();
         self.attempt.record_head(endpoint, &head, now);
+        let is_withheld = self.attempt.withholds(head.status, text);
         self.grpc = GrpcCall::begin(&self.attempt, &head, text, now);
         match self.grpc {
             // The status ends the call, even if the client is still streaming.
@@ -176,8 +179,8 @@ impl<'a> FrameRelay<'a> {
 
         // While the node reads the rest of a request, the next one would have to wait.
         head.node_keeps_connection &= self.sending == Sending::Complete || self.attempt.is_private;
-        if self.attempt.withholds(head.status) {
-            return Err(Failure::Withheld(Box::new((head, text.to_vec()))));
+        if is_withheld {
+            return Err(self.attempt.withhold(head, text));
         }
 
         if node.is_complete() {
@@ -196,6 +199,7 @@ impl<'a> FrameRelay<'a> {
         // The node may have taken long for the head, and now has time for the body.
         context.timer.record_progress_at(now);
         self.upload.forget_sent();
+        self.scanner = self.attempt.page_scanner(&text);
         self.attempt.edit_head(&self.node.end().usage().endpoint, &head, &mut text);
         self.attempt.commit(&self.node.end().usage().endpoint, head.status, now);
 
@@ -208,8 +212,9 @@ impl<'a> FrameRelay<'a> {
         self.forward_rest(&head, begun).await
     }
 
-    /// Counts the end of the response before the client gets it.
+    /// Learns from a frame, and counts the end of the response, before the client gets it.
     fn inspect(&mut self, mut frame: Frame) -> Frame {
+        self.scanner.take_if(|scanner| !scanner.scan(&frame.data));
         if frame.is_last {
             filter_trailers(&mut frame.trailers, |_| false);
             let usage = self.node.end().usage();
@@ -257,7 +262,7 @@ impl<'a> FrameRelay<'a> {
     }
 
     fn release_node(self, head: &ResponseHead, transferred: Result<(), Failed>) -> Download<'a> {
-        let Self { attempt, upload, download, mut node, sending, grpc } = self;
+        let Self { attempt, upload, download, mut node, sending, grpc, .. } = self;
         upload.discard();
         if grpc.is_some() {
             attempt.outcome.record_status(head.status);

@@ -19,6 +19,7 @@ use crate::proxy::message::{BadResponse, Body, BrokenBody, ResponseHead, Respons
 use crate::proxy::stall_timer::Awaited;
 use crate::proxy::stream::Stream;
 use crate::proxy::upstream::UpstreamConnection;
+use crate::routing::VersionPin;
 
 pub(super) struct Relay<'a, 'c> {
     attempt: Attempt<'a>,
@@ -46,6 +47,7 @@ impl<'a, 'c> Relay<'a, 'c> {
             && request.body_bytes.is_some()
             && upload.is_contiguous()
             && !attempts.destination.compress
+            && !attempts.pin.as_ref().is_some_and(VersionPin::needs_bodies)
     }
 
     pub(super) fn new(
@@ -211,13 +213,14 @@ impl<'a, 'c> Relay<'a, 'c> {
             let Some(mut head) = head else { return Ok((used, Ok(None))) };
 
             let now = Instant::now();
+            let is_withheld = attempt.withholds(head.status, out);
             let record = |head: &ResponseHead| {
                 attempt.record_head(&usage.endpoint, head, now);
                 attempt.record_status(&usage.endpoint, head.status);
             };
-            if attempt.withholds(head.status) {
+            if is_withheld {
                 record(&head);
-                return Ok((used, Err(Failure::Withheld(Box::new((head, out.clone()))))));
+                return Ok((used, Err(attempt.withhold(head, out))));
             }
 
             attempt.edit_head(&usage.endpoint, &head, out);

@@ -11,17 +11,22 @@ use super::request_context::RequestContext;
 use crate::proxy::error::ProxyError;
 use crate::proxy::frame::{ClientEnd, Frame};
 use crate::proxy::message::{BrokenBody, Request, filter_trailers};
-use crate::proxy::spool::{Full, Lost, Purpose, Spool, Storage};
+use crate::proxy::spool::{Full, Lost, Purpose, Reservation, Spool, Storage};
 
 /// Sent frames are kept within these bounds until the response head, in case the node has not processed them. The first frame
 /// is kept whatever its size.
 const REPLAY_BYTES_MAX: usize = 64 << 10;
 const REPLAY_FRAMES_MAX: usize = 64;
+/// The bounds for a request that the other version of a rollout may have to serve. Next.js accepts 1 MiB by default.
+const EXTENDED_REPLAY_BYTES_MAX: usize = 1 << 20;
+const EXTENDED_REPLAY_FRAMES_MAX: usize = 1_024;
 
 pub(super) struct Upload {
     /// The beginning of the body. The first `sent` of these frames went to the current node.
     kept: Vec<Frame>,
     sent: usize,
+    /// Covers `kept` if the extended bounds apply.
+    memory: Option<Box<Reservation>>,
     /// The buffered part that follows. The rest is still with the client.
     spool: Option<Box<Spool>>,
     purpose: Purpose,
@@ -36,6 +41,7 @@ impl Upload {
         Self {
             kept: Vec::new(),
             sent: 0,
+            memory: None,
             spool: None,
             purpose: if request.body_bytes.is_some() { Purpose::Upload } else { Purpose::LearnLength },
             bytes_max: u64::MAX,
@@ -147,11 +153,24 @@ impl Upload {
         Poll::Ready(self.check(received_bytes.get()).map(|()| frame).map_err(NoResponse::Error))
     }
 
+    /// Keeps more of the body for a retry, as far as the memory quota allows.
+    pub(super) fn extend_replay(&mut self, storage: &Storage) {
+        self.memory = Some(Box::new(Reservation::new(&storage.memory, Purpose::Upload)));
+    }
+
     fn keep(&mut self, frame: &Frame) {
         let bytes: usize = self.kept.iter().chain([frame]).map(|frame| frame.data.len()).sum();
         let fits = self.kept.is_empty() || (bytes <= REPLAY_BYTES_MAX && self.kept.len() < REPLAY_FRAMES_MAX);
         if self.is_replayable && fits {
             self.kept.push(frame.clone());
+            self.sent += 1;
+        } else if self.is_replayable
+            && bytes <= EXTENDED_REPLAY_BYTES_MAX
+            && self.kept.len() < EXTENDED_REPLAY_FRAMES_MAX
+            && self.memory.as_mut().is_some_and(|memory| memory.resize(bytes as u64))
+        {
+            // The data may be a slice of a larger buffer, which the reservation does not cover.
+            self.kept.push(Frame { data: Bytes::copy_from_slice(&frame.data), ..frame.clone() });
             self.sent += 1;
         } else {
             self.forget_sent();
@@ -161,12 +180,14 @@ impl Upload {
     /// Frees the sent frames. There can be no retry afterwards.
     pub(super) fn forget_sent(&mut self) {
         self.kept.drain(..mem::take(&mut self.sent));
+        self.memory = None;
         self.is_replayable = false;
     }
 
     /// Frees everything, because the node needs no more.
     pub(super) fn discard(&mut self) {
         self.kept.clear();
+        self.memory = None;
         self.sent = 0;
         self.spool = None;
         self.is_replayable = false;

@@ -16,8 +16,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 pub(crate) use self::file::Full;
 use self::file::SpoolFile;
-use self::storage::Reservation;
-pub(crate) use self::storage::{Purpose, Storage};
+pub(crate) use self::storage::{Purpose, Reservation, Storage};
 use super::frame::Frame;
 
 /// A larger body moves to disk.

@@ -87,14 +87,14 @@ impl Purpose {
 }
 
 /// A part of a quota, which is returned on drop.
-pub(super) struct Reservation {
+pub(crate) struct Reservation {
     quota: Arc<Quota>,
     purpose: Purpose,
     bytes: u64,
 }
 
 impl Reservation {
-    pub(super) fn new(quota: &Arc<Quota>, purpose: Purpose) -> Self {
+    pub(crate) fn new(quota: &Arc<Quota>, purpose: Purpose) -> Self {
         Self { quota: Arc::clone(quota), purpose, bytes: 0 }
     }
 
@@ -103,7 +103,7 @@ impl Reservation {
     }
 
     /// Returns false, and changes nothing, if the quota has no room.
-    pub(super) fn resize(&mut self, bytes: u64) -> bool {
+    pub(crate) fn resize(&mut self, bytes: u64) -> bool {
         let is_allowed =
             |used: &u64| bytes < self.bytes || self.purpose.allows(bytes, *used, self.quota.bytes_max);
         let resized = |used: u64| Some(used - self.bytes + bytes).filter(is_allowed);

@@ -21,7 +21,7 @@ pub(in crate::routing) enum Content {
 }
 
 impl Content {
-    fn of(media_type: &[u8]) -> Self {
+    pub(in crate::routing) fn of(media_type: &[u8]) -> Self {
         let is_any = |prefixes: &[&str]| prefixes.iter().any(|prefix| starts_with(media_type, prefix));
         if is_any(&["text/html", "application/xhtml"]) {
             Self::Html
@@ -54,7 +54,9 @@ pub(in crate::routing) struct ClientResponse<'a> {
     has_no_store: bool,
     has_no_transform: bool,
     has_private: bool,
-    sets_cookie: bool,
+    /// `no-cache`, `s-maxage=0`, or `private` for some headers.
+    is_restricted: bool,
+    pub(in crate::routing) sets_cookie: bool,
     /// A surrogate must process Edge Side Includes in the body.
     has_includes: bool,
 }
@@ -70,6 +72,7 @@ impl<'a> ClientResponse<'a> {
             has_no_store: false,
             has_no_transform: false,
             has_private: false,
+            is_restricted: false,
             sets_cookie: false,
             has_includes: false,
         };
@@ -94,6 +97,8 @@ impl<'a> ClientResponse<'a> {
                 self.is_reusable |= has_lifetime && !directive.ends_with(b"=0");
                 self.has_no_store |= directive.eq_ignore_ascii_case(b"no-store");
                 self.has_private |= directive.eq_ignore_ascii_case(b"private");
+                self.is_restricted |=
+                    ["no-cache", "s-maxage=0", "private="].iter().any(|start| starts_with(directive, start));
                 self.has_no_transform |= directive.eq_ignore_ascii_case(b"no-transform");
                 self.has_includes |= starts_with(directive, "content=\"ESI/");
             }
@@ -112,11 +117,26 @@ impl<'a> ClientResponse<'a> {
 
     /// Keeps shared caches from storing the response, and browsers from reusing it without a request.
     pub(in crate::routing) fn make_private(&mut self) {
+        self.replace_caching(b"private, no-cache", b"no-store");
+    }
+
+    /// Lets shared caches keep the response for one second if the application lets them keep it. They still absorb a rush, but neither
+    /// hide the canary nor prolong it.
+    pub(in crate::routing) fn shorten_lifetime(&mut self) {
+        if self.is_reusable && !self.is_restricted && !self.is_personal() {
+            self.replace_caching(b"max-age=0, s-maxage=1", b"max-age=1");
+        } else {
+            self.make_private();
+        }
+    }
+
+    fn replace_caching(&mut self, directives: &[u8], for_surrogates: &[u8]) {
         if self.has_cache_headers {
             remove_fields(self.head, is_cache_header);
         }
 
-        self.head.extend_from_slice(b"cache-control: private, no-cache");
+        self.head.extend_from_slice(b"cache-control: ");
+        self.head.extend_from_slice(directives);
         if self.has_no_store {
             self.head.extend_from_slice(b", no-store");
         }
@@ -125,7 +145,7 @@ impl<'a> ClientResponse<'a> {
         }
         self.head.extend_from_slice(b"\r\n");
         if self.has_includes {
-            push_line(self.head, b"surrogate-control", b"no-store, content=\"ESI/1.0\"");
+            push_line(self.head, b"surrogate-control", &[for_surrogates, b", content=\"ESI/1.0\""].concat());
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::routing::nodes::endpoint::{Endpoint, Reachability};
 use crate::routing::versions::active_rollout::ActiveRollout;
 use crate::routing::versions::choice::{Choice, Chooser, RoutingSplit};
 use crate::routing::versions::release::{Mark, Side};
-use crate::routing::versions::skew::{SkewProtection, VersionPin};
+use crate::routing::versions::skew::{HomePage, SkewProtection, VersionPin};
 use crate::routing::versions::version_traffic::VersionCounters;
 
 /// The current table of one namespace, and the counters of its requests.
@@ -28,11 +28,16 @@ pub(crate) type SharedTable = Arc<CurrentTable>;
 pub(crate) struct CurrentTable {
     table: ArcSwap<Table>,
     pub(crate) traffic: VersionCounters,
+    pub(crate) home: Arc<HomePage>,
 }
 
 impl CurrentTable {
     pub(in crate::routing) fn new(table: Table, workers: usize) -> Self {
-        Self { table: ArcSwap::from_pointee(table), traffic: VersionCounters::new(workers) }
+        Self {
+            table: ArcSwap::from_pointee(table),
+            traffic: VersionCounters::new(workers),
+            home: Arc::default(),
+        }
     }
 }
 
@@ -199,9 +204,14 @@ impl Table {
         session: Option<&mut Session>,
         random: &mut fastrand::Rng,
     ) -> (Choice, Option<VersionPin>) {
-        self.chooser.as_ref().map_or((Choice::Random, None), |chooser| {
-            chooser.choose(head, session, self.skew.as_ref(), random)
-        })
+        let mut choose = |session, skew| match &self.chooser {
+            Some(chooser) => chooser.choose(head, session, skew, random),
+            None => (Choice::Random, None),
+        };
+        match &self.skew {
+            Some(skew) if skew.has_ended() => (choose(session, None).0, skew.remove_cookie(head)),
+            skew => choose(session, skew.as_ref()),
+        }
     }
 
     /// Returns the mark of a request to this backend, for gateways of other services that are released together with this one.
@@ -280,6 +290,10 @@ impl Table {
         let backends =
             self.sides.iter().filter(move |group| group.is_of(side)).flat_map(|group| &group.backends);
         backends.filter(|backend| !backend.endpoint.is_unreachable())
+    }
+
+    pub(in crate::routing) fn has_side(&self, side: Side) -> bool {
+        self.sides.iter().any(|group| group.is_of(side))
     }
 
     /// Bridges the time from the death of the last node with a share to the next table.

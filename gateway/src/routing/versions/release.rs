@@ -23,6 +23,10 @@ pub(crate) enum Side {
 }
 
 impl Side {
+    pub(crate) fn other(self) -> Self {
+        if self == Side::New { Side::Old } else { Side::New }
+    }
+
     fn name(self) -> &'static str {
         match self {
             Side::New => "new",

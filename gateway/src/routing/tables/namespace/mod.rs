@@ -39,7 +39,7 @@ use crate::routing::registry_view::{NamespaceView, NodeRecord, TouchedNodes};
 use crate::routing::versions::choice::RoutingSplit;
 use crate::routing::versions::release::Release;
 use crate::routing::versions::rollout_step::RolloutStep;
-use crate::routing::versions::skew::SkewProtection;
+use crate::routing::versions::skew::{Scope, SkewProtection};
 use crate::routing::versions::version_traffic::VersionSlots;
 
 /// When a gateway starts, it distributes the first checks of all nodes over this part of the check interval.
@@ -169,14 +169,14 @@ impl ServedNamespace {
 
         let options = view.map(NamespaceView::rollout_options).cloned().unwrap_or_default();
         self.skew = rollout.filter(|_| !options.no_cookie).and_then(|rollout| {
-            SkewProtection::new(
-                shared.cluster_id?,
-                &self.name,
-                rollout,
-                &split?.shares,
-                self.skew.as_ref(),
-                unix_now(),
-            )
+            let scope = Scope {
+                cluster_id: shared.cluster_id?,
+                namespace: &self.name,
+                home: &self.table.home,
+                retries_calls: !options.no_retry,
+            };
+            let shares = split.as_ref().map(|split| &split.shares);
+            Some(SkewProtection::new(&scope, rollout, shares, self.skew.as_ref(), unix_now()))
         });
         self.follow_rollout(active, options);
     }

@@ -12,6 +12,7 @@ use crate::clock::unix_now;
 use crate::routing::tables::selection::{Candidate, NoNodeReason, Serving};
 use crate::routing::tables::table::Table;
 use crate::routing::tables::target::{NodeHealth, Target};
+use crate::routing::versions::release::Side;
 use crate::routing::versions::rollout_step::RolloutStep;
 
 /// The share of a new node grows in this many steps.
@@ -40,7 +41,6 @@ impl ServedNamespace {
         }
         let counted = self.targets.values().filter_map(Target::counts_as_silent_until);
         self.rebuild_at = counted.filter(|until| now < *until).min();
-        self.expire_skew_protection(now);
         self.strict_versions = self.targets.values().filter_map(Target::strict_version).collect();
         let strict = &self.strict_versions;
         let config = &self.health;
@@ -58,7 +58,6 @@ impl ServedNamespace {
             Table::unavailable(revision, NoNodeReason::NoSuchNamespace)
         };
         table.rollout = self.step.as_ref().map(RolloutStep::active);
-        table.skew.clone_from(&self.skew);
         table.policy = Arc::clone(&self.policy);
         let verdict = |candidate: &Candidate<'_>| (candidate.health, table.selects(candidate));
         let verdicts: Vec<_> = candidates.iter().map(verdict).collect();
@@ -104,6 +103,7 @@ impl ServedNamespace {
                 }
             }
         }
+        self.protect_from_skew(&mut table, now);
         // The new table is counted first, or an endpoint that is in both would seem unused for a moment.
         table.connected_endpoints().for_each(|endpoint| endpoint.enter_table());
         let ignores_split = table.ignores_split;
@@ -120,13 +120,15 @@ impl ServedNamespace {
         Some(update)
     }
 
-    /// Removes skew protection after its grace period, or schedules a rebuild for that time.
-    fn expire_skew_protection(&mut self, now: Instant) {
-        match self.skew.as_ref().and_then(|skew| skew.remaining(unix_now())) {
-            Some(Duration::ZERO) => self.skew = None,
-            Some(remaining) => self.rebuild_at = self.rebuild_at.into_iter().chain([now + remaining]).min(),
-            None => {}
-        }
+    /// Adds skew protection to a table, and schedules a rebuild for the end of its phase.
+    fn protect_from_skew(&mut self, table: &mut Table, now: Instant) {
+        let current = self.skew.as_ref().and_then(|skew| skew.at(unix_now(), table.has_side(Side::Old)));
+        let Some((skew, remaining)) = current else {
+            self.skew = None;
+            return;
+        };
+        table.skew = Some(skew);
+        self.rebuild_at = self.rebuild_at.into_iter().chain(remaining.map(|remaining| now + remaining)).min();
     }
 }
 

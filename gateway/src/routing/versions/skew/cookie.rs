@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use crate::routing::versions::release::Side;
 
 /// The client keeps its rank for a day after its last page.
+pub(super) const LIFETIME_SECONDS: u32 = 86_400;
 const ATTRIBUTES: &[u8] = b"; Path=/; Max-Age=86400; HttpOnly; SameSite=Lax";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +63,12 @@ impl CookieFormat {
             let pair = &header[std::mem::replace(&mut start, end + 1)..end];
             parse(pair.trim_ascii().strip_prefix(self.prefix.as_bytes())?)
         })
+    }
+
+    /// Appends a `Set-Cookie` line that removes the cookie (RFC 6265, section 5.2.2).
+    pub(super) fn write_removal(&self, out: &mut Vec<u8>) {
+        let name = self.prefix.split('=').next().unwrap_or_default();
+        out.extend_from_slice(format!("set-cookie: {name}=; Path=/; Max-Age=0\r\n").as_bytes());
     }
 
     /// Appends a `Set-Cookie` line.

@@ -1,125 +1,120 @@
-//! What a gateway has learned from the responses of one rollout, for requests whose page is unknown.
+//! What a gateway has learned from responses, for requests whose page is unknown.
 //!
 //! All workers share it without locks. Its size is fixed, and a fact that is evicted or lost in a race is learned again.
 
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
-use kenger_types::Share;
-
+use super::path::extend_hash;
+use super::request::host_hash;
+use crate::head::{RequestHead, values};
+use crate::routing::nodes::client_response::Content;
 use crate::routing::versions::release::Side;
 
-/// Maximum number of remembered assets.
-const ASSETS_MAX: usize = 16_384;
-/// Number of slots that may hold one asset.
+/// Maximum number of facts about assets, and of facts about other paths.
+const FACTS_MAX: usize = 16_384;
+/// Number of slots that may hold one fact.
 const BUCKET_SLOTS: usize = 4;
-/// Number of asset requests without a cookie that one page explains.
-pub(super) const ASSETS_PER_PAGE: u32 = 100;
-/// Maximum number of such requests that earlier pages explain.
-const EXPECTED_ASSETS_MAX: u32 = 10_000;
-/// Number of slots for the last pages of clients without cookies. Addresses may share a slot.
-const ADDRESS_SLOTS: usize = 4_096;
 
-/// Whether a version has an asset.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Availability {
-    Missing,
-    Unknown,
-    Found,
+/// Something that is true of a version. The numbers are hashes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Fact {
+    ServesPages,
+    /// It has served `/` of this host as a page.
+    ServesHome(u32),
+    /// One of its pages refers to this asset.
+    RefersTo(u32),
+    /// It has served this path as a page.
+    ServesPage(u32),
+    /// It has served a call of this path.
+    Serves(u32),
+    /// It has served a path with this [shape](super::path::Path::shape_hash).
+    ServesShape(u32),
+    /// It has responded to a write to this path with 404.
+    Lacks(u32),
 }
 
-#[derive(Debug)]
+/// The facts of one rollout.
+#[derive(Debug, Default)]
 pub(super) struct SiteMemory {
-    /// The hash of a path in the upper half, and its [`flag`]s in the lower one.
-    assets: Box<[AtomicU64]>,
-    expected_assets: AtomicU32,
-    /// By rank: a client with a sticky key has got a page from the canary.
-    moved_ranks: Box<[AtomicBool]>,
-    /// By address: the [`flag`] of the version that served the last page without a cookie, or 0.
-    last_pages: Box<[AtomicU64]>,
+    /// A slot has a key in its upper half, and [`flag`]s in the lower one. Paths, which clients choose, have a separate table, so
+    /// that they evict no assets.
+    tables: [OnceLock<Box<[AtomicU64]>>; 2],
 }
 
 impl SiteMemory {
-    pub(super) fn new() -> Self {
-        Self {
-            assets: (0..ASSETS_MAX).map(|_| AtomicU64::new(0)).collect(),
-            // A page may have been loaded before the rollout.
-            expected_assets: AtomicU32::new(ASSETS_PER_PAGE),
-            last_pages: (0..ADDRESS_SLOTS).map(|_| AtomicU64::new(0)).collect(),
-            moved_ranks: (0..Share::ALL.get()).map(|_| AtomicBool::new(false)).collect(),
-        }
+    pub(super) fn knows(&self, side: Side, fact: Fact) -> bool {
+        let (key, bucket) = self.bucket(fact);
+        bucket
+            .iter()
+            .map(|slot| slot.load(Relaxed))
+            .any(|entry| entry >> 32 == key && entry & flag(side) != 0)
     }
 
-    /// One success outweighs any number of 404 responses, which a client could provoke with another host or query.
-    pub(super) fn availability(&self, path_hash: u32, side: Side) -> Availability {
-        match self.slot(path_hash).map_or(0, |slot| slot.load(Relaxed)) {
-            entry if entry & flag(side, true) != 0 => Availability::Found,
-            entry if entry & flag(side, false) != 0 => Availability::Missing,
-            _ => Availability::Unknown,
-        }
+    pub(super) fn knows_of_either(&self, fact: Fact) -> bool {
+        self.knows(Side::Old, fact) || self.knows(Side::New, fact)
     }
 
-    pub(super) fn record_asset(&self, path_hash: u32, side: Side, is_found: bool) {
-        let new = flag(side, is_found);
-        if let Some(slot) = self.slot(path_hash) {
-            if slot.load(Relaxed) & new == 0 {
-                slot.fetch_or(new, Relaxed);
-            }
+    pub(super) fn learn(&self, side: Side, fact: Fact) {
+        if self.knows(side, fact) {
             return;
         }
 
-        // The assets of the canary alone are evicted last: without an entry, their requests would go to the stable version.
-        let worth = |slot: &&AtomicU64| {
-            let entry = slot.load(Relaxed);
-            let is_found = |side| entry & flag(side, true) != 0;
-            (entry != 0, is_found(Side::New) && !is_found(Side::Old), is_found(Side::Old))
+        let (key, bucket) = self.bucket(fact);
+        let find = |key| bucket.iter().find(|slot| slot.load(Relaxed) >> 32 == key);
+        if let Some(slot) = find(key) {
+            slot.fetch_or(flag(side), Relaxed);
+        } else {
+            let evicted = &bucket[usize::from(key.to_le_bytes()[3]) % BUCKET_SLOTS];
+            find(0).unwrap_or(evicted).store(key << 32 | flag(side), Relaxed);
+        }
+    }
+
+    fn bucket(&self, fact: Fact) -> (u64, &[AtomicU64]) {
+        let (table, kind, hash) = match fact {
+            Fact::ServesPages => (0, 1, 0),
+            Fact::ServesHome(hash) => (0, 2, hash),
+            Fact::RefersTo(hash) => (0, 3, hash),
+            Fact::ServesPage(hash) => (1, 4, hash),
+            Fact::Serves(hash) => (1, 5, hash),
+            Fact::ServesShape(hash) => (1, 6, hash),
+            Fact::Lacks(hash) => (1, 7, hash),
         };
-        if let Some(slot) = self.bucket(path_hash).iter().min_by_key(worth) {
-            slot.store(u64::from(path_hash) << 32 | new, Relaxed);
-        }
-    }
+        let key = extend_hash(hash, &[0, kind]);
 
-    pub(super) fn record_page(&self) {
-        if self.expected_assets.load(Relaxed) <= EXPECTED_ASSETS_MAX - ASSETS_PER_PAGE {
-            self.expected_assets.fetch_add(ASSETS_PER_PAGE, Relaxed);
-        }
-    }
-
-    /// Returns whether the pages of this namespace explain one more request for an asset. If not, the pages are served elsewhere.
-    pub(super) fn take_expected_asset(&self) -> bool {
-        self.expected_assets.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok()
-    }
-
-    pub(super) fn has_moved(&self, rank: u16) -> bool {
-        self.moved_ranks[usize::from(rank)].load(Relaxed)
-    }
-
-    pub(super) fn set_moved(&self, rank: u16, has_moved: bool) {
-        self.moved_ranks[usize::from(rank)].store(has_moved, Relaxed);
-    }
-
-    pub(super) fn set_last_page(&self, address_hash: u32, side: Side) {
-        self.last_pages[address_hash as usize % ADDRESS_SLOTS].store(flag(side, true), Relaxed);
-    }
-
-    /// Returns the version of the last page for this address, once per page.
-    pub(super) fn take_last_page(&self, address_hash: u32) -> Option<Side> {
-        let entry = self.last_pages[address_hash as usize % ADDRESS_SLOTS].swap(0, Relaxed);
-        [Side::Old, Side::New].into_iter().find(|side| entry == flag(*side, true))
-    }
-
-    fn slot(&self, path_hash: u32) -> Option<&AtomicU64> {
-        self.bucket(path_hash).iter().find(|slot| slot.load(Relaxed) >> 32 == u64::from(path_hash))
-    }
-
-    fn bucket(&self, path_hash: u32) -> &[AtomicU64] {
-        let index = (path_hash ^ path_hash >> 16) as usize % (ASSETS_MAX / BUCKET_SLOTS);
-        &self.assets[index * BUCKET_SLOTS..][..BUCKET_SLOTS]
+        let slots = self.tables[table].get_or_init(|| (0..FACTS_MAX).map(|_| AtomicU64::new(0)).collect());
+        let index = (key ^ key >> 16) as usize % (FACTS_MAX / BUCKET_SLOTS);
+        (key.into(), &slots[index * BUCKET_SLOTS..][..BUCKET_SLOTS])
     }
 }
 
-fn flag(side: Side, is_found: bool) -> u64 {
-    1 << (2 * u8::from(side == Side::New) + u8::from(is_found))
+fn flag(side: Side) -> u64 {
+    1 << side as u8
+}
+
+/// The host whose `/` a namespace serves as a page. It is learned outside rollouts too, because all tabs may be older than one.
+#[derive(Debug, Default)]
+pub(crate) struct HomePage(OnceLock<Option<u32>>);
+
+impl HomePage {
+    /// Reads only the first successful response for `/`, so that other requests pay nothing.
+    #[inline]
+    pub(crate) fn learn(&self, request: &RequestHead, status: u16, response: &[u8]) {
+        if status == 200 && request.as_bytes().starts_with(b"GET / ") {
+            self.0.get_or_init(|| {
+                let is_html =
+                    values(response, "content-type").any(|value| Content::of(value) == Content::Html);
+                let first = |name| request.values(name).next().unwrap_or_default();
+                (is_html && first("x-forwarded-prefix").is_empty())
+                    .then(|| host_hash(first("host"), first("x-forwarded-host")))
+            });
+        }
+    }
+
+    pub(super) fn is_of(&self, host_hash: u32) -> bool {
+        self.0.get() == Some(&Some(host_hash))
+    }
 }
 
 #[cfg(test)]
@@ -127,15 +122,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scan_for_missing_files_evicts_no_asset() {
-        let memory = SiteMemory::new();
-        memory.record_asset(1, Side::Old, true);
-        memory.record_asset(2, Side::New, true);
+    fn only_html_at_the_root_of_a_host_is_a_home_page() {
+        for (path, header, media_type, is_home) in [
+            ("/", "", "text/html", true),
+            ("/", "", "application/json", false),
+            ("/docs", "", "text/html", false),
+            ("/", "x-forwarded-prefix: /api\r\n", "text/html", false),
+            ("/", "x-forwarded-host: api\r\n", "text/html", false),
+        ] {
+            let mut request = RequestHead::default();
+            request.push(format!("GET {path} HTTP/1.1\r\nHost: shop\r\n{header}").as_bytes());
+            let home = HomePage::default();
+            home.learn(
+                &request,
+                200,
+                format!("HTTP/1.1 200 OK\r\nContent-Type: {media_type}\r\n").as_bytes(),
+            );
+            assert_eq!(home.is_of(host_hash(b"shop", b"")), is_home, "{path} {header} {media_type}");
+        }
+    }
 
-        (0..200_000).for_each(|hash| memory.record_asset(hash, Side::Old, false));
+    #[test]
+    fn a_scan_for_missing_paths_evicts_no_asset_and_leaves_room() {
+        let memory = SiteMemory::default();
+        memory.learn(Side::New, Fact::RefersTo(1));
 
-        assert_eq!(memory.availability(1, Side::Old), Availability::Found);
-        assert_eq!(memory.availability(2, Side::New), Availability::Found);
-        assert_eq!(memory.availability(2, Side::Old), Availability::Missing);
+        (0..200_000).for_each(|hash| memory.learn(Side::Old, Fact::Lacks(hash)));
+        memory.learn(Side::New, Fact::Serves(1));
+
+        assert!(memory.knows(Side::New, Fact::RefersTo(1)) && memory.knows(Side::New, Fact::Serves(1)));
+        assert!(!memory.knows(Side::Old, Fact::RefersTo(1)));
     }
 }

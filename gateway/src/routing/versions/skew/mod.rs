@@ -1,22 +1,28 @@
-//! Version skew protection: during a rollout, a client gets a page and its assets from one version.
+//! Version skew protection: during a rollout, the requests of a page reach the version that has served it.
 //!
-//! A [`cookie`] holds the client's rank and the version that served its last page. A navigation follows the rank, so a growing
-//! share moves the client forward; what the page requests follows the page. Gateways share no state for this.
+//! A request first goes to the most likely version. A [`cookie`] holds the client's rank and the version of its last page: a
+//! navigation follows the rank, and what the page requests follows the page. Without a matching cookie, an asset goes to the version
+//! whose pages refer to it ([`references`], [`memory`]). Gateways share no state for this.
 //!
-//! The cookie says nothing about a page in another tab, from a cache, or of a client without cookies. The assets of such pages go to
-//! the version that is known to have them ([`memory`]), and a request that is diverted in this way is no evidence about a version.
+//! If that version responds that it does not have the resource, the request is retried on the other one. [`miss`] decides whether
+//! it then counts against the first.
 //!
-//! [`path`] and [`request`] classify a request, [`protection`] assigns it to a version, and [`pin`] sets the cookie in the
-//! response.
+//! [`path`] and [`request`] classify a request, [`protection`] assigns it to a version, and [`pin`] sets the cookie and the caching
+//! of the response.
 
 mod cookie;
 mod memory;
+mod miss;
 mod path;
 mod pin;
 mod protection;
+mod references;
 mod request;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use memory::HomePage;
+pub(crate) use miss::{Blame, Miss, OtherVersion};
 pub(crate) use pin::VersionPin;
-pub(in crate::routing) use protection::SkewProtection;
+pub(in crate::routing) use protection::{Scope, SkewProtection};
+pub(crate) use references::PageScanner;

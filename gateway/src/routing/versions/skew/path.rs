@@ -15,7 +15,7 @@ pub(super) fn hash(bytes: &[u8]) -> u32 {
     extend_hash(0x811c_9dc5, bytes)
 }
 
-fn extend_hash(hash: u32, bytes: &[u8]) -> u32 {
+pub(super) fn extend_hash(hash: u32, bytes: &[u8]) -> u32 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
 }
 
@@ -58,15 +58,47 @@ impl<'a> Path<'a> {
     /// Returns whether the path of an asset seems to contain a content hash or a version, so that it may exist in one version only.
     pub(super) fn is_fingerprinted(self) -> bool {
         let (stem, extension) = self.file_name().unwrap_or_default();
-        if CODE_EXTENSIONS.contains(&extension) && !stem.iter().all(u8::is_ascii_lowercase) {
-            return true;
-        }
+        (CODE_EXTENSIONS.contains(&extension) && !stem.iter().all(u8::is_ascii_lowercase)) || self.has_id()
+    }
 
-        let mut words = self.0[..self.0.len() - extension.len()].split(|byte| !byte.is_ascii_alphanumeric());
-        words.any(|word| {
-            let is_mixed = word.iter().any(u8::is_ascii_digit) && word.iter().any(u8::is_ascii_alphabetic);
-            is_mixed || (word.len() >= HASH_BYTES_MIN && !word[1..].iter().all(u8::is_ascii_lowercase))
-        })
+    /// Returns whether a word of the path may be a version or a hash, such as `v2` or `BxKeaZqw`.
+    pub(super) fn has_id(self) -> bool {
+        words(self.without_extension()).any(is_id)
+    }
+
+    /// Returns whether such a word is so long that it is almost certainly a hash.
+    pub(super) fn has_hash(self) -> bool {
+        words(self.0).any(|word| word.len() >= HASH_BYTES_MIN && word.iter().any(u8::is_ascii_digit))
+    }
+
+    /// Returns a hash that ignores the segments with an id, if there are any.
+    pub(super) fn shape_hash(self) -> Option<u32> {
+        let stem = self.without_extension();
+        // A name such as `createOrder` is no id: it would make all procedures of an API look alike.
+        let has_digit = |segment: &[u8]| segment.iter().any(u8::is_ascii_digit);
+        let is_file = stem.len() < self.0.len();
+        let is_ignored = |segment| words(segment).any(is_id) && (is_file || has_digit(segment));
+        let segments = stem.split_inclusive(|byte| *byte == b'/');
+        let shape = segments.map(|segment| if is_ignored(segment) { b"*" } else { segment });
+        self.has_id().then(|| shape.fold(hash(&self.0[stem.len()..]), extend_hash))
+    }
+
+    pub(super) fn is_script_or_style(self) -> bool {
+        matches!(self.file_name(), Some((_, b"js" | b"mjs" | b"css")))
+    }
+
+    /// Returns whether the `query` of an asset, with its `?`, seems to be a version. That of an image is often a size.
+    pub(super) fn is_versioned_by(self, query: &[u8]) -> bool {
+        !query.is_empty() && (self.is_script_or_style() || query.starts_with(b"?v") || !query.contains(&b'='))
+    }
+
+    pub(super) fn len(self) -> usize {
+        self.0.len()
+    }
+
+    fn without_extension(self) -> &'a [u8] {
+        let extension = self.file_name().map_or(0, |(_, extension)| extension.len());
+        &self.0[..self.0.len() - extension]
     }
 
     /// Returns the stem and the extension of the last segment.
@@ -75,6 +107,15 @@ impl<'a> Path<'a> {
         let dot = memchr::memrchr(b'.', name)?;
         Some((&name[..dot], &name[dot + 1..]))
     }
+}
+
+fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| !byte.is_ascii_alphanumeric())
+}
+
+fn is_id(word: &[u8]) -> bool {
+    let is_mixed = word.iter().any(u8::is_ascii_digit) && word.iter().any(u8::is_ascii_alphabetic);
+    is_mixed || (word.len() >= HASH_BYTES_MIN && !word[1..].iter().all(u8::is_ascii_lowercase))
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Assigns a request to the version of its page. All times are Unix times in seconds.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,71 +7,107 @@ use kenger_judge::Client;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{ClusterId, NamespaceName, Share, Shares};
 
-use super::cookie::{CookieFormat, VersionCookie};
-use super::memory::{Availability, SiteMemory};
-use super::pin::{Site, VersionPin};
+use super::cookie::{CookieFormat, LIFETIME_SECONDS, VersionCookie};
+use super::memory::{Fact, HomePage};
+use super::pin::{Phase, Site, VersionPin};
+use super::references::Owners;
 use super::request::{ClientRequest, Purpose};
 use crate::clock::unix_seconds;
 use crate::head::RequestHead;
 use crate::routing::versions::assignment::Assignment;
 use crate::routing::versions::release::Side;
 
-/// For this long after a page, a request for an asset is taken to be made by it, and not by another tab.
+/// For this long after a page, a request is taken to be made by it, and not by another tab.
 pub(super) const PAGE_LOAD_SECONDS: u32 = 10;
-/// API calls follow their page for this long, and then the rank, so that clients that never navigate reach the canary too.
-pub(super) const CALL_PIN_SECONDS: u32 = 120;
-/// The same for assets and frames.
-pub(super) const ASSET_PIN_SECONDS: u32 = 1_800;
+/// Calls that only read follow their page for this long, and then the rank, so that clients that never navigate reach the canary too.
+pub(super) const READ_PIN_SECONDS: u32 = 120;
 /// For this long after the first step begins, subresource requests without a cookie are taken to come from earlier pages.
 pub(super) const START_GRACE_SECONDS: u32 = 20;
-/// The old version serves the assets of its pages for this long after the rollout is done.
+/// Requests follow a page of the old version for this long after the rollout is done.
 pub(super) const END_GRACE_SECONDS: u32 = 300;
+/// The old version serves what the new one does not have for this long after the rollout is done.
+pub(super) const END_RETRY_SECONDS: u32 = 3_600;
+
+/// The namespace that is protected.
+pub(in crate::routing) struct Scope<'a> {
+    pub(in crate::routing) cluster_id: ClusterId,
+    pub(in crate::routing) namespace: &'a NamespaceName,
+    pub(in crate::routing) home: &'a Arc<HomePage>,
+    /// Otherwise only requests for assets are retried.
+    pub(in crate::routing) retries_calls: bool,
+}
 
 /// Skew protection at one share of a rollout.
 #[derive(Debug, Clone)]
 pub(in crate::routing) struct SkewProtection {
     site: Arc<Site>,
+    phase: Phase,
     share: Share,
     /// When the canary first had a share on this gateway.
     opened_at: Option<u32>,
-    done_at: Option<u32>,
+    changed_at: u32,
 }
 
 impl SkewProtection {
-    /// `shares` are those in effect on this gateway. Returns `None` if only one version may serve.
+    /// `shares` are those in effect on this gateway.
     pub(in crate::routing) fn new(
-        cluster_id: ClusterId,
-        namespace: &NamespaceName,
+        scope: &Scope<'_>,
         rollout: &Rollout,
-        shares: &Shares,
+        shares: Option<&Shares>,
         previous: Option<&Self>,
         now: u32,
-    ) -> Option<Self> {
-        let share = shares.of(rollout.to.as_str());
-        let changed_at = unix_seconds(rollout.changed_at);
-        let is_in_grace = rollout.state == RolloutState::Done
-            && now.abs_diff(changed_at) < END_GRACE_SECONDS
+    ) -> Self {
+        let share = shares.map_or(Share::NONE, |shares| shares.of(rollout.to.as_str()));
+        let old_share = shares.map(|shares| shares.of(rollout.from.as_str()));
+        let phase = match rollout.state {
+            state if state.is_active() && share == Share::NONE => Phase::Closed,
+            state if state.is_active() => Phase::Open,
             // An operator may have changed the split since.
-            && (share, shares.of(rollout.from.as_str())) == (Share::ALL, Share::NONE);
-        if !rollout.state.is_active() && !is_in_grace {
-            return None;
-        }
+            RolloutState::Done if (share, old_share) == (Share::ALL, Some(Share::NONE)) => Phase::Done,
+            _ => Phase::Ended,
+        };
 
-        let format = CookieFormat::new(cluster_id, namespace, rollout);
-        let previous = previous.filter(|previous| previous.site.format == format);
+        let Scope { retries_calls, .. } = *scope;
+        let format = CookieFormat::new(scope.cluster_id, scope.namespace, rollout);
+        let previous =
+            previous.filter(|Self { site, .. }| site.format == format && site.retries_calls == retries_calls);
         let site = match previous {
             Some(previous) => Arc::clone(&previous.site),
-            None => Arc::new(Site { format, memory: SiteMemory::new() }),
+            None => Arc::new(Site {
+                format,
+                memory: Arc::default(),
+                home: Arc::clone(scope.home),
+                scans: Default::default(),
+                retries_calls,
+            }),
         };
         let opened_at =
             previous.and_then(|previous| previous.opened_at).or((share > Share::NONE).then_some(now));
-        Some(Self { site, share, opened_at, done_at: is_in_grace.then_some(changed_at) })
+        Self { site, phase, share, opened_at, changed_at: unix_seconds(rollout.changed_at) }
     }
 
-    /// Returns the rest of the grace period if the rollout is done.
-    pub(in crate::routing) fn remaining(&self, now: u32) -> Option<Duration> {
-        let elapsed = now.abs_diff(self.done_at?);
-        Some(Duration::from_secs(END_GRACE_SECONDS.saturating_sub(elapsed).into()))
+    /// Returns the protection for a routing table, and the time after which it changes. Returns `None` once all cookies have expired.
+    pub(in crate::routing) fn at(&self, now: u32, has_old_nodes: bool) -> Option<(Self, Option<Duration>)> {
+        let elapsed = now.abs_diff(self.changed_at);
+        let (phase, end) = match self.phase {
+            Phase::Closed | Phase::Open => return Some((self.clone(), None)),
+            Phase::Done if has_old_nodes && elapsed < END_RETRY_SECONDS => (Phase::Done, END_RETRY_SECONDS),
+            Phase::Done | Phase::Ended => (Phase::Ended, LIFETIME_SECONDS),
+        };
+        (elapsed < end)
+            .then(|| (Self { phase, ..self.clone() }, Some(Duration::from_secs((end - elapsed).into()))))
+    }
+
+    /// Returns whether [`SkewProtection::remove_cookie`] applies instead of [`SkewProtection::assign`].
+    pub(in crate::routing) fn has_ended(&self) -> bool {
+        self.phase == Phase::Ended
+    }
+
+    /// Returns a pin if the response should remove the cookie. That of an asset does not, so that it remains cacheable.
+    pub(in crate::routing) fn remove_cookie(&self, head: &RequestHead) -> Option<VersionPin> {
+        head.values("cookie").find_map(|header| self.site.format.find(header))?;
+        let request = ClientRequest::read(head, &self.site.format);
+        Some(self.pin(&request)).filter(|pin| !pin.is_asset())
     }
 
     /// Revises `drawn`, the assignment by a sticky key or by chance.
@@ -89,124 +124,148 @@ impl SkewProtection {
             _ => drawn,
         };
 
-        let is_asset = request.purpose == Purpose::Asset;
-        let is_done = self.done_at.is_some();
-        let assignment = match request.cookie {
-            _ if self.share == Share::NONE => ranked,
-            _ if !is_asset && (has_key || is_done) => ranked,
-            // The ranks differ if the key is newer than the page, as after a login.
-            Some(cookie) if cookie.rank != ranked.rank && !request.path.is_fingerprinted() => ranked,
-            Some(cookie) => self.with_cookie(&request, cookie, now),
-            None if has_key => self.with_key(&request, ranked),
-            None => self.without_cookie(&request, ranked, now),
+        let mut pin = self.pin(&request);
+        pin.rank = ranked.rank;
+        pin.has_key = has_key;
+        pin.page = self.last_page(&request, now);
+        pin.is_from_last_page = request.cookie.is_some_and(|cookie| is_from_last_page(&request, cookie, now));
+        pin.may_have_new_page = match request.cookie {
+            Some(cookie) => cookie.side == Side::New || ranked.side == Side::New,
+            None => pin.is_asset() || self.site.has_pages(),
         };
 
-        let pin = (!is_done || is_asset || request.cookie.is_some()).then(|| VersionPin {
+        let assignment = match request.class.purpose {
+            Purpose::Asset => {
+                pin.owners = Owners::of(&self.site.memory, request.prefix, request.target);
+                self.assign_asset(&request, &pin, ranked)
+            }
+            Purpose::Call | Purpose::Embedded if !has_key => self.assign_call(&request, &pin, ranked, now),
+            _ => ranked,
+        };
+        (if self.phase == Phase::Closed { ranked } else { assignment }, Some(pin))
+    }
+
+    /// Returns a pin that knows nothing about the client's pages.
+    fn pin(&self, request: &ClientRequest<'_>) -> VersionPin {
+        VersionPin {
             site: Arc::clone(&self.site),
-            purpose: request.purpose,
+            phase: self.phase,
+            class: request.class,
             cookie: request.cookie,
-            rank: ranked.rank,
+            rank: 0,
+            has_key: false,
+            host_hash: request.host_hash,
             path_hash: request.path.hash(),
             page_hash: request.path.page_hash(request.prefix),
-            address_hash: request.address_hash,
-            has_key,
-            is_root: request.path.is_root(),
-            is_from_browser: request.is_from_browser,
-            is_https: request.is_https,
-        });
-        (assignment, pin)
+            shape_hash: request.path.shape_hash(),
+            owners: Owners::Unknown,
+            page: None,
+            is_from_last_page: false,
+            may_have_new_page: false,
+            is_sampled: false,
+        }
     }
 
-    fn with_cookie(&self, request: &ClientRequest<'_>, cookie: VersionCookie, now: u32) -> Assignment {
-        let age = cookie.page.map(|page| page.age_seconds(now));
-        let follows_cookie = match request.purpose {
-            Purpose::Navigation | Purpose::Unknown => false,
-            Purpose::Call => age.is_some_and(|age| age < CALL_PIN_SECONDS),
-            Purpose::Asset | Purpose::Embedded => age.is_none_or(|age| age < ASSET_PIN_SECONDS),
+    fn last_page(&self, request: &ClientRequest<'_>, now: u32) -> Option<Side> {
+        if let Some(cookie) = request.cookie {
+            let is_valid = self.phase.is_active() || now.abs_diff(self.changed_at) < END_GRACE_SECONDS;
+            return (is_valid && cookie.page.is_some()).then_some(cookie.side);
+        }
+
+        // Any page of this namespace would have set the cookie, unless it is older than the rollout.
+        let is_older = self.phase.is_active()
+            && request.is_same_origin
+            && !request.is_from_varnish
+            && (self.is_starting(now) || self.serves_page_of(request));
+        is_older.then_some(Side::Old)
+    }
+
+    /// An API whose pages are served elsewhere never gets the cookie, and its calls must still reach the canary.
+    fn serves_page_of(&self, request: &ClientRequest<'_>) -> bool {
+        let Site { home, memory, .. } = &*self.site;
+        home.is_of(request.host_hash)
+            || memory.knows_of_either(Fact::ServesHome(request.host_hash))
+            || request
+                .referer
+                .is_some_and(|page| memory.knows_of_either(Fact::ServesPage(page.page_hash(b""))))
+    }
+
+    fn is_starting(&self, now: u32) -> bool {
+        self.opened_at.is_some_and(|at| now.abs_diff(at) < START_GRACE_SECONDS)
+    }
+
+    fn assign_call(
+        &self,
+        request: &ClientRequest<'_>,
+        pin: &VersionPin,
+        ranked: Assignment,
+        now: u32,
+    ) -> Assignment {
+        let is_recent = match request.cookie.and_then(|cookie| cookie.page) {
+            Some(page) => self.phase.is_active() && page.age_seconds(now) < READ_PIN_SECONDS,
+            None => self.is_starting(now),
         };
-        let ranked = Assignment::sticky(cookie.rank, self.share);
-        let own = if follows_cookie { Assignment { side: cookie.side, ..ranked } } else { ranked };
+        // A read may leave its page's version, because it can be retried there.
+        let is_read = request.class.is_read;
+        let may_leave =
+            is_read && request.class.purpose == Purpose::Call && !is_recent && !request.path.has_hash();
+
+        let own = if may_leave { ranked } else { self.follow_page(pin, ranked) };
+        if !is_read && request.class.is_from_page && pin.should_avoid(own.side) {
+            own.divert(own.side.other())
+        } else {
+            own
+        }
+    }
+
+    fn assign_asset(&self, request: &ClientRequest<'_>, pin: &VersionPin, ranked: Assignment) -> Assignment {
+        let class = request.class;
+        let own = match request.cookie {
+            // The ranks differ if the key is newer than the page, as after a login.
+            Some(cookie) if cookie.rank != ranked.rank && !class.is_fingerprinted => ranked,
+            Some(_) => self.follow_page(pin, ranked),
+            // Both versions may have different files at this path.
+            None if self.phase.is_active()
+                && !pin.has_key
+                && pin.shape_hash.is_none()
+                && (pin.page.is_some() || (request.is_same_origin && self.serves_page_of(request))) =>
+            {
+                ranked.divert(Side::Old)
+            }
+            None => ranked,
+        };
 
         // A version must serve what its own page refers to, and is judged by that.
-        if request.purpose != Purpose::Asset || is_from_last_page(request, cookie, now) {
+        if pin.is_from_last_page || !(class.is_versioned_by_query || pin.shape_hash.is_some()) {
             return own;
         }
-        // Without a fingerprint, the versions may have different files at one path.
-        let may_divert = request.path.is_fingerprinted()
-            || (is_from_other_page(request, cookie) && self.lacks(own.side, request));
-        match self.locate(request, own.side) {
-            Some(side) if may_divert && side != own.side => own.divert(side),
+        match pin.owners {
+            // Its page was drawn by the shares.
+            Owners::Only(side) if ranked.client == Some(Client::Independent) => Assignment { side, ..ranked },
+            Owners::Only(side) if side != own.side => own.divert(side),
+            // The page came through another gateway. It is not of a version that uses another query.
+            Owners::Unknown
+                if class.is_versioned_by_query && request.cookie.is_none() && self.phase.is_active() =>
+            {
+                match Owners::of(&self.site.memory, request.prefix, &request.target[..=request.path.len()]) {
+                    Owners::Only(side) => own.divert(side.other()),
+                    Owners::Unknown | Owners::Both => own,
+                }
+            }
             _ => own,
         }
     }
 
-    /// Assigns a request for an asset that has a sticky key, but no cookie.
-    fn with_key(&self, request: &ClientRequest<'_>, own: Assignment) -> Assignment {
-        let has_own_page = own.side == Side::Old || self.site.memory.has_moved(own.rank);
-        if !request.path.is_fingerprinted() || (has_own_page && !self.lacks(own.side, request)) {
-            return own;
+    fn follow_page(&self, pin: &VersionPin, ranked: Assignment) -> Assignment {
+        match (pin.page, pin.cookie) {
+            (Some(side), Some(cookie)) => Assignment { side, ..Assignment::sticky(cookie.rank, self.share) },
+            (Some(side), None) => ranked.divert(side),
+            (None, _) => ranked,
         }
-
-        let guess = if request.is_same_origin { self.default_side() } else { own.side };
-        match self.locate(request, guess) {
-            Some(side) if side != own.side && self.site.memory.take_expected_asset() => own.divert(side),
-            _ => own,
-        }
-    }
-
-    fn without_cookie(&self, request: &ClientRequest<'_>, drawn: Assignment, now: u32) -> Assignment {
-        let is_starting = self.opened_at.is_some_and(|at| now.abs_diff(at) < START_GRACE_SECONDS);
-        let is_active = self.done_at.is_none();
-
-        // An asset that both versions lack counts against the one whose page refers to it. That page was drawn by the shares and is
-        // used once, so a wrong attribution is still a fair draw.
-        if is_active
-            && request.purpose == Purpose::Asset
-            && self.lacks(Side::Old, request)
-            && self.lacks(Side::New, request)
-            && let Some(side) = self.site.memory.take_last_page(request.address_hash)
-        {
-            return Assignment { side, ..drawn };
-        }
-
-        let side = match request.purpose {
-            Purpose::Navigation | Purpose::Unknown => None,
-            Purpose::Asset if request.path.is_fingerprinted() => {
-                let has_page = self.site.memory.take_expected_asset() || is_starting;
-                self.locate(request, self.default_side()).filter(|_| has_page)
-            }
-            _ if !request.is_same_origin || !is_active => None,
-            Purpose::Asset if self.site.memory.take_expected_asset() || is_starting => {
-                if self.lacks(Side::Old, request) { self.locate(request, Side::Old) } else { Some(Side::Old) }
-            }
-            Purpose::Asset | Purpose::Embedded | Purpose::Call => is_starting.then_some(Side::Old),
-        };
-        side.map_or(drawn, |side| drawn.divert(side))
-    }
-
-    /// Returns the version that is more likely to have an asset, or `guess` for an unknown one. Returns `None` if both have it or
-    /// both lack it, so that they can be compared.
-    fn locate(&self, request: &ClientRequest<'_>, guess: Side) -> Option<Side> {
-        let path_hash = request.path.hash();
-        let [old, new] = [Side::Old, Side::New].map(|side| self.site.memory.availability(path_hash, side));
-        match old.cmp(&new) {
-            Ordering::Greater => Some(Side::Old),
-            Ordering::Less => Some(Side::New),
-            Ordering::Equal => (old == Availability::Unknown).then_some(guess),
-        }
-    }
-
-    fn lacks(&self, side: Side, request: &ClientRequest<'_>) -> bool {
-        self.site.memory.availability(request.path.hash(), side) == Availability::Missing
-    }
-
-    /// Returns the version whose pages come without a cookie.
-    fn default_side(&self) -> Side {
-        if self.done_at.is_some() { Side::New } else { Side::Old }
     }
 }
 
-/// Returns whether an asset is requested by the page that has set the cookie, while that page loads.
+/// Returns whether a request is made by the page that has set the cookie, while that page loads.
 fn is_from_last_page(request: &ClientRequest<'_>, cookie: VersionCookie, now: u32) -> bool {
     cookie.page.is_some_and(|page| !page.has_moved && page.age_seconds(now) < PAGE_LOAD_SECONDS)
         && !is_from_other_page(request, cookie)

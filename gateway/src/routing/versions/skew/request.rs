@@ -22,20 +22,42 @@ pub(super) enum Purpose {
     Unknown,
 }
 
+/// What kind of request it is.
+#[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "the properties are independent")]
+pub(super) struct RequestClass {
+    pub(super) purpose: Purpose,
+    /// GET or HEAD.
+    pub(super) is_read: bool,
+    /// A Server Action of Next.js: a call, or a form that is submitted without JavaScript.
+    pub(super) may_be_action: bool,
+    pub(super) is_script_or_style: bool,
+    pub(super) is_fingerprinted: bool,
+    /// An asset whose URL differs between versions only in the query.
+    pub(super) is_versioned_by_query: bool,
+    pub(super) is_root: bool,
+    pub(super) is_from_browser: bool,
+    pub(super) is_from_page: bool,
+    /// It comes through Varnish without credentials. By Varnish's built-in rules, any cookie would make the client bypass the cache.
+    pub(super) uses_cache: bool,
+    pub(super) is_https: bool,
+}
+
 /// The parts of a request that skew protection reads.
 #[derive(Debug)]
 pub(super) struct ClientRequest<'a> {
-    pub(super) purpose: Purpose,
+    pub(super) class: RequestClass,
+    /// The path with the query.
+    pub(super) target: &'a [u8],
     pub(super) path: Path<'a>,
     /// What a route has stripped from the path.
     pub(super) prefix: &'a [u8],
     pub(super) referer: Option<Path<'a>>,
     pub(super) cookie: Option<VersionCookie>,
-    pub(super) address_hash: u32,
-    pub(super) is_from_browser: bool,
+    pub(super) host_hash: u32,
     /// A page of the same origin has made the request.
     pub(super) is_same_origin: bool,
-    pub(super) is_https: bool,
+    pub(super) is_from_varnish: bool,
 }
 
 impl<'a> ClientRequest<'a> {
@@ -52,24 +74,50 @@ impl<'a> ClientRequest<'a> {
             }),
             site => site == b"same-origin",
         };
+
+        let purpose = headers.purpose(method, path, is_same_origin);
+        let is_asset = purpose == Purpose::Asset;
+        let is_from_page = is_same_origin || headers.cookie.is_some_and(|cookie| cookie.page.is_some());
+        let is_from_varnish = !headers.varnish.is_empty();
+        let is_form =
+            purpose == Purpose::Navigation && headers.content_type.starts_with(b"multipart/form-data");
+        let class = RequestClass {
+            purpose,
+            is_read: matches!(method, b"GET" | b"HEAD"),
+            may_be_action: method == b"POST" && (is_form || !headers.action.is_empty()),
+            is_script_or_style: is_asset && headers.wants_script_or_style(path),
+            is_fingerprinted: is_asset && path.is_fingerprinted(),
+            is_versioned_by_query: is_asset
+                && path.is_versioned_by(&target[path.len()..])
+                && !path.has_hash(),
+            is_root: path.is_root(),
+            is_from_browser: headers.is_from_browser(),
+            is_from_page,
+            uses_cache: is_from_varnish && !headers.has_credentials,
+            is_https: headers.scheme == b"https",
+        };
         Self {
-            purpose: headers.purpose(method, path, is_same_origin),
+            class,
+            target,
             path,
             prefix: headers.prefix,
             referer: referer.map(|(_, path)| path),
             cookie: headers.cookie,
-            address_hash: hash(headers.address),
-            is_from_browser: headers.is_from_browser(),
+            host_hash: host_hash(headers.host, headers.forwarded_host),
             is_same_origin,
-            is_https: headers.scheme == b"https",
+            is_from_varnish,
         }
     }
+}
+
+/// Identifies the host that the client knows.
+pub(super) fn host_hash(host: &[u8], forwarded_host: &[u8]) -> u32 {
+    hash(if forwarded_host.is_empty() { host } else { forwarded_host })
 }
 
 /// Header values. A missing header is empty.
 #[derive(Default)]
 struct Headers<'a> {
-    address: &'a [u8],
     host: &'a [u8],
     /// Differs from `host` if a route has set that.
     forwarded_host: &'a [u8],
@@ -81,6 +129,10 @@ struct Headers<'a> {
     mode: &'a [u8],
     site: &'a [u8],
     scheme: &'a [u8],
+    content_type: &'a [u8],
+    action: &'a [u8],
+    varnish: &'a [u8],
+    has_credentials: bool,
     is_prefetch: bool,
     cookie: Option<VersionCookie>,
 }
@@ -93,13 +145,19 @@ impl<'a> Headers<'a> {
             match name.len() {
                 4 if is("host") => headers.host = value,
                 6 if is("accept") => headers.accept = value,
-                6 if is("cookie") => headers.cookie = headers.cookie.or_else(|| format.find(value)),
+                6 if is("cookie") => {
+                    headers.has_credentials = true;
+                    headers.cookie = headers.cookie.or_else(|| format.find(value));
+                }
                 7 if is("referer") => headers.referer = value,
-                9 if is("x-real-ip") => headers.address = value,
+                9 if is("x-varnish") => headers.varnish = value,
                 10 if is("user-agent") => headers.user_agent = value,
                 7 | 11 if is("purpose") || is("sec-purpose") => {
                     headers.is_prefetch = value.starts_with(b"prefetch");
                 }
+                11 if is("next-action") => headers.action = value,
+                12 if is("content-type") => headers.content_type = value,
+                13 if is("authorization") => headers.has_credentials = true,
                 14 if is("sec-fetch-dest") => headers.destination = value,
                 14 if is("sec-fetch-mode") => headers.mode = value,
                 14 if is("sec-fetch-site") => headers.site = value,
@@ -115,6 +173,15 @@ impl<'a> Headers<'a> {
     /// `Sec-Fetch-Mode` alone proves nothing, because Node.js sends it too.
     fn is_from_browser(&self) -> bool {
         !self.destination.is_empty() || (!self.referer.is_empty() && self.user_agent.starts_with(b"Mozilla/"))
+    }
+
+    /// A page about a file, such as `/blob/main/app.js`, is rightly HTML.
+    fn wants_script_or_style(&self, path: Path<'_>) -> bool {
+        match self.destination {
+            b"script" | b"style" | b"worker" | b"sharedworker" | b"serviceworker" => true,
+            b"" | b"empty" => path.is_script_or_style() && !self.accept.starts_with(b"text/html"),
+            _ => false,
+        }
     }
 
     fn purpose(&self, method: &[u8], path: Path<'_>, is_same_origin: bool) -> Purpose {

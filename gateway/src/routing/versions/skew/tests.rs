@@ -1,16 +1,17 @@
 //! Clients of a site with hashed assets, without connections or clocks.
 
+use std::sync::Arc;
+
 use kenger_judge::Client;
 use kenger_types::rollout::{Rollout, RolloutState};
-use kenger_types::{ClusterId, Share, Shares};
+use kenger_types::{ClusterId, Share, Shares, reason};
 
-use super::SkewProtection;
-use super::cookie::CookieFormat;
-use super::memory::ASSETS_PER_PAGE;
+use super::cookie::{CookieFormat, LIFETIME_SECONDS};
 use super::protection::{
-    ASSET_PIN_SECONDS, CALL_PIN_SECONDS, END_GRACE_SECONDS, PAGE_LOAD_SECONDS, START_GRACE_SECONDS,
+    END_GRACE_SECONDS, END_RETRY_SECONDS, PAGE_LOAD_SECONDS, READ_PIN_SECONDS, START_GRACE_SECONDS,
 };
 use super::request::{ClientRequest, Purpose};
+use super::{Blame, OtherVersion, Scope, SkewProtection};
 use crate::head::RequestHead;
 use crate::routing::versions::assignment::Assignment;
 use crate::routing::versions::release::Side::{self, New, Old};
@@ -22,15 +23,16 @@ const FETCH: &str = "Sec-Fetch-Dest: empty|Sec-Fetch-Site: same-origin";
 const PLAIN_HTTP: &str = "User-Agent: Mozilla/5.0|Referer: http://shop/";
 const HTML: &str = "Content-Type: text/html";
 
-fn protect(
-    state: RolloutState,
-    share: Share,
-    previous: Option<&SkewProtection>,
-    now: u32,
-) -> Option<SkewProtection> {
+fn protect(state: RolloutState, share: Share, previous: Option<&SkewProtection>, now: u32) -> SkewProtection {
     let rollout = Rollout { state, ..rollout("v1", "v2") };
     let shares = Shares::between(rollout.to.clone(), share, rollout.from.clone());
-    SkewProtection::new(ClusterId(1), &"web".parse().unwrap(), &rollout, &shares, previous, now)
+    let scope = Scope {
+        cluster_id: ClusterId(1),
+        namespace: &"web".parse().unwrap(),
+        home: &Arc::default(),
+        retries_calls: true,
+    };
+    SkewProtection::new(&scope, &rollout, Some(&shares), previous, now)
 }
 
 fn format(namespace: &str, with: &[&str]) -> CookieFormat {
@@ -50,9 +52,11 @@ fn head(request: &str, headers: &str) -> RequestHead {
 }
 
 fn site(path: &str, side: Side) -> (u16, &'static str) {
-    match (path, side) {
+    match (path.trim_start_matches("POST ").split('?').next().unwrap(), side) {
         ("/" | "/cart", _) => (200, HTML),
-        ("/api", _) => (200, "Content-Type: application/json"),
+        ("/api", _) | ("/rpc/a1" | "/lost" | "/lost/a1", Old) | ("/rpc/b2", New) => {
+            (200, "Content-Type: application/json")
+        }
         ("/app.js" | "/vendor.3f9a.js", _) | ("/main.v1.js" | "/logo.png", Old) | ("/main.v2.js", New) => {
             (200, "")
         }
@@ -75,6 +79,8 @@ struct Response {
     side: Side,
     client: Option<Client>,
     status: u16,
+    /// Of the first version, if it has responded with a miss.
+    blame: Option<Blame>,
     headers: Vec<String>,
 }
 
@@ -88,13 +94,13 @@ struct Gateway {
 impl Gateway {
     fn at(percent: u16) -> Self {
         let share = Share::percent(percent);
-        let protection = protect(RolloutState::Running, share, None, 0).unwrap();
+        let protection = protect(RolloutState::Running, share, None, 0);
         Self { protection, share, now: 0, random: fastrand::Rng::with_seed(1) }
     }
 
     fn step(&mut self, state: RolloutState, percent: u16) {
         self.share = Share::percent(percent);
-        self.protection = protect(state, self.share, Some(&self.protection), self.now).unwrap();
+        self.protection = protect(state, self.share, Some(&self.protection), self.now);
     }
 
     fn get(&mut self, user: &mut User, path: &str, headers: &str) -> Response {
@@ -108,25 +114,45 @@ impl Gateway {
         headers: &str,
         respond: impl Fn(Side) -> (u16, &'a str),
     ) -> Response {
-        let head = head(&format!("GET {path}"), &format!("{headers}|Cookie: a=1; {}; b=2", user.cookie));
+        let request = if path.starts_with('/') { format!("GET {path}") } else { path.to_owned() };
+        let cookie =
+            if user.cookie.is_empty() { String::new() } else { format!("Cookie: a=1; {}; b=2", user.cookie) };
+        let mut head = head(&request, &format!("{headers}|{cookie}"));
         let drawn = match user.key {
             Some(rank) => Assignment::sticky(rank, self.share),
             None => Assignment::random(&mut self.random, self.share),
         };
-        let (Assignment { side, client, .. }, pin) = self.protection.assign(&head, drawn, self.now);
+        let (Assignment { mut side, client, .. }, pin) = self.protection.assign(&head, drawn, self.now);
 
-        let (status, headers) = respond(side);
-        let mut out = lines(&format!("HTTP/1.1 {status} X|{headers}"));
-        out.extend_from_slice(b"\r\n");
-        if let Some(pin) = pin {
-            pin.respond(side, status, || self.now, &mut out);
+        let mut pin = pin.unwrap();
+        pin.prepare(side, || self.now, &mut head);
+        let send = |side| {
+            let (status, headers) = respond(side);
+            let out = lines(&format!("HTTP/1.1 {status} X|{headers}"));
+            (status, pin.inspect(side, status, &out), out)
+        };
+        let blame = send(side).1.map(|mut miss| {
+            if miss.may_retry && send(side.other()).1.is_none() {
+                miss.other = OtherVersion::Served;
+                side = side.other();
+            } else if miss.may_retry {
+                miss.other = OtherVersion::Lacks;
+            }
+            miss.blame()
+        });
+
+        let (status, _, mut out) = send(side);
+        if let Some(mut scanner) = pin.scanner(side, &out) {
+            scanner.scan(format!("'{}' '/app.js?v={side:?}' '/vendor.3f9a.js'", script_of(side)).as_bytes());
         }
+        out.extend_from_slice(b"\r\n");
+        pin.respond(side, status, || self.now, &mut out);
 
         let text = str::from_utf8(&out).unwrap().strip_suffix("\r\n\r\n").unwrap();
         if let Some(cookie) = text.lines().find_map(|line| line.strip_prefix("set-cookie: ")) {
             user.cookie = cookie.split(';').next().unwrap().to_owned();
         }
-        Response { side, client, status, headers: text.lines().skip(1).map(str::to_owned).collect() }
+        Response { side, client, status, blame, headers: text.lines().skip(1).map(str::to_owned).collect() }
     }
 }
 
@@ -163,7 +189,11 @@ fn requests_are_classified_with_and_without_fetch_metadata() {
         ("GET /a.html", "User-Agent: Wget|Referer: http://shop/", Purpose::Unknown),
     ] {
         let head = head(request, headers);
-        assert_eq!(ClientRequest::read(&head, &format("web", &[])).purpose, purpose, "{request} {headers}");
+        assert_eq!(
+            ClientRequest::read(&head, &format("web", &[])).class.purpose,
+            purpose,
+            "{request} {headers}"
+        );
     }
 }
 
@@ -183,7 +213,8 @@ fn clients_move_forward_at_pages_and_get_their_assets_from_any_gateway() {
                 ahead.get(user, "/api", script);
                 for path in [script_of(*side), "/app.js"] {
                     let asset = ahead.get(user, path, script);
-                    assert_eq!((asset.side, asset.headers.len()), (*side, 0));
+                    let is_private = (path, *side) == ("/app.js", New);
+                    assert_eq!((asset.side, asset.headers.len()), (*side, usize::from(is_private)));
                     assert!(matches!(asset.client, Some(Client::Sticky(_))));
                 }
             }
@@ -221,7 +252,7 @@ fn a_cookie_does_not_reach_a_stopped_canary() {
         assert_eq!(gateway.get(&mut user, path, headers).side, Old);
     }
     for state in [RolloutState::RolledBack, RolloutState::Aborted, RolloutState::Done] {
-        assert!(protect(state, Share::NONE, None, 0).is_none());
+        assert!(protect(state, Share::NONE, None, 0).has_ended());
     }
 }
 
@@ -240,9 +271,9 @@ fn only_a_new_page_moves_a_client() {
 #[test]
 fn clients_that_never_navigate_reach_the_canary() {
     let (mut gateway, mut user) = after_a_step();
-    for (now, sides) in [(0, [Old, Old]), (CALL_PIN_SECONDS, [New, Old]), (ASSET_PIN_SECONDS, [New, New])] {
+    for (now, side) in [(0, Old), (READ_PIN_SECONDS, New)] {
         gateway.now = now;
-        assert_eq!(["/api", "/app.js"].map(|path| gateway.get(&mut user, path, FETCH).side), sides);
+        assert_eq!(gateway.get(&mut user, "/api", FETCH).side, side);
     }
 
     let mut program = User::default();
@@ -253,7 +284,7 @@ fn clients_that_never_navigate_reach_the_canary() {
 
 #[test]
 fn pages_from_before_the_start_and_the_end_get_their_assets() {
-    for (path, headers) in [("/main.v1.js", ""), ("/app.js", PLAIN_HTTP), ("/api", FETCH)] {
+    for (path, headers) in [("/app.js", PLAIN_HTTP), ("/api", FETCH)] {
         let response = Gateway::at(100).get(&mut User::default(), path, headers);
         assert_eq!((response.side, response.client), (Old, None), "{path}");
     }
@@ -266,7 +297,16 @@ fn pages_from_before_the_start_and_the_end_get_their_assets() {
     }
     assert_eq!(gateway.get(&mut User::default(), "/", NAVIGATION).headers, [HTML]);
     assert_eq!(gateway.get(&mut User::default(), "/main.v2.js", SCRIPT).status, 200);
-    assert!(protect(RolloutState::Done, Share::ALL, None, END_GRACE_SECONDS).is_none());
+
+    gateway.now = END_GRACE_SECONDS;
+    assert_eq!(["/main.v1.js", "/lost"].map(|path| gateway.get(&mut user, path, FETCH).status), [200, 404]);
+
+    let has_ended = |now, has_old_nodes| Some(gateway.protection.at(now, has_old_nodes)?.0.has_ended());
+    assert_eq!(
+        [0, END_RETRY_SECONDS, LIFETIME_SECONDS].map(|now| has_ended(now, true)),
+        [Some(false), Some(true), None]
+    );
+    assert_eq!(has_ended(0, false), Some(true));
 }
 
 #[test]
@@ -283,65 +323,145 @@ fn an_older_tab_gets_its_assets() {
 }
 
 #[test]
-fn a_missing_asset_of_its_own_page_counts_against_the_canary() {
-    let (mut gateway, _) = after_a_step();
-    let mut user = User::default();
-    gateway.get(&mut user, "/", NAVIGATION);
-    let mut counted = |now, path| {
-        gateway.now = now;
-        let responses = (0..10).map(|_| gateway.get(&mut user, path, PLAIN_HTTP));
-        responses.filter(|it| (it.side, it.status) == (New, 404) && it.client.is_some()).count()
-    };
-
-    assert_eq!(["/main.v1.js", "/logo.png", "/lost.v2.js"].map(|path| counted(0, path)), [10; 3]);
-    assert_eq!(counted(PAGE_LOAD_SECONDS, "/lazy.v2.js"), 9);
+fn a_tab_from_long_ago_or_before_the_rollout_calls_its_own_build() {
+    let (mut gateway, user) = after_a_step();
+    gateway.now = 10_000;
+    for mut user in [user, User::default()] {
+        for (request, blame) in [("POST /rpc/a1", None), ("/rpc/a1", Some(Blame::Excused)), ("/app.js", None)]
+        {
+            let response = gateway.get(&mut user, request, FETCH);
+            assert_eq!((response.side, response.status, response.blame), (Old, 200, blame), "{request}");
+        }
+    }
 }
 
 #[test]
-fn clients_without_cookies_miss_a_new_asset_once_and_it_does_not_count() {
+fn the_ids_of_an_older_sibling_are_excused_but_a_lost_path_is_not() {
+    let (mut gateway, mut user) = after_a_step();
+    gateway.get(&mut user, "/", NAVIGATION);
+    let mut call = |request| gateway.get(&mut user, request, FETCH);
+    call("/rpc/b2");
+
+    assert_eq!(call("/rpc/a1").blame, Some(Blame::Excused));
+    for (path, status) in [("/lost", 200), ("/lost/a1", 200), ("/logo.png", 200), ("/rpc/c3", 404)] {
+        let response = call(path);
+        assert_eq!((response.status, response.blame), (status, Some(Blame::Status(404))), "{path}");
+    }
+    assert_eq!(["POST /rpc/a1"; 2].map(|request| call(request).status), [404, 200]);
+    assert_eq!(["POST /lost/a1"; 2].map(|request| call(request).side), [New; 2]);
+}
+
+#[test]
+fn the_404s_of_clients_of_the_stable_version_do_not_reach_the_canary() {
+    let (mut gateway, mut user) = after_a_step();
+    gateway.step(RolloutState::Running, 1);
+    for request in ["/main.v2.js", "/rpc/b2", "POST /rpc/b2", "POST /rpc/b2"] {
+        assert_eq!(gateway.get(&mut user, request, FETCH).side, Old, "{request}");
+    }
+}
+
+#[test]
+fn a_missing_script_of_its_own_page_is_a_fault_of_either_version() {
+    for (percent, own) in [(0, Old), (100, New)] {
+        for (missing, fault) in
+            [((404, ""), reason::own_asset_missing()), ((200, HTML), reason::html_for_asset())]
+        {
+            let mut gateway = Gateway::at(percent);
+            let mut user = User::default();
+            gateway.get(&mut user, "/", NAVIGATION);
+
+            let lost = |side| if side == own { missing } else { (200, "") };
+            for response in [
+                gateway.exchange(&mut user, "/lazy.7b.js", SCRIPT, |_| missing),
+                gateway.exchange(&mut user, "/app.js", SCRIPT, lost),
+                gateway.exchange(&mut User::default(), script_of(own), SCRIPT, |_| missing),
+                gateway.exchange(&mut User::default(), "/vendor.3f9a.js", SCRIPT, lost),
+            ] {
+                assert_eq!(response.blame, Some(Blame::Fault(fault.clone())));
+                assert!(response.client.is_some());
+            }
+        }
+    }
+}
+
+#[test]
+fn html_for_an_old_tab_a_dead_link_or_a_page_about_a_script_is_no_fault() {
+    let (mut gateway, mut user) = after_a_step();
+    gateway.get(&mut user, "/", NAVIGATION);
+    for (path, headers, of_old, blame) in [
+        ("/lazy.7b.js", SCRIPT, "", Some(Blame::Excused)),
+        ("/ancient.0a.js", SCRIPT, HTML, Some(Blame::Status(404))),
+        ("/vendor.3f9a.js", SCRIPT, HTML, Some(Blame::Status(404))),
+        ("/blob/app.js", "Accept: text/html", HTML, None),
+    ] {
+        let response =
+            gateway.exchange(&mut user, path, headers, |side| (200, if side == Old { of_old } else { HTML }));
+        assert_eq!(response.blame, blame, "{path}");
+    }
+}
+
+#[test]
+fn clients_without_cookies_get_the_assets_of_their_page() {
     for headers in ["", SCRIPT] {
         let mut gateway = Gateway::at(25);
-        gateway.now = START_GRACE_SECONDS;
-        let mut missed = Vec::new();
-        for _ in 0..1_000 {
-            let page = gateway.get(&mut User::default(), "/", "");
-            let asset = gateway.get(&mut User::default(), script_of(page.side), headers);
-            missed.extend((asset.status != 200).then_some((asset.side, asset.client)));
+        for _ in 0..100 {
+            let side = gateway.get(&mut User::default(), "/", "").side;
+            for path in [script_of(side), &format!("/app.js?v={side:?}")] {
+                let asset = gateway.get(&mut User::default(), path, headers);
+                assert_eq!((asset.side, asset.blame, asset.headers.len()), (side, None, 0), "{path}");
+            }
         }
-        assert_eq!(missed, [(Old, None)]);
     }
 }
 
 #[test]
-fn an_asset_that_both_versions_lack_counts_against_the_page_of_a_client_without_cookies() {
-    let mut gateway = Gateway::at(25);
-    let mut get = |path| gateway.get(&mut User::default(), path, "");
-    assert_eq!([get("/lost.v2.js").side, get("/lost.v2.js").side], [Old, New]);
+fn a_query_from_another_gateways_page_is_guessed_but_not_cached() {
+    let (mut gateway, _) = after_a_step();
+    gateway.step(RolloutState::Running, 1);
 
-    let mut repeated_on_canary = 0_u32;
-    for _ in 0..400 {
-        if get("/").side == New {
-            let asset = get("/lost.v2.js");
-            assert_eq!((asset.side, asset.client), (New, Some(Client::Independent)));
-            repeated_on_canary += u32::from(get("/lost.v2.js").side == New);
-        }
+    let asset = gateway.get(&mut User::default(), "/app.js?v=New", SCRIPT);
+
+    assert_eq!(asset.side, New);
+    assert_eq!(asset.headers, ["cache-control: private, no-cache"]);
+}
+
+#[test]
+fn varnish_may_keep_only_the_pages_that_the_application_shares() {
+    for (request, caching, is_shared, has_cookie) in [
+        ("", "max-age=60", true, false),
+        ("", "max-age=60, private", false, false),
+        ("", "max-age=60, no-cache", false, false),
+        ("", "max-age=60, s-maxage=0", false, false),
+        ("", "must-revalidate", false, false),
+        ("", "max-age=60|Set-Cookie: a=1", false, true),
+        ("Cookie: a=1", "max-age=60", false, true),
+        ("Authorization: a", "max-age=60", false, true),
+    ] {
+        let mut user = User::default();
+        let request = format!("{NAVIGATION}|X-Varnish: 1|{request}");
+        let page = format!("{HTML}|Cache-Control: {caching}");
+        let headers = Gateway::at(50).exchange(&mut user, "/", &request, |_| (200, &page)).headers;
+
+        let expected = if is_shared { "max-age=0, s-maxage=1" } else { "private, no-cache" };
+        assert!(headers.contains(&format!("cache-control: {expected}")), "{request} {caching}");
+        assert_eq!(!user.cookie.is_empty(), has_cookie, "{request} {caching}");
     }
-    assert!(repeated_on_canary.abs_diff(25) < 15, "{repeated_on_canary}");
 }
 
 #[test]
 fn requests_without_a_cookie_or_a_page_are_split_by_the_shares() {
-    for (path, headers, now, diverted) in [
-        ("/", "", 0, 0),
-        ("/api", "", 0, 0),
-        ("/app.js", "", 0, 0),
-        ("/api", "Sec-Fetch-Dest: empty|Sec-Fetch-Site: cross-site", 0, 0),
-        ("/api", FETCH, START_GRACE_SECONDS, 0),
-        ("/vendor.3f9a.js", SCRIPT, START_GRACE_SECONDS, ASSETS_PER_PAGE),
+    for (path, headers, now) in [
+        ("/", "", 0),
+        ("/api", "", 0),
+        ("/app.js", "", 0),
+        ("/api", "Sec-Fetch-Dest: empty|Sec-Fetch-Site: cross-site", 0),
+        ("/api", FETCH, START_GRACE_SECONDS),
+        ("POST /api", FETCH, START_GRACE_SECONDS),
+        ("/vendor.3f9a.js", SCRIPT, START_GRACE_SECONDS),
     ] {
         let mut gateway = Gateway::at(25);
         gateway.now = now;
-        let responses = (0..2_000 + diverted).map(|_| gateway.get(&mut User::default(), path, headers));
+        let responses = (0..2_000).map(|_| gateway.get(&mut User::default(), path, headers));
         let counted: Vec<_> = responses.filter(|it| it.client == Some(Client::Independent)).collect();
         let on_canary = counted.iter().filter(|it| it.side == New).count();
         assert!(counted.len() == 2_000 && on_canary.abs_diff(500) < 60, "{path} {headers}: {on_canary}");
