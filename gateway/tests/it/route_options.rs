@@ -7,7 +7,7 @@ use kenger_types::outcome::{Counter, Counts};
 use serde_json::json;
 
 use crate::buffering::{echo, pattern, post, wait_for_buffer};
-use crate::rollouts::{begin, canary_counts, misbehaving, nodes, roll_out};
+use crate::rollouts::{begin, canary_counts, misbehaving, nodes, roll_out, wait_for_count};
 use crate::support::{Service, TestGateway, eventually, node, run};
 
 #[test]
@@ -73,8 +73,8 @@ fn a_streamed_body_above_the_limit_does_not_stay_in_flight_for_a_rollout() {
         roll_out(&rig, 100, json!({})).await;
 
         assert_eq!(post(&rig, &pattern(524_289), true).await.answer().await.status, 413);
-        let counts = canary_counts(&rig).await;
-        assert_eq!([Counter::Requests, Counter::Dismissed].map(|counter| counts.get(counter)), [1, 1]);
+        wait_for_count(&rig, Counter::Dismissed, 1).await;
+        assert_eq!(canary_counts(&rig).await.get(Counter::Requests), 1);
     });
 }
 
