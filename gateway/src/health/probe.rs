@@ -92,7 +92,7 @@ impl Probe<'_> {
         let host = host_header(self.config.host.as_ref(), self.transport, &authority);
         let service = self.config.grpc.as_ref();
         let request = Request {
-            head: request_head(path, host, "kenger-gateway"),
+            head: request_head(path.as_str(), host, "kenger-gateway"),
             call: Call {
                 path: grpc_health::PATH.clone(),
                 body: grpc_health::request_body(service),

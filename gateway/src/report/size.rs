@@ -12,6 +12,9 @@ type Report = WithDiagnostics<GatewayReport>;
 /// A rollout with at most this many cohorts has few clients, and none of them may be left out.
 const FEW_COHORTS: usize = 16;
 
+/// Room for all configured paths and a few suspect pages, each with its assets.
+const BUSIEST_CHECKS: usize = 24;
+
 /// Outside of rollouts, this many namespaces keep their stats in a report that is too large.
 const BUSIEST_NAMESPACES: usize = 128;
 const MANY_NAMESPACES: usize = 1_024;
@@ -19,7 +22,7 @@ const MANY_NAMESPACES: usize = 1_024;
 const NAMESPACES_BYTES_MAX: usize = REPORT_MAX_BYTES * 3 / 4;
 
 /// Each drops more important data than the one before.
-const REDUCTIONS: [fn(&mut Report); 15] = [
+const REDUCTIONS: [fn(&mut Report); 17] = [
     // The texts remain.
     |report| report.diagnostics.coded_problems.clear(),
     // Without the names, `more_draining` applies to all namespaces.
@@ -38,6 +41,7 @@ const REDUCTIONS: [fn(&mut Report); 15] = [
     |report| steps(report).for_each(|step| step.paths.retain(|path| !path.details.is_empty())),
     |report| report.inner.nodes.retain(|node| node.problem.is_some()),
     |report| keep_worst_paths(report, 16),
+    |report| keep_busiest_checks(report, BUSIEST_CHECKS),
     |report| report.inner.nodes.clear(),
     |report| keep_worst_paths(report, 4),
     |report| sample_cohorts(report, 2),
@@ -49,6 +53,7 @@ const REDUCTIONS: [fn(&mut Report); 15] = [
         }
     },
     |report| sample_cohorts(report, 8),
+    |report| keep_busiest_checks(report, BUSIEST_CHECKS / 3),
     drop_long_namespace_list,
     // The leader falls back to the totals in `NamespaceTraffic::step`.
     |report| report.diagnostics.rollouts.clear(),
@@ -89,6 +94,14 @@ fn keep_busiest_stats(report: &mut Report) {
 fn drop_long_namespace_list(report: &mut Report) {
     if json_bytes(&report.namespaces) > NAMESPACES_BYTES_MAX {
         report.inner.namespaces.clear();
+    }
+}
+
+/// Configured paths, and pages on which the versions differ, are checked most often.
+fn keep_busiest_checks(report: &mut Report, count: usize) {
+    for step in steps(report) {
+        step.checks.sort_by_key(|check| Reverse(check.canary.get(Counter::Requests)));
+        step.checks.truncate(count);
     }
 }
 
@@ -151,6 +164,15 @@ mod tests {
         report.diagnostics.rollouts =
             (0..16).map(|index| (format!("s{index}").parse().unwrap(), step.clone())).collect();
         report
+    }
+
+    #[test]
+    fn many_checked_pages_do_not_displace_rollouts() {
+        let mut report = large_release(5);
+        steps(&mut report).for_each(|step| step.checks = std::mem::take(&mut step.paths));
+        shrink_to_limit(&mut report);
+
+        assert_eq!(steps(&mut report).filter(|step| step.checks[0].pattern == "GET /100").count(), 16);
     }
 
     #[test]

@@ -34,6 +34,7 @@ mod policy;
 mod proxying;
 mod registry_api;
 mod retries;
+mod rollout_checks;
 mod rollout_options;
 mod rollouts;
 mod route_options;

@@ -13,6 +13,8 @@ const READ_BYTES: usize = 16 << 10;
 
 pub(in crate::health) struct Response {
     pub(super) status: u16,
+    pub(super) head: Vec<u8>,
+    pub(super) is_marked_failed: bool,
     io: Box<dyn Io>,
     received: Vec<u8>,
     /// `None` if only the status line is valid. That is enough for a health check.
@@ -29,16 +31,31 @@ pub(super) async fn send(
 
     let mut reader = ResponseReader::default();
     let mut received = Vec::with_capacity(READ_BYTES);
+    let mut text = Vec::new();
     while receive(&mut io, &mut received).await? {
         // The rules only affect the head for the client, and there is no client.
-        let read = reader.read(&received, limits, ResponseRules::OF_UNREADABLE, false, &mut Vec::new());
+        let read = reader.read(&received, limits, ResponseRules::OF_UNREADABLE, false, &mut text);
         let Ok((used, head)) = read else { break };
         received.drain(..used);
         if let Some(head) = head {
-            return Ok(Response { status: head.status, io, received, body: Some(head.body) });
+            return Ok(Response {
+                status: head.status,
+                head: text,
+                is_marked_failed: head.is_marked_failed,
+                io,
+                received,
+                body: Some(head.body),
+            });
         }
     }
-    Ok(Response { status: bare_status(&received)?, io, received, body: None })
+    Ok(Response {
+        status: bare_status(&received)?,
+        head: text,
+        is_marked_failed: false,
+        io,
+        received,
+        body: None,
+    })
 }
 
 /// Returns the final status of a head that is malformed or incomplete.

@@ -21,6 +21,7 @@ pub(in crate::health) struct Response {
     pub(super) status: u16,
     pub(super) is_of_call: bool,
     pub(super) grpc_status: Option<u8>,
+    pub(super) headers: HeaderMap,
     body: RecvStream,
     /// Drives the connection until it is dropped.
     _driver: JoinSet<Result<(), h2::Error>>,
@@ -90,6 +91,7 @@ impl Response {
             status: head.status.as_u16(),
             is_of_call,
             grpc_status: grpc_status(&head.headers),
+            headers: head.headers,
             body,
             _driver: driver,
         }

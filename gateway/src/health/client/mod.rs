@@ -17,7 +17,8 @@ use tokio_rustls::TlsConnector;
 
 use crate::config::UpstreamConfig;
 use crate::dial::Transport;
-use crate::head::RequestHead;
+use crate::fault::{OUTCOME_HEADER, is_marked_failed};
+use crate::head::{RequestHead, values};
 
 trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
 
@@ -38,7 +39,7 @@ pub(super) struct Call {
 }
 
 /// Returns the head of a check. `product` is the name in `User-Agent`.
-pub(super) fn request_head(path: &HealthPath, host: &str, product: &str) -> RequestHead {
+pub(super) fn request_head(path: &str, host: &str, product: &str) -> RequestHead {
     let lines = format!(
         "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {product}/{}\r\nAccept: */*\r\nConnection: close\r\n",
         env!("CARGO_PKG_VERSION"),
@@ -104,6 +105,23 @@ impl Response {
         match self {
             Self::Http1(response) => response.status,
             Self::Http2(response) => response.status,
+        }
+    }
+
+    /// Returns the first value of a header, whose name must be in lower case.
+    pub(super) fn header<'a>(&'a self, name: &'a str) -> Option<&'a [u8]> {
+        match self {
+            Self::Http1(response) => values(&response.head, name).next(),
+            Self::Http2(response) => response.headers.get(name).map(AsRef::as_ref),
+        }
+    }
+
+    pub(super) fn is_marked_failed(&self) -> bool {
+        match self {
+            Self::Http1(response) => response.is_marked_failed,
+            Self::Http2(response) => {
+                response.headers.get_all(OUTCOME_HEADER).iter().map(AsRef::as_ref).any(is_marked_failed)
+            }
         }
     }
 

@@ -2,9 +2,9 @@
 //!
 //! For a gRPC server, the path names a method that is called with an empty message. A TCP node only has to accept the connection.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kenger_judge::Attempt;
 use kenger_types::HealthPath;
 use kenger_types::outcome::Outcome;
@@ -13,13 +13,12 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::{Timeouts, UpstreamConfig};
 use crate::dial::Dialer;
+use crate::fault::is_html_for_asset;
 use crate::grpc_health::{self, GrpcHealth};
-use crate::head::RequestHead;
-use crate::health::client::{Call, Connection, Request, Response, request_head};
+use crate::health::client::{Call, Connection, Request, Response};
 use crate::proxy::grpc;
-use crate::routing::{Endpoint, PublicOrigin, final_outcome};
+use crate::routing::{Endpoint, final_outcome};
 
-const PRODUCT: &str = "kenger-rollout-check";
 /// A longer body counts as complete.
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// So does a stream that still delivers data after this time.
@@ -32,67 +31,81 @@ pub(super) fn grpc_call(path: &HealthPath, service: Option<&GrpcService>) -> Cal
     Call { path: path.clone(), body, is_required: is_health_check || service.is_some() }
 }
 
-/// The `Host` header of a check. Each is tried in turn while the service rejects the request.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum HostChoice {
-    /// That of the policy, or else the node's address. It comes first, because no client can influence it.
-    HealthCheck,
-    /// That of a client's successful request to the stable version, if there was one.
-    Public,
-    Localhost,
-}
-
-impl HostChoice {
-    pub(super) fn next(self) -> Self {
-        match self {
-            Self::HealthCheck => Self::Public,
-            Self::Public => Self::Localhost,
-            Self::Localhost => Self::HealthCheck,
-        }
-    }
-
-    pub(super) fn request_head(
-        self,
-        path: &HealthPath,
-        health_host: &str,
-        origin: Option<&PublicOrigin>,
-    ) -> RequestHead {
-        match (self, origin) {
-            (Self::HealthCheck, _) => request_head(path, health_host, PRODUCT),
-            (Self::Public, None) | (Self::Localhost, _) => request_head(path, "localhost", PRODUCT),
-            (Self::Public, Some(origin)) => {
-                let mut head = request_head(path, &origin.host, PRODUCT);
-                head.push_line(b"X-Forwarded-Proto", if origin.is_https { b"https" } else { b"http" });
-                head
-            }
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(super) struct CheckReport {
+/// What a node has responded.
+#[derive(Debug)]
+pub(super) struct Reply {
     pub(super) outcome: Outcome,
     pub(super) status: Option<u16>,
     pub(super) duration: Duration,
+    pub(super) headers: Headers,
+    pub(super) body: Bytes,
+    /// The body was read to its end, and is not compressed.
+    pub(super) is_whole: bool,
 }
 
-pub(super) struct Check {
-    endpoint: Arc<Endpoint>,
+impl Reply {
+    pub(super) fn is_throttled(&self) -> bool {
+        self.status == Some(429)
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        !matches!(self.outcome, Outcome::Success | Outcome::Redirect | Outcome::ClientError)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Headers {
+    /// The status is 200, and the body is HTML.
+    pub(super) is_html: bool,
+    pub(super) is_marked_failed: bool,
+    pub(super) sets_cookie: bool,
+    pub(super) location: Option<String>,
+    /// Zero if there is none.
+    pub(super) retry_after: Duration,
+}
+
+impl Headers {
+    fn of(response: &Response) -> Self {
+        let text = |name| response.header(name).and_then(|value| str::from_utf8(value).ok());
+        let date = |name| httpdate::parse_http_date(text(name)?).ok();
+        // Seconds or a date (RFC 9110, section 10.2.3).
+        let seconds = text("retry-after").and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
+        let retry_after = seconds.or_else(|| date("retry-after")?.duration_since(date("date")?).ok());
+
+        Self {
+            is_html: is_html_for_asset(
+                response.status(),
+                text("content-type").unwrap_or_default().as_bytes(),
+            ),
+            is_marked_failed: response.is_marked_failed(),
+            sets_cookie: response.header("set-cookie").is_some(),
+            location: text("location").map(str::to_owned),
+            retry_after: retry_after.unwrap_or_default(),
+        }
+    }
+}
+
+pub(super) struct Check<'a> {
+    endpoint: &'a Endpoint,
     request: Request,
-    attempt: Attempt,
+    /// Gets the status and the latency. The caller counts the outcome.
+    attempt: Option<&'a mut Attempt>,
     timeouts: Timeouts,
     began: Instant,
     silent_since: Instant,
     status: Option<u16>,
-    /// Present once the check has ended.
-    report: Option<CheckReport>,
+    headers: Headers,
+    body: Vec<u8>,
+    is_whole: bool,
+    /// The outcome and the duration, once the check has ended.
+    end: Option<(Outcome, Duration)>,
 }
 
-impl Check {
+impl<'a> Check<'a> {
     pub(super) fn new(
-        endpoint: Arc<Endpoint>,
+        endpoint: &'a Endpoint,
         request: Request,
-        attempt: Attempt,
+        attempt: Option<&'a mut Attempt>,
         timeouts: Timeouts,
     ) -> Self {
         let now = Instant::now();
@@ -104,38 +117,44 @@ impl Check {
             began: now,
             silent_since: now,
             status: None,
-            report: None,
+            headers: Headers::default(),
+            body: Vec::new(),
+            is_whole: false,
+            end: None,
         }
     }
 
     /// Sends the request and reads the response. The future may be dropped at any time.
-    pub(super) async fn send(&mut self, dialer: &Dialer, config: &UpstreamConfig) -> CheckReport {
-        let transfer = self.exchange(dialer, config).await.unwrap_or(Outcome::NoResponse);
+    pub(super) async fn send(&mut self, dialer: &Dialer, config: &UpstreamConfig) -> (Outcome, Duration) {
+        let transfer = Box::pin(self.exchange(dialer, config)).await.unwrap_or(Outcome::NoResponse);
         self.end(transfer)
     }
 
-    /// Counts the outcome. A check that has not ended has timed out.
-    pub(super) fn finish(mut self) -> CheckReport {
+    /// A check that has not ended has timed out.
+    pub(super) fn into_reply(mut self) -> Reply {
         let timed_out = if self.status.is_some() { Outcome::StalledBody } else { Outcome::NoResponse };
-        let report = self.report.unwrap_or_else(|| self.end(timed_out));
-        self.attempt.finish(report.outcome, &self.endpoint.authority);
-        report
+        let (outcome, duration) = self.end.unwrap_or_else(|| self.end(timed_out));
+        let Self { status, headers, body, is_whole, .. } = self;
+        Reply { outcome, status, duration, headers, body: body.into(), is_whole }
     }
 
-    fn end(&mut self, transfer: Outcome) -> CheckReport {
+    fn end(&mut self, transfer: Outcome) -> (Outcome, Duration) {
         self.end_silence();
-        let outcome = final_outcome(self.status, transfer);
-        *self.report.insert(CheckReport { outcome, status: self.status, duration: self.began.elapsed() })
+        *self.end.insert((final_outcome(self.status, transfer), self.began.elapsed()))
     }
 
     fn end_silence(&mut self) {
-        self.attempt.record_silence(self.silent_since.elapsed());
+        if let Some(attempt) = &mut self.attempt {
+            attempt.record_silence(self.silent_since.elapsed());
+        }
         self.silent_since = Instant::now();
     }
 
     fn record_status(&mut self, status: u16) {
         self.status = Some(status);
-        self.attempt.record_head(status);
+        if let Some(attempt) = &mut self.attempt {
+            attempt.record_head(status);
+        }
     }
 
     /// Returns how the transfer of the response has ended, or `None` if there is no response.
@@ -151,6 +170,7 @@ impl Check {
             Connection::open(tcp, &endpoint.transport, &endpoint.host).await?.send(request, config).await
         };
         let mut response = timeout(timeouts.response, responding).await.ok()?.ok()?;
+        self.headers = Headers::of(&response);
         if !response.is_of_call() {
             self.record_status(response.status());
             return Some(self.read_body(&mut response).await);
@@ -166,15 +186,17 @@ impl Check {
 
     async fn read_body(&mut self, response: &mut Response) -> Outcome {
         let began = Instant::now();
-        let mut body = Vec::new();
-        while body.len() < BODY_BYTES_MAX && began.elapsed() < STREAM_DURATION_MAX {
+        while self.body.len() < BODY_BYTES_MAX && began.elapsed() < STREAM_DURATION_MAX {
             self.end_silence();
-            match timeout(self.timeouts.response, response.read(&mut body)).await {
+            match timeout(self.timeouts.response, response.read(&mut self.body)).await {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) if response.is_of_call() => {
-                    return self.call_outcome(response.grpc_status(), &body);
+                    return self.call_outcome(response.grpc_status(), &self.body);
                 }
-                Ok(Ok(false)) => break,
+                Ok(Ok(false)) => {
+                    self.is_whole = response.header("content-encoding").is_none();
+                    break;
+                }
                 Ok(Err(_)) => return Outcome::BrokenBody,
                 Err(_) => return Outcome::StalledBody,
             }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
-use super::{SyntheticChecks, has_checks};
+use super::visitor::Service;
+use super::{check_rollout, has_checks};
 use crate::config::ProxyConfig;
 use crate::dial::Dialer;
 use crate::routing::Router;
@@ -18,9 +19,15 @@ pub(crate) async fn run_synthetic_checks(router: Arc<Router>, dialer: Arc<Dialer
     loop {
         for (name, table) in router.tables(has_checks) {
             if running.insert(name.clone()) {
-                let checks = SyntheticChecks::new(table, Arc::clone(&dialer), config.clone());
+                let service = Service {
+                    namespace: name.clone(),
+                    table,
+                    routes: router.routes().cloned(),
+                    dialer: Arc::clone(&dialer),
+                    config: config.clone(),
+                };
                 tasks.spawn(async move {
-                    checks.run().await;
+                    check_rollout(&service).await;
                     name
                 });
             }

@@ -11,7 +11,7 @@ use super::choice::Choice;
 use super::release::Side;
 use crate::head::RequestHead;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ActiveRollout {
     pub(crate) rollout: Arc<Rollout>,
     pub(crate) options: RolloutOptions,
@@ -30,18 +30,18 @@ impl ActiveRollout {
     ) -> Option<Attempt> {
         // A request may fall back to this side because its own cannot serve.
         let client = choice.client().filter(|_| choice.side() == Some(side))?;
-        Some(self.begin_attempt(worker, client, side, head))
-    }
-
-    /// Counts a synthetic check.
-    pub(crate) fn begin_check(&self, side: Side, head: &RequestHead) -> Attempt {
-        self.begin_attempt(0, Client::Check, side, head)
-    }
-
-    fn begin_attempt(&self, worker: usize, client: Client, side: Side, head: &RequestHead) -> Attempt {
-        let arm = if side == Side::New { Arm::Canary } else { Arm::Stable };
         let (method, target) = head.method_and_target();
-        self.meter.begin(worker, arm, client, method, target)
+        Some(self.meter.begin(worker, arm(side), client, method, target))
+    }
+
+    /// Counts a synthetic check under the name `METHOD PATH`.
+    pub(crate) fn begin_check(&self, side: Side, method: &str, path: &str) -> Attempt {
+        self.meter.begin(0, arm(side), Client::Check, method.as_bytes(), path.as_bytes())
+    }
+
+    /// Reports the number of pages that the checks have yet to load.
+    pub(crate) fn set_unvisited(&self, pages: usize) {
+        self.meter.set_unvisited(u32::try_from(pages).unwrap_or(u32::MAX));
     }
 
     /// Returns whether a request may be retried on the stable version if the canary fails it.
@@ -53,6 +53,10 @@ impl ActiveRollout {
             && matches!(choice, Choice::Assigned(..))
             && matches!(head.method_and_target().0, b"GET" | b"HEAD")
     }
+}
+
+fn arm(side: Side) -> Arm {
+    if side == Side::New { Arm::Canary } else { Arm::Stable }
 }
 
 /// Returns the outcome of a request from the status of its response, if any, and from how the `transfer` ended: `Success` if it is

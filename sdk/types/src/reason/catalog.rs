@@ -227,6 +227,14 @@ reasons! {
         "gRPC health check: the response is not a gRPC health reply",
         "gRPC 健康检查：响应不是 gRPC 健康检查的应答";
 
+    // What the synthetic checks of a rollout find. Each follows a count, as in `comparison`.
+    redirect_loop() "redirected in a loop", "陷入重定向循环";
+    render_error() "contained the digest of a React server error", "包含 React 服务端错误的 digest";
+    text_missing(text: Text) "lacked the text \"{text}\"", "缺少文本“{text}”";
+    text_forbidden(text: Text) "contained the text \"{text}\"", "包含文本“{text}”";
+    asset_failed(url: Text, cause: Reason) "could not load {url} ({cause})", "无法加载 {url}（{cause}）";
+    asset_unrouted() "no route matches", "没有匹配的路由";
+
     // TLS to nodes.
     tls_failed(cause: Reason) "TLS handshake failed: {cause}", "TLS 握手失败：{cause}";
     tls_timeout() "timeout during the TLS handshake", "TLS 握手超时";

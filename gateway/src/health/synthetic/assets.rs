@@ -1,0 +1,143 @@
+//! Loads the scripts and stylesheets of one version, and remembers which of them work.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use kenger_types::outcome::Outcome;
+use kenger_types::{Reason, reason};
+use tokio::time::Instant;
+use url::Url;
+
+use super::links::{shape, without_query};
+use super::request::Reply;
+use super::visitor::{Destination, Visitor};
+
+/// Beyond this, the least recently loaded assets are forgotten.
+const REMEMBERED_MAX: usize = 1_024;
+/// After this time, a round leaves the remaining assets to the next one.
+const LOADING_TIME_MAX: Duration = Duration::from_secs(2);
+const SHOWN_PATH_BYTES_MAX: usize = 128;
+
+/// From the most specific to the least: the path, its shape, its top directory, and nothing. A query may change with each response.
+type Likeness = [String; 4];
+
+fn likeness(url: &Url) -> Likeness {
+    let path = without_query(url.path());
+    let directory = path.trim_start_matches('/').split_once('/').unwrap_or_default().0;
+    [path.to_owned(), shape(path), directory.to_owned(), String::new()]
+}
+
+#[derive(Debug)]
+struct Asset {
+    likeness: Likeness,
+    failure: Option<Reason>,
+}
+
+/// The latest result of each asset, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Assets(VecDeque<Asset>);
+
+/// What one round has loaded.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub(super) count: usize,
+    pub(super) is_partial: bool,
+    /// Present after a 429.
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl Assets {
+    /// Selects the assets of a page to load: one that has failed only here, all new ones, and the least recently loaded one.
+    pub(super) fn due(&self, visitor: &Visitor<'_>, urls: &[Url], other: &Self) -> Vec<Url> {
+        let position = |url: &Url| {
+            let path = without_query(url.path());
+            self.0.iter().position(|asset| asset.likeness[0] == path)
+        };
+        let own = urls.iter().filter(|url| visitor.locate(url) != Destination::Elsewhere);
+        let mut own: Vec<_> = own.map(|url| (position(url), url)).collect();
+        own.sort_by_key(|(position, _)| *position);
+
+        let is_suspect = |asset: &Asset| asset.failure.is_some() && other.lacks(asset) != Some(true);
+        let suspect =
+            own.iter().position(|(position, _)| position.is_some_and(|index| is_suspect(&self.0[index])));
+        let suspect = suspect.map(|index| own.remove(index));
+        own.truncate(own.partition_point(|(position, _)| position.is_none()) + 1);
+        suspect.into_iter().chain(own).map(|(_, url)| url.clone()).collect()
+    }
+
+    pub(super) async fn load(&mut self, visitor: &Visitor<'_>, urls: &[Url]) -> Batch {
+        let began = Instant::now();
+        let mut batch = Batch::default();
+        let mut loaded = Vec::new();
+        for url in urls.iter().take_while(|_| began.elapsed() < LOADING_TIME_MAX) {
+            let failure = match visitor.target(url) {
+                None => Some(reason::asset_unrouted()),
+                Some(target) => match visitor.load(url.clone(), target, "*/*").await {
+                    None => Some(reason::redirect_loop()),
+                    Some(reply) if reply.is_throttled() => {
+                        batch.retry_after = Some(reply.headers.retry_after);
+                        break;
+                    }
+                    Some(reply) => failure(&reply),
+                },
+            };
+            loaded.push(Asset { likeness: likeness(url), failure });
+        }
+
+        batch.count = loaded.len();
+        batch.is_partial = loaded.len() < urls.len();
+        self.0.retain(|old| loaded.iter().all(|new| new.likeness != old.likeness));
+        self.0.extend(loaded);
+        self.0.drain(..self.0.len().saturating_sub(REMEMBERED_MAX));
+        batch
+    }
+
+    /// Judges the latest batch. Returns `None` if it says nothing about this version. `is_comparable` says whether the other
+    /// version serves the page, so that having no assets there means something.
+    pub(super) fn verdict(
+        &self,
+        batch: &Batch,
+        other: &Self,
+        is_comparable: bool,
+    ) -> Option<Result<(), Reason>> {
+        let mut verdict = None;
+        for asset in self.0.range(self.0.len() - batch.count..) {
+            match &asset.failure {
+                None => verdict = Some(Ok(())),
+                Some(_) if other.lacks(asset).unwrap_or(!is_comparable) => {}
+                Some(cause) => {
+                    let path = format!("{:.SHOWN_PATH_BYTES_MAX$}", asset.likeness[0]);
+                    return Some(Err(reason::asset_failed(path, cause.clone())));
+                }
+            }
+        }
+        verdict
+    }
+
+    /// Returns whether all of this version's most similar assets fail: then the reference was already dead, or another web
+    /// server has these files. Returns `None` if no asset is known.
+    fn lacks(&self, asset: &Asset) -> Option<bool> {
+        asset.likeness.iter().enumerate().find_map(|(level, key)| {
+            let similar = self.0.iter().filter(|own| own.likeness[level] == *key);
+            similar.map(|own| own.failure.is_some()).reduce(|all, fails| all && fails)
+        })
+    }
+}
+
+fn failure(reply: &Reply) -> Option<Reason> {
+    // PHP and Django label a generated script as HTML by default, and browsers run it.
+    let is_markup = reply
+        .body
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(&reply.body)
+        .trim_ascii_start()
+        .starts_with(b"<");
+    match (reply.outcome, reply.status) {
+        _ if reply.headers.is_marked_failed => Some(reason::marked_failed()),
+        _ if reply.headers.is_html && is_markup => Some(reason::html_for_asset()),
+        (Outcome::Success | Outcome::Redirect, _) => None,
+        (_, None) => Some(reason::no_response()),
+        (_, Some(..400)) => Some(reason::broken_body()),
+        (_, Some(status)) => Some(reason::returned(reason::verbatim(status))),
+    }
+}

@@ -1,0 +1,171 @@
+//! Finds the links, scripts and stylesheets of an HTML page, and the errors that React has streamed into it.
+
+use html5gum::{DefaultEmitter, StartTag, Token, Tokenizer};
+use url::Url;
+
+/// Further URLs of a page are ignored, and so are longer ones.
+const LINKS_MAX: usize = 256;
+const ASSETS_MAX: usize = 64;
+const URL_BYTES_MAX: usize = 2_048;
+/// A link with one of these attributes is no plain navigation.
+const ACTION_ATTRIBUTES: [&str; 8] = [
+    "download",
+    "data-method",
+    "data-turbo-method",
+    "data-confirm",
+    "data-turbo-confirm",
+    "hx-post",
+    "hx-delete",
+    "onclick",
+];
+const SCRIPT_TYPES: [&str; 4] = ["", "module", "text/javascript", "application/javascript"];
+/// Prefixes of the digests by which frameworks signal a redirect, a missing page or client-side rendering.
+const CONTROL_DIGESTS: [&str; 4] =
+    ["NEXT_", "BAILOUT_TO_CLIENT_SIDE_RENDERING", "DYNAMIC_SERVER_USAGE", "REACT_ROUTER_"];
+
+#[derive(Debug, Default)]
+pub(super) struct Document {
+    pub(super) links: Vec<Url>,
+    pub(super) assets: Vec<Url>,
+    /// A Suspense boundary has failed on the server.
+    pub(super) has_render_error: bool,
+}
+
+impl Document {
+    pub(super) fn parse(html: &[u8], url: &Url) -> Self {
+        let mut emitter = DefaultEmitter::default();
+        emitter.naively_switch_states(true);
+
+        let mut document = Self::default();
+        let mut base = None;
+        let mut open_templates = 0_usize;
+        let mut is_in_script = false;
+        for Ok(token) in Tokenizer::new_with_emitter(html, emitter) {
+            match token {
+                Token::StartTag(tag) if tag.name == b"template" => {
+                    open_templates += 1;
+                    document.has_render_error |= attribute(&tag, "data-dgst").is_some_and(is_error_digest);
+                }
+                // Browsers load nothing inside a template.
+                Token::StartTag(_) if open_templates > 0 => {}
+                Token::StartTag(tag) if tag.name == b"base" => {
+                    base = base.or_else(|| resolve(url, attribute(&tag, "href")?));
+                }
+                Token::StartTag(tag) => {
+                    is_in_script = tag.name == b"script";
+                    document.add(&tag, base.as_ref().unwrap_or(url));
+                }
+                Token::EndTag(tag) if tag.name == b"template" => {
+                    open_templates = open_templates.saturating_sub(1);
+                }
+                Token::EndTag(_) => is_in_script = false,
+                Token::String(script) if is_in_script => {
+                    // After the fallback was sent, React calls `$RX("BOUNDARY","DIGEST")`.
+                    let script = String::from_utf8_lossy(&script);
+                    let mut digests = script
+                        .split("$RX(\"")
+                        .skip(1)
+                        .filter_map(|call| call.split_once('"')?.1.strip_prefix(",\"")?.split('"').next());
+                    document.has_render_error |= digests.any(is_error_digest);
+                }
+                _ => {}
+            }
+        }
+        document
+    }
+
+    fn add(&mut self, tag: &StartTag<()>, base: &Url) {
+        let has = |name| attribute(tag, name).is_some();
+        let lowercase = |name| attribute(tag, name).unwrap_or_default().to_ascii_lowercase();
+        let is = |relation| lowercase("rel").split_ascii_whitespace().any(|word| word == relation);
+        let preloads_code = || is("preload") && matches!(&*lowercase("as"), "script" | "style");
+
+        let (urls, max, reference) = match tag.name.as_slice() {
+            b"a" if !is("nofollow") && !ACTION_ATTRIBUTES.into_iter().any(has) => {
+                (&mut self.links, LINKS_MAX, attribute(tag, "href"))
+            }
+            // `0;url=/login` redirects a page whose status was already sent.
+            b"meta" if lowercase("http-equiv") == "refresh" => {
+                let content = attribute(tag, "content").and_then(|content| content.split_once('='));
+                (&mut self.links, LINKS_MAX, content.map(|(_, url)| url.trim_matches(['\'', '"'])))
+            }
+            b"script" if !has("nomodule") && SCRIPT_TYPES.contains(&&*lowercase("type")) => {
+                (&mut self.assets, ASSETS_MAX, attribute(tag, "src"))
+            }
+            b"link" if !has("disabled") && (is("stylesheet") || is("modulepreload") || preloads_code()) => {
+                (&mut self.assets, ASSETS_MAX, attribute(tag, "href"))
+            }
+            _ => return,
+        };
+        if urls.len() < max
+            && let Some(url) = reference.and_then(|reference| resolve(base, reference))
+            && !urls.contains(&url)
+        {
+            urls.push(url);
+        }
+    }
+}
+
+fn attribute<'a>(tag: &'a StartTag<()>, name: &str) -> Option<&'a str> {
+    str::from_utf8(tag.attributes.get(name.as_bytes())?).ok().map(str::trim)
+}
+
+fn resolve(base: &Url, reference: &str) -> Option<Url> {
+    let reference = reference.split('#').next().filter(|rest| (1..=URL_BYTES_MAX).contains(&rest.len()))?;
+    base.join(reference).ok()
+}
+
+fn is_error_digest(digest: &str) -> bool {
+    !digest.is_empty() && !CONTROL_DIGESTS.iter().any(|prefix| digest.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(html: &str) -> Document {
+        Document::parse(html.as_bytes(), &"http://shop.test/a/b".parse().unwrap())
+    }
+
+    fn targets(urls: &[Url]) -> Vec<&str> {
+        urls.iter().map(|url| &url[url::Position::BeforePath..]).collect()
+    }
+
+    #[test]
+    fn only_what_a_browser_would_load_or_navigate_to_is_found() {
+        let document = parse(
+            r#"<script src=early.js></script><base href="/app/"><base href="/ignored/">
+            <LINK REL="Stylesheet" HREF="a.css?x=1&amp;y=2"><link rel=modulepreload href=m.js><link rel=icon href=no>
+            <link rel=preload as=script href=p.js><link rel=preload as=font href=no><link rel=stylesheet href="">
+            <script type=module src=m.js></script><script nomodule src=no></script><script type=text/plain src=no></script>
+            <script>"<a href=no>"</script><!-- <a href=no> --><noscript><link rel=stylesheet href=no></noscript>
+            <template><a href=no></a></template><a href="../文#top"><a href=#top><a href=no download>
+            <a href=no rel="noopener nofollow"><a href=no data-method=post><meta http-equiv=refresh content="1;url=/login">"#,
+        );
+        assert_eq!(
+            targets(&document.assets),
+            ["/a/early.js", "/app/a.css?x=1&y=2", "/app/m.js", "/app/p.js"]
+        );
+        assert_eq!(targets(&document.links), ["/%E6%96%87", "/login"]);
+    }
+
+    #[test]
+    fn only_the_digest_of_an_error_is_a_render_error() {
+        for (digest, is_error) in [
+            ("875195463", true),
+            ("", false),
+            ("NEXT_REDIRECT;replace;/login;307;", false),
+            ("NEXT_HTTP_ERROR_FALLBACK;404", false),
+            ("BAILOUT_TO_CLIENT_SIDE_RENDERING", false),
+        ] {
+            assert_eq!(parse(&format!("<template data-dgst='{digest}'>")).has_render_error, is_error);
+            assert_eq!(
+                parse(&format!(r#"<script>$RX("B:0","{digest}")</script>"#)).has_render_error,
+                is_error
+            );
+        }
+        assert!(
+            !parse(r#"<script>$RX("B:0");f("a","b")</script><code>$RX("B:0","1")</code>"#).has_render_error
+        );
+    }
+}

@@ -1,0 +1,256 @@
+//! Requests URLs from one node as if they had come through the gateway's routes. No URL decides where a connection goes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kenger_judge::Attempt;
+use kenger_types::outcome::Outcome;
+use kenger_types::policy::GrpcService;
+use kenger_types::{HealthPath, NamespaceName};
+use url::{Position, Url};
+
+use super::links::is_action;
+use super::request::{Check, Reply, grpc_call};
+use crate::config::{ProxyConfig, Timeouts};
+use crate::dial::Dialer;
+use crate::health::client::{Request, host_header, request_head};
+use crate::routing::{CurrentRoutes, Endpoint, Mark, SharedTable, Side, Table};
+
+const PRODUCT: &str = "kenger-rollout-check";
+/// A longer chain is a loop.
+const REDIRECTS_MAX: usize = 10;
+/// The timeout of requests for URLs that no operator has chosen.
+pub(super) const FOUND_URL_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Service {
+    pub(super) namespace: NamespaceName,
+    pub(super) table: SharedTable,
+    pub(super) routes: Option<Arc<CurrentRoutes>>,
+    pub(super) dialer: Arc<Dialer>,
+    pub(super) config: ProxyConfig,
+}
+
+/// Where the gateway would send a browser's request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Destination {
+    /// To this service, with this path and query.
+    Node(String),
+    Unrouted,
+    Elsewhere,
+}
+
+/// The route by which visitors reach a page.
+struct Mount {
+    host: String,
+    /// What the route strips from the path.
+    prefix: String,
+}
+
+impl Service {
+    /// Prefers a route that leads to the page, then one for the host that clients use, then the shortest prefix.
+    fn mount(&self, page: &str, public_host: Option<&str>) -> Option<Mount> {
+        let routes = self.routes.as_ref()?.routes.load_full()?;
+        let own = routes
+            .table
+            .iter()
+            .filter(|(_, (_, route))| route.spec.namespace.as_ref() == Some(&self.namespace));
+        let mounts = own.map(|(key, (_, route))| {
+            let host = match (key.host.wildcard_suffix(), public_host) {
+                (None, _) => key.host.to_string(),
+                (Some(suffix), Some(host)) if host.ends_with(suffix) => host.to_owned(),
+                (Some(suffix), _) => format!("localhost{suffix}"),
+            };
+            let prefix = if route.spec.strip_prefix { key.path.as_str().trim_end_matches('/') } else { "" };
+            Mount { host, prefix: prefix.to_owned() }
+        });
+        mounts.min_by_key(|Mount { host, prefix }| {
+            let leads_to_page =
+                self.route(host, &format!("{prefix}{page}")) == Destination::Node(page.to_owned());
+            (!leads_to_page, Some(host.as_str()) != public_host, prefix.len())
+        })
+    }
+
+    fn route(&self, host: &str, target: &str) -> Destination {
+        let routes = self.routes.as_ref().and_then(|current| current.routes.load_full());
+        let found =
+            routes.as_ref().and_then(|routes| routes.table.find(host.as_bytes(), target.as_bytes()).ok());
+        let Some(found) = found else { return Destination::Unrouted };
+
+        let route = &found.value.1.spec;
+        if route.namespace.as_ref() != Some(&self.namespace) {
+            return Destination::Elsewhere;
+        }
+        Destination::Node(
+            String::from_utf8_lossy(&found.forwarded_target(route.strip_prefix).concat()).into_owned(),
+        )
+    }
+}
+
+/// The `Host` header of a check. Each is tried in turn while the service rejects the request.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) enum HostChoice {
+    /// That of the policy, or else the node's address. It comes first, because no client can influence it.
+    #[default]
+    HealthCheck,
+    /// That of a client's successful request to the stable version. Without one, HTTPS and the host of a route.
+    Public,
+    Localhost,
+}
+
+impl HostChoice {
+    pub(super) fn next(self) -> Self {
+        match self {
+            Self::HealthCheck => Self::Public,
+            Self::Public => Self::Localhost,
+            Self::Localhost => Self::HealthCheck,
+        }
+    }
+}
+
+/// Visits one page on one node. It keeps neither routes nor the routing table, which would delay the gateway's reports.
+pub(super) struct Visitor<'a> {
+    service: &'a Service,
+    pub(super) side: Side,
+    pub(super) endpoint: Arc<Endpoint>,
+    page: HealthPath,
+    /// The address of the page in a browser.
+    pub(super) url: Url,
+    /// Further origins by which the service may refer to itself.
+    aliases: Vec<Url>,
+    mount: Option<Mount>,
+    host: String,
+    forwarded_proto: Option<&'static str>,
+    mark: Option<Mark>,
+    grpc: Option<GrpcService>,
+    timeouts: Timeouts,
+}
+
+impl<'a> Visitor<'a> {
+    /// Takes the nodes round-robin by `turn`. Returns `None` if the version has no reachable node.
+    pub(super) fn new(
+        service: &'a Service,
+        table: &Table,
+        side: Side,
+        page: &HealthPath,
+        host: HostChoice,
+        turn: usize,
+    ) -> Option<Self> {
+        let backend = table.side_backends(side).nth(turn.checked_rem(table.side_backends(side).count())?)?;
+        let endpoint = &backend.endpoint;
+        let health_host =
+            host_header(table.policy.health.host.as_ref(), &endpoint.transport, &endpoint.authority);
+        let public = table.side_backends(Side::Old).find_map(|backend| backend.endpoint.public_origin.get());
+        let public_host = public.map(|origin| origin.host.as_str());
+        let mount = service.mount(page.as_str(), public_host.and_then(|host| host.split(':').next()));
+        let route_host = mount.as_ref().map(|mount| mount.host.as_str());
+
+        let (host, forwarded_proto) = match (host, public) {
+            (HostChoice::HealthCheck, _) => (health_host, None),
+            (HostChoice::Public, Some(origin)) => {
+                (&*origin.host, Some(if origin.is_https { "https" } else { "http" }))
+            }
+            (HostChoice::Public, None) => (route_host.unwrap_or(health_host), Some("https")),
+            (HostChoice::Localhost, _) => ("localhost", None),
+        };
+        let scheme =
+            forwarded_proto.unwrap_or(if endpoint.transport.protocol.is_tls() { "https" } else { "http" });
+        let prefix = mount.as_ref().map_or("", |mount| &mount.prefix);
+        let url_at = |host: &str| Url::parse(&format!("{scheme}://{host}{prefix}{page}")).ok();
+        let local = ["localhost", "0.0.0.0"].map(|host| format!("{host}:{}", endpoint.port));
+        let aliases =
+            [&*endpoint.authority, &local[0], &local[1]].into_iter().chain(public_host).chain(route_host);
+
+        Some(Self {
+            service,
+            side,
+            endpoint: Arc::clone(endpoint),
+            page: page.clone(),
+            url: url_at(host).or_else(|| url_at("localhost"))?,
+            aliases: aliases.filter_map(url_at).collect(),
+            host: host.to_owned(),
+            mount,
+            forwarded_proto,
+            mark: table.mark(backend, None),
+            grpc: table.policy.health.grpc.clone(),
+            timeouts: service.config.timeouts(table.policy.timeouts),
+        })
+    }
+
+    pub(super) fn locate(&self, url: &Url) -> Destination {
+        // An authority with credentials equals none of these.
+        let is_own = self.aliases.iter().chain([&self.url]).any(|own| own.authority() == url.authority());
+        let target = &url[Position::BeforePath..Position::AfterQuery];
+        match &self.mount {
+            _ if !is_own || !matches!(url.scheme(), "http" | "https") => Destination::Elsewhere,
+            Some(mount) => self.service.route(&mount.host, target),
+            None => Destination::Node(target.to_owned()),
+        }
+    }
+
+    pub(super) fn target(&self, url: &Url) -> Option<String> {
+        if let Destination::Node(target) = self.locate(url) { Some(target) } else { None }
+    }
+
+    /// Returns whether a redirect to this URL accepts the host and scheme of the request.
+    pub(super) fn keeps_origin(&self, url: &Url) -> bool {
+        url.origin() == self.url.origin()
+            || (url.scheme() == self.url.scheme() && url.port() == Some(self.endpoint.port.get()))
+    }
+
+    pub(super) fn check<'c>(
+        &'c self,
+        target: &str,
+        accept: &str,
+        attempt: Option<&'c mut Attempt>,
+    ) -> Check<'c> {
+        let mut head = request_head(target, &self.host, PRODUCT);
+        head.replace("accept", accept.as_bytes());
+        if let Some(scheme) = self.forwarded_proto {
+            head.push_line(b"X-Forwarded-Proto", scheme.as_bytes());
+        }
+        if let Some(mount) = self.mount.as_ref().filter(|mount| !mount.prefix.is_empty()) {
+            head.push_line(b"X-Forwarded-Prefix", mount.prefix.as_bytes());
+        }
+        if let Some(mark) = &self.mark {
+            mark.write(&mut head);
+        }
+
+        let call = grpc_call(&self.page, self.grpc.as_ref());
+        Check::new(&self.endpoint, Request { head, call }, attempt, self.timeouts)
+    }
+
+    /// Loads a URL and follows its redirects within the site, without counting them. Returns `None` for a loop.
+    pub(super) async fn load(&self, mut url: Url, mut target: String, accept: &str) -> Option<Reply> {
+        let deadline = tokio::time::Instant::now() + FOUND_URL_TIMEOUT;
+        let mut with_cookie = None;
+        for _ in 0..REDIRECTS_MAX {
+            let mut check = self.check(&target, accept, None);
+            let _ = tokio::time::timeout_at(
+                deadline,
+                check.send(&self.service.dialer, &self.service.config.upstream),
+            )
+            .await;
+            let reply = check.into_reply();
+
+            let Some(next) = self.next_hop(&url, &reply) else { return Some(reply) };
+            (url, target) = next;
+            if reply.headers.sets_cookie {
+                with_cookie = Some(reply);
+            }
+        }
+        // A browser would return the cookie, which may end the loop.
+        with_cookie
+    }
+
+    /// Returns the URL and the target to which a response redirects, if it is safe to follow.
+    pub(super) fn next_hop(&self, from: &Url, reply: &Reply) -> Option<(Url, String)> {
+        let url = location(from, reply).filter(|url| self.keeps_origin(url))?;
+        let target = self.target(&url).filter(|target| !is_action(target))?;
+        Some((url, target))
+    }
+}
+
+pub(super) fn location(from: &Url, reply: &Reply) -> Option<Url> {
+    from.join(reply.headers.location.as_ref().filter(|_| reply.outcome == Outcome::Redirect)?).ok()
+}

@@ -1,0 +1,185 @@
+//! Synthetic checks browse both versions: links, redirects, assets, texts and rate limits.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use http::{Request, Response};
+use hyper::body::Incoming;
+use kenger_types::outcome::{Counter, Outcome};
+use kenger_types::step_report::StepReport;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::rollout_options::wait_for_check;
+use crate::rollouts::{nodes, roll_out, step_report};
+use crate::support::service::full;
+use crate::support::{Service, TestGateway, eventually, run};
+
+/// Serves lines of the form `PATH STATUS [HEADER=VALUE] [BODY]`. The first match wins, and `*` matches all paths. A body that
+/// begins with `<` is HTML. `TOKEN` differs in each response.
+async fn site(lines: &str) -> Service {
+    static TOKENS: AtomicU32 = AtomicU32::new(0);
+    let lines: Arc<str> = format!("{lines}\n* 404").into();
+    Service::answering(move |request: Request<Incoming>| {
+        let lines = lines.replace("TOKEN", &TOKENS.fetch_add(1, Ordering::Relaxed).to_string());
+        let mut lines = lines.lines().filter_map(|line| line.trim().split_once(' '));
+        let (_, line) = lines.find(|(path, _)| ["*", request.uri().path()].contains(path)).unwrap();
+        let (head, body) = line.split_at(line.find('<').unwrap_or(line.len()));
+
+        let mut response = Response::builder().status(&head[..3]);
+        for (name, value) in head.split(' ').filter_map(|header| header.split_once('=')) {
+            response = response.header(name, value);
+        }
+        if !body.is_empty() {
+            response = response.header("content-type", "text/html; charset=utf-8");
+        }
+        std::future::ready(response.body(full(body.to_owned())).unwrap())
+    })
+    .await
+}
+
+/// Returns the report once every page has been visited. The stable version has no share.
+async fn browse(rig: &TestGateway, texts: Value) -> StepReport {
+    roll_out(rig, 100, json!({"options": {"checks": ["/"], "texts": texts}})).await;
+    eventually("all pages are visited", async || {
+        let report = step_report(rig).await;
+        !report.checks.is_empty() && report.unvisited == 0
+    })
+    .await;
+
+    let mut report = step_report(rig).await;
+    report.checks.sort_by_key(|check| check.pattern.clone());
+    report
+}
+
+async fn compare(stable: &str, canary: &str, texts: Value) -> StepReport {
+    let stable = site(stable).await;
+    let canary = site(canary).await;
+    browse(&TestGateway::start(nodes(&stable, &canary)).await, texts).await
+}
+
+fn names(report: &StepReport) -> Vec<&str> {
+    report.checks.iter().map(|check| check.pattern.as_str()).collect()
+}
+
+/// Returns those of the canary.
+fn faults(report: &StepReport) -> Vec<String> {
+    let faults = report.checks.iter().filter_map(|check| {
+        let fault = check.details.iter().find_map(|detail| detail.fault.as_ref())?;
+        Some(format!("{}: {fault}", check.pattern))
+    });
+    faults.collect()
+}
+
+#[test]
+fn redirects_and_the_safe_links_of_both_versions_are_followed() {
+    run(async {
+        let other_site = Service::named("other").await;
+        let common = format!(
+            "/ 302 location=/login?state=TOKEN
+             /login 200 <a href=/logout><a href=/once/TOKEN><a href=//{0}/away><script src=//{0}/a.js></script>",
+            other_site.address
+        );
+        let report =
+            compare(&format!("{common}<a href=old>"), &format!("{common}<a href=new>"), json!([])).await;
+
+        assert_eq!(names(&report), ["GET /", "GET /login", "GET /new", "GET /old"]);
+        assert!(report.checks.iter().all(|check| !check.stable.is_zero() && !check.canary.is_zero()));
+        assert!(faults(&report).is_empty());
+        assert_eq!(other_site.connections(), 0);
+    });
+}
+
+#[test]
+fn an_asset_is_a_fault_only_if_the_stable_version_serves_similar_ones() {
+    run(async {
+        let page = |build| {
+            format!(
+                "/ 200 <script src=/s/dead.{build}.js></script><script src=/s/app.{build}.js?TOKEN></script>"
+            )
+        };
+        for (stable, canary, cause) in [
+            ("/s/app.1.js 200", "/s/app.2.js 200", None),
+            ("/s/app.1.js 200", "/s/app.2.js 200 content-type=text/html", None),
+            ("/s/app.1.js 200", "/s/app.2.js 302 location=http://cdn.test/app.js", None),
+            ("", "", None),
+            ("* 500", "", None),
+            ("/s/app.1.js 200", "", Some("returned 404")),
+            ("/s/app.1.js 200", "* 200 <html>", Some("returned HTML instead of a script or stylesheet")),
+            ("/s/app.1.js 200", "/in 401\n* 302 location=/in", Some("returned 401")),
+        ] {
+            let report =
+                compare(&format!("{stable}\n{}", page(1)), &format!("{}\n{canary}", page(2)), json!([]))
+                    .await;
+            let expected = cause.map(|cause| format!("assets of /: could not load /s/app.2.js ({cause})"));
+            assert_eq!(faults(&report), expected.as_slice(), "{stable}; {canary}");
+        }
+    });
+}
+
+#[test]
+fn urls_are_resolved_by_the_routes() {
+    run(async {
+        let common =
+            "/a.js 200\n/ 200 <a href=https://shop.test/app/cart><a href=/blog/><script src=a.js></script>";
+        let stable = site(common).await;
+        let canary =
+            site(&format!("{common}<script src=/blog/b.js></script>\n/cart 200 <script src=/a.js></script>"))
+                .await;
+        let rig = TestGateway::routed(nodes(&stable, &canary), |_| {}).await;
+        rig.set_route("shop.test/app", json!({"strip_prefix": true})).await;
+        rig.set_route("shop.test/blog", json!({"namespace": "blog"})).await;
+
+        let report = browse(&rig, json!([])).await;
+        assert_eq!(names(&report), ["GET /", "GET /cart", "assets of /", "assets of /cart"]);
+        assert_eq!(faults(&report), ["assets of /cart: could not load /a.js (no route matches)"]);
+        assert!(canary.last_head().contains(&"x-forwarded-prefix: /app".to_owned()));
+    });
+}
+
+#[test]
+fn failures_behind_a_good_status_are_faults() {
+    run(async {
+        let digest = "/ 200 <template data-dgst=17></template>";
+        let required = json!([{"path": "/", "text": "Cart", "is_forbidden": false}]);
+        let forbidden = json!([{"text": "Oops", "is_forbidden": true}]);
+        let none = json!([]);
+        for (canary, texts, fault) in [
+            ("/ 200 kenger-outcome=failure", &none, Some("were marked as failed by the application")),
+            (digest, &none, Some("contained the digest of a React server error")),
+            ("/ 302 location=/?TOKEN", &none, Some("redirected in a loop")),
+            ("/ 302 location=/ set-cookie=seen=1", &none, None),
+            ("/ 200 <p>Cart", &required, None),
+            ("/ 200 <p>Cart", &forbidden, None),
+            ("/ 200 <p>Oops", &required, Some("lacked the text \"Cart\"")),
+            ("/ 302", &required, Some("lacked the text \"Cart\"")),
+            ("/ 200 <p>Oops", &forbidden, Some("contained the text \"Oops\"")),
+        ] {
+            let report = compare("/ 200 <p>Cart", canary, texts.clone()).await;
+            assert_eq!(faults(&report), fault.map(|fault| format!("GET /: {fault}")).as_slice(), "{canary}");
+        }
+        assert!(faults(&compare(digest, digest, none).await).is_empty());
+    });
+}
+
+#[test]
+fn a_429_slows_the_checks_and_counts_only_if_the_canary_alone_persists() {
+    run(async {
+        let open = site("/ 200").await;
+        let closed = site("/ 429").await;
+        let waiting = site("/ 429 retry-after=2").await;
+        let alone = TestGateway::start(nodes(&open, &closed)).await;
+        let both = TestGateway::start(nodes(&waiting, &closed)).await;
+        let began = Instant::now();
+        for rig in [&alone, &both] {
+            roll_out(rig, 0, json!({"options": {"checks": ["/"]}})).await;
+        }
+
+        wait_for_check(&alone, "/", Outcome::ClientError, Outcome::Success).await;
+        assert!(began.elapsed() > Duration::from_secs(3));
+        assert_eq!(step_report(&alone).await.checks[0].canary.get(Counter::Dismissed), 3);
+        assert!(waiting.requests() <= 1 + began.elapsed().as_secs() / 2);
+        assert!(step_report(&both).await.checks[0].details.is_empty());
+    });
+}
