@@ -145,7 +145,12 @@ fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollou
         article.rollout.(state_class(rollout.state)) id=(format!("rollout-{}", service.namespace.id)) {
             div.heading {
                 h2 { (namespace_link(name)) " " (versions_text(rollout)) " " em { (summary(language, rollout)) } }
-                @if viewer.may_edit && rollout.state.is_active() { p.actions { (actions(language, name, rollout)) } }
+                @if viewer.may_edit && rollout.state.is_active() { p.actions {
+                    @if now.is_some_and(|now| !now.extension.changed_paths.is_empty()) {
+                        (action_link(language.of("Accept changes", "接受变化"), "accept", name, &[]))
+                    }
+                    (actions(language, name, rollout))
+                } }
             }
             @if let Some(reason) = &service.rollout_reason { p.reason { (with_code(&language.reason(reason))) } }
             div.columns {
@@ -259,21 +264,59 @@ fn figures_table(
 
 /// Shows the verdict and the options. The verdict quotes paths from clients, so it must stay text.
 fn details(language: Language, reason: &str, details: &RolloutDetails) -> Markup {
-    let flags = details.options.flags();
+    let flags = details.options.quoted_flags();
     html! {
         @if let Some(verdict) = details.verdict_reason().filter(|verdict| !reason.contains(verdict.text())) {
             p.verdict { b { (language.of("Verdict: ", "结论：")) } (with_code(&language.reason(&verdict))) }
         }
-        @if !flags.is_empty() { p.quiet { (language.of("Options: ", "选项：")) code { (flags.join(" ")) } } }
+        @if !details.changed_paths.is_empty() {
+            p { (language.of("Changed paths: ", "有变化的路径：")) code { (details.changed_paths.join(", ")) } }
+        }
+        @if !flags.is_empty() { p.quiet { (language.of("Options: ", "选项：")) code { (flags) } } }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use kenger_types::policy::Policy;
     use kenger_types::rollout_options::RolloutOptions;
+    use kenger_types::{Extended, Namespace, NamespaceId, Revision};
 
     use super::*;
-    use crate::model::example_rollout;
+    use crate::model::{VersionNodes, example_rollout};
+
+    #[test]
+    fn changed_paths_can_be_accepted_and_stay_text() {
+        let viewer = Viewer { may_edit: true, ..Viewer::reader(Language::English) };
+        let rollout = example_rollout(RolloutState::Blocked);
+        let mut namespace = Namespace::new(NamespaceId(1), "web".parse().unwrap(), viewer.now, Revision(1));
+        namespace.rollout = Some(rollout.clone().into());
+        let service = Service {
+            namespace,
+            versions: BTreeMap::new(),
+            more_versions: 0,
+            nodes: VersionNodes::default(),
+            events: Vec::new(),
+            rollout_reason: None,
+        };
+        let mut figures = Figures::default();
+        assert!(!panel(&viewer, &figures, &service, &rollout).0.contains("do=accept"));
+
+        let inner =
+            RolloutNow { step: 0, evidence: Evidence::default(), step_seconds: 0, reporting: 1, silent: 0 };
+        let mut extension = RolloutDetails::default();
+        extension.changed_paths = vec!["GET /<old>".to_owned()];
+        figures.rollouts.insert(service.name().clone(), Extended { inner, extension });
+        let html = panel(&viewer, &figures, &service, &rollout).0;
+        assert!(html.contains("do=accept") && html.contains("GET /&lt;old&gt;"), "{html}");
+
+        let fields = [("do".to_owned(), "accept".to_owned())].into();
+        let preview = crate::namespace_action(&viewer, &figures, &service, &[], &Policy::default(), &fields);
+        let html = preview.unwrap().part.html.replace("&quot;", "'");
+        assert!(html.contains("{'ns':'web','paths':['GET /&lt;old&gt;'],'rollout':5}"), "{html}");
+    }
 
     #[test]
     fn a_path_in_the_verdict_stays_text() {

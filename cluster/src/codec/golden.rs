@@ -185,6 +185,11 @@ fn release_commands() -> Vec<Command> {
         },
         Command::Declare { key: address(), declared: declared(), if_revision: Some(Revision(300)) },
         Command::Displace { id: NodeId(300), if_revision: Revision(300) },
+        Command::AcceptPaths {
+            ns_id: NamespaceId(3),
+            rollout: Revision(300),
+            paths: ["GET /old".to_owned()].into(),
+        },
     ]
 }
 

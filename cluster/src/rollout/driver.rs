@@ -62,7 +62,7 @@ impl RolloutDriver {
             for namespace in &active {
                 let Some(rollout) = namespace.active_rollout() else { continue };
                 let watch = watches.entry(namespace.id).or_default();
-                let Assessment { now, finding, verdict } = watch.look(Observation {
+                let Assessment { now, finding, verdict, changed_paths } = watch.look(Observation {
                     name: &namespace.name,
                     rollout,
                     options: &namespace.rollout_options,
@@ -78,6 +78,7 @@ impl RolloutDriver {
                 release.2.push((namespace.id, now.evidence));
                 let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
                 extension.set_verdict(verdict);
+                extension.changed_paths = changed_paths;
                 figures.insert(namespace.name.clone(), Extended { inner: now, extension });
             }
             for (namespace, findings, evidence) in releases.into_values() {

@@ -3,6 +3,7 @@
 //! Commands are stored on disk and sent between members: [`since`] says how they gain a variant
 //! or a field.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -182,6 +183,8 @@ pub enum Command {
     Declare { key: NodeAddress, declared: Declared, if_revision: Option<Revision> },
     /// Removes an offline or expired node whose address the leader has found to belong to another namespace now.
     Displace { id: NodeId, if_revision: Revision },
+    /// Adds to the accepted paths of a namespace's active rollout, which must have this id.
+    AcceptPaths { ns_id: NamespaceId, rollout: Revision, paths: BTreeSet<String> },
 }
 
 /// A rollout in a certain step and state.
@@ -336,7 +339,7 @@ impl Command {
             | Command::RecordEvent { .. }
             | Command::HoldNewVersions { .. }
             | Command::Declare { .. } => Schema::V4,
-            Command::Displace { .. } => Schema::V5,
+            Command::Displace { .. } | Command::AcceptPaths { .. } => Schema::V5,
         }
     }
 
@@ -394,6 +397,7 @@ impl Command {
             Command::HoldNewVersions { .. } => "hold_new_versions",
             Command::Declare { .. } => "declare",
             Command::Displace { .. } => "displace",
+            Command::AcceptPaths { .. } => "accept_paths",
         }
     }
 }

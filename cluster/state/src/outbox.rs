@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use kenger_types::reason::{Argument, Reason, code};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{NamespaceName, Revision, ServiceVersion, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ use crate::schema::Schema;
 
 /// Maximum number of events in the outbox.
 pub const EVENTS_MAX: usize = 512;
-/// Maximum number of `blocked` events for one step of a release. Each has a different reason.
+/// Maximum number of `blocked` events for one step of a release and one [kind of reason](kind_prefix). Each has a different text.
 const HOLDS_PER_STEP_MAX: usize = 3;
 
 /// Identifies an event. Later events have greater ids.
@@ -81,7 +82,8 @@ pub struct Service {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outbox {
     events: BTreeMap<EventId, Arc<Event>>,
-    /// Step and reason of the holds that were recorded in the current step of each active release.
+    /// Step and reason of the holds that were recorded in the current step of each active release. The reason begins
+    /// with its [`kind_prefix`].
     holds: BTreeMap<Revision, BTreeSet<(u8, String)>>,
     is_subscribed: bool,
     overflows: u64,
@@ -109,6 +111,7 @@ impl Outbox {
         revision: Revision,
         ns: &NamespaceName,
         rollout: &Rollout,
+        reason: Option<&Reason>,
         schema: Schema,
     ) {
         let Some(kind) = EventKind::of(rollout, revision) else { return };
@@ -119,11 +122,11 @@ impl Outbox {
             return;
         }
 
-        if kind == EventKind::Blocked && !self.admit_hold(rollout) {
+        if kind == EventKind::Blocked && !self.admit_hold(rollout, reason) {
             return;
         }
         if !rollout.state.is_active() {
-            self.holds.remove(&rollout.id);
+            self.forget_holds(rollout.id);
         }
         if self.events.len() >= EVENTS_MAX {
             self.make_room(schema);
@@ -155,11 +158,19 @@ impl Outbox {
         }
     }
 
-    /// Keeps a flapping hold from flooding the receiver.
-    fn admit_hold(&mut self, rollout: &Rollout) -> bool {
+    /// Keeps a flapping hold from flooding the receiver, and from hiding a hold of another kind.
+    fn admit_hold(&mut self, rollout: &Rollout, reason: Option<&Reason>) -> bool {
         let holds = self.holds.entry(rollout.id).or_default();
         holds.retain(|(step, _)| *step == rollout.step);
-        holds.len() < HOLDS_PER_STEP_MAX && holds.insert((rollout.step, rollout.reason.clone()))
+
+        let prefix = reason.map(kind_prefix).unwrap_or_default();
+        let similar = holds.iter().filter(|(_, known)| known.starts_with(&prefix)).count();
+        similar < HOLDS_PER_STEP_MAX && holds.insert((rollout.step, prefix + &rollout.reason))
+    }
+
+    /// Makes the next hold of a release an event, whatever its reason.
+    pub(crate) fn forget_holds(&mut self, rollout: Revision) {
+        self.holds.remove(&rollout);
     }
 
     pub(crate) fn subscribe(&mut self, since: Timestamp) {
@@ -171,5 +182,13 @@ impl Outbox {
 
     pub(crate) fn remove(&mut self, id: EventId) {
         self.events.remove(&id);
+    }
+}
+
+/// Returns the code that tells the kind of a hold, and a space. Before [`Schema::V5`], reasons have no codes and are of one kind.
+fn kind_prefix(reason: &Reason) -> String {
+    match (reason.code(), reason.argument("reason")) {
+        (code::in_namespace | code::explained, Some(Argument::Reason(inner))) => kind_prefix(inner),
+        (code, _) => format!("{code} "),
     }
 }

@@ -2,6 +2,7 @@
 //! responses, except in `members` and `registry`, which start real clusters. `kengerctl --help` explains the exit codes.
 
 // The fake members of the SDK's tests.
+mod accept;
 mod context;
 #[path = "../../../sdk/rust/tests/common/mod.rs"]
 mod fake;

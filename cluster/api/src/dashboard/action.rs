@@ -1,7 +1,7 @@
 //! Finds the object of an action, and checks that the viewer may see it.
 
 use kenger_cluster::state::State as Registry;
-use kenger_page::{Fields, Preview, Viewer};
+use kenger_page::{Fields, Figures, Preview, Viewer};
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, ResourceKey};
 use kenger_types::route::Route;
@@ -16,6 +16,7 @@ pub(super) fn preview(
     state: &Registry,
     caller: &Caller,
     viewer: &Viewer,
+    figures: &Figures,
     fields: &Fields,
 ) -> Result<Preview, HttpError> {
     let field = |name: &str| fields.get(name).map_or("", String::as_str);
@@ -58,7 +59,14 @@ pub(super) fn preview(
             let policy =
                 state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default();
             let service = service(state, record, viewer.now);
-            kenger_page::namespace_action(viewer, &service, &nodes.collect::<Vec<_>>(), &policy, fields)
+            kenger_page::namespace_action(
+                viewer,
+                figures,
+                &service,
+                &nodes.collect::<Vec<_>>(),
+                &policy,
+                fields,
+            )
         }
     };
 

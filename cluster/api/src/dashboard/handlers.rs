@@ -77,8 +77,8 @@ pub(crate) async fn action(
     };
 
     let viewer = viewer(&api, &caller, &head.headers);
-    let Preview { tab, title, part } = preview(&api.member().state(), &caller, &viewer, &fields)?;
     let figures = view::visible(&api, &caller, api.latest_figures().get().await);
+    let Preview { tab, title, part } = preview(&api.member().state(), &caller, &viewer, &figures, &fields)?;
     Ok(document(HTML, kenger_page::document(&viewer, &figures, tab, Some(&title), &[part], false)))
 }
 

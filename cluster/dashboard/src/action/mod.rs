@@ -27,7 +27,7 @@ pub use scope::Fields;
 use scope::{Dialog, Plan, Scope, json, words};
 
 use crate::audit;
-use crate::model::{Service, Viewer};
+use crate::model::{Figures, Service, Viewer};
 use crate::navigation::Tab;
 use crate::view::Part;
 
@@ -43,6 +43,7 @@ pub struct Preview {
 /// Previews a change of a namespace or its nodes. `None`: there is no such action, or the node has left.
 pub fn namespace_action(
     viewer: &Viewer,
+    figures: &Figures,
     service: &Service,
     nodes: &[Node],
     policy: &Policy,
@@ -56,6 +57,7 @@ pub fn namespace_action(
         "split" => scope.split(),
         "clear" => scope.clear(),
         "start" => scope.start(),
+        "accept" => scope.accept(&figures.rollouts.get(scope.ns())?.extension.changed_paths)?,
         _ => scope.change_rollout(name)?,
     };
     Some(preview(viewer, fields, dialog, Tab::Services, &format!("/ui/ns/{}", scope.ns())))

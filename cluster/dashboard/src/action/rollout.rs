@@ -1,6 +1,6 @@
 //! The start of a rollout, and changes of an active one.
 
-use kenger_types::api::{RolloutPromote, RolloutRequest, RolloutSelect, path};
+use kenger_types::api::{RolloutAccept, RolloutPromote, RolloutRequest, RolloutSelect, path};
 use kenger_types::name::version_label;
 use kenger_types::rollout::{Rollout, Steps};
 use kenger_types::split::OTHER_VERSIONS;
@@ -230,6 +230,25 @@ impl Scope<'_> {
             return Some(self.pin_step(title, plan, rollout));
         }
         Some(Dialog { title: title.to_owned(), fields: html! {}, plan: Ok(plan) })
+    }
+
+    /// Accepts exactly the paths that the dialog lists. `None`: there are none.
+    pub(super) fn accept(&self, paths: &[String]) -> Option<Dialog> {
+        let language = self.language;
+        let rollout = self.service.namespace.rollout.as_ref().filter(|rollout| rollout.state.is_active())?;
+        let mut body = RolloutAccept::new(self.ns().clone(), paths.to_vec());
+        body.rollout = Some(rollout.id);
+
+        let effect = |name| say!(language, "{name} no longer holds the rollout.", "{name} 不再阻止发布。");
+        let plan = Plan {
+            effects: paths.iter().map(effect).collect(),
+            command: [&words(["rollout", "accept", self.ns().as_str()]), paths].concat(),
+            path: path::ROLLOUT_ACCEPT,
+            body: json(&body),
+            ..Plan::default()
+        };
+        let title = language.of("Accept the changes", "接受这些变化").to_owned();
+        (!paths.is_empty()).then(|| Dialog { title, fields: html! {}, plan: Ok(plan) })
     }
 
     /// Binds a promotion to the step that the viewer saw first. An open dialog is refreshed, so a second click after a lost

@@ -6,7 +6,7 @@ use kenger_types::feed::{Change, NodeCause};
 use kenger_types::{Namespace, NamespaceName, Node};
 
 use crate::actor::Actor;
-use crate::audit::{AuditEvent, AuditRecord, Delta, Retention, Subject, Target};
+use crate::audit::{AuditEvent, AuditRecord, Delta, Retention, Subject, Target, Value};
 use crate::command::{Command, NodeSpec, Proposal, RolloutAction};
 use crate::outcome::Applied;
 use crate::resource::is_audited;
@@ -20,6 +20,7 @@ impl State {
         let mut deltas: Vec<_> =
             targets.into_iter().filter_map(|target| self.delta(before, target)).collect();
         deltas.extend(self.event(before, command).map(Delta::from));
+        deltas.extend(self.accepted_paths(before, command));
         if deltas.is_empty() {
             return;
         }
@@ -109,6 +110,25 @@ impl State {
 
         let namespace = self.namespace_of(&target).or_else(|| earlier.namespace_of(&target));
         Some(Delta { ns: namespace.map(|namespace| namespace.name.clone()), target, before, after })
+    }
+
+    /// Returns a delta for each path that a command has accepted. As a part of the rollout's value, every step would repeat them.
+    fn accepted_paths(&self, before: &State, command: &Command) -> Vec<Delta> {
+        let Command::AcceptPaths { ns_id, .. } = command else { return Vec::new() };
+        let Some((old, new)) = before.namespace_by_id(*ns_id).zip(self.namespace_by_id(*ns_id)) else {
+            return Vec::new();
+        };
+
+        let delta = |path: &String| Delta {
+            target: Target {
+                ns_id: Some(*ns_id),
+                subject: Subject::Event { kind: "path".to_owned(), name: path.clone() },
+            },
+            ns: Some(new.name.clone()),
+            before: None,
+            after: Some(Value::Text("accepted".to_owned())),
+        };
+        new.rollout_options.accepted.difference(&old.rollout_options.accepted).map(delta).collect()
     }
 
     /// Returns the change of a command that has no effects for subscribers.

@@ -18,7 +18,8 @@ impl Transition<'_> {
         let revision = self.revision;
         let schema = self.state.schema;
         for rollout in after.rollouts.iter().filter(|rollout| !before.rollouts.contains(rollout)) {
-            self.update_outbox(|outbox| outbox.record(revision, &after.name, rollout, schema));
+            let reason = after.coded_reasons.get(&rollout.id).map(Arc::as_ref);
+            self.update_outbox(|outbox| outbox.record(revision, &after.name, rollout, reason, schema));
         }
     }
 
@@ -33,7 +34,7 @@ impl Transition<'_> {
         };
         let revision = self.revision;
         let schema = self.state.schema;
-        self.update_outbox(|outbox| outbox.record(revision, &namespace.name, &aborted, schema));
+        self.update_outbox(|outbox| outbox.record(revision, &namespace.name, &aborted, None, schema));
     }
 
     /// Does nothing in earlier schemas, which have no outbox.

@@ -20,6 +20,9 @@ use crate::schema::Schema;
 
 /// Rollouts that a namespace keeps.
 const ROLLOUTS_MAX: usize = 10;
+/// Maximum number and total size of the accepted paths of a rollout. The feed carries them with each step.
+const ACCEPTED_MAX: usize = 512;
+const ACCEPTED_MAX_BYTES: usize = 64 << 10;
 
 /// The parameters that all rollouts of a release share.
 pub(super) struct Plan<'a> {
@@ -242,6 +245,36 @@ impl Transition<'_> {
             }
         }
         self.find_namespace(key).map(Output::Namespace)
+    }
+
+    pub(super) fn accept_paths(
+        &mut self,
+        ns_id: NamespaceId,
+        rollout: Revision,
+        paths: &BTreeSet<String>,
+    ) -> Result<Output, Rejection> {
+        let before = self.find_namespace(&NamespaceKey::Id(ns_id))?;
+        if before.active_rollout().is_none_or(|active| active.id != rollout) {
+            return Err(reject(format!("the rollout {rollout} of {:?} is not under way", before.name)));
+        }
+        if paths.is_subset(&before.rollout_options.accepted) {
+            return Ok(Output::Namespace(before));
+        }
+
+        let mut after = NamespaceRecord::clone(&before);
+        let accepted = &mut after.rollout_options.accepted;
+        accepted.extend(paths.iter().cloned());
+        if accepted.len() > ACCEPTED_MAX
+            || accepted.iter().map(String::len).sum::<usize>() > ACCEPTED_MAX_BYTES
+        {
+            return Err(reject(format!(
+                "a rollout can accept at most {ACCEPTED_MAX} paths with {ACCEPTED_MAX_BYTES} bytes in total; for a change of \
+                 the whole site, start it with `--allow`"
+            )));
+        }
+
+        self.update_outbox(|outbox| outbox.forget_holds(rollout));
+        Ok(Output::Namespace(self.put_namespace(after)))
     }
 }
 

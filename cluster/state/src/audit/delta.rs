@@ -35,7 +35,7 @@ pub enum Subject {
     Config(ConfigKey),
     /// A resource of a namespace has no name of its own.
     Resource(KindName, Option<ResourceName>),
-    /// See [`AuditEvent`].
+    /// An [`AuditEvent`], or a path that a rollout has accepted.
     Event {
         kind: String,
         name: String,

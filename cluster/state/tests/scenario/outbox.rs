@@ -1,8 +1,8 @@
 //! The events that commands record for the webhook.
 
 use kenger_state::outbox::EVENTS_MAX;
-use kenger_state::{Command, Proposal, Schema, State};
-use kenger_types::{ClusterId, Timestamp};
+use kenger_state::{Command, Proposal, RolloutReason, Schema, State};
+use kenger_types::{ClusterId, Timestamp, reason};
 
 use crate::parse;
 
@@ -39,9 +39,13 @@ fn take(state: &mut State) -> Vec<String> {
 }
 
 fn flap(state: &mut State, why: &str) {
+    flap_with(state, parse::text_only(why));
+}
+
+fn flap_with(state: &mut State, why: RolloutReason) {
     let mut block = parse::proposal("@2 steer-rollout web block").command;
     let Command::SteerRollout { reason, .. } = &mut block else { unreachable!() };
-    *reason = parse::text_only(why);
+    *reason = why;
     apply(state, block);
     run(state, &["@2 steer-rollout web run"]);
 }
@@ -119,4 +123,22 @@ fn earlier_schemas_and_restored_clusters_have_no_events() {
     let mut state = started(Schema::V4);
     state.begin_cluster(ClusterId(1), 2);
     assert!(take(&mut state).is_empty());
+}
+
+#[test]
+fn a_hold_is_reported_after_those_of_another_kind_and_again_after_paths_are_accepted() {
+    let mut state = started(Schema::V5);
+    take(&mut state);
+    let events = |state: &mut State, why| {
+        flap_with(state, RolloutReason::new(reason::in_namespace("web", why), Schema::V5));
+        take(state).len()
+    };
+    assert_eq!(["a", "b", "c", "d"].map(|to| events(&mut state, reason::few_clients(to))), [1, 1, 1, 0]);
+    assert_eq!(["a", "a"].map(|to| events(&mut state, reason::many_failures(to))), [1, 0]);
+
+    let web = state.namespace(&"web".parse().unwrap()).unwrap();
+    let paths = ["GET /old".to_owned()].into();
+    let accept = Command::AcceptPaths { ns_id: web.id, rollout: web.rollouts[0].id, paths };
+    apply(&mut state, accept);
+    assert_eq!(events(&mut state, reason::many_failures("a")), 1);
 }

@@ -45,6 +45,17 @@ pub(crate) enum RolloutCommand {
     },
     /// Advance to the next step now; in the last step, finish the rollout
     Promote(RolloutPromoteArgs),
+    /// Accept the changed paths that hold a rollout, such as moved or removed pages
+    #[command(
+        after_help = "Examples:\n  kengerctl rollout accept web\n  kengerctl rollout accept web /old 'POST /orders/*'"
+    )]
+    Accept {
+        /// Name of the namespace
+        ns: NamespaceName,
+        /// Paths as `rollout status` names them; without a method, GET [default: all changed paths]
+        #[arg(value_name = "PATH")]
+        paths: Vec<String>,
+    },
     /// Abort a rollout, and return all traffic to the old version
     #[command(after_help = "Example: kengerctl rollout abort web")]
     Abort {

@@ -47,6 +47,8 @@ pub struct Assessment {
     /// The state of the evidence in words.
     pub verdict: Reason,
     pub finding: Finding,
+    /// The paths that hold the rollout until they work or are accepted.
+    pub changed_paths: Vec<String>,
 }
 
 /// Follows the rollouts of one service while a member leads.
@@ -92,7 +94,7 @@ impl Watch {
             reporting: seen.reports.reporting,
             silent: seen.reports.silent + seen.reports.unable,
         };
-        Assessment { now, verdict, finding }
+        Assessment { now, verdict, finding, changed_paths: Vec::new() }
     }
 
     fn track_health(&mut self, seen: &Observation<'_>, steps: &[(ProcessId, StepReport)]) {

@@ -1,7 +1,8 @@
 //! Calls about rollouts. Of those that change something, only a conditional promotion is sent twice.
 
 use kenger_types::api::{
-    NamespaceRollouts, RolloutDetails, RolloutPromote, RolloutRequest, RolloutSelect, RolloutStart, path,
+    AcceptedPaths, NamespaceRollouts, RolloutAccept, RolloutDetails, RolloutPromote, RolloutRequest,
+    RolloutSelect, RolloutStart, path,
 };
 use kenger_types::rollout::Rollout;
 use kenger_types::{ErrorCode, Extended, NamespaceName};
@@ -103,6 +104,14 @@ impl Client {
     /// See [`Client::start_rollout`].
     pub async fn abort_rollout(&self, body: &RolloutSelect) -> Result<Rollout, Error> {
         self.steer(path::ROLLOUT_ABORT, body).await
+    }
+
+    /// Declares that the changes of some paths are intended, so that they no longer hold the active rollout.
+    ///
+    /// # Errors
+    /// See [`Error`]. Its code is [`Conflict`](ErrorCode::Conflict) if there is nothing to accept. All members need release 0.5.
+    pub async fn accept_rollout_paths(&self, body: &RolloutAccept) -> Result<AcceptedPaths, Error> {
+        Ok(self.call(&Call::post(path::ROLLOUT_ACCEPT, body, Repeat::Never)?).await?.data)
     }
 
     async fn steer(&self, path: &'static str, body: &RolloutSelect) -> Result<Rollout, Error> {

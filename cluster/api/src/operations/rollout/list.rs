@@ -61,6 +61,9 @@ fn view(
     }
     let reasons = namespace.rollouts.iter().filter_map(|it| Some((it.id, namespace.rollout_reason(it)?)));
     extension.coded_reasons = reasons.collect();
+    let changed = now.iter().flat_map(|now| &now.extension.changed_paths);
+    extension.changed_paths =
+        changed.filter(|name| !extension.options.accepted.contains(*name)).cloned().collect();
 
     let inner = NamespaceRollouts {
         ns: namespace.name.clone(),

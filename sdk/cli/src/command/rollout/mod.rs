@@ -14,14 +14,14 @@ use std::iter;
 
 use kenger_sdk::Client;
 use kenger_types::NamespaceName;
-use kenger_types::api::RolloutSelect;
+use kenger_types::api::{RolloutAccept, RolloutSelect};
 use kenger_types::rollout::Rollout;
 
 use crate::args::RolloutCommand;
 use crate::error::CommandError;
 use crate::output::Output;
 use promote::promote;
-use release::summary;
+use release::{path_lines, summary};
 use start::start;
 use status::{list, status};
 pub use wait::Progress;
@@ -45,6 +45,12 @@ pub(super) async fn run(
             });
         }
         RolloutCommand::List { ns, stale } => return list(client, ns.as_ref(), stale.stale, output).await,
+        RolloutCommand::Accept { ns, paths } => {
+            let response = client.accept_rollout_paths(&RolloutAccept::new(ns, paths)).await?;
+            let lines = path_lines("accepted", &response.accepted)
+                + &path_lines("changed, and not accepted", &response.changed_paths);
+            return output.done(&response, || lines.trim_end().to_owned());
+        }
         RolloutCommand::Pause { ns } => (ns.clone(), client.pause_rollout(&select(ns)).await?),
         RolloutCommand::Resume { ns } => (ns.clone(), client.resume_rollout(&select(ns)).await?),
         RolloutCommand::Promote(args) => (args.ns.clone(), promote(client, args, output).await?),

@@ -89,3 +89,8 @@ pub(super) fn summary(rollout: &Rollout) -> String {
 pub(super) fn verdict(rollout: &Rollout, details: &RolloutDetails) -> Option<String> {
     details.verdict.as_deref().filter(|verdict| !rollout.reason.contains(verdict)).map(plain_line)
 }
+
+/// Returns a line with this label for each path.
+pub(super) fn path_lines<'a>(label: &str, paths: impl IntoIterator<Item = &'a String>) -> String {
+    paths.into_iter().map(|path| [label, ": ", &plain_line(path), "\n"].concat()).collect()
+}

@@ -8,7 +8,7 @@ use kenger_types::rollout::{Evidence, Rollout, RolloutState, Tally};
 use kenger_types::traffic::percent;
 use kenger_types::{NamespaceName, NodeStatus};
 
-use super::release::{Service, find, release, summary, verdict};
+use super::release::{Service, find, path_lines, release, summary, verdict};
 use crate::clock;
 use crate::command::{consistency, remark_staleness};
 use crate::error::CommandError;
@@ -34,9 +34,9 @@ pub(super) async fn status(
             let _ = writeln!(text, "{ns}: {from} to {to}, rollout {id}, by {by}");
         }
         for (service, rollout) in rollouts().take(1) {
-            let flags = service.extension.options.flags();
+            let flags = service.extension.options.quoted_flags();
             if !flags.is_empty() {
-                let _ = writeln!(text, "options: {}", flags.join(" "));
+                let _ = writeln!(text, "options: {flags}");
             }
             let _ = writeln!(text, "{}", summary(rollout));
             if !missing.is_empty() {
@@ -104,10 +104,12 @@ fn stats(services: &[Service]) -> String {
             table.row(cells.into_iter().skip(hidden));
         }
 
+        let about = if hidden == 1 { String::new() } else { format!(" on {}", service.ns) };
         if let Some(verdict) = verdict(rollout, &service.extension) {
-            let about = if hidden == 1 { String::new() } else { format!(" on {}", service.ns) };
             let _ = writeln!(verdicts, "verdict{about}: {verdict}");
         }
+        verdicts += &path_lines(&format!("changed{about}"), &service.extension.changed_paths);
+        verdicts += &path_lines(&format!("accepted{about}"), &service.extension.options.accepted);
     }
     if verdicts.is_empty() { table.render() } else { table.render() + "\n" + &verdicts }
 }

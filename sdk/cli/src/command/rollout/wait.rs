@@ -8,7 +8,7 @@ use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{Extended, NamespaceName, Revision};
 use tokio::time::Instant;
 
-use super::release::{find, summary, verdict};
+use super::release::{find, path_lines, summary, verdict};
 use crate::command::gateway::check_rollout_is_followed;
 use crate::error::CommandError;
 use crate::output::{Format, Output};
@@ -42,13 +42,20 @@ pub struct Progress {
     id: Option<Revision>,
     output: Output,
     shown: Option<Rollout>,
+    shown_paths: Vec<String>,
     printed_at: Instant,
 }
 
 impl Progress {
     /// Follows the rollout with this id, by default the last one.
     pub fn new(id: Option<Revision>) -> Self {
-        Self { id, output: Output::new(Format::Table, false), shown: None, printed_at: Instant::now() }
+        Self {
+            id,
+            output: Output::new(Format::Table, false),
+            shown: None,
+            shown_paths: Vec::new(),
+            printed_at: Instant::now(),
+        }
     }
 
     /// Reads the rollout, and prints what is new.
@@ -76,6 +83,13 @@ impl Progress {
         {
             self.output.remark(&format!("  verdict: {verdict}"));
             self.printed_at = Instant::now();
+        }
+
+        if rollout.state == RolloutState::Blocked {
+            let paths = &rollout.extension.changed_paths;
+            let new = paths.iter().filter(|path| !self.shown_paths.contains(path));
+            path_lines("  changed", new).lines().for_each(|line| self.output.remark(line));
+            self.shown_paths.clone_from(paths);
         }
 
         if rollout.state == RolloutState::Done || (has_changed && rollout.state.is_active()) {
