@@ -154,6 +154,7 @@ impl Server {
             return Ok(Ended::Stopped);
         };
         let (member, clients, join) = started?;
+        member.set_prometheus(self.config.prometheus.clone());
         let mut old_peers = member.old_peers_expected();
         let config = self.reload.with_member_tokens(&self.config.api, &mut old_peers);
         let api = Api::new(member.clone(), config, stop.clone());
@@ -292,7 +293,7 @@ struct Reload {
 }
 
 impl Reload {
-    /// Applies changed settings of the API and the webhook. Changes of other settings need a restart.
+    /// Applies changed settings of the API, the webhook and Prometheus. Changes of other settings need a restart.
     async fn run(
         &self,
         hangup: &mut Signal,
@@ -323,6 +324,7 @@ impl Reload {
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         api.reconfigure(self.with_member_tokens(&config.api, old_peers));
         self.webhook.send_replace(config.webhook);
+        api.member().set_prometheus(config.prometheus);
         tracing::info!(tokens = config.api.tokens.len(), "SIGHUP: reloaded the settings");
 
         let pairs = settings.iter().zip(&self.started_with);

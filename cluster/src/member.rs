@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use kenger_outbound::Prometheus;
 use kenger_state::audit::{AuditEvent, Retention};
 use kenger_state::{Actor, Command, NodeRecord, Schema, State};
 use kenger_types::api::{NodeAddress, RolloutDetails, RolloutNow};
@@ -338,6 +339,11 @@ impl Member {
     /// There is no leader.
     pub async fn refresh_gateways(&self) -> Result<(), ReadError> {
         if self.supports(Schema::V3).await { self.parts().gateways.refresh().await } else { Ok(()) }
+    }
+
+    /// Sets the server that evaluates the queries of rollouts while this member leads.
+    pub fn set_prometheus(&self, server: Option<Arc<Prometheus>>) {
+        self.parts().queries.set_server(server);
     }
 
     /// Returns the present figures of all active rollouts.

@@ -3,6 +3,7 @@
 mod address;
 mod certificate;
 mod discovery;
+mod prometheus;
 mod secret;
 mod tokens;
 mod webhook;
@@ -25,6 +26,7 @@ use super::reader::source::Source;
 use super::reader::{Reader, is_off, non_empty, parse};
 use address::MemberTable;
 pub(crate) use discovery::Discovery;
+use kenger_cluster::outbound::Prometheus;
 use kenger_cluster::webhook::Webhook;
 use secret::Secrets;
 
@@ -60,6 +62,7 @@ pub(crate) struct ServeConfig {
     pub(crate) join: Vec<Endpoint>,
     pub(crate) backups: Option<Schedule>,
     pub(crate) webhook: Option<Arc<Webhook>>,
+    pub(crate) prometheus: Option<Arc<Prometheus>>,
 }
 
 impl Program for Member {
@@ -105,6 +108,7 @@ impl Program for Member {
         let (data_dir, store, compaction, feed_ring_revisions) = storage(r);
         let backups = backups(r);
         let webhook = webhook::read(r).map(Arc::new);
+        let prometheus = prometheus::read(r).map(Arc::new);
         let (timing, lease) = times(r);
 
         if !join.is_empty() && (id.is_some() || !members.is_empty()) {
@@ -142,7 +146,7 @@ impl Program for Member {
             lease,
             feed_ring_revisions,
         };
-        ServeConfig { member, listen_peer, listen_api, api, discovery, join, backups, webhook }
+        ServeConfig { member, listen_peer, listen_api, api, discovery, join, backups, webhook, prometheus }
     }
 }
 

@@ -112,7 +112,8 @@ impl Api {
         self.0.metrics.webhook.clone()
     }
 
-    pub(crate) fn member(&self) -> &Member {
+    /// Returns the member that this API serves.
+    pub fn member(&self) -> &Member {
         &self.0.member
     }
 

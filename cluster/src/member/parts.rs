@@ -25,6 +25,7 @@ use crate::leader::{
 use crate::lease::LeaseKeeper;
 use crate::membership::{AuthorityKeeper, Membership, Obstacles, StatusReporter};
 use crate::peer::{MemberChange, PeerIdentity, Purpose, Request, Response};
+use crate::rollout::QueryRunner;
 
 /// A stopping leader waits this long for writes that are under way, before it transfers leadership. They
 /// continue after that as well.
@@ -50,6 +51,7 @@ pub(super) struct Parts {
     pub(super) reader: Reader,
     pub(super) keeper: LeaseKeeper,
     pub(super) gateways: Arc<GatewayKeeper>,
+    pub(super) queries: Arc<QueryRunner>,
     pub(super) hub: Arc<Hub>,
     pub(super) obstacles: Arc<Obstacles>,
     pub(super) reporter: Arc<StatusReporter>,

@@ -115,6 +115,7 @@ pub(super) async fn start(
         hub,
         obstacles,
         reporter,
+        queries: Arc::default(),
         tls_reporter: TlsReporter::default(),
         authority_keeper: Arc::new(authority_keeper),
         introduced: CancellationToken::new(),
@@ -216,6 +217,7 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
 fn spawn_rollout_tasks(parts: &Parts) {
     let Parts { gateways, proposer, replica, changes, .. } = parts;
     let driver = RolloutDriver {
+        queries: Arc::clone(&parts.queries),
         gateways: Arc::clone(gateways),
         proposer: Arc::clone(proposer),
         state: replica.state.clone(),

@@ -17,6 +17,8 @@ use tokio::sync::watch::Receiver;
 use tokio_util::sync::CancellationToken;
 
 use super::hold::has_auto_rollouts;
+use super::query_runner::QueryRunner;
+use super::veto::QueryVeto;
 use crate::gateways::GatewayKeeper;
 use crate::leader::{LeadTerm, Proposer};
 use crate::raft::StateHandle;
@@ -27,6 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct RolloutDriver {
     pub(crate) gateways: Arc<GatewayKeeper>,
     pub(crate) proposer: Arc<Proposer>,
+    pub(crate) queries: Arc<QueryRunner>,
     pub(crate) state: StateHandle,
 }
 
@@ -50,7 +53,7 @@ impl RolloutDriver {
     }
 
     /// Looks at all active rollouts once.
-    async fn look(&self, term: LeadTerm, watches: &mut BTreeMap<NamespaceId, Watch>) {
+    async fn look(&self, term: LeadTerm, watches: &mut BTreeMap<NamespaceId, (Watch, QueryVeto)>) {
         let state = self.state.load();
         let active: Vec<_> = state.namespaces().filter(|it| it.active_rollout().is_some()).cloned().collect();
         watches.retain(|id, _| active.iter().any(|namespace| namespace.id == *id));
@@ -61,8 +64,10 @@ impl RolloutDriver {
                 self.gateways.step_reports(active.iter().map(|namespace| &namespace.name)).await;
             for namespace in &active {
                 let Some(rollout) = namespace.active_rollout() else { continue };
-                let watch = watches.entry(namespace.id).or_default();
-                let Assessment { now, finding, verdict, changed_paths } = watch.look(Observation {
+                let (watch, veto) = watches.entry(namespace.id).or_default();
+                let stable = nodes(&state, namespace, rollout.from.as_str());
+                let has_way_back = !stable.online.is_empty();
+                let mut assessment = watch.look(Observation {
                     name: &namespace.name,
                     rollout,
                     options: &namespace.rollout_options,
@@ -70,8 +75,11 @@ impl RolloutDriver {
                     is_auto: has_auto_rollouts(&state, &namespace.name),
                     reports: reports.remove(&namespace.name).unwrap_or_default(),
                     canary: nodes(&state, namespace, rollout.to.as_str()),
-                    stable: nodes(&state, namespace, rollout.from.as_str()),
+                    stable,
                 });
+                veto.look(&self.queries, namespace, has_way_back, &mut assessment);
+
+                let Assessment { now, finding, verdict, changed_paths } = assessment;
                 let release =
                     releases.entry(rollout.id).or_insert_with(|| (namespace, Vec::new(), Vec::new()));
                 release.1.push((&namespace.name, finding));

@@ -2,7 +2,7 @@
 //!
 //! [`plan`] turns a request into the command that starts a rollout. Each second, [`driver`] gives the reports of all gateways to
 //! [`kenger_judge`], and proposes its decision about each release. The command names the rollout as the leader saw it, and has no
-//! effect if the rollout has changed since.
+//! effect if the rollout has changed since. [`query_runner`] evaluates its Prometheus queries, by which [`veto`] overrides the judge.
 //!
 //! In a namespace with automatic rollouts, [`hold`] keeps requests away from new versions, [`queue`] remembers which of them still
 //! wait, and [`starter`] gives the newest one its turn.
@@ -10,11 +10,14 @@
 mod driver;
 mod hold;
 mod plan;
+mod query_runner;
 mod queue;
 mod starter;
+mod veto;
 
 pub(crate) use driver::RolloutDriver;
 pub use hold::has_auto_rollouts;
 pub(crate) use hold::hold_command;
 pub use plan::RolloutPlan;
+pub(crate) use query_runner::QueryRunner;
 pub(crate) use starter::RolloutStarter;

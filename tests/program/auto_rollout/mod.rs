@@ -1,5 +1,7 @@
 //! Automatic rollouts with a real member, a route gateway, and applications that only register.
 
+mod queries;
+
 use std::cell::Cell;
 use std::fs;
 use std::net::SocketAddr;
@@ -26,7 +28,10 @@ struct Site {
 
 impl Site {
     async fn start() -> Self {
-        let cluster = Cluster::start(1).await;
+        Self::on(Cluster::start(1).await).await
+    }
+
+    async fn on(cluster: Cluster) -> Self {
         cluster.json(&format!("route set {HOST} shop --allow-http")).await;
         cluster.json("policy set shop --auto-rollout").await;
 

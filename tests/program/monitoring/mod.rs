@@ -26,7 +26,7 @@ fn read(relative: &str) -> String {
     fs::read_to_string(path(relative)).unwrap()
 }
 
-fn is_installed(program: &str) -> bool {
+pub(crate) fn is_installed(program: &str) -> bool {
     let is_installed = Command::new(program).arg("--version").output().is_ok();
     if !is_installed {
         skip("monitoring", &format!("{program} is not installed"));

@@ -117,6 +117,14 @@ async fn options_reach_subscribers_together_with_their_rollout() {
 
     restart(&server, json!({"manual": true})).await.data();
     assert_eq!(next_change().await.get("namespace_extensions"), None);
+
+    let body = json!({"require_text": ["/cart Total"]});
+    assert!(restart(&server, body.clone()).await.text.contains("release 0.5"));
+    report(&server, 3, &json!(0), gateway("0.5.0")).await;
+    restart(&server, body).await.data();
+    let options = next_change().await["namespace_extensions"]["web"]["rollout_options"].take();
+    assert_eq!(options["texts"], json!([{"path": "/cart", "text": "Total", "is_forbidden": false}]));
+    assert_eq!(options["checks"], json!(["/cart"]));
     server.stop().await;
 }
 

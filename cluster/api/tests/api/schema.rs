@@ -3,6 +3,7 @@
 use kenger_cluster::ProposeError;
 use kenger_cluster::state::{Actor, Command, Schema};
 use kenger_types::Revision;
+use kenger_types::api::path;
 use serde_json::json;
 
 use crate::support::{Options, SOON, launch, until};
@@ -27,6 +28,15 @@ async fn a_command_of_a_newer_schema_is_not_proposed() {
 
         let result = server.member.propose(Command::Undo { revision: Revision(1) }, Actor::Leader).await;
         assert_eq!(result.err(), Some(ProposeError::Unsupported));
+
+        let policy = json!({"kind": "policy", "name": name, "spec": {"rollout": {"forbid_text": []}}});
+        for (path, body) in [
+            (path::ROLLOUT_START, json!({"ns": name, "to": "v2", "queries": ["a < 1"]})),
+            (path::RESOURCE_BATCH, json!({"put": [policy]})),
+        ] {
+            let rejected = server.post(path, body).await;
+            assert!(rejected.status == 409 && rejected.text.contains("before 0.5"), "{}", rejected.text);
+        }
 
         let node = json!({"ns": name, "host": "127.0.0.1", "port": 1});
         let rejected = server.post("/api/upstream/node/register-static", node).await;

@@ -5,12 +5,12 @@ use kenger_types::policy::{
     Affinity, BalanceMethod, CaBundle, GrpcService, HostHeader, Period, Protocol, StatusSet,
 };
 use kenger_types::rollout::Steps;
-use kenger_types::rollout_options::AllowedChange;
+use kenger_types::rollout_options::{AllowedChange, MetricQuery, PageText};
 use kenger_types::{HealthPath, Host, Invalid, NamespaceName, parse};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::values::{Condition, OrDefault, Switch, WaitOption};
+use super::values::{Condition, OrDefault, Switch, WaitOption, one_or_none};
 use crate::error::CommandError;
 
 #[derive(Debug, Subcommand)]
@@ -148,8 +148,17 @@ struct RolloutFlags {
     #[arg(long, value_name = "TIME", value_parser = field(parse::seconds))]
     warm_up: Option<Value>,
     /// Path for synthetic checks; repeatable, and replaces all earlier paths
-    #[arg(long = "check", value_name = "PATH", value_parser = field(str::parse::<HealthPath>))]
+    #[arg(long = "check", value_name = "PATH", value_parser = field(one_or_none::<HealthPath>))]
     checks: Vec<Value>,
+    /// Fail a check whose page lacks this text, as in '/cart Your cart'; without a path, every page; repeatable
+    #[arg(long, value_name = "[PATH ]TEXT", value_parser = field(one_or_none::<PageText>))]
+    require_text: Vec<Value>,
+    /// Fail a check whose page has this text; repeatable
+    #[arg(long, value_name = "[PATH ]TEXT", value_parser = field(one_or_none::<PageText>))]
+    forbid_text: Vec<Value>,
+    /// Prometheus query and the threshold to meet, as in 'errors{version="{{canary}}"} < 0.01'; repeatable
+    #[arg(long = "query", value_name = "QUERY", value_parser = field(one_or_none::<MetricQuery>))]
+    queries: Vec<Value>,
     /// Intended differences from the old version: redirects, 4xx or latency
     #[arg(long, value_name = "CHANGE,…", value_parser = field(parse::list::<AllowedChange>))]
     allow: Option<Value>,
@@ -183,17 +192,6 @@ impl PolicySetArgs {
     /// Returns the changes that the flags name, at least one.
     pub(crate) fn changes(&self) -> Result<Vec<FieldChange>, CommandError> {
         let Self { upstream, health, timeouts, rollout, .. } = self;
-        let checks = match rollout.checks.as_slice() {
-            [] => None,
-            [Value::Null] => Some(Value::Null),
-            paths if paths.contains(&Value::Null) => {
-                return Err(CommandError::Usage(
-                    "`--check default` cannot be combined with paths".to_owned(),
-                ));
-            }
-            paths => Some(paths.into()),
-        };
-
         let flags = [
             ("upstream", "protocol", &upstream.protocol),
             ("upstream", "server_name", &upstream.server_name),
@@ -216,7 +214,10 @@ impl PolicySetArgs {
             ("rollout", "step_seconds", &rollout.step_time),
             ("rollout", "bake_seconds", &rollout.bake_time),
             ("rollout", "warm_up_seconds", &rollout.warm_up),
-            ("rollout", "checks", &checks),
+            ("rollout", "checks", &joined("--check", &rollout.checks)?),
+            ("rollout", "require_text", &joined("--require-text", &rollout.require_text)?),
+            ("rollout", "forbid_text", &joined("--forbid-text", &rollout.forbid_text)?),
+            ("rollout", "queries", &joined("--query", &rollout.queries)?),
             ("rollout", "allow", &rollout.allow),
             ("rollout", "no_retry", &rollout.no_retry),
             ("rollout", "no_cookie", &rollout.no_cookie),
@@ -235,6 +236,17 @@ impl PolicySetArgs {
             return Err(CommandError::Usage(message.to_owned()));
         }
         Ok(changes)
+    }
+}
+
+/// Joins the lists of a repeatable flag.
+fn joined(flag: &str, lists: &[Value]) -> Result<Option<Value>, CommandError> {
+    match lists {
+        [] | [_] => Ok(lists.first().cloned()),
+        _ if lists.contains(&Value::Null) => {
+            Err(CommandError::Usage(format!("`{flag} default` cannot be combined with other values")))
+        }
+        _ => Ok(Some(lists.iter().filter_map(Value::as_array).flatten().cloned().collect())),
     }
 }
 

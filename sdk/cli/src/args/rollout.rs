@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kenger_types::rollout::Steps;
-use kenger_types::rollout_options::AllowedChange;
+use kenger_types::rollout_options::{AllowedChange, MetricQuery, PageText};
 use kenger_types::{HealthPath, Invalid, NamespaceName, Revision, ServiceVersion, parse};
 
-use super::values::{self, Condition, List, Stale, Switch};
+use super::values::{self, Condition, List, Stale, Switch, one_or_none};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RolloutCommand {
     /// Shift traffic to a new version in steps, and roll back if it fails
-    Start(RolloutStartArgs),
+    Start(Box<RolloutStartArgs>),
     /// Show the rollout of a namespace with its stats and verdict
     #[command(after_help = "Example: kengerctl rollout status web")]
     Status {
@@ -106,11 +106,12 @@ Services that need each other's new version are released together: each request 
 only new or only old versions, and if one of them fails, all are rolled back.
 
 The namespace's policy may set other defaults; see `kengerctl policy show`. Flags override it,
-also `--manual=false`, `--check none` and `--allow none`.
+also `--manual=false`, and `none` for a list, as in `--check none`.
 
 Examples:
   kengerctl rollout start web --to v2
   kengerctl rollout start web --to v2 --check / --check /api/items
+  kengerctl rollout start web --to v2 --require-text '/cart Your cart' --forbid-text Traceback
   kengerctl rollout start web=v2,orders=v7
   kengerctl rollout start web --to v2 --steps 10,100 --step-time 5m --wait
 ";
@@ -141,8 +142,17 @@ pub(crate) struct RolloutStartArgs {
     #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
     pub(crate) warm_up: Option<u32>,
     /// Send synthetic GET requests for this path to both versions; repeatable, up to 8 paths
-    #[arg(long = "check", value_name = "PATH", value_parser = check)]
+    #[arg(long = "check", value_name = "PATH", value_parser = one_or_none::<HealthPath>)]
     pub(crate) checks: Option<Vec<List<HealthPath>>>,
+    /// Fail a check whose page lacks this text, as in '/cart Your cart'; without a path, every page; repeatable
+    #[arg(long, value_name = "[PATH ]TEXT", value_parser = one_or_none::<PageText>)]
+    pub(crate) require_text: Option<Vec<List<PageText>>>,
+    /// Fail a check whose page has this text; repeatable
+    #[arg(long, value_name = "[PATH ]TEXT", value_parser = one_or_none::<PageText>)]
+    pub(crate) forbid_text: Option<Vec<List<PageText>>>,
+    /// Prometheus query and the threshold to meet, as in 'errors{version="{{canary}}"} < 0.01'; repeatable
+    #[arg(long = "query", value_name = "QUERY", value_parser = one_or_none::<MetricQuery>)]
+    pub(crate) queries: Option<Vec<List<MetricQuery>>>,
     /// Accept an intended difference from the old version: redirects, 4xx or latency
     #[arg(long, value_name = "CHANGE,…", value_parser = allowed_changes)]
     pub(crate) allow: Option<Vec<List<AllowedChange>>>,
@@ -172,11 +182,6 @@ pub(crate) struct RolloutStartArgs {
     /// Wait for the end, as `rollout wait` does
     #[arg(long)]
     pub(crate) wait: bool,
-}
-
-/// Reads one path, which may contain commas, or the word `none`.
-fn check(text: &str) -> Result<List<HealthPath>, Invalid> {
-    if parse::is_keyword(text, "none") { Ok(Vec::new()) } else { Ok(vec![text.parse()?]) }
 }
 
 fn allowed_changes(text: &str) -> Result<List<AllowedChange>, Invalid> {

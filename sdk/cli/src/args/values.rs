@@ -107,6 +107,11 @@ impl<T: FromStr<Err = Invalid>> FromStr for OrDefault<T> {
     }
 }
 
+/// Reads one value of a repeatable flag, which may contain commas, or the word `none`.
+pub(super) fn one_or_none<T: FromStr<Err = Invalid>>(text: &str) -> Result<List<T>, Invalid> {
+    if parse::is_keyword(text, "none") { Ok(Vec::new()) } else { Ok(vec![text.parse()?]) }
+}
+
 #[cfg(test)]
 mod tests {
     use kenger_types::Weight;

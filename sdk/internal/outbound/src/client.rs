@@ -1,4 +1,4 @@
-//! HTTP requests to an ACME CA, a probed host or a webhook. Each uses a new connection,
+//! HTTP requests to an ACME CA, a probed host, a webhook or Prometheus. Each uses a new connection,
 //! and redirects are not followed.
 //!
 //! A URL may contain credentials, so no error quotes it. reqwest is not used because it would bypass the [`Network`].
@@ -21,11 +21,13 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
+use url::Url;
 
-use crate::network::{BoxStream, Network};
+use crate::network::{BoxStream, Network, Tcp};
 
 /// The rest of a longer response body is ignored.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 10;
+const URL_BYTES_MAX: usize = 4 << 10;
 const PROGRAM: HeaderValue = HeaderValue::from_static(concat!("kenger/", env!("CARGO_PKG_VERSION")));
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -47,7 +49,40 @@ pub fn system_roots() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
+pub(crate) fn parse_http_url(text: &str) -> Result<Url, String> {
+    if text.len() > URL_BYTES_MAX {
+        return Err(format!("must not be longer than {URL_BYTES_MAX} bytes"));
+    }
+    if let Some(c) = text.chars().find(|c| !c.is_ascii_graphic()) {
+        return Err(format!("contains the character U+{:04X}; remove or percent-encode it", u32::from(c)));
+    }
+    let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+    if !matches!(scheme.as_deref(), Some("http" | "https")) {
+        return Err("must start with https:// or http://".to_owned());
+    }
+
+    let url = Url::parse(text).map_err(|error| format!("is not a valid URL: {error}"))?;
+    url.as_str().parse::<Uri>().map_err(|error| format!("is not a valid URL: {error}"))?;
+    Ok(url)
+}
+
 impl HttpClient {
+    /// With HTTPS, trusts the system's root certificates and `roots`, which come from the setting `ca_setting`.
+    pub(crate) fn for_url(
+        url: &Url,
+        roots: Option<Vec<CertificateDer<'static>>>,
+        ca_setting: &str,
+    ) -> Result<Self, String> {
+        if url.scheme() == "http" {
+            return Ok(Self::plain(Tcp));
+        }
+
+        let verifier = Verifier::new(roots.unwrap_or_default(), system_roots(), true).ok_or_else(|| {
+            format!("HTTPS needs root certificates: install ca-certificates, or set {ca_setting}")
+        })?;
+        Self::https(Tcp, verifier)
+    }
+
     pub fn plain(network: impl Network + 'static) -> Self {
         Self { network: Arc::new(network), tls: None, uses_proxy: false }
     }

@@ -44,6 +44,7 @@ const ALL: &[&str] = &[
     "jepsen-tests::process kengerkit::a_kengerkit_service_",
     "kenger-gateway::it https::programs::testssl_",
     "kenger-gateway::it varnish::",
+    "kenger::program auto_rollout::queries::prometheus_",
     "kenger::program dev::lua::the_lua_module_of_the_original_system_",
     "kenger::program monitoring::prometheus_has_data_",
     // Long scenarios whose parts have shorter tests.

@@ -34,7 +34,7 @@ pub(super) async fn run(
 ) -> Result<(), CommandError> {
     let select = |ns: NamespaceName| RolloutSelect { ns, full: false };
     let (ns, rollout) = match command {
-        RolloutCommand::Start(args) => return start(client, args, output).await,
+        RolloutCommand::Start(args) => return start(client, *args, output).await,
         RolloutCommand::Status { ns, stale } => return status(client, &ns, stale.stale, output).await,
         RolloutCommand::Wait { ns, deadline: None } => return wait(client, &ns, None, output).await,
         RolloutCommand::Wait { ns, deadline: Some(deadline) } => {

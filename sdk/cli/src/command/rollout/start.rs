@@ -50,6 +50,9 @@ fn request(args: RolloutStartArgs) -> Result<RolloutRequest, CommandError> {
     body.warm_up_seconds = args.warm_up;
     body.allow = args.allow.map(|lists| lists.into_iter().flatten().collect());
     body.checks = args.checks.map(|lists| lists.concat());
+    body.require_text = args.require_text.map(|lists| lists.concat());
+    body.forbid_text = args.forbid_text.map(|lists| lists.concat());
+    body.queries = args.queries.map(|lists| lists.concat());
     body.no_retry = args.no_retry;
     body.no_cookie = args.no_cookie;
     body.manual = args.manual;
@@ -101,6 +104,11 @@ fn replacements(args: &RolloutStartArgs) -> Result<Vec<Replacement>, CommandErro
 fn explain(error: Error, body: &RolloutRequest) -> CommandError {
     if !is_unknown_field(&error) {
         return error.into();
+    }
+    if body.options().has_vetoes() {
+        let message =
+            "this member runs a release before 0.5; upgrade all members, or start without texts and queries";
+        return CommandError::Conflict(message.to_owned());
     }
     let flags = body.options().flags().join(" ");
     if flags.is_empty() {

@@ -7,39 +7,24 @@ use std::time::Duration;
 
 use hyper::body::Bytes;
 use hyper::header::CONTENT_TYPE;
-use hyper::{Request, Response, Uri};
-use kenger_tls::Verifier;
+use hyper::{Request, Response};
 use kenger_types::parse;
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use url::Url;
 
-use crate::client::{HttpClient, system_roots};
-use crate::network::Tcp;
+use crate::client::{HttpClient, parse_http_url};
 
 /// Timeout of one request, from name resolution to the end of the response.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const URL_BYTES_MAX: usize = 4 << 10;
 
 /// Parses the URL of a webhook. Errors do not quote it.
 pub fn parse_url(text: &str) -> Result<Url, String> {
-    if text.len() > URL_BYTES_MAX {
-        return Err(format!("must not be longer than {URL_BYTES_MAX} bytes"));
-    }
-    if let Some(c) = text.chars().find(|c| !c.is_ascii_graphic()) {
-        return Err(format!("contains the character U+{:04X}; remove or percent-encode it", u32::from(c)));
-    }
-    let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
-    if !matches!(scheme.as_deref(), Some("http" | "https")) {
-        return Err("must start with https:// or http://".to_owned());
-    }
-
-    let url = Url::parse(text).map_err(|error| format!("is not a valid URL: {error}"))?;
+    let url = parse_http_url(text)?;
     if !url.username().is_empty() || url.password().is_some() {
         return Err("must not contain a user or password; use a token in the query, or webhook_secret".into());
     }
-    url.as_str().parse::<Uri>().map_err(|error| format!("is not a valid URL: {error}"))?;
     Ok(url)
 }
 
@@ -81,13 +66,7 @@ pub struct Endpoint {
 impl Endpoint {
     /// An HTTPS endpoint trusts `roots` and the root certificates of the system.
     pub fn new(url: Url, roots: Option<Vec<CertificateDer<'static>>>) -> Result<Self, String> {
-        if url.scheme() == "http" {
-            return Ok(Self { url, client: HttpClient::plain(Tcp) });
-        }
-
-        let verifier = Verifier::new(roots.unwrap_or_default(), system_roots(), true)
-            .ok_or("HTTPS needs root certificates: install ca-certificates, or set webhook_ca_file")?;
-        Ok(Self { url, client: HttpClient::https(Tcp, verifier)? })
+        Ok(Self { client: HttpClient::for_url(&url, roots, "webhook_ca_file")?, url })
     }
 
     pub(super) async fn post(&self, post: Post) -> Result<Response<Vec<u8>>, String> {

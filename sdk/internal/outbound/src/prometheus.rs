@@ -1,0 +1,145 @@
+//! Instant queries to the HTTP API of Prometheus. No error contains the URL's path or credentials.
+
+use std::fmt;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use hyper::{Request, StatusCode};
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use url::{Position, Url, form_urlencoded};
+
+use crate::client::{HttpClient, RESPONSE_BYTES_MAX, parse_http_url};
+
+/// Timeout of one query, from name resolution to the end of the response.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The rest of a server's error message is dropped.
+const ERROR_CHARS_MAX: usize = 300;
+const QUERY_PATH: &str = "/api/v1/query";
+
+pub struct Prometheus {
+    query_url: String,
+    authorization: Option<String>,
+    client: HttpClient,
+}
+
+impl Prometheus {
+    /// A user and password in the server's URL are sent by basic authentication (RFC 7617), and `token` as a bearer token.
+    pub fn new(
+        url: &str,
+        token: Option<&str>,
+        roots: Option<Vec<CertificateDer<'static>>>,
+    ) -> Result<Self, String> {
+        let mut url = parse_http_url(url)?;
+        let prefix = url.path().trim_end_matches('/').trim_end_matches(QUERY_PATH);
+        url.set_path(&format!("{prefix}{QUERY_PATH}"));
+
+        Ok(Self {
+            query_url: format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]),
+            authorization: authorization(&url, token)?,
+            client: HttpClient::for_url(&url, roots, "prometheus_ca_file")?,
+        })
+    }
+
+    /// Returns the current value of each series of an expression.
+    pub async fn query(&self, expression: &str) -> Result<Vec<f64>, String> {
+        let mut request =
+            Request::post(&self.query_url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let form = form_urlencoded::Serializer::new(String::new()).append_pair("query", expression).finish();
+        let request = request.body(form.into()).map_err(|error| error.to_string())?;
+
+        let response = self.client.send(request, TIMEOUT).await?;
+        read_values(response.status(), response.body())
+    }
+}
+
+/// Leaves out the credentials.
+impl fmt::Debug for Prometheus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Prometheus").finish_non_exhaustive()
+    }
+}
+
+fn authorization(url: &Url, token: Option<&str>) -> Result<Option<String>, String> {
+    let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+    match token {
+        _ if login == ":" => Ok(token.map(|token| format!("Bearer {token}"))),
+        None => {
+            Ok(Some(format!("Basic {}", STANDARD.encode(percent_decode_str(&login).collect::<Vec<_>>()))))
+        }
+        Some(_) => Err("must not contain a user or password if prometheus_token is set".to_owned()),
+    }
+}
+
+fn read_values(status: StatusCode, body: &[u8]) -> Result<Vec<f64>, String> {
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    if let Some(error) = json["error"].as_str().filter(|_| json["status"] == "error") {
+        return Err(error.chars().take(ERROR_CHARS_MAX).collect());
+    }
+    if !status.is_success() {
+        return Err(format!("the server responds with {status}"));
+    }
+    if body.len() >= RESPONSE_BYTES_MAX {
+        return Err(format!(
+            "the result exceeds {RESPONSE_BYTES_MAX} bytes; aggregate it with sum() or max()"
+        ));
+    }
+
+    // A sample is a time and a string, because JSON has no NaN.
+    let number = |sample: &Value| sample[1].as_str()?.parse::<f64>().ok();
+    let result = &json["data"]["result"];
+    let values = match (json["data"]["resultType"].as_str(), result.as_array()) {
+        (None, _) => return Err("the response is no query result; check prometheus_url".to_owned()),
+        (Some("scalar"), _) => number(result).map(|value| vec![value]),
+        (Some("vector"), Some(series)) => series.iter().map(|series| number(&series["value"])).collect(),
+        _ => None,
+    };
+    values.ok_or_else(|| "the result must be a scalar or an instant vector of numbers".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_move_from_the_url_to_a_header() {
+        for (url, token, expected) in [
+            ("http://[::1]:9/p?a=1#b", None, None),
+            ("http://[::1]:9/p/?a=1", Some("t"), Some("Bearer t")),
+            ("http://u:p%40@[::1]:9/p/api/v1/query?a=1", None, Some("Basic dTpwQA==")),
+        ] {
+            let server = Prometheus::new(url, token, None).unwrap();
+            assert_eq!(server.query_url, "http://[::1]:9/p/api/v1/query?a=1");
+            assert_eq!(server.authorization.as_deref(), expected);
+        }
+        assert!(Prometheus::new("http://u@[::1]", Some("t"), None).is_err());
+    }
+
+    #[test]
+    fn only_numbers_are_results() {
+        let body = |kind, result| {
+            format!(r#"{{"status":"success","data":{{"resultType":"{kind}","result":{result}}}}}"#)
+        };
+        for (status, body, expected) in [
+            (200, body("scalar", r#"[1,"1e-3"]"#), "Ok([0.001])"),
+            (200, body("vector", r#"[{"value":[1,"+Inf"]},{"value":[1,"NaN"]}]"#), "Ok([inf, NaN])"),
+            (200, body("vector", "[]"), "Ok([])"),
+            (200, body("vector", r#"[{"histogram":[1,{}]}]"#), "must be"),
+            (200, body("matrix", "[]"), "must be"),
+            (200, body("string", r#"[1,"0"]"#), "must be"),
+            (200, "<html>".to_owned(), "no query result"),
+            (200, " ".repeat(RESPONSE_BYTES_MAX), "aggregate"),
+            (401, String::new(), "401 Unauthorized"),
+            (400, r#"{"status":"error","error":"parse error"}"#.to_owned(), "parse error"),
+        ] {
+            let result = read_values(StatusCode::from_u16(status).unwrap(), body.as_bytes());
+            assert!(format!("{result:?}").contains(expected), "{result:?}");
+        }
+    }
+}
