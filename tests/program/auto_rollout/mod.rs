@@ -122,6 +122,19 @@ async fn an_unannounced_broken_version_gets_no_client_request() {
 }
 
 #[tokio::test]
+async fn a_text_that_the_policy_forbids_rolls_a_version_back() {
+    let site = Site::start().await;
+    site.cluster.json("policy set shop --require-text v --forbid-text Traceback").await;
+    let _v1 = site.deploy("v1", 200, 0.0, 600).await;
+    let _v2 = site.deploy("v2-Traceback", 200, 0.0, 600).await;
+
+    let rollout = site.ended_rollout().await;
+    assert_eq!(rollout["state"], "rolled_back", "{rollout}");
+    let forbidden = kenger_types::reason::text_forbidden("Traceback");
+    assert!(rollout["reason"].as_str().unwrap().contains(forbidden.text()), "{rollout}");
+}
+
+#[tokio::test]
 async fn a_good_version_of_a_slow_quiet_site_behind_a_login_is_promoted() {
     let site = Site::start().await;
     let _v1 = site.deploy("v1", 401, 0.3, 600).await;
