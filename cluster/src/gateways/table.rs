@@ -410,6 +410,9 @@ impl GatewayTable {
                 }
             };
             reports.reporting += 1;
+            for node in last.nodes.iter().filter(|node| node.problem.is_some()) {
+                *reports.unhealthy.entry(node.id).or_default() += 1;
+            }
             if let Some(step) = last.diagnostics.rollouts.get(namespace) {
                 reports.steps.push((last.process, step.clone()));
             } else if let Some(step) = last.namespaces.get(namespace).and_then(|it| it.step.clone()) {

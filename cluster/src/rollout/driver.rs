@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_judge::{Assessment, Decision, Finding, Observation, VersionNodes, Watch, decide};
+use kenger_judge::{Assessment, Decision, Finding, Observation, OnlineNode, VersionNodes, Watch, decide};
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::{
     Command, NamespaceKey, NamespaceRecord, RolloutAction, RolloutReason, SeenRollout, State,
 };
 use kenger_types::api::RolloutDetails;
-use kenger_types::reason;
+use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Evidence;
 use kenger_types::{Extended, NamespaceId, NamespaceName, NodeStatus, Share};
 use tokio::sync::watch::Receiver;
@@ -31,6 +31,14 @@ pub(crate) struct RolloutDriver {
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) queries: Arc<QueryRunner>,
     pub(crate) state: StateHandle,
+}
+
+/// The assessments of the services that change together.
+#[derive(Default)]
+struct Release<'a> {
+    findings: Vec<(&'a NamespaceName, Finding)>,
+    evidence: Vec<(NamespaceId, Evidence)>,
+    verdicts: Vec<Reason>,
 }
 
 impl RolloutDriver {
@@ -80,36 +88,40 @@ impl RolloutDriver {
                 veto.look(&self.queries, namespace, has_way_back, &mut assessment);
 
                 let Assessment { now, finding, verdict, changed_paths } = assessment;
-                let release =
-                    releases.entry(rollout.id).or_insert_with(|| (namespace, Vec::new(), Vec::new()));
-                release.1.push((&namespace.name, finding));
-                release.2.push((namespace.id, now.evidence));
+                let (_, release) =
+                    releases.entry(rollout.id).or_insert_with(|| (namespace, Release::default()));
+                release.findings.push((&namespace.name, finding));
+                release.evidence.push((namespace.id, now.evidence));
+                release.verdicts.push(match rollout.with.is_empty() {
+                    true => verdict.clone(),
+                    false => reason::in_namespace(&namespace.name, verdict.clone()),
+                });
+
                 let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
                 extension.set_verdict(verdict);
                 extension.changed_paths = changed_paths;
                 figures.insert(namespace.name.clone(), Extended { inner: now, extension });
             }
-            for (namespace, findings, evidence) in releases.into_values() {
-                self.decide(term, namespace, &findings, evidence).await;
+            for (namespace, release) in releases.into_values() {
+                self.decide(term, namespace, release).await;
             }
         }
         self.gateways.set_rollouts(figures);
     }
 
     /// Proposes what follows from the findings about a release, to which the namespace belongs.
-    async fn decide(
-        &self,
-        term: LeadTerm,
-        namespace: &NamespaceRecord,
-        findings: &[(&NamespaceName, Finding)],
-        evidence: Vec<(NamespaceId, Evidence)>,
-    ) {
+    async fn decide(&self, term: LeadTerm, namespace: &NamespaceRecord, release: Release<'_>) {
+        let Release { findings, evidence, verdicts } = release;
         let Some(rollout) = namespace.active_rollout() else { return };
-        let (action, reason) = match decide(rollout, findings) {
+        let (action, reason) = match decide(rollout, &findings) {
             None => return,
-            Some(Decision::Advance { rest }) => (RolloutAction::Advance { rest }, None),
+            Some(Decision::Advance { rest }) => {
+                let last_verdicts =
+                    verdicts.into_iter().reduce(reason::also).filter(|_| rollout.is_last_step());
+                (RolloutAction::Advance { rest }, last_verdicts)
+            }
             Some(Decision::Widen) => {
-                (RolloutAction::AdvanceToLast { rest: Share::NONE }, Some(reason::widened()))
+                (RolloutAction::AdvanceToLast { rest: Share::NONE }, Some(reason::full_load()))
             }
             Some(Decision::Block(reason)) => (RolloutAction::Block, Some(reason)),
             Some(Decision::Unblock) => (RolloutAction::Run, None),
@@ -145,8 +157,8 @@ fn nodes(state: &State, namespace: &NamespaceRecord, version: &str) -> VersionNo
     let mut found = VersionNodes::default();
     for node in state.nodes_of(namespace.id) {
         if node.status == NodeStatus::Online && node.metadata.version().unwrap_or_default() == version {
-            found.online.push(node.id);
-            found.weight += u64::from(node.weight().get());
+            let address = format!("{}:{}", node.host, node.port);
+            found.online.push(OnlineNode { id: node.id, address, weight: node.weight().get().into() });
         }
     }
     found

@@ -2,8 +2,7 @@
 //! that were sent.
 //!
 //! Uses the rollouts in the feed, the requests sent through gateways, and the versions of the nodes that answered. The
-//! workloads never replace or promote a rollout, and their clients are not sticky, so no step may widen. In doubt a decision
-//! counts as correct. Catches the mutants
+//! workloads never replace or promote a rollout. In doubt a decision counts as correct. Catches the mutants
 //! `repeat-decisions`, `count-reports-twice`, `no-cap`, `equal-traffic`, `advance-unseen` and `no-way-back`.
 
 use std::collections::BTreeMap;
@@ -227,7 +226,7 @@ impl Service {
             return;
         }
         let is_next = old.state.is_active() && (old.step..=old.step + 1).contains(&new.step);
-        if **old != **new && (!is_next || !has_planned_share(new)) {
+        if **old != **new && (!is_next || !has_planned_share(new, old)) {
             let (to, from) = (position(new), position(old));
             return invalid("wrong_step", format!("the rollout of {} went from {from} to {to}", new.to));
         }
@@ -346,12 +345,13 @@ impl Service {
     }
 }
 
-/// Returns whether the rollout has the share of its step. In the last one, the old version keeps a part.
-fn has_planned_share(rollout: &Rollout) -> bool {
+/// Returns whether the rollout has the share of its step. In the last one, the old version keeps a part at first.
+fn has_planned_share(rollout: &Rollout, before: &Rollout) -> bool {
     let planned = rollout.steps.share(rollout.step).unwrap_or(Share::NONE);
     match rollout.state {
         RolloutState::RolledBack | RolloutState::Aborted => rollout.share == Share::NONE,
         RolloutState::Done => rollout.share == Share::ALL,
+        _ if before.is_last_step() => [before.share, Share::ALL].contains(&rollout.share),
         _ if rollout.is_last_step() => (Share::percent(75)..Share::ALL).contains(&rollout.share),
         _ => rollout.share == planned,
     }

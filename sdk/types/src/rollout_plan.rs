@@ -72,11 +72,16 @@ pub fn reference_share(requests_per_second: f64) -> Share {
     Share::percent(percent.clamp(5, 25))
 }
 
+/// Returns for how long the canary has all requests at the end of the last step: a third of the bake time, from 3 to 60 seconds.
+pub fn full_load_seconds(settings: &RolloutSettings) -> u32 {
+    (settings.bake_seconds / 3).clamp(3, 60)
+}
+
 /// The expected course of one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StepEstimate {
-    /// The share that the canary gets, which is below 100% in the last step too.
+    /// The share that the canary gets, which is below 100% in the last step too, until [its end](full_load_seconds).
     pub share: Share,
     /// The duration if all requests succeed. `None`: the step needs traffic, or `promote`.
     pub seconds: Option<u32>,

@@ -169,7 +169,7 @@ impl Run<'_> {
         let shares: Vec<_> = rows.filter_map(|row| row.split_whitespace().nth(1)).collect();
         assert_eq!(shares, self.scenario.plan, "{printed}");
 
-        let (_, total) = printed.split_once("gets 100% about ").expect(printed);
+        let (_, total) = printed.split_once("is done about ").expect(printed);
         let (total, _) = total.split_once(" after").expect(printed);
         assert!(humantime::parse_duration(total).unwrap() <= PLANNED_TIME_MAX, "{printed}");
         println!("{printed}");

@@ -1,6 +1,6 @@
 //! Runs the rollback tests for each signal, in each population of clients, path pattern and check.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::outcome::{Counter, Counts, Outcome};
 use kenger_types::rollout::{Evidence, Rollout, Tally};
@@ -9,13 +9,16 @@ use kenger_types::step_report::StepReport;
 use kenger_types::{ProcessId, Reason, Revision, Share};
 
 use crate::Arm;
+use crate::breadth::few_paths;
 use crate::comparison::Comparison;
 use crate::ledger::{Ledger, OUTAGE_FRACTION};
 use crate::path;
 use crate::population::{Population, Populations};
 use crate::rate::Rate;
+use crate::relevance::relevant;
 use crate::rollback::{Standing, Suspicion};
 use crate::signal::{Outcomes, Signal, TOLERATED_DIFFERENCE};
+use crate::trend::Trend;
 use crate::verdict::{self, Subject};
 
 /// A step waits for the end of a warm-up up to this long if the canary looks slow. A longer warm-up turns latency off.
@@ -25,19 +28,21 @@ const OUTAGE_SAMPLE: f64 = 30.0;
 /// A canary is rolled back if its totals stay worse for this time, by this many standard deviations of each version.
 const WORSE_OVERALL_SECONDS: u32 = 120;
 const WORSE_OVERALL_Z: f64 = 2.5;
+const OVERALL: [Outcomes; 2] = [Outcomes::UNINTENDED, Outcomes::of(&[Outcome::ClientError])];
 
 /// The evidence against the canary of one service.
 #[derive(Debug, Default)]
 pub struct Analysis {
-    /// The rollout and its share.
-    position: Option<(Revision, Share)>,
+    rollout: Option<Revision>,
     canary_label: String,
     stable_label: String,
     pub(crate) ledger: Ledger,
     suspicions: BTreeMap<Signal, BTreeMap<Subject, Suspicion>>,
     is_warm: bool,
-    /// Consecutive seconds in which the totals of the window were clearly worse.
-    worse_seconds: u32,
+    /// Of the subjects that look slow.
+    trends: BTreeMap<Subject, Trend>,
+    /// For each of [`OVERALL`], the consecutive seconds in which the totals of the window were clearly worse.
+    worse_seconds: [u32; OVERALL.len()],
     /// The server failures since the last look for an outage.
     sample: Comparison,
     pub(crate) is_outage: bool,
@@ -54,11 +59,14 @@ impl Analysis {
         self.follow(rollout);
         let is_first = self.ledger.is_empty();
         self.ledger.record(reports.into_iter().filter(|(_, report)| is_current(report, rollout)).collect());
+        if self.ledger.accept(&options.accepted) {
+            self.suspicions.retain(|signal, _| signal.is_server_failure());
+        }
 
         let warm_up_seconds = rollout.settings.warm_up_seconds;
         let is_warm = rollout.step > 0 && self.ledger.seconds >= warm_up_seconds;
         if std::mem::replace(&mut self.is_warm, is_warm) != is_warm {
-            let slow = self.suspicions.range_mut(Signal::Slow(0)..=Signal::Slow(u8::MAX));
+            let slow = self.suspicions.iter_mut().filter(|(signal, _)| signal.is_slowness());
             slow.flat_map(|(_, all)| all.values_mut()).for_each(Suspicion::reduce_to_doubt);
         }
         let has_latency = is_warm || (rollout.step > 0 && warm_up_seconds <= WARM_UP_WAIT_MAX_SECONDS);
@@ -72,12 +80,16 @@ impl Analysis {
         for signal in Signal::all(options) {
             let has_news =
                 signal.rate(&latest, Arm::Canary).bad > 0.0 || self.suspicions.contains_key(&signal);
-            if has_news && (has_latency || !matches!(signal, Signal::Slow(_))) {
+            if has_news && (has_latency || !signal.is_slowness()) {
                 self.test(signal);
             }
         }
         self.detect_outage();
-        self.worse_seconds = if self.is_worse_overall(options) { self.worse_seconds + 1 } else { 0 };
+        self.follow_trends(warm_up_seconds);
+        self.worse_seconds = std::array::from_fn(|index| {
+            let signal = Signal::Ended(OVERALL[index].except_allowed(options));
+            if self.is_worse_overall(signal) { self.worse_seconds[index] + 1 } else { 0 }
+        });
         if is_first && self.ledger.is_catching_up {
             self.ledger.take_over();
         }
@@ -85,21 +97,35 @@ impl Analysis {
 
     /// Describes how the canary is worse, if it must be rolled back.
     pub fn failure(&self) -> Option<Reason> {
-        self.strongest(|signal, suspicion| {
-            suspicion.standing == Standing::Worse && (self.is_warm || !matches!(signal, Signal::Slow(_)))
-        })
-        .or_else(|| {
-            let subject = Subject::Clients(Population::Independent);
-            (self.worse_seconds >= WORSE_OVERALL_SECONDS)
-                .then(|| self.describe(&subject, Signal::Ended(Outcomes::ERRORS)))
-        })
+        self.strongest(
+            self.worse().filter(|(signal, subject)| few_paths(&self.ledger, subject, *signal).is_none()),
+        )
+    }
+
+    /// Returns the paths on which the canary is worse in a way that may be intended, and describes one of them.
+    pub(crate) fn changes(&self) -> Option<(BTreeSet<String>, Reason)> {
+        let paths = self.worse().filter_map(|(signal, subject)| few_paths(&self.ledger, subject, signal));
+        let (signal, subject) = self.worse().last()?;
+        let paths: BTreeSet<_> = paths.flatten().collect();
+        (!paths.is_empty()).then(|| (paths, self.describe(subject, signal)))
     }
 
     /// Describes how the canary looks worse, if the first sign of it is at least this old.
     pub(crate) fn doubt(&self, seconds: u32) -> Option<Reason> {
-        self.strongest(|_, suspicion| {
-            suspicion.standing >= Standing::Doubtful && suspicion.seconds >= seconds
-        })
+        let doubts = self
+            .all_suspicions()
+            .filter(|(.., it)| it.standing >= Standing::Doubtful && it.seconds >= seconds);
+        self.strongest(doubts.map(|(signal, subject, _)| (signal, subject)))
+    }
+
+    /// Returns whether all doubts are about latency, which time may resolve.
+    pub(crate) fn may_be_warming_up(&self) -> bool {
+        self.all_suspicions().all(|(signal, _, it)| signal.is_slowness() || it.standing < Standing::Doubtful)
+    }
+
+    /// Returns whether the canary is getting faster, and stagnates nowhere.
+    pub(crate) fn is_improving(&self) -> bool {
+        self.trends.values().any(|trend| trend.improves) && !self.trends.values().any(|trend| trend.stagnates)
     }
 
     pub(crate) fn describe(&self, subject: &Subject, signal: Signal) -> Reason {
@@ -118,15 +144,10 @@ impl Analysis {
             Evidence { canary: tally(&total.canary), stable: tally(&total.stable), ..Evidence::default() };
 
         for (signal, _, suspicion) in self.all_suspicions() {
-            let is_mostly_4xx = |it: Outcomes| {
-                it.contains(Outcome::ClientError) && evidence.canary.refused > evidence.canary.failed
-            };
             let score = match signal {
-                Signal::Slow(_) if !self.is_warm => continue,
-                Signal::Slow(_) => &mut evidence.slow,
-                Signal::Ended(it) if it == Outcomes::of(&[Outcome::ClientError]) || is_mostly_4xx(it) => {
-                    &mut evidence.refused
-                }
+                Signal::Slow(_) | Signal::MuchSlower(_) if !self.is_warm => continue,
+                Signal::Slow(_) | Signal::MuchSlower(_) => &mut evidence.slow,
+                _ if signal == Signal::of(Outcome::ClientError) => &mut evidence.refused,
                 Signal::Ended(_) | Signal::Hanging(_) => &mut evidence.failed,
             };
             *score = (*score).max((100.0 * suspicion.score()) as u32);
@@ -135,21 +156,22 @@ impl Analysis {
     }
 
     fn follow(&mut self, rollout: &Rollout) {
-        if self.position.is_none_or(|(id, _)| id != rollout.id) {
+        if self.rollout != Some(rollout.id) {
             *self = Self {
+                rollout: Some(rollout.id),
                 canary_label: rollout.to.label().to_string(),
                 stable_label: rollout.from.label().to_string(),
                 ..Self::default()
             };
         }
 
-        let position = Some((rollout.id, rollout.share));
+        // The stage at 100% continues the window, because the stable version's requests in it remain the reference.
         if self.ledger.step != rollout.step {
             self.ledger.begin_step(rollout.step);
-        } else if self.position != position {
+        } else if self.ledger.share != rollout.share && rollout.share < Share::ALL {
             self.ledger.restart_window();
         }
-        self.position = position;
+        self.ledger.share = rollout.share;
     }
 
     fn test(&mut self, signal: Signal) {
@@ -159,7 +181,8 @@ impl Analysis {
         let mut test = |subject: Subject, rates: &Comparison| {
             let first = (rates.latest_canary.bad > 0.0).then(Suspicion::default);
             let Some(mut suspicion) = before.remove(&subject).or(first) else { return };
-            suspicion.add(signal, rates, ledger.is_catching_up);
+            let is_alone = ledger.share == Share::ALL && !matches!(subject, Subject::Check(_));
+            suspicion.add(signal, &Comparison { is_alone, ..*rates }, ledger.is_catching_up);
             if !suspicion.is_over(signal) {
                 after.insert(subject, suspicion);
             }
@@ -168,16 +191,18 @@ impl Analysis {
         let populations = Populations::new(ledger, signal);
         for (population, rates) in populations.iter() {
             // A cohort that turns out to belong to another population takes its evidence along.
-            if population == Population::Independent || rates.canary.bad > 0.0 {
+            let has_evidence = population == Population::Independent || rates.canary.bad > 0.0;
+            if has_evidence && !matches!(signal, Signal::MuchSlower(_)) {
                 test(Subject::Clients(population), rates);
             }
         }
+        let counts = |account| relevant(ledger, account, signal) == Some(signal);
         for (name, account) in &ledger.paths {
-            if let Some(rates) = path::compare(account, signal, &populations) {
+            if let Some(rates) = path::compare(account, signal, &populations).filter(|_| counts(account)) {
                 test(Subject::Path(name.clone()), &rates);
             }
         }
-        for (name, account) in &ledger.checks {
+        for (name, account) in ledger.checks.iter().filter(|(_, account)| counts(account)) {
             test(Subject::Check(name.clone()), &Comparison::new(account, signal));
         }
 
@@ -186,9 +211,27 @@ impl Analysis {
         }
     }
 
+    fn follow_trends(&mut self, warm_up_seconds: u32) {
+        let slow = self
+            .all_suspicions()
+            .filter(|(signal, _, it)| signal.is_slowness() && it.standing >= Standing::Doubtful);
+        let subjects: BTreeSet<_> = slow.map(|(_, subject, _)| subject.clone()).collect();
+        self.trends.retain(|subject, _| subjects.contains(subject));
+
+        for subject in subjects {
+            let (latest, stable) = match subject.account(&self.ledger) {
+                Some(account) => (account.latest.canary.clone(), account.reported.stable.clone()),
+                None => (
+                    self.ledger.total(|account| &account.latest).canary,
+                    verdict::all_paths(&self.ledger).stable,
+                ),
+            };
+            self.trends.entry(subject).or_default().add(&latest, &stable, warm_up_seconds);
+        }
+    }
+
     /// Finds errors that come in repeated bursts, between which the sequential tests forget them.
-    fn is_worse_overall(&self, options: &RolloutOptions) -> bool {
-        let signal = Signal::Ended(Outcomes::ERRORS.except_allowed(options));
+    fn is_worse_overall(&self, signal: Signal) -> bool {
         let Populations { independent, typical, .. } = Populations::new(&self.ledger, signal);
         [independent, typical].iter().any(|rates| {
             let references = rates.matched.into_iter().chain([rates.reference()]);
@@ -222,17 +265,34 @@ impl Analysis {
             .flat_map(|(signal, all)| all.iter().map(|(subject, it)| (*signal, subject, it)))
     }
 
-    /// Describes the most telling suspicion: an outcome before latency, and the highest latency bound that explains much.
-    fn strongest(&self, is_relevant: impl Fn(Signal, &Suspicion) -> bool) -> Option<Reason> {
-        let relevant = self.all_suspicions().filter(|(signal, _, suspicion)| is_relevant(*signal, suspicion));
-        let (signal, subject, _) = relevant.max_by_key(|(signal, subject, _)| {
+    /// Returns what the tests have shown to be worse.
+    fn worse(&self) -> impl Iterator<Item = (Signal, &Subject)> {
+        let stays_slow =
+            |subject| self.is_warm && self.trends.get(subject).is_some_and(|trend| trend.stagnates);
+        let sequential = self.all_suspicions().filter(move |(signal, subject, suspicion)| {
+            suspicion.standing == Standing::Worse
+                && (!signal.is_slowness() || (suspicion.is_rising() && stays_slow(*subject)))
+        });
+
+        let overall = OVERALL
+            .into_iter()
+            .zip(self.worse_seconds)
+            .filter(|(_, seconds)| *seconds >= WORSE_OVERALL_SECONDS);
+        let overall = overall
+            .map(|(outcomes, _)| (Signal::Ended(outcomes), &Subject::Clients(Population::Independent)));
+        overall.chain(sequential.map(|(signal, subject, _)| (signal, subject)))
+    }
+
+    /// Describes the most telling difference: an outcome before latency, and the highest latency bound that explains much.
+    fn strongest<'a>(&self, differences: impl Iterator<Item = (Signal, &'a Subject)>) -> Option<Reason> {
+        let (signal, subject) = differences.max_by_key(|(signal, subject)| {
             (
                 matches!(signal, Signal::Ended(_)),
                 matches!(subject, Subject::Clients(_)),
                 signal.latency_bound(),
             )
         })?;
-        Some(self.describe(subject, signal))
+        Some(verdict::with_allowance(self.describe(subject, signal), signal))
     }
 }
 

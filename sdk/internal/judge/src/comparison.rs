@@ -31,6 +31,8 @@ pub(crate) struct Comparison {
     pub(crate) latest_shared: f64,
     /// One or two sticky clients may have caused most of the canary's bad requests.
     pub(crate) is_narrow: bool,
+    /// The stable version gets no more of these requests.
+    pub(crate) is_alone: bool,
     /// An additional fraction of bad requests that is tolerated.
     pub(crate) slack: f64,
 }

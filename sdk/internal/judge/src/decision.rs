@@ -11,7 +11,7 @@ pub enum Finding {
     Incomplete,
     /// The next step can begin. If that is the last one, the stable version keeps this share.
     Complete { rest: Share },
-    /// In the last step, all sticky clients are in the share that the stable version keeps.
+    /// The last step is ready for its stage at 100%, or all sticky clients are in the share that the stable version keeps.
     NeedsAllClients,
     /// The rollout cannot continue. The reason has no changing numbers, because each change is a write.
     Obstacle(Reason),
@@ -25,7 +25,7 @@ pub enum Decision {
     Advance {
         rest: Share,
     },
-    /// Repeat the last step with all requests.
+    /// Continue the last step with all requests.
     Widen,
     Block(Reason),
     Unblock,

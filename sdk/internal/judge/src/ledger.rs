@@ -1,16 +1,17 @@
 //! Sums the cumulative reports of all gateways, and keeps the earlier sums that the tests subtract.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_mutant::{self as mutant, Mutant};
-use kenger_types::ProcessId;
-use kenger_types::outcome::Counts;
+use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS, Outcome};
 use kenger_types::step_report::{OutcomeDetail, PathCounts, StepReport};
+use kenger_types::{ProcessId, Share};
 
 use crate::Arm;
-use crate::cohort::COHORTS;
+use crate::burst::BurstDetector;
+use crate::cohort::{COHORTS, INDEPENDENT};
 use crate::rate::Rate;
-use crate::signal::{Signal, requests};
+use crate::signal::{Signal, requests, settled};
 
 /// Maximum number of gateway processes in one rollout whose reports are kept after they have ended.
 const PROCESSES_MAX: usize = 2_000;
@@ -60,20 +61,43 @@ pub(crate) struct Account {
     pub(crate) baseline_of: f64,
     /// For a path pattern or a check.
     pub(crate) details: Vec<OutcomeDetail>,
+    /// An operator has said that its change is intended.
+    pub(crate) is_accepted: bool,
+    /// Its method changes data.
+    pub(crate) is_write: bool,
+    /// The canary's 4xx responses that are left out, because they came in bursts.
+    in_bursts: Counts,
     previous: Arms,
     before_window: Arms,
 }
 
 impl Account {
     fn open(&mut self) {
-        self.previous.clone_from(&self.reported);
+        advance(&mut self.previous.canary, &self.reported.canary);
+        advance(&mut self.previous.stable, &self.reported.stable);
         if !mutant::is(Mutant::CountReportsTwice) {
             self.reported = Arms::default();
         }
         self.details.clear();
     }
 
+    fn latest_rejections(&self) -> u64 {
+        self.latest.canary.get(Counter::Ended(Outcome::ClientError))
+    }
+
+    fn discount_rejections(&mut self, count: u64) {
+        let mut burst = Counts::ZERO;
+        burst.increase(Counter::Requests, count);
+        burst.increase(Counter::Ended(Outcome::ClientError), count);
+
+        self.in_bursts.add(&burst);
+        for arms in [&mut self.reported, &mut self.window, &mut self.latest] {
+            arms.canary = arms.canary.since(&burst);
+        }
+    }
+
     fn close(&mut self) {
+        self.reported.canary = self.reported.canary.since(&self.in_bursts);
         self.latest = self.reported.since(&self.previous);
         self.window = self.reported.since(&self.before_window);
     }
@@ -84,9 +108,25 @@ impl Account {
     }
 }
 
+/// A slow request leaves the latency counters when it gets an error status. They keep their highest value here, so that such
+/// requests do not add up from second to second.
+fn advance(previous: &mut Counts, reported: &Counts) {
+    let before = std::mem::replace(previous, reported.clone());
+    for counter in (0..LATENCY_BOUNDS).map(Counter::SlowerThan).take_while(|counter| before.get(*counter) > 0)
+    {
+        previous.increase(counter, before.get(counter).saturating_sub(reported.get(counter)));
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) step: u8,
+    /// The canary's share.
+    pub(crate) share: Share,
+    /// The stable version has responded on some path, so that another one can be called new.
+    pub(crate) knows_stable: bool,
+    /// The most pages that the checks of a gateway have yet to load.
+    pub(crate) unvisited: u32,
     /// Seconds since the step took effect.
     pub(crate) seconds: u32,
     /// The value of `seconds` when the evidence window began.
@@ -99,6 +139,9 @@ pub(crate) struct Ledger {
     /// By cohort, the stable version's requests in outages: of earlier steps, and of this one.
     discarded_baseline: BTreeMap<usize, Counts>,
     discarded_in_step: BTreeMap<usize, Counts>,
+    bursts: BTreeMap<usize, BurstDetector>,
+    /// The number of observations.
+    looks: u32,
     /// The last report of each process, which may be about an earlier step.
     reports: BTreeMap<ProcessId, StepReport>,
 }
@@ -168,6 +211,9 @@ impl Ledger {
             self.seconds = self.seconds.saturating_add(1);
         }
 
+        let checking = reports.iter().filter(|(_, report)| !report.checks.is_empty());
+        self.unvisited = checking.map(|(_, report)| report.unvisited).max().unwrap_or(0);
+
         self.is_catching_up = false;
         for (process, report) in reports {
             let is_old = report.seconds > FRESH_SECONDS;
@@ -182,6 +228,21 @@ impl Ledger {
             add_paths(&mut self.checks, &report.checks);
         }
         self.accounts().for_each(Account::close);
+        self.discount_bursts();
+        self.knows_stable = self
+            .paths
+            .values()
+            .chain(self.checks.values())
+            .any(|account| settled(&account.reported.stable) > 0.0);
+    }
+
+    /// Marks the paths and checks with these names. Returns whether one of them was not marked before.
+    pub(crate) fn accept(&mut self, names: &BTreeSet<String>) -> bool {
+        let mut has_news = false;
+        for (name, account) in self.paths.iter_mut().chain(&mut self.checks) {
+            has_news |= names.contains(name) && !std::mem::replace(&mut account.is_accepted, true);
+        }
+        has_news
     }
 
     /// Sums one kind of counts over all cohorts.
@@ -194,6 +255,28 @@ impl Ledger {
     /// Returns the report of a gateway that has stopped the canary.
     pub(crate) fn stopping_report(&self) -> Option<&StepReport> {
         self.reports.values().find(|report| report.stopped.is_some())
+    }
+
+    /// Keeps one 4xx response of each burst. Paths are not counted by cohort, so they share the rest in proportion.
+    fn discount_bursts(&mut self) {
+        self.looks += 1;
+        let all: f64 = self.cohorts.values().map(|account| account.latest_rejections() as f64).sum();
+        let mut discounted = 0.0;
+        for (cohort, account) in self.cohorts.range_mut(INDEPENDENT + 1..) {
+            let detector = self.bursts.entry(*cohort).or_default();
+            let count =
+                detector.repetitions(account.latest.requests(), account.latest_rejections(), self.looks);
+            if count > 0 {
+                account.discount_rejections(count);
+                discounted += count as f64;
+            }
+        }
+
+        if discounted > 0.0 {
+            for account in self.paths.values_mut() {
+                account.discount_rejections((account.latest_rejections() as f64 * discounted / all) as u64);
+            }
+        }
     }
 
     fn sum_cohorts(&mut self) {
@@ -234,7 +317,9 @@ impl Ledger {
 fn add_paths(accounts: &mut BTreeMap<String, Account>, paths: &[PathCounts]) {
     for path in paths {
         if accounts.len() < PATHS_MAX && !accounts.contains_key(&path.pattern) {
-            accounts.insert(path.pattern.clone(), Account::default());
+            let is_write =
+                ["POST ", "PUT ", "PATCH ", "DELETE "].iter().any(|method| path.pattern.starts_with(method));
+            accounts.insert(path.pattern.clone(), Account { is_write, ..Account::default() });
         }
         if let Some(account) = accounts.get_mut(&path.pattern) {
             account.reported.add(&path.canary, &path.stable);

@@ -9,37 +9,45 @@
 //! |---|---|
 //! | `cohort`, `meter` | a gateway counts one outcome per request, by cohort of clients and by path pattern |
 //! | `rate`, `signal` | statistics, and the ways in which a canary can be worse |
-//! | `ledger`, `legacy` | the sums of all gateways' reports |
-//! | `comparison`, `population`, `path` | which requests are compared with which |
-//! | `rollback`, `promotion` | the two tests |
-//! | `verdict`, `analysis` | the rollback test for all signals and paths, which a gateway also runs alone |
-//! | `observation`, `progress`, `decision`, `watch` | the leader's decision, with time, health and capacity |
+//! | `burst`, `ledger`, `legacy` | the sums of all gateways' reports |
+//! | `relevance` | what can count against the canary on a path, given what the stable version did there |
+//! | `observation`, `comparison`, `population`, `path` | which requests are compared with which |
+//! | `rollback`, `trend`, `promotion` | the two tests, and patience with a canary that is getting faster |
+//! | `verdict`, `breadth`, `analysis` | the rollback test for all signals and paths, which a gateway also runs alone |
+//! | `coverage` | paths that the canary has not yet served as the stable version does |
+//! | `progress`, `decision`, `pace`, `restarts`, `watch` | the leader's decision, with time, health and capacity |
 //!
-//! `tests/rollouts` drives all of it with simulated traffic.
+//! `tests/rollouts` drives all of it with simulated traffic, and `tests/corpus` has the releases that it must judge correctly.
 
 mod analysis;
+mod breadth;
+mod burst;
 mod cohort;
 mod comparison;
+mod coverage;
 mod decision;
 mod ledger;
 mod legacy;
 mod meter;
 mod observation;
+mod pace;
 mod path;
 mod population;
 mod progress;
 mod promotion;
 mod rate;
+mod relevance;
 mod restarts;
 mod rollback;
 mod signal;
+mod trend;
 mod verdict;
 mod watch;
 
 pub use analysis::Analysis;
 pub use decision::{Decision, Finding, decide};
 pub use meter::{Attempt, Client, Meter};
-pub use observation::{Observation, StepReports, VersionNodes};
+pub use observation::{Observation, OnlineNode, StepReports, VersionNodes};
 pub use watch::{Assessment, DEAD_SECONDS, Watch};
 
 /// One of the two versions in a rollout.

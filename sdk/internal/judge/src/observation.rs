@@ -14,8 +14,14 @@ use crate::legacy;
 /// The online nodes of a version.
 #[derive(Debug, Clone, Default)]
 pub struct VersionNodes {
-    pub online: Vec<NodeId>,
-    /// The sum of their weights.
+    pub online: Vec<OnlineNode>,
+}
+
+#[derive(Debug, Clone)]
+pub struct OnlineNode {
+    pub id: NodeId,
+    /// Stays the same when the node registers again, unlike the id.
+    pub address: String,
     pub weight: u64,
 }
 
@@ -27,6 +33,8 @@ pub struct StepReports {
     pub legacy_steps: Vec<(ProcessId, StepTraffic)>,
     /// The nodes that one of those gateways finds unhealthy.
     pub legacy_problems: BTreeMap<NodeId, String>,
+    /// The number of gateways that find a node unhealthy.
+    pub unhealthy: BTreeMap<NodeId, u32>,
     /// Gateways that have reported in the last seconds.
     pub reporting: u32,
     /// Gateways whose reports have stopped recently.
@@ -64,8 +72,22 @@ impl Observation<'_> {
         steps
     }
 
+    /// Returns the nodes that at least half of the gateways find healthy.
+    pub(crate) fn healthy<'a>(&self, nodes: &'a VersionNodes) -> impl Iterator<Item = &'a OnlineNode> {
+        let StepReports { unhealthy, reporting, .. } = &self.reports;
+        nodes
+            .online
+            .iter()
+            .filter(|node| unhealthy.get(&node.id).is_none_or(|gateways| 2 * gateways <= *reporting))
+    }
+
+    /// Returns whether at least half of the nodes are unhealthy.
+    pub(crate) fn is_ailing(&self, nodes: &VersionNodes) -> bool {
+        2 * self.healthy(nodes).count() <= nodes.online.len()
+    }
+
     fn legacy_health(&self, nodes: &VersionNodes) -> VersionHealth {
-        let problems = || nodes.online.iter().filter_map(|id| self.reports.legacy_problems.get(id));
+        let problems = || nodes.online.iter().filter_map(|node| self.reports.legacy_problems.get(&node.id));
         let healthy = nodes.online.len() - problems().count();
         VersionHealth::new(u32::try_from(healthy).unwrap_or(u32::MAX), problems().next().cloned())
     }

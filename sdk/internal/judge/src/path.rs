@@ -11,8 +11,9 @@ use crate::{Arm, EXAMPLES_MAX, add_example};
 const WIDESPREAD_COHORTS: usize = 3;
 /// Sticky clients use a path in different ways, so the versions may differ by this additional fraction.
 const STICKY_SLACK: f64 = 0.1;
+const STICKY_LATENCY_SLACK: f64 = 0.25;
 /// A path without a bad request on the stable version is taken to be as reliable as the service, with the weight of this many
-/// requests. The stable version must have served it a few times, or once for server failures.
+/// requests. Except for server failures, the stable version must have served it a few times.
 const BORROWED_REQUESTS: f64 = 50.0;
 const OWN_REQUESTS_MIN: f64 = 3.0;
 
@@ -22,23 +23,36 @@ pub(crate) fn compare(account: &Account, signal: Signal, populations: &Populatio
         return None;
     }
 
-    // Slow responses to the previous step's shares are still arriving, so only the requests that begin follow the current ones.
     let mut rates = Comparison::new(account, signal);
+    let has_sticky_clients = populations.has_sticky_clients();
+    let outcomes = match signal {
+        Signal::Ended(outcomes) => outcomes,
+        _ if !has_sticky_clients => return Some(rates),
+        Signal::Slow(_) => return None,
+        _ => return Some(Comparison { slack: STICKY_LATENCY_SLACK, ..rates }),
+    };
+
+    // Slow responses to the previous step's shares are still arriving, so only the requests that begin follow the current ones.
     rates.canary.total = requests(&account.window.canary);
     rates.stable.total = requests(&account.window.stable);
     rates.latest_canary.total = requests(&account.latest.canary);
     rates.latest_stable.total = requests(&account.latest.stable);
 
-    let has_sticky_clients = populations.has_sticky_clients();
-    let Signal::Ended(outcomes) = signal else { return (!has_sticky_clients).then_some(rates) };
-
     let history = rates.history();
-    let needed = if signal.is_server_failure() { 1.0 } else { OWN_REQUESTS_MIN };
-    if history.bad == 0.0 && history.total + rates.confirmed >= needed {
+    if history.bad == 0.0 && (signal.is_server_failure() || history.total >= OWN_REQUESTS_MIN) {
         let service = populations.ordinary().history();
         rates.baseline += service.scaled_to(service.total.min(BORROWED_REQUESTS));
     }
     if has_sticky_clients { discount_clients(rates, account, outcomes, populations) } else { Some(rates) }
+}
+
+/// Returns the first few cohorts whose requests to the canary had one of these outcomes.
+pub(crate) fn cohorts(account: &Account, outcomes: Outcomes) -> Vec<usize> {
+    let mut cohorts = Vec::new();
+    for detail in account.details.iter().filter(|detail| outcomes.contains(detail.outcome)) {
+        detail.cohorts.iter().for_each(|cohort| add_example(&mut cohorts, usize::from(*cohort)));
+    }
+    cohorts
 }
 
 /// Paths are not counted by cohort, so whatever a single sticky client may have caused is left out.
@@ -48,11 +62,7 @@ fn discount_clients(
     outcomes: Outcomes,
     populations: &Populations,
 ) -> Option<Comparison> {
-    let mut cohorts = Vec::new();
-    for detail in account.details.iter().filter(|detail| outcomes.contains(detail.outcome)) {
-        detail.cohorts.iter().for_each(|cohort| add_example(&mut cohorts, usize::from(*cohort)));
-    }
-
+    let mut cohorts = cohorts(account, outcomes);
     let is_complete = cohorts.len() < EXAMPLES_MAX;
     for (outlier, bad) in &populations.outliers {
         if !is_complete || cohorts.contains(outlier) {
@@ -61,7 +71,12 @@ fn discount_clients(
         }
     }
 
-    rates.slack = STICKY_SLACK;
+    // No habit makes many clients get server failures that nobody gets from the stable version.
+    let is_plain = !is_complete
+        && outcomes.is_within(Outcomes::SERVER_FAILURES)
+        && outcomes.count(&account.reported.stable) == 0.0
+        && populations.outliers.is_empty();
+    rates.slack = if is_plain { 0.0 } else { STICKY_SLACK };
     rates.is_narrow = cohorts.len() < WIDESPREAD_COHORTS && cohorts != [INDEPENDENT];
     let is_comparable =
         !rates.is_narrow || outcomes.is_within(Outcomes::SERVER_FAILURES) || cohorts.contains(&INDEPENDENT);

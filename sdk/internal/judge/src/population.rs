@@ -7,6 +7,7 @@ use crate::cohort::INDEPENDENT;
 use crate::comparison::Comparison;
 use crate::ledger::{Account, Ledger};
 use crate::rate::Rate;
+use crate::relevance::Relevance;
 use crate::signal::{Signal, requests};
 
 /// A cohort stands out from this [surprise](Rate::surprise) on, a chance of 1 in 400.
@@ -62,6 +63,9 @@ impl Populations {
             }
         }
 
+        let mut total = sum(&sticky);
+        total.add(&populations.independent);
+
         let mut outliers = Vec::from_iter(diluting(&sticky, signal).map(|index| sticky.swap_remove(index)));
         let all = sum(&sticky);
         outliers.extend(sticky.extract_if(.., |cohort| cohort.is_atypical(&all, signal)));
@@ -76,7 +80,18 @@ impl Populations {
 
         populations.typical = compare_typical(&sticky, has_several_outliers || are_diverse(&sticky));
         populations.outliers = outliers.iter().map(|it| (it.number, it.rates.latest_canary.bad)).collect();
+        if total.canary.bad + total.latest_canary.bad > 0.0 {
+            populations.keep_relevant(&total, Relevance::new(ledger, signal));
+        }
         populations
+    }
+
+    /// Paths are not counted by cohort, but no population has more relevant bad requests than all of them together.
+    fn keep_relevant(&mut self, total: &Comparison, relevance: Relevance) {
+        for rates in [&mut self.independent, &mut self.typical, &mut self.atypical] {
+            rates.canary.bad = rates.canary.bad.min(relevance.window * total.canary.bad);
+            rates.latest_canary.bad = rates.latest_canary.bad.min(relevance.latest * total.latest_canary.bad);
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Population, &Comparison)> {
@@ -189,7 +204,9 @@ fn compare_typical(cohorts: &[Cohort<'_>], is_diverse: bool) -> Comparison {
     let before = standardize(cohorts, |it| (it.baseline + prior, it.stable.total));
     if all.baseline.total > 0.0 && all.stable.differs_from(before) {
         let drifted = matched.fraction() + all.stable.fraction() - before.fraction();
-        matched.bad = drifted.clamp(0.0, 1.0) * matched.total;
+        // Clients that moved before an incident have none of it in their history, so its end does not make them better.
+        let floor = matched.fraction().min(all.stable.fraction());
+        matched.bad = drifted.clamp(floor, 1.0) * matched.total;
     }
     Comparison { matched: Some(matched), is_diverse, is_narrow: is_narrow(cohorts, &all), ..all }
 }

@@ -33,6 +33,7 @@ pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) 
             let subject = Subject::Clients(Population::Independent);
             (reason::many_failures(to), analysis.describe(&subject, errors))
         }
+        Lack::Pages(count) => return (reason::pages_unvisited(), reason::pages_left(summary, *count)),
         Lack::Check(name) => {
             let reason = reason::check_not_passed(name, to);
             let account = analysis.ledger.checks.get(name);

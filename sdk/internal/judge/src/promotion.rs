@@ -14,7 +14,8 @@ use crate::ledger::{Account, Arms, Ledger};
 use crate::observation::Observation;
 use crate::population::Populations;
 use crate::rate::Rate;
-use crate::signal::{Outcomes, Signal, ended, requests, settled, successes};
+use crate::relevance::{Relevance, relevant};
+use crate::signal::{Outcomes, Signal, ended, latency_quantile, requests, settled, successes};
 
 /// What a step must show.
 #[derive(Debug, Clone, Copy)]
@@ -41,8 +42,8 @@ const WAITING_MAX: f64 = 1.0 / 3.0;
 const PARTLY_FAILING_MAX: f64 = 0.2;
 /// The last step waits at most this long for streams to end.
 const STREAM_WAIT_SECONDS: u32 = 90;
-/// A request in flight is overdue if all but this fraction of the stable version's were faster.
-const OVERDUE_TAIL: f64 = 0.02;
+/// A request in flight is overdue if this fraction of the stable version's were faster.
+const OVERDUE_QUANTILE: f64 = 0.98;
 /// Standard deviations by which thin traffic may look worse when checks or `--quiet-ok` stand in for it.
 const THIN_Z: f64 = 1.0;
 /// With fewer sticky cohorts on the stable version, the next step may leave it none.
@@ -66,9 +67,16 @@ pub(crate) enum Lack {
     Service,
     /// This check fails or was not sent.
     Check(String),
+    /// The checks have yet to load this many pages.
+    Pages(u32),
 }
 
 impl Standard {
+    /// A quarter of the last step's successes may come from its stage at 100%.
+    fn before_full_load(self) -> Self {
+        Self { successes: self.successes - self.successes / 4, ..self }
+    }
+
     /// Bounds the difference of the rates, weighted by the canary's requests in each stratum. The variances come from Wilson
     /// intervals (Newcombe's method), which stay valid without any bad request.
     fn lack(self, strata: &[Comparison]) -> Option<Lack> {
@@ -105,13 +113,21 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
         _ => STEP,
     };
     let check_standard = if is_auto && rollout.is_last_step() { LAST_STEP_AUTO_CHECKS } else { standard };
+    let [standard, check_standard] = [standard, check_standard].map(|standard| {
+        if rollout.is_last_step() && rollout.share < Share::ALL {
+            standard.before_full_load()
+        } else {
+            standard
+        }
+    });
     let test = Test { ledger, options, standard, check_standard, is_auto };
     let has_checks = !options.checks.is_empty();
     if let Some(check) = test.failing_check() {
         return Some(Lack::Check(check));
     }
     if rollout.step == 0 {
-        return test.checks().filter(|_| has_checks);
+        let pages = (ledger.unvisited > 0).then_some(Lack::Pages(ledger.unvisited));
+        return pages.or_else(|| test.checks()).filter(|_| has_checks);
     }
 
     match test.traffic() {
@@ -130,10 +146,14 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
     }
 }
 
-/// Returns whether the canary fails most checks of some path, whatever the stable version does.
-pub(crate) fn fails_checks(ledger: &Ledger) -> bool {
+/// Returns whether the canary fails most checks of a configured path, whatever the stable version does.
+pub(crate) fn fails_checks(ledger: &Ledger, options: &RolloutOptions) -> bool {
     let failures = |account: &Account| Signal::SERVER_FAILURES.rate(&account.reported.canary, Arm::Canary);
-    ledger.checks.values().any(|account| failures(account).fraction() >= 0.5)
+    check_names(options).filter_map(|name| ledger.checks.get(&name)).any(|it| failures(it).fraction() >= 0.5)
+}
+
+fn check_names(options: &RolloutOptions) -> impl Iterator<Item = String> {
+    options.checks.iter().map(|path| format!("GET {path}"))
 }
 
 /// The canary's requests without an outcome.
@@ -193,7 +213,12 @@ impl Test<'_> {
     fn checks(&self) -> Option<Lack> {
         self.signals().into_iter().find_map(|signal| {
             let mut all = Comparison::default();
-            self.ledger.checks.values().for_each(|account| all.add(&Comparison::new(account, signal)));
+            for account in self.ledger.checks.values() {
+                // What a page always does on the stable version, such as a redirect, would only add variance.
+                let is_usual = signal.rate(&account.reported.stable, Arm::Stable).fraction() == 1.0;
+                let part = relevant(self.ledger, account, signal).filter(|_| !is_usual);
+                all.add(&Comparison::new(account, part.unwrap_or(Signal::Ended(Outcomes::of(&[])))));
+            }
             all.successes = self.ledger.checks.values().map(|account| self.passed_checks(account)).sum();
             self.check_standard.lack(&[all])
         })
@@ -204,14 +229,17 @@ impl Test<'_> {
     fn passed_checks(&self, account: &Account) -> f64 {
         let Arms { canary, stable } = &account.window;
         let rejected = |counts: &Counts| counts.get(Counter::Ended(Outcome::ClientError));
-        let alike = if self.is_auto { rejected(canary).min(rejected(stable)) } else { 0 };
+        let alike = match self.is_auto {
+            _ if account.is_accepted => rejected(canary),
+            true => rejected(canary).min(rejected(stable)),
+            false => 0,
+        };
         successes(canary) + alike as f64
     }
 
     fn failing_check(&self) -> Option<String> {
         let passes = |account: &Account| 2.0 * self.passed_checks(account) > settled(&account.window.canary);
-        let mut names = self.options.checks.iter().map(|path| format!("GET {path}"));
-        names.find(|name| !self.ledger.checks.get(name).is_some_and(passes))
+        check_names(self.options).find(|name| !self.ledger.checks.get(name).is_some_and(passes))
     }
 
     /// Returns whether the requests in flight could hide as many bad ones as the margin.
@@ -231,7 +259,9 @@ impl Test<'_> {
     fn is_thin(&self) -> bool {
         let canary = self.ledger.total(|account| &account.window).canary;
         let is_rejected = requests(&canary) >= STEP_SUCCESSES_MIN as f64 && successes(&canary) == 0.0;
-        !is_rejected && self.in_flight().waiting.fraction() <= WAITING_MAX
+        // If the stable version rejects them too, they come from scanners.
+        let is_worse = || Relevance::new(self.ledger, Signal::Ended(Outcomes::ERRORS)).window > 0.0;
+        !(is_rejected && is_worse()) && self.in_flight().waiting.fraction() <= WAITING_MAX
     }
 
     fn in_flight(&self) -> InFlight {
@@ -248,16 +278,15 @@ impl Test<'_> {
             all_but(ended(&canary))
         };
 
-        let slower = |counts: &Counts, bound: u8| counts.get(Counter::SlowerThan(bound)) as f64;
-        let usual =
-            (0..LATENCY_BOUNDS).find(|bound| slower(&stable, *bound) <= OVERDUE_TAIL * requests(&stable));
-        let limit = usual.map_or(LATENCY_BOUNDS, |usual| usual + 1);
+        let limit = (latency_quantile(&stable, OVERDUE_QUANTILE) + 1).min(LATENCY_BOUNDS);
         // A stall in the body begins only after the head, which takes about half of the limit.
         let seconds_to_overdue = 1.5 * latency_bound_us(limit) as f64 / 1e6;
         let old_enough = 1.0 - seconds_to_overdue / f64::from(self.ledger.window_seconds().max(1));
 
-        let overdue =
-            Rate { bad: slower(&canary, limit).min(unfinished.bad), total: total * old_enough.max(0.0) };
+        let slower = Signal::slower_than(limit).map_or(0.0, |slow| {
+            slow.rate(&canary, Arm::Canary).bad * Relevance::new(self.ledger, slow).window
+        });
+        let overdue = Rate { bad: slower.min(unfinished.bad), total: total * old_enough.max(0.0) };
         InFlight { waiting, unfinished, overdue }
     }
 
@@ -286,7 +315,10 @@ impl Test<'_> {
             self.sticky().map(|it| requests(&it.window.canary) - settled(&it.window.canary)).sum::<f64>();
         let canary = canary[0].min(canary[1]) + waiting;
         let expected = all * f64::from(share.get()) / f64::from(Share::ALL.get());
-        2.0 * sticky >= all && sticky >= STICKY_REQUESTS_MIN && canary < SHARE_USED_MIN * expected
+        share < Share::ALL
+            && 2.0 * sticky >= all
+            && sticky >= STICKY_REQUESTS_MIN
+            && canary < SHARE_USED_MIN * expected
     }
 
     /// Returns whether the stable version's rate must be measured more precisely while it still has sticky clients.

@@ -112,6 +112,11 @@ impl Suspicion {
         *self = Self { reference: self.reference.map(|score| score.min(DOUBT_LIMIT)), ..Self::default() };
     }
 
+    /// Returns whether the latest second has added evidence.
+    pub(crate) fn is_rising(&self) -> bool {
+        self.seconds_without_evidence == 0
+    }
+
     /// Returns whether the run has ended.
     pub(crate) fn is_over(&self, signal: Signal) -> bool {
         let has_expired = self.seconds_without_evidence >= EXPIRY_SECONDS && !signal.is_server_failure();
@@ -180,7 +185,7 @@ impl Suspicion {
 /// Returns the log-likelihood ratio of a much worse canary to a just tolerable one, given the bad requests of both versions.
 fn concurrent_gain(signal: Signal, rates: &Comparison) -> f64 {
     let Comparison { latest_canary: canary, latest_stable: stable, .. } = *rates;
-    if rates.stable.total == 0.0 {
+    if rates.stable.total == 0.0 || rates.is_alone {
         return 0.0;
     }
 

@@ -4,16 +4,20 @@ use std::time::Duration;
 
 use kenger_types::outcome::{Counter, Counts, Outcome, latency_bound_us};
 use kenger_types::reason::{self, Reason, legacy};
+use kenger_types::rollout_options::AllowedChange;
 use kenger_types::step_report::OutcomeDetail;
 
 use crate::ledger::{Account, Arms, Ledger};
 use crate::population::Population;
 use crate::rate::Rate;
-use crate::signal::{Outcomes, Signal, requests};
+use crate::relevance::relevant;
+use crate::signal::{Signal, requests};
 use crate::{Arm, add_example};
 
 /// Maximum length of a string from a gateway's report in a verdict, in characters.
 const QUOTED_MAX: usize = 400;
+/// Maximum number of paths that a reason lists.
+const LISTED_MAX: usize = 5;
 /// A verdict names a path if it has this fraction of the canary's additional bad requests.
 const MAIN_PATH_FRACTION: f64 = 0.8;
 
@@ -23,6 +27,31 @@ pub(crate) enum Subject {
     Clients(Population),
     Path(String),
     Check(String),
+}
+
+impl Subject {
+    /// Returns the name of a path or check.
+    pub(crate) fn name(&self) -> Option<&String> {
+        match self {
+            Self::Clients(_) => None,
+            Self::Path(name) | Self::Check(name) => Some(name),
+        }
+    }
+
+    pub(crate) fn account<'a>(&self, ledger: &'a Ledger) -> Option<&'a Account> {
+        if matches!(self, Self::Check(_)) { &ledger.checks } else { &ledger.paths }.get(self.name()?)
+    }
+}
+
+/// Returns, for example, `GET /, POST /cart and 3 more`.
+pub(crate) fn list(names: impl IntoIterator<Item = impl AsRef<str>>) -> Reason {
+    let mut names = names.into_iter();
+    let first: Vec<_> = names.by_ref().take(LISTED_MAX).map(|name| name.as_ref().to_owned()).collect();
+    let first = quote(&first.join(", "));
+    match names.count() {
+        0 => reason::verbatim(first),
+        more => reason::more_paths(first, more as u64),
+    }
 }
 
 /// Returns, for example, `POST /checkout: 12 of 12 returned 500; v1: 0 of 580 (v2 on 192.0.2.7:8080)`.
@@ -69,14 +98,8 @@ pub(crate) fn describe(
     let outcome =
         fault.map_or_else(|| predicate(signal, &statuses), |fault| reported(fault.text(), Some(fault)));
 
-    let mut verdict = reason::comparison(name, bad, total, outcome, stable, stable_bad, stable_total);
-    if !nodes.is_empty() {
-        verdict = reason::on_nodes(verdict, canary, quote(&nodes.join(", ")));
-    }
-    match allowance(signal).filter(|_| excess(&counts, signal) >= 1.0) {
-        Some(change) => reason::allow_if_intended(verdict, change),
-        None => verdict,
-    }
+    let verdict = reason::comparison(name, bad, total, outcome, stable, stable_bad, stable_total);
+    if nodes.is_empty() { verdict } else { reason::on_nodes(verdict, canary, quote(&nodes.join(", "))) }
 }
 
 /// Returns a reason from a gateway's report. Its code counts only if its text needs no [quoting](quote).
@@ -109,7 +132,9 @@ fn main_path<'a>(ledger: &'a Ledger, signal: Signal, name: Option<&String>) -> O
     let needed = MAIN_PATH_FRACTION * excess(&all_paths(ledger), signal).max(1.0);
     let (name, account) = match name {
         Some(name) => ledger.paths.get_key_value(name)?,
-        None => ledger.paths.iter().find(|(_, account)| excess(&account.window, signal) >= needed)?,
+        None => ledger.paths.iter().find(|(_, account)| {
+            excess(&account.window, signal) >= needed && relevant(ledger, account, signal).is_some()
+        })?,
     };
     Some((reason::verbatim(quote(name)), account))
 }
@@ -117,9 +142,9 @@ fn main_path<'a>(ledger: &'a Ledger, signal: Signal, name: Option<&String>) -> O
 /// Reduces several outcomes to the one that has grown most, or else to the most frequent one.
 fn main_outcome(signal: Signal, counts: &Arms) -> Signal {
     let Signal::Ended(outcomes) = signal else { return signal };
-    let single = |outcome| Signal::Ended(Outcomes::of(&[outcome]));
-    let weight = |it: &Outcome| (excess(counts, single(*it)) as u64, counts.canary.get(Counter::Ended(*it)));
-    outcomes.iter().max_by_key(weight).map_or(signal, single)
+    let weight =
+        |it: &Outcome| (excess(counts, Signal::of(*it)) as u64, counts.canary.get(Counter::Ended(*it)));
+    outcomes.iter().max_by_key(weight).map_or(signal, Signal::of)
 }
 
 fn predicate(signal: Signal, statuses: &[u16]) -> Reason {
@@ -147,12 +172,13 @@ fn predicate(signal: Signal, statuses: &[u16]) -> Reason {
     }
 }
 
-/// Returns the value of `--allow` that turns a signal off.
-fn allowance(signal: Signal) -> Option<&'static str> {
-    match signal {
-        Signal::Slow(_) => Some("latency"),
-        Signal::Ended(outcomes) if outcomes.contains(Outcome::Redirect) => Some("redirects"),
-        Signal::Ended(outcomes) if outcomes.contains(Outcome::ClientError) => Some("4xx"),
-        Signal::Ended(_) | Signal::Hanging(_) => None,
-    }
+/// Adds the value of `--allow` that turns a signal off, if there is one.
+pub(crate) fn with_allowance(verdict: Reason, signal: Signal) -> Reason {
+    let change = match signal {
+        _ if signal.is_slowness() => AllowedChange::Latency,
+        _ if signal == Signal::of(Outcome::Redirect) => AllowedChange::Redirects,
+        _ if signal == Signal::of(Outcome::ClientError) => AllowedChange::ClientErrors,
+        _ => return verdict,
+    };
+    reason::allow_if_intended(verdict, change)
 }

@@ -1,27 +1,24 @@
 //! Combines the two tests with time, health and capacity into a finding about one service. Uses no clock: the leader looks once
 //! a second, and the gateways report the age of the step.
 
+use std::collections::BTreeSet;
+
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_types::api::RolloutNow;
 use kenger_types::reason::{self, Reason, code};
-use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::rollout::RolloutState;
 use kenger_types::step_report::{StepReport, VersionHealth};
 use kenger_types::{ProcessId, Revision, Share, rollout_plan};
 
 use crate::analysis::Analysis;
 use crate::cohort::INDEPENDENT;
 use crate::decision::Finding;
-use crate::observation::Observation;
-use crate::progress;
-use crate::promotion::{self, Lack};
+use crate::observation::{Observation, VersionNodes};
+use crate::pace::{GRACE_SECONDS, Pace, hold};
+use crate::promotion;
 use crate::restarts::Restarts;
-use crate::signal::{settled, successes};
 use crate::verdict::reported;
 
-/// A problem blocks the rollout when it has lasted this long. Shorter ones, such as a gateway that reconnects, only delay it.
-const GRACE_SECONDS: u32 = 10;
-/// A step that lacks evidence is blocked after three times its duration, and at most this long after its end.
-const OVERTIME_MAX_SECONDS: u32 = 180;
 /// A version without a healthy node is given up after this time, which is enough for a restart.
 pub const DEAD_SECONDS: u32 = 20;
 /// A canary that restarts this often is rolled back. An automatic rollout can be short, and no operator restarts its nodes.
@@ -33,9 +30,6 @@ const STARTUP_SECONDS: u32 = 120;
 const REGISTRATION_HINT_SECONDS: u32 = 30;
 /// The canary gets no requests if this many are missing by its share.
 const UNSERVED_MIN: f64 = 20.0;
-/// The first step waits for this many responses to sticky clients, for at most this time or that of a step.
-const BASELINE_RESPONSES: f64 = 2_000.0;
-const BASELINE_MAX_SECONDS: u32 = 60;
 /// The codes of gateways' problems that do not say what is wrong with a node.
 const VAGUE_PROBLEMS: [&str; 4] =
     [code::not_checked_yet, code::no_heartbeats, code::zero_weight, code::failed_while_silent];
@@ -47,7 +41,7 @@ pub struct Assessment {
     /// The state of the evidence in words.
     pub verdict: Reason,
     pub finding: Finding,
-    /// The paths that hold the rollout until they work or are accepted.
+    /// The paths that `rollout accept` would accept.
     pub changed_paths: Vec<String>,
 }
 
@@ -62,6 +56,8 @@ pub struct Watch {
     down: u32,
     /// Looks at which the canary was healthy.
     up: u32,
+    /// Those of them at which it had all requests, and gateways reported.
+    full_load: u32,
     /// Looks at which neither the registry nor a gateway had a node of the stable version, since one of them last had.
     stable_gone: u32,
     has_had_nodes: bool,
@@ -86,7 +82,8 @@ impl Watch {
         self.track_health(&seen, &steps);
         self.analysis.observe(seen.rollout, seen.options, steps);
 
-        let (finding, verdict) = self.find(&seen);
+        let mut changed_paths = BTreeSet::new();
+        let (finding, verdict) = self.find(&seen, &mut changed_paths);
         let now = RolloutNow {
             step: seen.rollout.step,
             evidence: self.analysis.evidence(),
@@ -94,7 +91,12 @@ impl Watch {
             reporting: seen.reports.reporting,
             silent: seen.reports.silent + seen.reports.unable,
         };
-        Assessment { now, verdict, finding, changed_paths: Vec::new() }
+        Assessment {
+            now,
+            verdict,
+            finding,
+            changed_paths: changed_paths.into_iter().take(StepReport::PATHS_MAX).collect(),
+        }
     }
 
     fn track_health(&mut self, seen: &Observation<'_>, steps: &[(ProcessId, StepReport)]) {
@@ -125,7 +127,11 @@ impl Watch {
             false => self.down.saturating_sub(1),
         };
         self.up += u32::from(!is_down);
-        self.restarts.observe(&seen.canary.online, is_down, counts && seen.rollout.step > 0);
+        self.full_load = match seen.rollout.share == Share::ALL && !self.analysis.is_outage {
+            true => self.full_load + u32::from(!is_down && !steps.is_empty()),
+            false => 0,
+        };
+        self.restarts.observe(seen, is_down, counts && seen.rollout.step > 0);
 
         if !seen.stable.online.is_empty() {
             self.stable_gone = 0;
@@ -156,8 +162,8 @@ impl Watch {
         Some(reason::no_node_healthy(to, problem.clone()))
     }
 
-    /// Returns the finding and the verdict.
-    fn find(&self, seen: &Observation<'_>) -> (Finding, Reason) {
+    /// Returns the finding and the verdict, and adds the paths that wait for an operator.
+    fn find(&self, seen: &Observation<'_>, changed_paths: &mut BTreeSet<String>) -> (Finding, Reason) {
         let to = seen.rollout.to.label();
         let from = seen.rollout.from.label();
         if let Some(failure) = self.failure(seen) {
@@ -185,13 +191,20 @@ impl Watch {
             return (Finding::Obstacle(obstacle.clone()), obstacle);
         }
 
-        let (finding, verdict) = self.weigh_evidence(seen);
+        let (finding, verdict) = Pace {
+            analysis: &self.analysis,
+            seen,
+            up_seconds: self.up,
+            full_load_seconds: self.full_load,
+            canary_problem: self.canary_problem.as_ref(),
+        }
+        .weigh(changed_paths);
         let is_manual = seen.rollout.settings.manual;
         let finding = match finding {
             _ if is_manual && seen.rollout.step > 0 => Finding::Incomplete,
             Finding::Complete { .. } | Finding::NeedsAllClients if !is_manual => {
                 match capacity_shortage(seen) {
-                    Some(shortage) => Finding::Obstacle(shortage),
+                    Some(shortage) => return (Finding::Obstacle(shortage.clone()), shortage),
                     None if seen.reports.silent > 0 || self.unreported > 0 || self.down > 0 => {
                         Finding::Incomplete
                     }
@@ -238,7 +251,8 @@ impl Watch {
     fn is_unopposed(&self, seen: &Observation<'_>) -> bool {
         let is_unattended = seen.is_auto && !seen.rollout.settings.manual;
         let is_known = self.unreported == 0 && seen.reports.silent == 0;
-        let works = self.canary_problem.is_none() && !promotion::fails_checks(&self.analysis.ledger);
+        let works =
+            self.canary_problem.is_none() && !promotion::fails_checks(&self.analysis.ledger, seen.options);
         is_unattended && is_known && works && self.stable_gone >= DEAD_SECONDS
     }
 
@@ -265,90 +279,34 @@ impl Watch {
         let is_unserved = expected >= UNSERVED_MIN && independent.canary.is_zero();
         is_unserved.then(|| reason::no_requests(to, rollout.share))
     }
-
-    fn weigh_evidence(&self, seen: &Observation<'_>) -> (Finding, Reason) {
-        let rollout = seen.rollout;
-        let ledger = &self.analysis.ledger;
-        let duration = self.duration(seen);
-        let age = ledger.window_seconds();
-        let is_due = age >= duration;
-
-        if let Some(doubt) = self.analysis.doubt(0) {
-            let reason = reason::looks_worse(rollout.to.label(), rollout.from.label());
-            let lasts =
-                rollout.state == RolloutState::Blocked || self.analysis.doubt(GRACE_SECONDS).is_some();
-            return (hold(is_due && lasts, &reason), reason::explained(reason, doubt));
-        }
-
-        let window = ledger.total(|account| &account.window);
-        let rest = rollout_plan::reference_share(window.requests() / f64::from(age.max(1)));
-        let overtime = duration.saturating_mul(2).clamp(GRACE_SECONDS, OVERTIME_MAX_SECONDS);
-        let is_overdue = age >= duration.saturating_add(overtime) && (rollout.step > 0 || self.up > overtime);
-
-        let Some(lack) = promotion::lack(ledger, seen) else {
-            // Without a successful response, only a health check speaks for the canary.
-            let is_untested =
-                rollout.step > 0 && successes(&window.canary) == 0.0 && seen.options.checks.is_empty();
-            if let Some(problem) = self.canary_problem.as_ref().filter(|_| is_untested) {
-                let reason = reason::no_node_healthy(rollout.to.label(), problem.clone());
-                return (hold(is_due, &reason), reason);
-            }
-            return (
-                if is_due { Finding::Complete { rest } } else { Finding::Incomplete },
-                progress::summary(&self.analysis, rollout),
-            );
-        };
-
-        let (reason, detail) = progress::explain(&self.analysis, &lack, seen);
-        let finding = match lack {
-            Lack::Clients if is_due && !rollout.is_last_step() => Finding::Complete { rest },
-            Lack::Clients
-                if rollout.is_last_step()
-                    && rollout.share < Share::ALL
-                    && age >= rollout.settings.step_seconds.min(duration) =>
-            {
-                Finding::NeedsAllClients
-            }
-            Lack::Successes { counted, needed } => {
-                let expected_seconds = (needed * u64::from(age)).checked_div(counted).unwrap_or(u64::MAX);
-                let is_on_course =
-                    expected_seconds <= u64::from(duration.saturating_add(OVERTIME_MAX_SECONDS));
-                hold(is_overdue && !is_on_course, &reason)
-            }
-            Lack::Service => hold(is_due, &reason),
-            _ => hold(is_overdue, &reason),
-        };
-        (finding, detail)
-    }
-
-    /// Returns the minimum duration of the step. Before the first one, sticky clients are measured on the stable version.
-    fn duration(&self, seen: &Observation<'_>) -> u32 {
-        let Rollout { step, settings, with, .. } = seen.rollout;
-        if *step > 0 {
-            return if seen.rollout.is_last_step() { settings.bake_seconds } else { settings.step_seconds };
-        }
-
-        let sticky = self.analysis.ledger.cohorts.range(INDEPENDENT + 1..);
-        let responses: f64 = sticky.map(|(_, account)| settled(&account.reported.stable)).sum();
-        let has_sticky_clients = seen.is_sticky || (responses > 0.0 && with.is_empty());
-        let waits = has_sticky_clients && responses < BASELINE_RESPONSES && !settings.manual;
-        if waits { settings.step_seconds.min(BASELINE_MAX_SECONDS) } else { 0 }
-    }
 }
 
-fn hold(blocks: bool, reason: &Reason) -> Finding {
-    if blocks { Finding::Obstacle(reason.clone()) } else { Finding::Incomplete }
-}
-
-/// Returns why the canary's nodes cannot take the next share.
+/// Returns why the canary's healthy nodes cannot take the next share.
 fn capacity_shortage(seen: &Observation<'_>) -> Option<Reason> {
     let Observation { rollout, canary, stable, .. } = seen;
-    let next = rollout.steps.share(rollout.step + 1)?;
+    let to = rollout.to.label();
+    // Checks that both versions fail say nothing about capacity.
+    let usable = |nodes: &VersionNodes| -> Vec<u64> {
+        match seen.is_ailing(stable) {
+            true => nodes.online.iter().map(|node| node.weight).collect(),
+            false => seen.healthy(nodes).map(|node| node.weight).collect(),
+        }
+    };
+    let weights = usable(canary);
+    let stable_weights = usable(stable);
+    if rollout.step > 0 && 2 * weights.len() <= canary.online.len() {
+        return Some(reason::many_unhealthy(to));
+    }
 
-    let is_short = next > rollout_plan::capacity(canary.weight, stable.weight);
+    let next = rollout.steps.share(rollout.step + 1)?;
+    let is_short = next > rollout_plan::capacity(weights.iter().sum(), stable_weights.iter().sum());
     is_short.then(|| {
-        let nodes = canary.online.len() as u64;
-        let stable_nodes = stable.online.len() as u64;
-        reason::needs_more_nodes(rollout.to.label(), next, nodes, rollout.from.label(), stable_nodes)
+        reason::needs_more_nodes(
+            to,
+            next,
+            weights.len() as u64,
+            rollout.from.label(),
+            stable_weights.len() as u64,
+        )
     })
 }

@@ -141,6 +141,32 @@ reasons! {
     aborted(by: Text) "aborted by {by}", "由 {by} 中止";
     promoted(by: Text) "promoted by {by}", "由 {by} 推进";
 
+    // Coverage: which paths the canary has served.
+    paths_changed(paths: Reason, to: Text, ns: Text)
+        "{to} responds differently to {paths}; if this is intended, run `kengerctl rollout accept {ns}`",
+        "{to} 对 {paths} 的响应发生了变化；如果这是预期的变化，请运行 `kengerctl rollout accept {ns}`";
+    paths_failing(paths: Reason, to: Text, ns: Text)
+        "{to} has only failed or overdue requests for {paths}; wait for one that succeeds, or run \
+         `kengerctl rollout accept {ns}`",
+        "{to} 上 {paths} 的请求全部失败或超时；请等待成功的请求，或运行 `kengerctl rollout accept {ns}`";
+    awaiting_paths(paths: Reason, to: Text)
+        "waiting for the first response of {to} to {paths}",
+        "等待 {to} 对 {paths} 的首个响应";
+    with_evidence(reason: Reason, evidence: Reason) "{reason}. Evidence: {evidence}", "{reason}。依据：{evidence}";
+    more_paths(paths: Text, count: Number) "{paths} and {count} more", "{paths} 及另外 {count} 个";
+    exercised(summary: Reason, paths: Reason) "{summary}; exercised: {paths}", "{summary}；已验证：{paths}";
+    never_exercised(summary: Reason, paths: Reason) "{summary}; never exercised: {paths}", "{summary}；从未验证：{paths}";
+    weak_evidence(summary: Reason)
+        "{summary}; this is weak evidence, because all responses were redirects or errors",
+        "{summary}；所有响应都是重定向或错误，证据较弱";
+    pages_unvisited() "the checks have not yet loaded all pages", "检查尚未加载完所有页面";
+    pages_left(summary: Reason, count: Number) "{summary}; pages left to check: {count}", "{summary}；待检查的页面：{count}";
+    many_unhealthy(to: Text)
+        "at least half of the nodes of {to} are unhealthy; see `kengerctl node list`",
+        "{to} 至少有一半节点不健康；见 `kengerctl node list`";
+    full_load() "the new version has all requests, and the old one stands by", "新版本承担全部请求，旧版本待命";
+    also(first: Reason, second: Reason) "{first} | {second}", "{first} | {second}";
+
     // The progress of a step.
     measuring_baseline(from: Text) "measuring {from} before the first step", "第一阶段开始前，正在测量 {from}";
     no_request_yet(to: Text) "{to} has had no request in this step", "{to} 在本阶段还没有请求";

@@ -52,6 +52,7 @@ const ALL: &[&str] = &[
     "jepsen-tests::process releases::a_good_version_",
     "kenger-cluster::cluster restart::the_log_is_bounded_",
     "kenger-judge::rollouts goals::a_version_that_fails_ten_",
+    "kenger-judge::rollouts corpus::",
     "kenger-sim cluster::tests::a_power_cut_at_any_moment_",
     "kenger-sim cluster::tests::latency::a_cluster_works_at_1_s_",
     "kenger::program auto_rollout::a_good_version_of_a_slow_quiet_site_",

@@ -2,7 +2,7 @@
 
 use kenger_types::Share;
 use kenger_types::rollout::{RolloutSettings, Steps};
-use kenger_types::rollout_plan::{Checks, estimate};
+use kenger_types::rollout_plan::{Checks, estimate, full_load_seconds};
 
 use crate::output::Table;
 
@@ -39,9 +39,15 @@ pub(super) fn describe_steps(steps: &Steps, settings: &RolloutSettings, traffic:
     let mut lines = vec![table.render()];
     if let Some((Share::ALL, last)) = steps.iter().zip(&estimates).last() {
         lines.push(format!("in the last step, the old version keeps {} as the reference", last.share.rest()));
+        if !settings.manual {
+            lines.push(format!(
+                "for its last {}, the new version has all requests, and the old one stands by",
+                duration(full_load_seconds(settings))
+            ));
+        }
     }
     lines.push(match total {
-        Some(seconds) => format!("a good version gets 100% about {} after step 1 begins", duration(seconds)),
+        Some(seconds) => format!("a good version is done about {} after step 1 begins", duration(seconds)),
         None if settings.manual => {
             "`rollout promote` ends each step; after the last one, the new version gets 100%".to_owned()
         }

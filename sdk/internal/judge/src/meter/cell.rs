@@ -27,6 +27,13 @@ impl Cell {
         bounds.for_each(|bound| self.increment(Counter::SlowerThan(bound)));
     }
 
+    /// Reverses [`Cell::exceed`].
+    pub(super) fn retract(&self, bounds: Range<u8>) {
+        for bound in bounds {
+            self.0[Counter::SlowerThan(bound).index()].fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
     pub(super) fn requests(&self) -> u64 {
         self.0[Counter::Requests.index()].load(Ordering::Relaxed)
     }

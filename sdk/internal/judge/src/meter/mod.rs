@@ -23,6 +23,10 @@ use crate::cohort::{self, COHORTS, INDEPENDENT};
 
 /// Further workers share their counters. A shard takes 60 kB per step.
 const SHARDS_MAX: usize = 8;
+/// A request with a new pattern is counted by path before its response if it takes this long, so that a hanging one is seen.
+const HANGING: Duration = Duration::from_secs(1);
+/// Counts the requests without a pattern in the table: those of scanners, and all for which there is no room.
+pub(crate) const OTHER_PATHS: &str = "ANY /**";
 
 /// How a request got its version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +43,8 @@ pub enum Client {
 #[derive(Debug)]
 struct Tables {
     paths: PathTable,
+    /// The slot of [`OTHER_PATHS`].
+    other_paths: Option<usize>,
     checks: PathTable,
     unvisited: AtomicU32,
 }
@@ -92,8 +98,11 @@ pub struct Meter {
 impl Meter {
     pub fn new(rollout: Revision, step: u8, workers: usize) -> Self {
         let shards = workers.clamp(1, SHARDS_MAX);
+        let paths = PathTable::new(shards);
+        let other_paths = paths.admit_verbatim(OTHER_PATHS.as_bytes());
         let tables = Arc::new(Tables {
-            paths: PathTable::new(shards),
+            paths,
+            other_paths,
             checks: PathTable::new(shards),
             unvisited: AtomicU32::new(0),
         });
@@ -203,6 +212,9 @@ impl Attempt {
         if self.exceeded > before {
             self.cells().for_each(|cell| cell.exceed(before..self.exceeded));
         }
+        if silence >= HANGING {
+            self.admit_path(Outcome::NoResponse);
+        }
     }
 
     /// Returns the shortest silence that would change a counter.
@@ -249,6 +261,9 @@ impl Attempt {
             entry.describe(outcome, self.status, node, self.cohort.unwrap_or_default(), self.fault.as_ref());
         }
 
+        if matches!(outcome, Outcome::ClientError | Outcome::ServerError) {
+            self.retract_latency();
+        }
         if let Some(retry) = self.retry {
             self.increment(retry);
         }
@@ -256,8 +271,15 @@ impl Attempt {
     }
 
     /// Ends a request without a response head that is evidence neither of failure nor of success.
-    pub fn dismiss(self) {
+    pub fn dismiss(mut self) {
+        self.retract_latency();
         self.increment(Counter::Dismissed);
+    }
+
+    /// How long an error takes says nothing about the speed of a version.
+    fn retract_latency(&mut self) {
+        let exceeded = std::mem::take(&mut self.exceeded);
+        self.cells().for_each(|cell| cell.retract(0..exceeded));
     }
 
     /// Adds a new pattern only once the response is known, so that a scanner cannot fill the table with 404s.
@@ -265,7 +287,7 @@ impl Attempt {
         let Path::New(pattern) = &self.path else { return };
         let slot =
             if outcome == Outcome::ClientError { None } else { self.shard.tables.paths.admit(pattern) };
-        self.path = slot.map_or(Path::Uncounted, Path::Known);
+        self.path = slot.or(self.shard.tables.other_paths).map_or(Path::Uncounted, Path::Known);
 
         if let Some(cell) = self.path_cell() {
             cell.increment(Counter::Requests);

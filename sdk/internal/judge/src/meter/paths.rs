@@ -122,7 +122,8 @@ impl PathTable {
     }
 
     pub(super) fn report(&self) -> Vec<PathCounts> {
-        self.slots.iter().filter_map(OnceLock::get).map(PathEntry::report).collect()
+        let paths = self.slots.iter().filter_map(OnceLock::get).map(PathEntry::report);
+        paths.filter(|path| !path.canary.is_zero() || !path.stable.is_zero()).collect()
     }
 
     fn insert(&self, pattern: &[u8]) -> usize {

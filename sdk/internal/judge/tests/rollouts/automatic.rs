@@ -5,8 +5,7 @@ use kenger_types::rollout::RolloutState::{Blocked, Done, RolledBack};
 use kenger_types::rollout_plan::{Checks, estimate, quiet};
 use kenger_types::step_report::VersionHealth;
 
-use crate::workload::{Clients, Defect, Service};
-use crate::world::World;
+use crate::workload::{Clients, Defect, Service, World};
 
 /// A good version must be done within this time.
 const GOAL_SECONDS: u32 = 100;

@@ -2,13 +2,13 @@
 //!
 //! By default a quick sample runs. `KENGER_ROLLOUTS=10000 cargo test --release -p kenger-judge goals -- --nocapture` simulates that many
 //! bad releases and a fifth as many good ones, and prints the results in `docs/benchmarks.md`. `KENGER_ROLLOUTS_SEED` selects others.
+//! With `KENGER_ROLLOUTS_STRIDE=4`, all have the request rate of the first.
 
 use kenger_judge::Watch;
 use kenger_types::rollout::RolloutState;
 use kenger_types::rollout_plan::{self, Checks};
 
-use crate::workload::{Clients, Defect, Service};
-use crate::world::World;
+use crate::workload::{Clients, Defect, Service, World};
 
 const RATES: [u32; 4] = [0, 1, 100, 1_000];
 const CLIENTS: [Clients; 6] = [
@@ -31,7 +31,7 @@ const DEFECTS: [Defect; 7] = [
     Defect::UnderLoad,
 ];
 
-fn setting(name: &str, default: u64) -> u64 {
+pub(crate) fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().unwrap())
 }
 
@@ -49,7 +49,7 @@ struct Run {
 impl Run {
     /// 840 consecutive numbers cover all combinations. Every third rollout has a leader change.
     fn new(number: u64, defects: &[Defect]) -> Self {
-        let seed = setting("KENGER_ROLLOUTS_SEED", 0) + number;
+        let seed = setting("KENGER_ROLLOUTS_SEED", 0) + number * setting("KENGER_ROLLOUTS_STRIDE", 1);
         let index = seed as usize;
         let rate = RATES[index % RATES.len()];
         let clients = CLIENTS[index / RATES.len() % CLIENTS.len()];
@@ -78,7 +78,7 @@ impl Run {
 }
 
 /// Returns the median and the 95th percentile.
-fn quantiles(values: impl Iterator<Item = u32>) -> [u32; 2] {
+pub(crate) fn quantiles(values: impl Iterator<Item = u32>) -> [u32; 2] {
     let mut values: Vec<_> = values.collect();
     values.sort_unstable();
     [50, 95].map(|percent| values.get(values.len() * percent / 100).copied().unwrap_or_default())

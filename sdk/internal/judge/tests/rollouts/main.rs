@@ -1,11 +1,12 @@
 //! Whole rollouts with seeded, simulated traffic, through the counting and decision code of the product.
 //!
 //! [`workload`] models clients and services, and [`world`] gateways and the leader. [`goals`] measures error rates over all
-//! combinations, and [`scenarios`] tests single situations.
+//! combinations, [`scenarios`] tests single situations, and [`corpus`] the releases of realistic sites.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod automatic;
+mod corpus;
 mod goals;
 mod scenarios;
 mod workload;

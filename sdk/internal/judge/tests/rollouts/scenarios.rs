@@ -1,14 +1,14 @@
 //! Single situations, and what the operator reads about them.
 
-use kenger_judge::{Decision, Finding, StepReports, Watch, decide};
+use kenger_judge::{Arm, Client, Decision, Finding, StepReports, Watch, decide};
 use kenger_types::Share;
+use kenger_types::outcome::Outcome;
 use kenger_types::reason;
 use kenger_types::rollout::RolloutState::{self, Blocked, Done, Paused, RolledBack, Running, Waiting};
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::step_report::VersionHealth;
 
-use crate::workload::{Clients, Defect, Request, Service};
-use crate::world::World;
+use crate::workload::{Clients, Defect, Request, Service, World};
 
 const HOUR: u32 = 3_600;
 
@@ -159,13 +159,14 @@ fn a_broken_client_that_arrives_later_neither_condemns_nor_hides() {
 }
 
 #[test]
-fn a_version_that_rejects_one_known_client_is_rolled_back() {
+fn a_version_that_rejects_one_known_client_on_one_path_holds() {
     let mut world = sticky(&[10, 20, 30, 9_999], Defect::None);
     let request = Request { method: "GET", path: "/", rank: Some(1), forced_status: None };
     world.workload.abuser = Some((request, 0.2));
     while world.run(1) == Waiting {}
     world.workload.abuser = Some((Request { forced_status: Some(403), ..request }, 0.2));
-    expect(&mut world, HOUR, RolledBack, "returned 403");
+    expect(&mut world, 300, Blocked, "responds differently to GET /;");
+    assert_eq!(world.changed_paths, ["GET /"]);
 }
 
 #[test]
@@ -449,6 +450,43 @@ fn a_short_step_that_is_collecting_its_responses_is_not_blocked() {
 #[test]
 fn dismissed_requests_hold_no_step() {
     let mut world = shortened(world(Defect::None));
-    world.dismisses_requests = true;
+    world.workload.dismisses_requests = true;
     expect(&mut world, 60, Done, "");
+}
+
+#[test]
+fn the_last_minute_has_all_requests_and_can_still_roll_back() {
+    for (defect, end) in [(Defect::None, Done), (Defect::Status(500), RolledBack)] {
+        let mut world = World::new(10, Clients::Random, Service::Fast, Defect::None, 1);
+        while world.rollout.share < Share::ALL {
+            expect(&mut world, 1, Running, "");
+        }
+
+        expect(&mut world, 20, Running, "");
+        world.watch = Watch::default();
+        world.workload.defect = defect;
+        expect(&mut world, 180, end, "");
+    }
+}
+
+#[test]
+fn one_failed_request_of_a_rare_path_holds_until_another_succeeds() {
+    let refund = |world: &mut World, arm, status| {
+        let mut attempt = world.begin(arm, Client::Independent, "POST", "/refund");
+        attempt.record_head(status);
+        attempt.finish(Outcome::of_status(status), "127.0.0.1:8080");
+    };
+    let mut untried = shortened(world(Defect::None));
+    refund(&mut untried, Arm::Stable, 200);
+    expect(&mut untried, 60, Done, "");
+    assert!(untried.verdict.ends_with("never exercised: POST /refund"), "{untried}");
+
+    let mut failed = shortened(world(Defect::None));
+    failed.run(1);
+    refund(&mut failed, Arm::Stable, 200);
+    refund(&mut failed, Arm::Canary, 500);
+    expect(&mut failed, 60, Blocked, "only failed or overdue requests for POST /refund");
+    assert_eq!(failed.rollout.step, 1);
+    refund(&mut failed, Arm::Canary, 200);
+    expect(&mut failed, 60, Done, "");
 }

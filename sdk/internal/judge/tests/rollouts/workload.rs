@@ -1,11 +1,14 @@
 //! Models of clients, services and defects.
 
 use fastrand::Rng;
-use kenger_judge::Arm;
+use kenger_judge::{Arm, Client};
 use kenger_types::outcome::Outcome;
+use kenger_types::rollout_plan::CHECKS_PER_SECOND;
 
-/// The gateway's default response timeout. All times are in seconds.
-const TIMEOUT: f64 = 60.0;
+use crate::world::{self, Response, TIMEOUT, Traffic};
+
+pub(crate) type World = world::World<Workload>;
+
 /// The additional fraction of all requests that a partial defect affects.
 const DEFECT_FRACTION: f64 = 0.1;
 
@@ -61,17 +64,6 @@ pub(crate) struct Request {
     pub(crate) forced_status: Option<u16>,
 }
 
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Response {
-    pub(crate) status: Option<u16>,
-    /// The time until the head, or until the end without one.
-    pub(crate) latency: f64,
-    /// The duration of the body, and its longest pause.
-    pub(crate) body: f64,
-    pub(crate) pause: f64,
-    pub(crate) outcome: Outcome,
-}
-
 pub(crate) struct Workload {
     pub(crate) defect: Defect,
     /// Both versions respond with 500 on these paths.
@@ -84,6 +76,8 @@ pub(crate) struct Workload {
     pub(crate) users: Vec<u16>,
     /// With its fraction of the requests.
     pub(crate) abuser: Option<(Request, f64)>,
+    /// Each request is accompanied by one that has no outcome.
+    pub(crate) dismisses_requests: bool,
     service: Service,
     patience: f64,
     /// The chance that a partial defect affects a request that would succeed.
@@ -118,6 +112,7 @@ impl Workload {
             has_diverse_users: false,
             users,
             abuser,
+            dismisses_requests: false,
             service,
             patience,
             defect_chance: 0.0,
@@ -211,7 +206,56 @@ impl Workload {
     }
 }
 
+impl World {
+    /// Starts a rollout with default settings, and with a synthetic check if there is no traffic.
+    pub(crate) fn new(rate: u32, clients: Clients, service: Service, defect: Defect, seed: u64) -> Self {
+        let mut random = Rng::with_seed(seed);
+        let workload = Workload::new(clients, service, defect, &mut random);
+        let label = format!("seed {seed}, {rate}/s, {clients:?}, {service:?}, {defect:?}");
+
+        let mut world = Self::start(workload, rate.into(), label, random);
+        world.options.checks.extend((rate == 0).then(|| "/".parse().unwrap()));
+        world
+    }
+
+    /// Returns the time at which the request ends.
+    fn send(&mut self, request: &Request, arm: Arm, client: Client, began: f64) -> f64 {
+        let attempt = self.begin(arm, client, request.method, request.path);
+        let response = self.workload.respond(request, arm, self.rollout.is_last_step(), &mut self.random);
+        let retries = self.retries(arm, client, request.method, &response);
+        let retry = retries.then(|| self.workload.respond(request, Arm::Stable, false, &mut self.random));
+        self.schedule(attempt, began, response, retry)
+    }
+}
+
+impl Traffic for Workload {
+    fn send(world: &mut World) {
+        let mut time = f64::from(world.now);
+        while let Some(arrival) = world.next_arrival(time) {
+            time = arrival;
+            let request = world.workload.request(&mut world.random);
+            let (arm, client) = world.route(request.rank);
+            world.send(&request, arm, client, time);
+            if world.workload.dismisses_requests {
+                world.begin(arm, Client::Independent, "GET", "/poll").dismiss();
+            }
+        }
+
+        // One round of checks at a time, as from a single gateway.
+        let request = Request { method: "GET", path: "/", rank: None, forced_status: None };
+        while !world.options.checks.is_empty() && world.next_check < f64::from(world.now + 1) {
+            let began = world.next_check;
+            let ends = [Arm::Canary, Arm::Stable].map(|arm| world.send(&request, arm, Client::Check, began));
+            world.next_check = ends.into_iter().fold(began + 1.0 / f64::from(CHECKS_PER_SECOND), f64::max);
+        }
+    }
+
+    fn is_sticky(&self) -> bool {
+        !self.users.is_empty()
+    }
+}
+
 /// Has a median of 1 and σ = 0.5, from a sum of three uniform numbers.
-fn log_normal(random: &mut Rng) -> f64 {
+pub(crate) fn log_normal(random: &mut Rng) -> f64 {
     (random.f64() + random.f64() + random.f64() - 1.5).exp()
 }

@@ -2,47 +2,70 @@
 //! the product's.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use fastrand::Rng;
 use kenger_judge::{
-    Arm, Attempt, Client, Decision, Meter, Observation, StepReports, VersionNodes, Watch, decide,
+    Arm, Attempt, Client, Decision, Meter, Observation, OnlineNode, StepReports, VersionNodes, Watch, decide,
 };
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout::{Evidence, Rollout, RolloutSettings, RolloutState};
 use kenger_types::rollout_options::RolloutOptions;
-use kenger_types::rollout_plan::{self, CHECKS_PER_SECOND};
+use kenger_types::rollout_plan;
 use kenger_types::step_report::VersionHealth;
 use kenger_types::{NodeId, ProcessId, Revision, Share, Timestamp};
 
-use crate::workload::{Clients, Defect, Request, Response, Service, Workload};
+/// The gateway's default response timeout. All times are in seconds.
+pub(crate) const TIMEOUT: f64 = 60.0;
+pub(crate) const FIRST_STABLE_NODE: u64 = 100;
 
-pub(crate) struct World {
-    pub(crate) workload: Workload,
+/// The clients and the service.
+pub(crate) trait Traffic: Sized {
+    /// Begins the requests of the next second.
+    fn send(world: &mut World<Self>);
+
+    /// Returns whether the split has a sticky key.
+    fn is_sticky(&self) -> bool;
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Response {
+    pub(crate) status: Option<u16>,
+    /// The time until the head, or until the end without one.
+    pub(crate) latency: f64,
+    /// The duration of the body, and its longest pause.
+    pub(crate) body: f64,
+    pub(crate) pause: f64,
+    pub(crate) outcome: Outcome,
+}
+
+pub(crate) struct World<T> {
+    pub(crate) workload: T,
     pub(crate) requests_per_second: f64,
-    /// Each request is accompanied by one that has no outcome.
-    pub(crate) dismisses_requests: bool,
     pub(crate) rollout: Rollout,
     pub(crate) options: RolloutOptions,
     /// The policy has automatic rollouts.
     pub(crate) is_auto: bool,
     pub(crate) canary_nodes: u64,
     pub(crate) stable_nodes: u64,
+    /// The numbers of the nodes that fail their health checks. Those of the stable version begin at [`FIRST_STABLE_NODE`].
+    pub(crate) unhealthy: Vec<u64>,
     /// Changes the reports on their way to the leader.
     pub(crate) edit_reports: fn(&mut StepReports),
     /// Replacing it changes the leader.
     pub(crate) watch: Watch,
     pub(crate) verdict: String,
+    pub(crate) changed_paths: Vec<String>,
     pub(crate) now: u32,
     /// When the first step began.
     pub(crate) exposed_at: u32,
     step_began: u32,
-    /// The arguments of [`World::new`].
     label: String,
-    random: Rng,
-    gateways: Vec<Meter>,
+    pub(crate) random: Rng,
+    pub(crate) gateways: Vec<Meter>,
     in_flight: Vec<InFlight>,
-    next_check: f64,
+    pub(crate) next_check: f64,
 }
 
 struct InFlight {
@@ -52,16 +75,15 @@ struct InFlight {
     response: Response,
 }
 
-impl World {
-    /// Starts a rollout with default settings, and with a synthetic check if there is no traffic.
-    pub(crate) fn new(rate: u32, clients: Clients, service: Service, defect: Defect, seed: u64) -> Self {
-        let mut random = Rng::with_seed(seed);
+impl<T: Traffic> World<T> {
+    /// Starts a rollout with default settings.
+    pub(crate) fn start(workload: T, requests_per_second: f64, label: String, random: Rng) -> Self {
         let rollout = Rollout {
             id: Revision(5),
             with: Vec::new(),
             from: "v1".parse().unwrap(),
             to: "v2".parse().unwrap(),
-            steps: rollout_plan::steps(rate.into()),
+            steps: rollout_plan::steps(requests_per_second),
             settings: RolloutSettings::default(),
             by: "ci".to_owned(),
             state: RolloutState::Waiting,
@@ -72,26 +94,25 @@ impl World {
             started_at: Timestamp::from_unix_ms(1),
             changed_at: Timestamp::from_unix_ms(1),
         };
-        let mut options = RolloutOptions::default();
-        options.checks.extend((rate == 0).then(|| "/".parse().unwrap()));
 
         Self {
-            workload: Workload::new(clients, service, defect, &mut random),
-            requests_per_second: rate.into(),
-            dismisses_requests: false,
+            workload,
+            requests_per_second,
             gateways: (0..2).map(|_| Meter::new(rollout.id, 0, 1)).collect(),
             rollout,
-            options,
+            options: RolloutOptions::default(),
             is_auto: false,
             canary_nodes: 10,
             stable_nodes: 10,
+            unhealthy: Vec::new(),
             edit_reports: |_| (),
             watch: Watch::default(),
             verdict: String::new(),
+            changed_paths: Vec::new(),
             now: 0,
             exposed_at: 0,
             step_began: 0,
-            label: format!("seed {seed}, {rate}/s, {clients:?}, {service:?}"),
+            label,
             random,
             in_flight: Vec::new(),
             next_check: 0.0,
@@ -102,8 +123,7 @@ impl World {
     pub(crate) fn run(&mut self, seconds: u32) -> RolloutState {
         let end = self.now + seconds;
         while self.now < end && self.rollout.state.is_active() {
-            self.send_requests();
-            self.send_checks();
+            T::send(self);
             self.now += 1;
             self.receive_responses();
             if let Some(decision) = self.look() {
@@ -113,44 +133,40 @@ impl World {
         self.rollout.state
     }
 
-    fn send_requests(&mut self) {
-        let mut time = f64::from(self.now);
-        loop {
-            time -= self.random.f64().ln() / self.requests_per_second;
-            if time >= f64::from(self.now + 1) {
-                return;
-            }
-            let request = self.workload.request(&mut self.random);
-            let rank = request.rank.unwrap_or_else(|| self.random.u16(..10_000));
-            let is_canary = rank < self.rollout.share.get() && self.canary_nodes > 0;
-            let arm = if is_canary { Arm::Canary } else { Arm::Stable };
-            self.send(&request, arm, request.rank.map_or(Client::Independent, Client::Sticky), time);
-            if self.dismisses_requests {
-                self.gateways[0].begin(0, arm, Client::Independent, b"GET", b"/poll").dismiss();
-            }
-        }
+    /// Returns the time of the next random request, if that is within the current second.
+    pub(crate) fn next_arrival(&mut self, after: f64) -> Option<f64> {
+        Some(after - self.random.f64().ln() / self.requests_per_second)
+            .filter(|time| *time < f64::from(self.now + 1))
     }
 
-    /// One round at a time, as from a single gateway.
-    fn send_checks(&mut self) {
-        let request = Request { method: "GET", path: "/", rank: None, forced_status: None };
-        while !self.options.checks.is_empty() && self.next_check < f64::from(self.now + 1) {
-            let began = self.next_check;
-            let ends = [Arm::Canary, Arm::Stable].map(|arm| self.send(&request, arm, Client::Check, began));
-            self.next_check = ends.into_iter().fold(began + 1.0 / f64::from(CHECKS_PER_SECOND), f64::max);
-        }
+    /// Selects the version for a client with this rank, or for an independent request.
+    pub(crate) fn route(&mut self, rank: Option<u16>) -> (Arm, Client) {
+        let drawn = rank.unwrap_or_else(|| self.random.u16(..10_000));
+        let is_canary = drawn < self.rollout.share.get() && self.canary_nodes > 0;
+        (if is_canary { Arm::Canary } else { Arm::Stable }, rank.map_or(Client::Independent, Client::Sticky))
     }
 
-    /// Returns the time at which the request ends.
-    fn send(&mut self, request: &Request, arm: Arm, client: Client, began: f64) -> f64 {
+    pub(crate) fn begin(&mut self, arm: Arm, client: Client, method: &str, path: &str) -> Attempt {
         let gateway = &self.gateways[self.random.usize(..self.gateways.len())];
-        let mut attempt = gateway.begin(0, arm, client, request.method.as_bytes(), request.path.as_bytes());
-        let response = self.workload.respond(request, arm, self.rollout.is_last_step(), &mut self.random);
-        let mut ends = began + response.latency + response.body;
+        gateway.begin(0, arm, client, method.as_bytes(), path.as_bytes())
+    }
 
-        let may_retry = arm == Arm::Canary && request.method == "GET" && client != Client::Check;
-        if may_retry && response.outcome == Outcome::ServerError && !self.options.no_retry {
-            let retry = self.workload.respond(request, Arm::Stable, false, &mut self.random);
+    /// Returns whether a gateway would retry the request on the stable version.
+    pub(crate) fn retries(&self, arm: Arm, client: Client, method: &str, response: &Response) -> bool {
+        let may_retry = arm == Arm::Canary && method == "GET" && client != Client::Check;
+        may_retry && response.outcome == Outcome::ServerError && !self.options.no_retry
+    }
+
+    /// Lets the response arrive in due time. Returns the time at which the request ends.
+    pub(crate) fn schedule(
+        &mut self,
+        mut attempt: Attempt,
+        began: f64,
+        response: Response,
+        retry: Option<Response>,
+    ) -> f64 {
+        let mut ends = began + response.latency + response.body;
+        if let Some(retry) = retry {
             attempt.record_retry(retry.outcome == Outcome::ServerError);
             ends += retry.latency;
         }
@@ -177,30 +193,37 @@ impl World {
 
     fn look(&mut self) -> Option<Decision> {
         let mut reports = StepReports { reporting: 2, ..StepReports::default() };
+        reports.unhealthy = self.unhealthy.iter().map(|node| (NodeId(*node), 2)).collect();
+        let canary = 0..self.canary_nodes;
+        let stable = FIRST_STABLE_NODE..FIRST_STABLE_NODE + self.stable_nodes;
+        let health = |nodes: &Range<u64>| {
+            VersionHealth::new(
+                nodes.clone().filter(|node| !self.unhealthy.contains(node)).count() as u32,
+                None,
+            )
+        };
         for (process, meter) in (1..).zip(&self.gateways) {
             let mut report = meter.report(self.now - self.step_began);
-            report.canary_health = VersionHealth::new(self.canary_nodes as u32, None);
-            report.stable_health = VersionHealth::new(self.stable_nodes as u32, None);
+            report.canary_health = health(&canary);
+            report.stable_health = health(&stable);
             reports.steps.push((ProcessId(process), report));
         }
         (self.edit_reports)(&mut reports);
 
         let name = &"web".parse().unwrap();
-        let nodes = |first: u64, count: u64| VersionNodes {
-            online: (first..first + count).map(NodeId).collect(),
-            weight: count * 100,
-        };
+        let node = |number: u64| OnlineNode { id: NodeId(number), address: number.to_string(), weight: 100 };
         let assessment = self.watch.look(Observation {
             name,
             rollout: &self.rollout,
             options: &self.options,
-            is_sticky: !self.workload.users.is_empty(),
+            is_sticky: self.workload.is_sticky(),
             is_auto: self.is_auto,
             reports,
-            canary: nodes(0, self.canary_nodes),
-            stable: nodes(100, self.stable_nodes),
+            canary: VersionNodes { online: canary.map(node).collect() },
+            stable: VersionNodes { online: stable.map(node).collect() },
         });
         self.verdict = assessment.verdict.to_string();
+        self.changed_paths = assessment.changed_paths;
         decide(&self.rollout, &[(name, assessment.finding)])
     }
 
@@ -234,9 +257,9 @@ impl World {
     }
 }
 
-impl fmt::Display for World {
+impl<T> fmt::Display for World<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { label, now, verdict, rollout: Rollout { state, step, .. }, .. } = self;
-        write!(f, "{label}, {:?}: {state} in step {step} after {now}s: {verdict}", self.workload.defect)
+        let Self { label, now, verdict, rollout: Rollout { state, share, .. }, .. } = self;
+        write!(f, "{label}: {state} at {share} after {now}s: {verdict}")
     }
 }

@@ -1,0 +1,201 @@
+//! Decides by evidence and time whether a step of a canary that is up, and not known to be broken, ends, continues or holds.
+
+use std::collections::BTreeSet;
+
+use kenger_types::reason::{self, Reason};
+use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::{Share, rollout_plan};
+
+use crate::analysis::Analysis;
+use crate::cohort::INDEPENDENT;
+use crate::coverage::{self, Coverage, GapKind};
+use crate::decision::Finding;
+use crate::observation::Observation;
+use crate::promotion::{self, Lack};
+use crate::relevance::EQUAL_SHARE;
+use crate::signal::{settled, successes};
+use crate::{progress, verdict};
+
+/// A problem blocks the rollout when it has lasted this long. Shorter ones, such as a gateway that reconnects, only delay it.
+pub(crate) const GRACE_SECONDS: u32 = 10;
+/// A step that lacks evidence is blocked after three times its duration, and at most this long after its end.
+const OVERTIME_MAX_SECONDS: u32 = 180;
+/// The first step waits for this many responses to sticky clients, for at most this time or that of a step.
+const BASELINE_RESPONSES: f64 = 2_000.0;
+const BASELINE_MAX_SECONDS: u32 = 60;
+/// The stage at 100% lasts up to this many times as long for writes that have not reached the canary, and on a site whose few clients
+/// have had fewer successful responses than this.
+const FULL_LOAD_EXTENSION: u32 = 6;
+const CLIENT_SUCCESSES_MIN: f64 = 100.0;
+
+pub(crate) struct Pace<'a> {
+    pub(crate) analysis: &'a Analysis,
+    pub(crate) seen: &'a Observation<'a>,
+    /// How long the canary has been healthy, and how long with all requests.
+    pub(crate) up_seconds: u32,
+    pub(crate) full_load_seconds: u32,
+    /// Why no node of the canary is healthy.
+    pub(crate) canary_problem: Option<&'a Reason>,
+}
+
+impl Pace<'_> {
+    /// Returns the finding and the verdict, and adds the paths that wait for an operator.
+    pub(crate) fn weigh(&self, changed_paths: &mut BTreeSet<String>) -> (Finding, Reason) {
+        self.gap(changed_paths).or_else(|| self.doubt()).unwrap_or_else(|| {
+            match promotion::lack(&self.analysis.ledger, self.seen) {
+                Some(lack) => self.wait_for(&lack),
+                None => self.proceed(),
+            }
+        })
+    }
+
+    /// Holds for the paths with the most serious kind of gap. Only those are named, so that nobody accepts a failure along with a move.
+    fn gap(&self, paths: &mut BTreeSet<String>) -> Option<(Finding, Reason)> {
+        let Observation { name, rollout, options, .. } = self.seen;
+        let to = rollout.to.label();
+        let mut gaps = coverage::gaps(&self.analysis.ledger, options);
+        let changes = self.analysis.changes();
+        let kind = gaps.iter().map(|gap| gap.kind).chain(changes.as_ref().map(|_| GapKind::Changed)).min()?;
+        gaps.retain(|gap| gap.kind == kind);
+
+        let names = gaps.iter().filter_map(|gap| gap.subject.name());
+        if kind == GapKind::Waiting {
+            let reason = reason::awaiting_paths(verdict::list(names), to);
+            // On a route without a timeout, a request never becomes overdue.
+            let waits = self.is_due() && !self.is_overdue() && rollout.state != RolloutState::Blocked;
+            return waits.then_some((Finding::Incomplete, reason));
+        }
+
+        paths.extend(names.cloned());
+        let (detail, is_certain) = match changes.filter(|_| kind == GapKind::Changed) {
+            Some((changed, detail)) => {
+                paths.extend(changed);
+                (detail, true)
+            }
+            None => {
+                let gap = gaps.iter().max_by_key(|gap| gap.is_certain)?;
+                (self.analysis.describe(&gap.subject, gap.signal), gap.is_certain)
+            }
+        };
+        let reason = match kind {
+            GapKind::Failing => reason::paths_failing(verdict::list(&*paths), to, name),
+            _ => reason::paths_changed(verdict::list(&*paths), to, name),
+        };
+
+        let blocks = self.is_overdue() || (is_certain && self.is_due() && self.up_seconds > GRACE_SECONDS);
+        Some((hold(blocks, &reason), reason::with_evidence(reason, detail)))
+    }
+
+    fn doubt(&self) -> Option<(Finding, Reason)> {
+        let rollout = self.seen.rollout;
+        let doubt = self.analysis.doubt(0)?;
+        let may_be_warming_up = self.analysis.may_be_warming_up();
+        let is_warming_up = may_be_warming_up && self.analysis.is_improving();
+        // More requests fill its caches sooner.
+        if is_warming_up && rollout.steps.share(rollout.step + 1).is_some_and(|next| next <= EQUAL_SHARE) {
+            return None;
+        }
+
+        let reason = reason::looks_worse(rollout.to.label(), rollout.from.label());
+
+        let lasts = rollout.state == RolloutState::Blocked || self.analysis.doubt(GRACE_SECONDS).is_some();
+        let is_late = if may_be_warming_up { self.is_overdue() && !is_warming_up } else { self.is_due() };
+        Some((hold(is_late && lasts, &reason), reason::explained(reason, doubt)))
+    }
+
+    fn wait_for(&self, lack: &Lack) -> (Finding, Reason) {
+        let rollout = self.seen.rollout;
+        let age = self.analysis.ledger.window_seconds();
+        let (reason, detail) = progress::explain(self.analysis, lack, self.seen);
+
+        let finding = match *lack {
+            Lack::Clients if rollout.is_last_step() && age >= rollout.settings.step_seconds => {
+                Finding::NeedsAllClients
+            }
+            Lack::Clients if self.is_due() => self.advance(),
+            Lack::Successes { counted, needed } => {
+                let expected_seconds = (needed * u64::from(age)).checked_div(counted).unwrap_or(u64::MAX);
+                let is_on_course =
+                    expected_seconds <= u64::from(self.duration().saturating_add(OVERTIME_MAX_SECONDS));
+                hold(self.is_overdue() && !is_on_course, &reason)
+            }
+            Lack::Pages(_) => hold(self.up_seconds > OVERTIME_MAX_SECONDS, &reason),
+            Lack::Service => hold(self.is_due(), &reason),
+            _ => hold(self.is_overdue(), &reason),
+        };
+        (finding, detail)
+    }
+
+    /// Ends a step that has its evidence once its time is over.
+    fn proceed(&self) -> (Finding, Reason) {
+        let Observation { rollout, options, .. } = self.seen;
+        let ledger = &self.analysis.ledger;
+        let window = ledger.total(|account| &account.window);
+
+        // Without a successful response, only a health check speaks for the canary.
+        let is_untested = rollout.step > 0 && successes(&window.canary) == 0.0 && options.checks.is_empty();
+        if let Some(problem) = self.canary_problem.filter(|_| is_untested) {
+            let reason = reason::no_node_healthy(rollout.to.label(), problem.clone());
+            return (hold(self.is_due(), &reason), reason);
+        }
+
+        let summary = progress::summary(self.analysis, rollout);
+        if rollout.share < Share::ALL {
+            return (if self.is_due() { self.advance() } else { Finding::Incomplete }, summary);
+        }
+
+        let coverage = Coverage::new(ledger);
+        let is_thin =
+            (1.0..CLIENT_SUCCESSES_MIN).contains(&(successes(&window.canary) + successes(&window.stable)));
+        let factor = if is_thin || coverage.misses_writes { FULL_LOAD_EXTENSION } else { 1 };
+        let is_over = self.is_due()
+            && self.full_load_seconds >= factor * rollout_plan::full_load_seconds(&rollout.settings);
+        (if is_over { self.advance() } else { Finding::Incomplete }, coverage.describe(summary))
+    }
+
+    fn advance(&self) -> Finding {
+        let rollout = self.seen.rollout;
+        if rollout.is_last_step() && rollout.share < Share::ALL {
+            return Finding::NeedsAllClients;
+        }
+
+        let ledger = &self.analysis.ledger;
+        let requests = ledger.total(|account| &account.window).requests();
+        Finding::Complete {
+            rest: rollout_plan::reference_share(requests / f64::from(ledger.window_seconds().max(1))),
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        self.analysis.ledger.window_seconds() >= self.duration()
+    }
+
+    fn is_overdue(&self) -> bool {
+        let duration = self.duration();
+        let overtime = duration.saturating_mul(2).clamp(GRACE_SECONDS, OVERTIME_MAX_SECONDS);
+        self.analysis.ledger.window_seconds() >= duration.saturating_add(overtime)
+            && (self.seen.rollout.step > 0 || self.up_seconds > overtime)
+    }
+
+    /// Returns the minimum age of the step for the next share. Before the first step, sticky clients are measured on the stable version.
+    fn duration(&self) -> u32 {
+        let Rollout { step, share, settings, with, .. } = self.seen.rollout;
+        if self.seen.rollout.is_last_step() {
+            let later = if *share < Share::ALL { rollout_plan::full_load_seconds(settings) } else { 0 };
+            return settings.bake_seconds.saturating_sub(later);
+        }
+        if *step > 0 {
+            return settings.step_seconds;
+        }
+
+        let sticky = self.analysis.ledger.cohorts.range(INDEPENDENT + 1..);
+        let responses: f64 = sticky.map(|(_, account)| settled(&account.reported.stable)).sum();
+        let has_sticky_clients = self.seen.is_sticky || (responses > 0.0 && with.is_empty());
+        let waits = has_sticky_clients && responses < BASELINE_RESPONSES && !settings.manual;
+        if waits { settings.step_seconds.min(BASELINE_MAX_SECONDS) } else { 0 }
+    }
+}
+
+pub(crate) fn hold(blocks: bool, reason: &Reason) -> Finding {
+    if blocks { Finding::Obstacle(reason.clone()) } else { Finding::Incomplete }
+}

@@ -1,0 +1,236 @@
+//! Simulates the users, bots, checks and nodes of a scenario.
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+use kenger_judge::{Arm, Attempt, Client};
+use kenger_types::outcome::Outcome;
+use kenger_types::reason;
+use kenger_types::rollout_plan::{CHECKS_PER_SECOND, quiet};
+
+use super::file::{Cache, Endpoint, Exception, Scenario};
+use crate::workload::log_normal;
+use crate::world::{FIRST_STABLE_NODE, Response, TIMEOUT, Traffic, World};
+
+const DEFAULT_MS: f64 = 25.0;
+const CACHE_HIT_MS: f64 = 4.0;
+const RESTART_SECONDS: u32 = 4;
+
+pub(super) struct Site<'a> {
+    scenario: &'a Scenario,
+    endpoints: &'a [(String, [Endpoint; 2])],
+    /// The rank of each user.
+    users: Vec<u16>,
+    /// For each bot, the seconds that its burst still lasts, and its rank.
+    bursts: Vec<(u32, u16)>,
+    /// When a cached entry expires, by version, node, endpoint and key.
+    expiries: BTreeMap<(usize, u64, usize, u32), f64>,
+    /// The canary's requests to each endpoint.
+    served: Vec<f64>,
+    check_rounds: usize,
+}
+
+impl<'a> World<Site<'a>> {
+    pub(super) fn of(scenario: &'a Scenario, endpoints: &'a [(String, [Endpoint; 2])], seed: u64) -> Self {
+        let mut random = Rng::with_seed(seed);
+        let site = Site {
+            scenario,
+            endpoints,
+            users: (0..scenario.site.users).map(|_| random.u16(..10_000)).collect(),
+            bursts: vec![(0, 0); scenario.bots.len()],
+            expiries: BTreeMap::new(),
+            served: vec![0.0; endpoints.len()],
+            check_rounds: 0,
+        };
+
+        let mut world = Self::start(site, scenario.site.requests_per_second, format!("seed {seed}"), random);
+        world.stable_nodes = scenario.nodes.v1.unwrap_or(2);
+        world.canary_nodes = scenario.nodes.v2.unwrap_or(2);
+        world.is_auto = scenario.site.auto_rollout;
+        world.options.checks.extend(world.is_auto.then(|| "/".parse().unwrap()));
+        if world.is_auto && world.requests_per_second < quiet::REQUESTS_PER_SECOND {
+            world.rollout.steps = quiet::steps();
+            world.rollout.settings.step_seconds = quiet::STEP_SECONDS;
+            world.rollout.settings.bake_seconds = quiet::BAKE_SECONDS;
+        }
+        world
+    }
+
+    fn send_users(&mut self) {
+        let endpoints = self.workload.endpoints;
+        let mut time = f64::from(self.now);
+        while let Some(arrival) = self.next_arrival(time) {
+            time = arrival;
+            let rank = self.random.choice(&self.workload.users).copied();
+            let (arm, client) = self.route(rank);
+
+            let mut weights = endpoints.iter().map(|(_, versions)| versions[arm as usize].weight);
+            let mut rest = self.random.f64() * weights.clone().sum::<f64>();
+            let index = weights.position(|weight| {
+                rest -= weight;
+                rest < 0.0
+            });
+            self.request(index.unwrap(), arm, client, time);
+        }
+    }
+
+    fn send_bots(&mut self) {
+        for (index, bot) in self.workload.scenario.bots.iter().enumerate() {
+            let burst = &mut self.workload.bursts[index];
+            if burst.0 == 0 && self.random.u32(..bot.every) == 0 {
+                *burst = (bot.seconds, self.random.u16(..10_000));
+            }
+            let Some(rest) = burst.0.checked_sub(1) else { continue };
+            burst.0 = rest;
+
+            let rank = bot.cookies.then_some(burst.1);
+            for _ in 0..bot.burst / bot.seconds {
+                let (arm, client) = self.route(rank);
+                let (method, attempt) = self.begin_named(&bot.request, arm, client);
+                let response = complete(bot.status, 0.005);
+                let retry = self.retries(arm, client, method, &response).then_some(response);
+                self.schedule(attempt, self.now.into(), response, retry);
+            }
+        }
+    }
+
+    /// Visits `/` in every second round, and the linked pages in turn between.
+    fn send_checks(&mut self) {
+        let endpoints = self.workload.endpoints;
+        let root = endpoints.iter().position(|(name, _)| name == "GET /").unwrap();
+        let is_linked =
+            |index: &usize| *index == root || endpoints[*index].1.iter().any(|version| version.linked);
+        let rounds: Vec<_> = (0..endpoints.len()).filter(is_linked).flat_map(|page| [root, page]).collect();
+
+        while self.next_check < f64::from(self.now + 1) {
+            let began = self.next_check;
+            let page = rounds[self.workload.check_rounds % rounds.len()];
+            let ends = [Arm::Canary, Arm::Stable].map(|arm| self.request(page, arm, Client::Check, began));
+            self.next_check = ends.into_iter().fold(began + 1.0 / f64::from(CHECKS_PER_SECOND), f64::max);
+            self.workload.check_rounds += 1;
+        }
+        self.gateways[0].set_unvisited(rounds.len().saturating_sub(self.workload.check_rounds) as u32);
+    }
+
+    fn update_nodes(&mut self) {
+        let nodes = &self.workload.scenario.nodes;
+        self.unhealthy =
+            (0..nodes.unhealthy).chain(FIRST_STABLE_NODE..FIRST_STABLE_NODE + nodes.v1_unhealthy).collect();
+        if nodes.crashing > 0 && self.now % nodes.crash_every >= nodes.crash_every - RESTART_SECONDS {
+            let node = u64::from(self.now / nodes.crash_every) % nodes.crashing;
+            self.unhealthy.push(node);
+            self.unhealthy.extend(nodes.v1_too.then_some(FIRST_STABLE_NODE + node));
+        }
+    }
+
+    /// Also returns the method.
+    fn begin_named<'b>(&mut self, name: &'b str, arm: Arm, client: Client) -> (&'b str, Attempt) {
+        let (method, path) = name.rsplit_once(' ').unwrap();
+        let path = match path.split_once("{word}") {
+            Some((start, end)) => {
+                let word: String = (0..6).map(|_| self.random.lowercase()).collect();
+                &format!("{start}{word}{end}")
+            }
+            None => path,
+        };
+        (method, self.begin(arm, client, method, path))
+    }
+
+    /// Returns the time at which the request ends.
+    fn request(&mut self, index: usize, arm: Arm, client: Client, began: f64) -> f64 {
+        let (name, versions) = &self.workload.endpoints[index];
+        let (method, mut attempt) = self.begin_named(name, arm, client);
+        if versions[arm as usize].diverted {
+            attempt.dismiss();
+            return began;
+        }
+
+        let (response, fault) = self.respond(index, arm, client, began);
+        if let Some(fault) = fault {
+            attempt.record_fault(reason::verbatim(fault));
+        }
+        let retries = self.retries(arm, client, method, &response);
+        let retry = retries.then(|| self.respond(index, Arm::Stable, client, began).0);
+        self.schedule(attempt, began, response, retry)
+    }
+
+    fn respond(
+        &mut self,
+        index: usize,
+        arm: Arm,
+        client: Client,
+        time: f64,
+    ) -> (Response, Option<&'a String>) {
+        let Site { scenario, endpoints, .. } = self.workload;
+        let endpoint = &endpoints[index].1[arm as usize];
+        let load_percent = f64::from(self.rollout.share.get()) / 100.0;
+        let capacity = scenario.nodes.capacity_percent.filter(|_| arm == Arm::Canary);
+        if capacity.is_some_and(|capacity| self.random.f64() * load_percent > capacity) {
+            return (complete(503, 0.002), None);
+        }
+
+        let exception = endpoint.but.as_ref().filter(|exception| self.applies(exception, client, time));
+        let status = exception.and_then(|it| it.status).or(endpoint.status).unwrap_or(200);
+        let fault = exception.and_then(|it| it.fault.as_ref()).or(endpoint.fault.as_ref());
+        let mut ms = exception.and_then(|it| it.ms).or(endpoint.ms).unwrap_or(DEFAULT_MS);
+        if endpoint.cache.as_ref().is_some_and(|cache| self.is_cached(cache, index, arm, time)) {
+            ms = CACHE_HIT_MS;
+        }
+        if let Some(cold) = &endpoint.cold {
+            ms *= cold.factor.powf((1.0 - self.workload.served[index] / cold.requests).max(0.0));
+            self.workload.served[index] += 1.0;
+        }
+
+        let mut response = complete(status, ms / 1_000.0 * log_normal(&mut self.random));
+        let patience = scenario.site.patience.filter(|_| client != Client::Check).unwrap_or(TIMEOUT);
+        if response.latency > patience {
+            let outcome = if patience < TIMEOUT { Outcome::Abandoned } else { Outcome::NoResponse };
+            response = Response { status: None, latency: patience, outcome, ..response };
+        } else if let Some(stream) = &endpoint.stream {
+            let body = stream.seconds * log_normal(&mut self.random);
+            response = Response { body, pause: stream.pause, outcome: Outcome::Interrupted, ..response };
+        }
+        (response, fault)
+    }
+
+    fn applies(&mut self, exception: &Exception, client: Client, time: f64) -> bool {
+        let is_among = |percent| matches!(client, Client::Sticky(rank) if rank * 6 % 101 < percent);
+        exception.during.is_none_or(|[from, until]| (from..until).contains(&time))
+            && exception.users_percent.is_none_or(is_among)
+            && exception.percent.is_none_or(|percent| self.random.f64() * 100.0 < percent)
+    }
+
+    /// Looks up a key in the cache of one node, and adds it. Keys follow Zipf's law. The stable version's caches start warm.
+    fn is_cached(&mut self, cache: &Cache, index: usize, arm: Arm, time: f64) -> bool {
+        let key = f64::from(cache.keys + 1).powf(self.random.f64()) as u32;
+        let node = self.random.u64(..[self.canary_nodes, self.stable_nodes][arm as usize]);
+        let initial = if arm == Arm::Stable { self.random.f64() * cache.seconds } else { 0.0 };
+
+        let expiry = self.workload.expiries.entry((arm as usize, node, index, key)).or_insert(initial);
+        let is_hit = time < *expiry;
+        if !is_hit {
+            *expiry = time + cache.seconds;
+        }
+        is_hit
+    }
+}
+
+impl Traffic for Site<'_> {
+    fn send(world: &mut World<Self>) {
+        world.update_nodes();
+        world.send_users();
+        world.send_bots();
+        if world.is_auto {
+            world.send_checks();
+        }
+    }
+
+    /// Users are sticky by the gateway's cookie.
+    fn is_sticky(&self) -> bool {
+        false
+    }
+}
+
+fn complete(status: u16, latency: f64) -> Response {
+    Response { status: Some(status), latency, body: 0.0, pause: 0.0, outcome: Outcome::of_status(status) }
+}
