@@ -159,6 +159,15 @@ impl Cluster {
         cluster
     }
 
+    /// Starts three members for a test that expects each first attempt to succeed. A stall of the machine does not depose the leader.
+    pub(crate) async fn steady() -> Self {
+        Self::started_with(3, StoreKind::Redb, |config| {
+            config.timing.election_timeout_min = Duration::from_secs(5);
+            config.timing.election_timeout_max = Duration::from_secs(10);
+        })
+        .await
+    }
+
     pub(crate) fn config(&mut self, id: u64) -> &mut MemberConfig {
         self.configs.iter_mut().find(|config| config.id.0 == id).unwrap()
     }

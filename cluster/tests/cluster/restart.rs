@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kenger_cluster::StoreKind;
-use kenger_cluster::state::Actor;
 use kenger_types::Metadata;
 
 use crate::harness::{
@@ -76,7 +75,7 @@ async fn a_member_that_lacks_purged_entries_gets_a_snapshot() {
     let pairs: BTreeMap<_, _> = (0..32).map(|number| (format!("{number:064}"), "v".repeat(512))).collect();
     let metadata = Metadata::try_from(pairs).unwrap();
     for port in 8_001..8_200 {
-        cluster.member(leader).propose(register_with(port, metadata.clone()), Actor::Leader).await.unwrap();
+        propose_until_committed(cluster.member(leader), register_with(port, metadata.clone())).await;
     }
     eventually("the log is purged beyond the last entry of the member", || {
         cluster.member(leader).stats().purged_index > last + 1

@@ -52,7 +52,7 @@ async fn a_single_member_serves_writes_and_reads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_writes_on_all_members_are_applied_once_each() {
-    let mut cluster = Cluster::started(3, StoreKind::Redb).await;
+    let mut cluster = Cluster::steady().await;
     let writers: Vec<_> = (0..300)
         .map(|number| {
             let member = cluster.member(1 + number % 3).clone();
@@ -79,7 +79,7 @@ async fn concurrent_writes_on_all_members_are_applied_once_each() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_barrier_includes_writes_that_another_member_acknowledged() {
-    let mut cluster = Cluster::started(3, StoreKind::Redb).await;
+    let mut cluster = Cluster::steady().await;
     let readers: Vec<_> = (0..3_u64)
         .map(|place| {
             let (writer, reader) =
@@ -102,7 +102,7 @@ async fn a_read_barrier_includes_writes_that_another_member_acknowledged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_returns_rejections_of_the_leader() {
-    let mut cluster = Cluster::started(3, StoreKind::Redb).await;
+    let mut cluster = Cluster::steady().await;
     let leader = cluster.agreed().await;
     for member in cluster.members() {
         let command = kenger_cluster::state::Command::Deregister { key: address(1), if_revision: None };
@@ -141,7 +141,7 @@ async fn many_registrations_of_the_largest_size_are_replicated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_reach_the_leader_through_every_member() {
-    let mut cluster = Cluster::started(3, StoreKind::Redb).await;
+    let mut cluster = Cluster::steady().await;
     let leader = cluster.agreed().await;
     register_until_committed(cluster.member(1), 8_000).await;
     barrier(cluster.member(leader)).await;
