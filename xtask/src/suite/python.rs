@@ -81,7 +81,7 @@ impl Suite {
 fn module(python: &Path, directory: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(python);
     command.arg("-m").args(arguments).current_dir(directory);
-    command.env_remove("PYTHONPATH").env("PYTHONDONTWRITEBYTECODE", "1");
+    command.env_remove("PYTHONPATH");
     command
 }
 

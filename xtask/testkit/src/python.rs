@@ -63,7 +63,8 @@ pub fn install_python(
         return Ok(python);
     }
 
-    let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+    // The tests import only a small part of the packages.
+    let pip = ["-m", "pip", "install", "--no-compile", "--quiet", "--disable-pip-version-check"];
     execute(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&environment))?;
     execute(Command::new(&python).args(pip).arg("--requirement").arg(&requirements))?;
     execute(
