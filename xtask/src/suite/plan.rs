@@ -101,7 +101,7 @@ impl Suite {
 
     /// Returns the command that simulates clusters. The first seeds run twice, and both histories must be equal.
     fn simulation(&self, tier: Tier) -> Command {
-        let (seeds, twice) = if tier == Tier::All { ("0..16", "4") } else { ("0..2", "1") };
+        let (seeds, twice) = if tier == Tier::All { ("0..16", "4") } else { ("0..1", "1") };
         let mut command = self.built("kenger-sim", &["run", "--seeds", seeds, "--twice", twice, "--folder"]);
         command.arg(self.target.join("sim"));
         command

@@ -33,7 +33,6 @@ const STANDARD: &[&str] = &[
     "kenger-cluster storage::tests::random::",
     "kenger-judge::rollouts goals::",
     "kenger-sim cluster::tests::",
-    "kenger-state::memory ",
     "kenger-state::properties ",
     "xtask tidy::tests::the_repository_is_tidy",
 ];
@@ -47,16 +46,25 @@ const ALL: &[&str] = &[
     "kenger::program auto_rollout::queries::prometheus_",
     "kenger::program dev::lua::the_lua_module_of_the_original_system_",
     "kenger::program monitoring::prometheus_has_data_",
+    // They compute for long, and mostly measure.
+    "kenger-judge::rollouts goals::a_good_version_",
+    "kenger-judge::rollouts goals::users_with_",
+    "kenger-sim cluster::tests::latency::",
+    "kenger-state::memory ",
+    "kenger-state::properties later_commands_",
+    "kenger::program kengerctl::registry::the_route_benchmark_",
     // Long scenarios whose parts have shorter tests.
     "jepsen-tests::process encryption::founding_",
     "jepsen-tests::process releases::a_good_version_",
     "kenger-cluster::cluster restart::the_log_is_bounded_",
+    "kenger-cluster::cluster leases::nodes_stay_online_when_leadership_is_transferred",
     "kenger-judge::rollouts goals::a_version_that_fails_ten_",
     "kenger-judge::rollouts corpus::",
     "kenger-sim cluster::tests::a_power_cut_at_any_moment_",
-    "kenger-sim cluster::tests::latency::a_cluster_works_at_1_s_",
     "kenger::program auto_rollout::a_good_version_of_a_slow_quiet_site_",
     "kenger::program auto_rollout::a_new_version_takes_the_place_",
+    "kenger::program certificates::acme::an_unreachable_host_",
+    "kenger::program certificates::acme::ari_causes_",
     "kenger::program certificates::acme::three_gateways_",
     "kenger::program certificates::recovery::an_unfinished_",
     "kenger::program certificates::recovery::cert_renew_abandons_an_order_",
@@ -74,6 +82,7 @@ const ALL: &[&str] = &[
     "kenger::program webhook::problems::a_gateway_reports_",
     "kenger::program webhook::problems::a_gateway_with_a_revoked_",
     "kenger::program webhook::problems::routes_are_reported_",
+    "kenger::program webhook::problems::the_webhook_of_the_settings_",
 ];
 
 pub(super) fn tier(id: &str) -> Tier {
