@@ -47,6 +47,8 @@ enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Caller {
     OwnPage,
+    /// The client has just loaded a page of this version, but an older tab with the same URL may want this hashed asset.
+    RecentPage,
     /// The pages of both versions refer to the asset.
     AnyPage,
     OtherPage,
@@ -76,10 +78,10 @@ impl Miss {
             | (Kind::Action, Caller::Unknown | Caller::OtherBuild, Unknown) => Blame::Excused,
             // A dead link that is older than the rollout.
             (_, Caller::AnyPage, Lacks) => Blame::Status(self.status),
-            (Kind::Html, Caller::OwnPage | Caller::AnyPage, _) | (Kind::Html, _, Served) => {
-                Blame::Fault(reason::html_for_asset())
-            }
-            (Kind::ScriptOrStyle, Caller::OwnPage | Caller::AnyPage, _) => {
+            (_, Caller::RecentPage, Served) => Blame::Status(self.status),
+            (Kind::Html, Caller::OwnPage | Caller::RecentPage | Caller::AnyPage, _)
+            | (Kind::Html, _, Served) => Blame::Fault(reason::html_for_asset()),
+            (Kind::ScriptOrStyle, Caller::OwnPage | Caller::RecentPage | Caller::AnyPage, _) => {
                 Blame::Fault(reason::own_asset_missing())
             }
             _ => Blame::Status(self.status),
@@ -164,8 +166,10 @@ impl VersionPin {
         let is_hashed_asset = self.is_asset() && self.class.is_fingerprinted;
         if self.owners == Owners::Both {
             Caller::AnyPage
-        } else if self.owners.include(side) || (self.is_from_last_page && self.page == Some(side)) {
+        } else if self.owners.include(side) {
             Caller::OwnPage
+        } else if self.is_from_last_page && self.page == Some(side) {
+            if is_hashed_asset { Caller::RecentPage } else { Caller::OwnPage }
         } else if self.page == Some(side.other()) && (self.cookie.is_some() || !self.is_asset()) {
             Caller::OtherPage
         } else if self.has_foreign_id(side)

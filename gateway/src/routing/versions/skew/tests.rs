@@ -385,6 +385,16 @@ fn a_missing_script_of_its_own_page_is_a_fault_of_either_version() {
 }
 
 #[test]
+fn a_chunk_that_an_older_tab_with_the_same_url_may_want_is_no_fault() {
+    let mut gateway = Gateway::at(100);
+    let mut user = User::default();
+    gateway.get(&mut user, "/", NAVIGATION);
+
+    let only_old = |side| (200, if side == New { HTML } else { "" });
+    assert_eq!(gateway.exchange(&mut user, "/lazy.7b.js", SCRIPT, only_old).blame, Some(Blame::Status(404)));
+}
+
+#[test]
 fn html_for_an_old_tab_a_dead_link_or_a_page_about_a_script_is_no_fault() {
     let (mut gateway, mut user) = after_a_step();
     gateway.get(&mut user, "/", NAVIGATION);
