@@ -199,8 +199,10 @@ impl Test<'_> {
     /// Returns whether so much fails that a defect could hide behind it, whatever the stable version does.
     fn is_service_failing(&self) -> bool {
         let populations = Populations::new(self.ledger, Signal::SERVER_FAILURES);
-        let rates =
-            self.ledger.paths.values().map(|path| Comparison::new(path, Signal::SERVER_FAILURES).canary);
+        // A fault, such as a dead reference to a stylesheet, is no sign of an outage.
+        let paths =
+            self.ledger.paths.values().filter(|path| path.details.iter().all(|it| it.fault.is_none()));
+        let rates = paths.map(|path| Comparison::new(path, Signal::SERVER_FAILURES).canary);
         let dead_paths = rates.filter(|rate| rate.lower(STEP.z) > FAILING_MAX).count();
 
         // One broken client among independent requests looks like an outage of one path.
