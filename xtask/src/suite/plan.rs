@@ -68,6 +68,11 @@ impl Suite {
         }
 
         if let (Tier::All, Ok(tests)) = (tier, tests) {
+            // Rollouts compare latencies, so nothing compiles beside them.
+            self.check(
+                "releases of real sites",
+                self.pytest(&["--numprocesses=4", "--dist=worksteal", "tests/releases"]),
+            );
             self.upgrades(&tests);
             self.packages_and_containers(options, &tests);
         }

@@ -1,0 +1,1 @@
+export const result = `ordered from ${import.meta.env.VITE_VERSION}`;
