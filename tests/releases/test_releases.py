@@ -56,7 +56,7 @@ def test_logins_that_return_the_form_hold_the_release_until_accepted(site):
     assert "POST /login" in rollout["reason"]
 
     assert "POST /login" in site.cluster.ctl("rollout", "accept", "web")
-    site.wait_for("done", "exercised", traffic=browser.visit_as_new_user)
+    eventually(lambda: "POST /login" not in site.rollout()["reason"])
 
 
 @pytest.mark.parametrize("app", ["next"])
