@@ -23,6 +23,8 @@ const UNLIKELY: f64 = 0.1;
 const UNLIKELY_CHECK: f64 = 0.5;
 /// Below this chance, the operator is told immediately, because further requests will hardly close the gap.
 const CERTAIN: f64 = 1e-4;
+/// An outcome with this fraction is what a path always does. A redirect looks like a success until its body has ended.
+const ALWAYS: f64 = 0.9;
 /// Most paths always respond alike, so the prior has the weight of less than one request.
 const PRIOR_REQUESTS: f64 = 0.2;
 /// A request is overdue if it exceeds this quantile of the stable version by these bounds (a factor of 8), and the bound of 2 s.
@@ -142,7 +144,8 @@ impl Path<'_> {
         let signal = relevant(self.ledger, self.account, Signal::Ended(outcomes))?;
         let usual = if redirects > 0.0 { Outcomes::ALL_BAD } else { Outcomes::ERRORS };
         let usual = Signal::Ended(usual).rate(stable, Arm::Stable);
-        Some((signal, chance_of_run(usual, self.independent_requests(outcomes))))
+        (usual.fraction() < ALWAYS)
+            .then(|| (signal, chance_of_run(usual, self.independent_requests(outcomes))))
     }
 
     /// Finds, for example, a login that returns its form again.

@@ -1,6 +1,6 @@
 //! Rollouts in a namespace with automatic rollouts, at the pace for quiet sites.
 
-use kenger_judge::DEAD_SECONDS;
+use kenger_judge::{Arm, Client, DEAD_SECONDS};
 use kenger_types::rollout::RolloutState::{Blocked, Done, RolledBack};
 use kenger_types::rollout_plan::{Checks, estimate, quiet};
 use kenger_types::step_report::VersionHealth;
@@ -100,4 +100,13 @@ fn a_version_that_keeps_crashing_is_rolled_back_but_one_restart_is_tolerated() {
         }
         assert_eq!(world.run(GOAL_SECONDS), end, "{world}");
     }
+}
+
+#[test]
+fn a_redirect_in_flight_on_the_stable_version_is_no_change() {
+    let mut world = quiet_site(302, Defect::None, 1);
+    world.run(10);
+    let mut attempt = world.begin(Arm::Stable, Client::Check, "GET", "/");
+    attempt.record_head(302);
+    assert_eq!(world.run(GOAL_SECONDS), Done, "{world}");
 }
