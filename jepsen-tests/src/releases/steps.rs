@@ -31,11 +31,11 @@ pub struct Step {
 }
 
 impl Step {
-    /// Returns the difference from the planned share, in standard deviations.
+    /// Returns the difference from the planned share, in standard deviations. At 100%, each request counts as one.
     pub fn deviation(&self) -> f64 {
         let (share, requests) =
             (f64::from(self.share.get()) / f64::from(Share::ALL.get()), self.requests as f64);
-        (self.to_new as f64 - share * requests) / (share * (1.0 - share) * requests).sqrt()
+        (self.to_new as f64 - share * requests) / (share * (1.0 - share) * requests).sqrt().max(1.0)
     }
 }
 
@@ -117,9 +117,8 @@ async fn send(
     }
 }
 
-/// A step with the times at which it was first and last seen.
+/// A share with the times at which it was first and last seen.
 struct SeenStep {
-    number: u8,
     share: Share,
     first: Instant,
     last: Instant,
@@ -128,7 +127,8 @@ struct SeenStep {
 async fn release(api: &Api, ns: &NamespaceName, new: &Service) -> Result<Vec<SeenStep>, String> {
     let start = RolloutStart {
         step_seconds: Some(STEP_SECONDS),
-        bake_seconds: Some(STEP_SECONDS),
+        // Half of it is the stage at 100%.
+        bake_seconds: Some(2 * STEP_SECONDS),
         quiet_ok: true,
         ..RolloutStart::new(ns.clone(), "v2".parse().unwrap())
     };
@@ -144,9 +144,9 @@ async fn release(api: &Api, ns: &NamespaceName, new: &Service) -> Result<Vec<See
         match steps.last_mut() {
             _ if state == RolloutState::Done => return Ok(steps),
             _ if !state.is_active() => return Err(format!("the new version was {state}: {reason}")),
-            Some(last) if last.number == step => last.last = before,
+            Some(last) if last.share == share => last.last = before,
             _ if step > 0 => {
-                steps.push(SeenStep { number: step, share, first: Instant::now(), last: before });
+                steps.push(SeenStep { share, first: Instant::now(), last: before });
             }
             _ => {}
         }

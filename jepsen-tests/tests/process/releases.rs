@@ -24,7 +24,7 @@ async fn a_version_that_fails_every_request_is_rolled_back_and_no_client_notices
 #[tokio::test(flavor = "multi_thread")]
 async fn a_good_version_gets_its_share_in_each_step_and_no_request_fails() {
     let Report { steps, requests, failed, .. } = steps::measure(10, 4).await.unwrap();
-    assert_eq!((steps.len(), failed), (5, 0), "{steps:?}, {requests} requests");
+    assert_eq!((steps.len(), failed), (6, 0), "{steps:?}, {requests} requests");
     // By chance, one of two million steps is so far off.
     assert!(steps.iter().all(|step| step.requests > 100 && step.deviation().abs() < 5.0), "{steps:?}");
 }
