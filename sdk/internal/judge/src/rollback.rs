@@ -173,7 +173,9 @@ impl Suspicion {
         let patience = if is_ambiguous { AMBIGUOUS_SECONDS } else { PERSISTENT_SECONDS };
 
         let is_proved = self.concurrent >= CONCURRENT_LIMIT && !may_be_client;
-        let persists = self.reference_score() >= PERSISTENT_LIMIT && self.seconds >= patience;
+        // At 100%, retries that succeed on the stable version take the place of the concurrent test.
+        let has_waited = self.seconds >= patience || (rates.is_alone && is_confirmed);
+        let persists = self.reference_score() >= PERSISTENT_LIMIT && has_waited;
         if (is_proved || persists) && (is_rising || self.standing == Standing::Worse) {
             Standing::Worse
         } else {

@@ -456,7 +456,11 @@ fn dismissed_requests_hold_no_step() {
 
 #[test]
 fn the_last_minute_has_all_requests_and_can_still_roll_back() {
-    for (defect, end) in [(Defect::None, Done), (Defect::Status(500), RolledBack)] {
+    for (defect, seconds, end) in [
+        (Defect::None, 70, Done),
+        (Defect::Status(500), 180, RolledBack),
+        (Defect::Always(500), 10, RolledBack),
+    ] {
         let mut world = World::new(10, Clients::Random, Service::Fast, Defect::None, 1);
         while world.rollout.share < Share::ALL {
             expect(&mut world, 1, Running, "");
@@ -465,7 +469,7 @@ fn the_last_minute_has_all_requests_and_can_still_roll_back() {
         expect(&mut world, 20, Running, "");
         world.watch = Watch::default();
         world.workload.defect = defect;
-        expect(&mut world, 180, end, "");
+        expect(&mut world, seconds, end, "");
     }
 }
 
