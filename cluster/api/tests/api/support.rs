@@ -21,8 +21,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Limit for every wait. A test fails after it.
+/// Limit for waiting for an event. A test fails after it.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
+/// The largest requests, and those behind a full queue, compute for longer than `SOON` on a busy machine.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The token with the role `admin`.
 pub(crate) const ADMIN: &str = "admin-token";
@@ -325,7 +327,7 @@ impl Server {
 }
 
 pub(crate) async fn answer(request: RequestBuilder) -> Answer {
-    let response = request.timeout(SOON).send().await.unwrap();
+    let response = request.timeout(RESPONSE_TIMEOUT).send().await.unwrap();
     let (status, headers) = (response.status().as_u16(), response.headers().clone());
     let text = response.text().await.unwrap();
     let json = serde_json::from_str(&text).unwrap_or(Value::Null);
