@@ -92,7 +92,7 @@ def releases(machine):
     assert "the queue is unknown" in deploy(machine, "v4", mode="bad-worker", code=76)
     runs(machine, "v2", "v2:worker-jobs")
     assert (status(machine, "variables"), status(machine, "rollback to")) == ("SECRET", "v1")
-    assert "healthy; worker jobs: running" in machine.sh("kenger app list")
+    assert re.search(r"healthy on port \d+; worker jobs: running", machine.sh("kenger app list"))
 
 
 def restarts(machine):
@@ -184,6 +184,7 @@ def test_an_application_that_locks_its_data(lab, machine):
     assert "withdrawing v6" in machine.sh("kenger deploy shop --rollback")
     assert (status(machine, "version"), status(machine, "rollback to")) == ("v4", "v1")
     assert "no longer exists" in machine.sh("rm -r /srv/shop/v1; kenger deploy shop --rollback", code=73)
+    assert "directory is missing" in status(machine, "v1")
 
     machine.sh("kenger app remove shop --yes")
     assert "hold" not in machine.sh("kengerctl export")

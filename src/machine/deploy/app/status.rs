@@ -103,6 +103,9 @@ async fn health(registry: &Registry, release: &Release) -> Result<String> {
         checked.ok().and_then(Result::ok).unwrap_or_else(|| "running, health unknown".to_owned())
     };
     let mut health = describe(&unit, checked).await?;
+    if !release.directory.is_dir() {
+        health += "; its directory is missing";
+    }
 
     for name in release.lifecycle.workers.keys() {
         let worker = unit.worker(name);
@@ -140,10 +143,12 @@ async fn node_health(registry: &Registry, release: &Release) -> Result<String> {
     let problem = uses
         .filter(|used| nodes.iter().any(|node| node.id == used.id))
         .find_map(|used| used.problem.as_ref());
+    let ports: Vec<_> = nodes.iter().map(|node| node.port.to_string()).collect();
+    let ports = ports.join(", ");
     Ok(match problem {
-        Some(problem) => format!("unhealthy: {problem}"),
+        Some(problem) => format!("unhealthy on port {ports}: {problem}"),
         None if nodes.is_empty() => "running, but not registered".to_owned(),
-        None if gateways.is_empty() => "running, no gateway checks it".to_owned(),
-        None => "healthy".to_owned(),
+        None if gateways.is_empty() => format!("running on port {ports}, no gateway checks it"),
+        None => format!("healthy on port {ports}"),
     })
 }
