@@ -55,8 +55,14 @@ def test_logins_that_return_the_form_hold_the_release_until_accepted(site):
     rollout = site.wait_for("blocked", "rollout accept", traffic=browser.visit_as_new_user)
     assert "POST /login" in rollout["reason"]
 
+    def visit_and_accept():
+        browser.visit_as_new_user()
+        # Nobody is logged in, so the home page always redirects. With enough visits, that is a second change.
+        if "responds differently to GET /;" in site.rollout()["reason"]:
+            site.cluster.ctl("rollout", "accept", "web")
+
     assert "POST /login" in site.cluster.ctl("rollout", "accept", "web")
-    site.wait_for("done", traffic=browser.visit_as_new_user)
+    site.wait_for("done", traffic=visit_and_accept)
 
 
 @pytest.mark.parametrize("app", ["next"])
