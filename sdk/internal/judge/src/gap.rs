@@ -158,6 +158,7 @@ impl Path<'_> {
         canary.bad -= signal.retried(&window.canary, Counter::FailedOnBoth);
         if canary.fraction() < DEGRADED_FRACTION_MIN
             || self.independent_requests(Outcomes::UNINTENDED) < DEGRADED_REQUESTS_MIN
+            || self.is_old_dead_reference()
         {
             return None;
         }
@@ -167,6 +168,18 @@ impl Path<'_> {
             stable += path::borrowed(&Populations::new(self.ledger, signal));
         }
         self.is_degraded(signal, canary, stable).then_some(signal)
+    }
+
+    /// A gateway counts a dead reference as a failure until a page of the stable version shows it too, and as 4xx from then on.
+    fn is_old_dead_reference(&self) -> bool {
+        let Account { reported, details, is_write, .. } = self.account;
+        let only_rejects =
+            |counts| successes(counts) == 0.0 && counts.get(Counter::Ended(Outcome::ClientError)) > 0;
+        let mut failures = details.iter().filter(|detail| Outcomes::SERVER_FAILURES.contains(detail.outcome));
+        !is_write
+            && only_rejects(&reported.canary)
+            && only_rejects(&reported.stable)
+            && failures.all(|detail| detail.fault.is_some())
     }
 
     /// Caches and compilers get their share of requests first.

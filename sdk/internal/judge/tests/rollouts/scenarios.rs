@@ -494,3 +494,31 @@ fn one_failed_request_of_a_rare_path_holds_until_another_succeeds() {
     refund(&mut failed, Arm::Canary, 200);
     expect(&mut failed, 60, Done, "");
 }
+
+#[test]
+fn a_dead_reference_stops_holding_once_the_stable_version_shows_it_too() {
+    for (is_missing, stable, canary, end) in [
+        (true, 404, 404, Done),
+        (false, 404, 404, Blocked),
+        (true, 404, 200, Blocked),
+        (true, 200, 404, Blocked),
+    ] {
+        let mut world = shortened(world(Defect::None));
+        world.run(1);
+        let mut load = |arm, status, is_fault| {
+            for _ in 0..4 {
+                let mut attempt = world.begin(arm, Client::Independent, "GET", "/print.css");
+                if is_fault {
+                    attempt.record_fault(reason::own_asset_missing());
+                } else {
+                    attempt.record_head(status);
+                }
+                attempt.finish(Outcome::of_status(status), "127.0.0.1:8080");
+            }
+        };
+        load(Arm::Canary, 500, is_missing);
+        load(Arm::Stable, stable, false);
+        load(Arm::Canary, canary, false);
+        expect(&mut world, 60, end, "");
+    }
+}
