@@ -134,6 +134,8 @@ async fn expect_visitor(browser: &Browser, after: &str) {
     .await;
 
     let mut errors = browser.network_errors().await;
+    // Chromium aborts its requests when the machine gets a network interface, such as that of a container.
+    errors.retain(|error| !error.ends_with("net::ERR_NETWORK_CHANGED"));
     assert!(errors.len() <= UNSENT_MAX, "after {after}: {errors:?}");
     errors.retain(|error| !UNSENT.iter().any(|code| error.ends_with(code)));
     assert!(errors.is_empty(), "after {after}: {errors:?}");
