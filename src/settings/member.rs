@@ -200,6 +200,7 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
     {
         r.wrong("token", "give at least one token; only --insecure-no-auth needs none");
     }
+    let anonymous = discovery::anonymous_access(r);
     let registration = registration(r);
     let api = ApiConfig {
         process_metrics: true,
@@ -207,6 +208,7 @@ fn api(r: &mut Reader) -> (String, ApiConfig, bool) {
         auto_create_namespace,
         metrics_without_token,
         invite_members,
+        anonymous,
         registration,
         certificate,
         ..default
@@ -225,8 +227,11 @@ fn registration(r: &mut Reader) -> RegistrationLimits {
         .default_text("all")
         .reloaded()
         .list("LIST", parse);
-    let weight_max =
-        r.setting("register_weight_max").help("Maximum node weight").reloaded().number(0..=WEIGHT_MAX, 1_000);
+    let weight_max = r
+        .setting("register_weight_max")
+        .help("Maximum node weight. Applies to Nacos and Consul clients only if you set it")
+        .reloaded()
+        .number(0..=WEIGHT_MAX, 1_000);
     let nodes_max = r
         .setting("register_nodes_max")
         .help("Maximum number of nodes per namespace")
@@ -238,7 +243,9 @@ fn registration(r: &mut Reader) -> RegistrationLimits {
         .reloaded()
         .size(0..=u64::MAX, 4 << 20);
     let weight_max = Weight::try_from(i64::from(weight_max)).unwrap_or(Weight::MAX);
-    RegistrationLimits { hosts, weight_max, nodes_max, metadata_bytes_max }
+    let adapter_weight_max =
+        if r.source("register_weight_max") == Source::Default { Weight::MAX } else { weight_max };
+    RegistrationLimits { hosts, weight_max, adapter_weight_max, nodes_max, metadata_bytes_max }
 }
 
 fn storage(r: &mut Reader) -> (PathBuf, StoreKind, Compaction, usize) {

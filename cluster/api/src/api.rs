@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::response::Response;
 use kenger_cluster::Member;
 use kenger_cluster::connections::ConnectionLimit;
-use kenger_types::{ClusterId, ErrorCode};
+use kenger_types::{ClusterId, ErrorCode, Network};
 use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
 
@@ -36,9 +36,17 @@ pub struct ApiConfig {
     pub process_metrics: bool,
     /// Gives the peer secret to machines that are invited as members.
     pub invite_members: bool,
+    pub anonymous: Option<AnonymousAccess>,
     pub registration: RegistrationLimits,
     /// The certificate for clients without a pin.
     pub certificate: Option<CertificateFiles>,
+}
+
+/// The rights of adapters' clients that send no credentials.
+#[derive(Debug, Clone)]
+pub struct AnonymousAccess {
+    pub token_name: String,
+    pub networks: Vec<Network>,
 }
 
 impl Default for ApiConfig {
@@ -51,6 +59,7 @@ impl Default for ApiConfig {
             metrics_without_token: false,
             process_metrics: false,
             invite_members: false,
+            anonymous: None,
             registration: RegistrationLimits::default(),
             certificate: None,
         }

@@ -29,7 +29,7 @@ mod tls;
 pub mod token;
 mod wire;
 
-pub use api::{Api, ApiConfig};
+pub use api::{AnonymousAccess, Api, ApiConfig};
 pub use metrics::WebhookMetrics;
 pub use problems::watch_problems;
 pub use registration::{HostPattern, RegistrationLimits};

@@ -28,6 +28,8 @@ pub struct RegistrationLimits {
     pub hosts: Vec<HostPattern>,
     /// Highest weight that a service may declare.
     pub weight_max: Weight,
+    /// The same for the clients of adapters.
+    pub adapter_weight_max: Weight,
     /// For each namespace.
     pub nodes_max: u64,
     /// For all nodes of a namespace together.
@@ -36,7 +38,13 @@ pub struct RegistrationLimits {
 
 impl Default for RegistrationLimits {
     fn default() -> Self {
-        Self { hosts: Vec::new(), weight_max: Weight::MAX, nodes_max: u64::MAX, metadata_bytes_max: u64::MAX }
+        Self {
+            hosts: Vec::new(),
+            weight_max: Weight::MAX,
+            adapter_weight_max: Weight::MAX,
+            nodes_max: u64::MAX,
+            metadata_bytes_max: u64::MAX,
+        }
     }
 }
 
@@ -101,7 +109,9 @@ impl RegistrationLimits {
         }
         let before = state.node(&node.ns, &node.host, node.port).map(|node| &**node);
         if !caller.is_admin() {
-            self.check_host_and_weight(before, node)?;
+            let weight_max =
+                if declared.opaque.is_some() { self.adapter_weight_max } else { self.weight_max };
+            self.check_host_and_weight(before, node, weight_max)?;
         }
         if !caller.is_scoped()
             && state.namespace(&node.ns).is_none()
@@ -116,14 +126,14 @@ impl RegistrationLimits {
         &self,
         before: Option<&NodeRecord>,
         node: &NodeRegister,
+        weight_max: Weight,
     ) -> Result<(), HttpError> {
         let is_allowed = self.hosts.is_empty() || self.hosts.iter().any(|hosts| hosts.contains(&node.host));
         if before.is_none() && !is_allowed {
             let what = format!("{} is not in `register_hosts`", node.host);
             return Err(refused("host", &what));
         }
-        let weight_max =
-            before.map_or(self.weight_max, |before| self.weight_max.max(before.registered_weight));
+        let weight_max = before.map_or(weight_max, |before| weight_max.max(before.registered_weight));
         if node.weight > weight_max {
             let what = format!("{} is above `register_weight_max` ({weight_max})", node.weight);
             return Err(refused("weight", &what));
@@ -216,6 +226,7 @@ mod tests {
         let limits = RegistrationLimits {
             hosts: ["10.1.0.0/16", "*.svc.example"].iter().map(|text| text.parse().unwrap()).collect(),
             weight_max: Weight::try_from(1_000).unwrap(),
+            adapter_weight_max: Weight::MAX,
             nodes_max: 2,
             metadata_bytes_max: 150,
         };

@@ -132,6 +132,16 @@ impl Member {
         Ok((revision, acme_status(&disabled)))
     }
 
+    /// Encrypts a string that every member can open under the same name. Returns base64; `None` without a usable CA.
+    pub fn seal_text(&self, name: &str, text: &str) -> Option<String> {
+        self.vault(&self.state()).seal_text(name, text)
+    }
+
+    /// Opens the result of [`Member::seal_text`].
+    pub fn unseal_text(&self, name: &str, sealed: String) -> Option<String> {
+        self.vault(&self.state()).unseal_text(name, sealed)
+    }
+
     fn vault<'a>(&'a self, state: &'a State) -> Vault<'a> {
         self.parts().replica.authorities.vault(state)
     }

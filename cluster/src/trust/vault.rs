@@ -65,6 +65,16 @@ impl Vault<'_> {
         serde_json::from_str(&json).map(Some).map_err(|_| Invalid(format!("the key {name:?} is corrupt")))
     }
 
+    /// Seals a string for a client. Unlike a key, it may be sealed with a public secret.
+    pub(crate) fn seal_text(&self, name: &str, text: &str) -> Option<String> {
+        let (_, secret) = self.keyring.unseal(&AuthorityRecord::read(self.state)?.value)?;
+        SealedText::new(secret.keys(), name, text).ok().map(|sealed| sealed.0)
+    }
+
+    pub(crate) fn unseal_text(&self, name: &str, sealed: String) -> Option<String> {
+        self.unseal(name, &SealedKey { sealed: SealedText(sealed) }).map(|(text, _)| text)
+    }
+
     /// Returns the writes that move all keys from earlier secrets to the current one, a batch for each command.
     pub(crate) fn reseal(&self) -> Result<Vec<Vec<ResourceWrite>>, Invalid> {
         let mut writes = Vec::new();

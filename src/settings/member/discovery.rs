@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use kenger_adapters::{Adapter, GRPC_PORT_OFFSET, dns};
+use kenger_api::AnonymousAccess;
 
 use super::address;
 use crate::settings::reader::{Reader, is_off, parse};
@@ -39,6 +40,26 @@ pub(super) fn read(r: &mut Reader, listen_api: &str) -> Discovery {
         );
     }
     Discovery { adapters, listen_nacos_grpc, dns: crate::settings::dns::read(r, "listen_dns") }
+}
+
+pub(super) fn anonymous_access(r: &mut Reader) -> Option<AnonymousAccess> {
+    let token_name = r
+        .setting("anonymous_token_name")
+        .help("Name of the token whose rights the adapters give to clients without credentials")
+        .default_text("none")
+        .reloaded()
+        .optional("NAME", |name| Ok(name.to_owned()));
+    let networks = r
+        .setting("anonymous_networks")
+        .help("Networks from which clients get those rights, comma-separated")
+        .default_text("none")
+        .reloaded()
+        .list("LIST", parse);
+
+    if token_name.is_some() == networks.is_empty() {
+        r.wrong("anonymous_networks", "set both anonymous_token_name and anonymous_networks, or neither");
+    }
+    Some(AnonymousAccess { token_name: token_name?, networks })
 }
 
 fn grpc_address(listen_api: &str) -> Option<String> {

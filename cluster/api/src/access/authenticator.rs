@@ -17,6 +17,7 @@ use super::issued::SECRET_PREFIX;
 use super::session::SessionSecret;
 use super::session_store::SessionStore;
 use super::table::TokenTable;
+use super::ticket;
 use crate::error::HttpError;
 use crate::token::{Token, TokenHash};
 
@@ -86,13 +87,50 @@ impl Authenticator {
         self.identify(presented(headers), session).await
     }
 
-    /// As [`Self::authenticate`], for a protocol that may carry the token elsewhere than in the headers.
+    /// As [`Self::authenticate`], for a protocol that may carry the token elsewhere than in the headers. A request without
+    /// any gets the rights of the token with the name `anonymous`.
     pub(crate) async fn authenticate_token(
         &self,
         token: Option<&[u8]>,
         headers: &HeaderMap,
+        anonymous: Option<&str>,
     ) -> Result<Caller, HttpError> {
-        self.identify(token.filter(|token| !token.is_empty()).or_else(|| presented(headers)), None).await
+        match (token.filter(|token| !token.is_empty()).or_else(|| presented(headers)), anonymous) {
+            (None, Some(name)) => {
+                self.by_reference(
+                    |table| table.named(name),
+                    "`anonymous_token_name` must name exactly one active token",
+                )
+                .await
+            }
+            (token, _) => self.identify(token, None).await,
+        }
+    }
+
+    pub(crate) async fn by_ticket(&self, ticket: &str) -> Result<Caller, HttpError> {
+        let message = "the login has expired, or is from another cluster; log in again";
+        self.by_reference(|_| ticket::open(&self.member, ticket), message).await
+    }
+
+    async fn by_reference(
+        &self,
+        find: impl Fn(&TokenTable) -> Option<TokenHash>,
+        otherwise: &str,
+    ) -> Result<Caller, HttpError> {
+        if self.is_open() {
+            return Ok(Caller::default());
+        }
+        let look_up = || {
+            let table = self.tokens();
+            self.caller(&table, &find(&table)?, None)
+        };
+
+        self.member.learn_cluster_time().await;
+        if let Some(found) = look_up() {
+            return found;
+        }
+        self.catch_up().await?;
+        look_up().unwrap_or_else(|| Err(HttpError::invalid_token(otherwise)))
     }
 
     async fn identify(

@@ -26,15 +26,25 @@ pub(crate) struct Caller {
     /// The id of the dashboard session that stands in for the token.
     session: Option<String>,
     origin: Origin,
+    /// A configuration key that an adapter lets this request write.
+    granted_key: Option<ConfigKey>,
 }
 
 impl Caller {
     pub(super) fn new(token: Arc<KnownToken>, session: Option<String>) -> Self {
-        Self { token: Some(token), session, origin: Origin::default() }
+        Self { token: Some(token), session, ..Self::default() }
     }
 
     pub(crate) fn with_origin(self, origin: Origin) -> Self {
         Self { origin, ..self }
+    }
+
+    pub(crate) fn with_granted_key(self, key: ConfigKey) -> Self {
+        Self { granted_key: Some(key), ..self }
+    }
+
+    pub(crate) fn is_granted(&self, key: &ConfigKey) -> bool {
+        self.granted_key.as_ref() == Some(key)
     }
 
     /// Returns the caller as the audit log names it.
@@ -230,7 +240,7 @@ impl Caller {
         let is_granted =
             |rights: &Rights| rights.write_config.iter().any(|prefix| prefix.covers(key.as_str()));
         self.require(
-            self.is_cluster_admin() || self.rights().is_some_and(is_granted),
+            self.is_cluster_admin() || self.is_granted(key) || self.rights().is_some_and(is_granted),
             format_args!("may not write the configuration key {key:?}"),
         )
     }

@@ -1,7 +1,7 @@
 //! The sender of a request: its connection (`client`), its rights (`caller`, `rule`), and whether it is a gateway (`reader`).
 //!
 //! Tokens come from the settings, `api_tokens` and `issued`, and meet in one `table`. `authenticator` finds the caller
-//! there, directly or through a `session`. Limits on concurrent requests keep one token from using the whole member.
+//! there, directly or through a `session` or `ticket`. Limits on concurrent requests keep one token from using the whole member.
 
 pub(crate) mod api_tokens;
 mod authenticator;
@@ -17,6 +17,7 @@ mod rule;
 pub(crate) mod session;
 mod session_store;
 mod table;
+pub(crate) mod ticket;
 
 pub(crate) use authenticator::{Authenticator, CallerWatch};
 pub(crate) use caller::Caller;

@@ -113,6 +113,15 @@ impl TokenTable {
         [presented, secret].into_iter().map(TokenHash::of).find(|hash| self.entries.contains_key(hash))
     }
 
+    /// Returns the hash of the only token with this name that has not ended.
+    pub(super) fn named(&self, name: &str) -> Option<TokenHash> {
+        let mut named = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| matches!(entry, Entry::Known(token) if token.name == name));
+        named.next().filter(|_| named.next().is_none()).map(|(hash, _)| *hash)
+    }
+
     /// Returns the token if it is active, or the reason why it is not; `None` if the hash is unknown.
     pub(super) fn get(
         &self,

@@ -1,21 +1,26 @@
 //! A client connection, and the authentication of its requests.
 
 use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 
 use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
+use axum::http::header::{ORIGIN, USER_AGENT};
 use kenger_types::limits::BODY_MAX_BYTES;
 use kenger_types::{ApiError, ErrorCode, Host, parse};
 
 use super::{Principal, Result};
-use crate::access::{Client, Origin, Reservation};
+use crate::access::{Caller, Client, Origin, Reservation, ticket};
 use crate::admission::{body, plaintext, rejection};
 use crate::api::Api;
+use crate::error::HttpError;
 
 #[derive(Clone)]
 pub struct Connection {
     api: Api,
     client: Client,
+    /// From the first authenticated request.
+    token_name: Arc<OnceLock<String>>,
 }
 
 /// Counts a body against the limit of all bodies until it is dropped.
@@ -25,7 +30,7 @@ pub struct BodyMemory {
 
 impl Connection {
     pub(crate) fn new(api: Api, client: Client) -> Self {
-        Self { api, client }
+        Self { api, client, token_name: Arc::default() }
     }
 
     /// Identifies the sender of a request by `token`, or else by the headers that the API accepts. The audit log names the
@@ -39,14 +44,56 @@ impl Connection {
         headers: &HeaderMap,
         operation: &'static str,
     ) -> Result<Principal> {
-        let Self { api, client } = self;
+        let config = self.api.config();
+        let anonymous = config.anonymous.as_ref().filter(|access| {
+            // Behind a gateway, both addresses count: a client can claim to be a gateway.
+            let mut senders =
+                plaintext::relayed_sender(headers).into_iter().chain([self.client.address.ip()]);
+            senders.all(|sender| access.networks.iter().any(|network| network.contains(sender)))
+                && !is_browser(headers)
+        });
+        let anonymous = anonymous.map(|access| access.token_name.as_str());
+
         let token = token.map(|token| token.trim().as_bytes());
-        let caller = api.authenticator().authenticate_token(token, headers).await;
+        self.admit(
+            self.api.authenticator().authenticate_token(token, headers, anonymous).await,
+            headers,
+            operation,
+        )
+    }
+
+    /// As [`Connection::authenticate`], and also accepts a [`Principal::ticket`]. A login must not, or tickets would never end.
+    pub async fn resume(
+        &self,
+        token: Option<&str>,
+        headers: &HeaderMap,
+        operation: &'static str,
+    ) -> Result<Principal> {
+        match token.filter(|token| token.starts_with(ticket::PREFIX)) {
+            Some(ticket) => self.admit(self.api.authenticator().by_ticket(ticket).await, headers, operation),
+            None => self.authenticate(token, headers, operation).await,
+        }
+    }
+
+    /// Tells the operator of an error that a retry will not end, because clients hide theirs. `relayed` is a gateway's client.
+    pub fn note_rejection(&self, relayed: Option<IpAddr>, error: &ApiError) {
+        let sender = relayed.unwrap_or(self.client.address.ip()).to_canonical();
+        rejection::note_adapter_client(&self.api, sender, self.token_name.get().map(String::as_str), error);
+    }
+
+    fn admit(
+        &self,
+        caller: std::result::Result<Caller, HttpError>,
+        headers: &HeaderMap,
+        operation: &'static str,
+    ) -> Result<Principal> {
+        let Self { api, client, token_name } = self;
         let caller = caller.inspect_err(|error| rejection::note_token(api, client, operation, error));
         plaintext::check(api, client, operation, headers, caller.as_ref().ok())?;
 
         let is_confidential = plaintext::plaintext_sender(client, operation, headers).is_none();
         let caller = caller?.with_origin(Origin::new(client.address, operation, headers, is_confidential)?);
+        token_name.get_or_init(|| caller.name().to_owned());
         client.activity.recognize();
         client.activity.touch();
         Ok(Principal::new(api.clone(), client.clone(), caller))
@@ -85,6 +132,12 @@ impl Connection {
             () = self.api.tls().forbids(&self.client.security, self.api.member()) => {}
         }
     }
+}
+
+/// A browser in a trusted network sends the requests of any web page.
+fn is_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(ORIGIN)
+        || headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"Mozilla/"))
 }
 
 /// Loopback is another machine on each member, so it stands for the member's `own` host.

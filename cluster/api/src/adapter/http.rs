@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::{Connection, Result};
 use crate::access::Client;
-use crate::admission::host;
+use crate::admission::{host, plaintext};
 use crate::api::Api;
 use crate::error::HttpError;
 
@@ -79,5 +79,7 @@ async fn handle(
 
     let connection = Connection::new(api, client);
     let (body, _memory) = connection.receive(body).await?;
-    adapter.handle(Request { head, body, connection }).await
+    let relayed = plaintext::relayed_sender(&head.headers);
+    let handled = adapter.handle(Request { head, body, connection: connection.clone() }).await;
+    handled.inspect_err(|error| connection.note_rejection(relayed, error))
 }

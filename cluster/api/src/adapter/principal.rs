@@ -10,10 +10,10 @@ use kenger_types::api::{
 };
 use kenger_types::cluster::MemberAddress;
 use kenger_types::gateway::{Gateway, WithDiagnostics};
-use kenger_types::{ApiError, ErrorCode, NamespaceName, Revision};
+use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceName, Revision};
 
 use super::{Result, View};
-use crate::access::{Caller, Client, RequestKind, Reservation};
+use crate::access::{Caller, Client, RequestKind, Reservation, ticket};
 use crate::admission::{revocation, within_limits};
 use crate::api::Api;
 use crate::error::HttpError;
@@ -160,6 +160,16 @@ impl Principal {
 
 /// The configuration.
 impl Principal {
+    /// Adds the right to write one readable key that describes a namespace. Returns `None` if the caller may not register
+    /// there, or has the right already.
+    pub fn granted(&self, key: ConfigKey, ns: &NamespaceName) -> Option<Self> {
+        let is_due = self.check_may_register().is_ok()
+            && self.may_write(ns)
+            && self.caller.may_read_key(key.as_str())
+            && self.caller.check_write_key(&key).is_err();
+        is_due.then(|| Self { caller: self.caller.clone().with_granted_key(key), ..self.clone() })
+    }
+
     pub async fn add_config(&self, request: ConfigAdd) -> Result<()> {
         self.run(RequestKind::Write, async |caller| config::add(&self.api, caller, request).await)
             .await
@@ -182,6 +192,12 @@ impl Principal {
 impl Principal {
     pub(super) fn new(api: Api, client: Client, caller: Caller) -> Self {
         Self { api, client, caller }
+    }
+
+    /// Returns a temporary substitute for the token, for [`Connection::resume`](super::Connection::resume). `None` if there is
+    /// no token, or not every member could accept one yet.
+    pub async fn ticket(&self) -> Option<String> {
+        ticket::issue(self.api.member(), self.caller.token_hash()?).await
     }
 
     pub fn has_token_of(&self, other: &Self) -> bool {

@@ -1,12 +1,13 @@
 //! What adapters may do in the member's own name.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use kenger_cluster::state::{Actor, AddressClaim, Command, Declared, NodeRecord, NodeSpec};
 use kenger_cluster::{FeedFilter, Subscription};
-use kenger_types::Revision;
 use kenger_types::api::NodeAddress;
 use kenger_types::cluster::MemberAddress;
+use kenger_types::{NodeId, Revision, Weight};
 use tokio_util::sync::CancellationToken;
 
 use super::{Result, View};
@@ -48,6 +49,23 @@ impl Registry {
         self.0.member().leadership().is_leader
     }
 
+    /// Returns the cluster's time in Unix milliseconds. Without a leader, returns when this member last heard from one.
+    pub async fn state_time_ms(&self) -> u64 {
+        let member = self.0.member();
+        member.learn_cluster_time().await;
+        let leadership = member.leadership();
+        let lag = if leadership.leader.is_some() { Duration::ZERO } else { leadership.lag };
+        member.cluster_time().unix_ms().saturating_sub(lag.as_millis().try_into().unwrap_or(0))
+    }
+
+    /// Returns the nodes whose leases were renewed recently; `None` unless this member leads.
+    pub async fn heard_within(&self, age_ms: u64) -> Option<HashSet<NodeId>> {
+        let member = self.leads().then(|| self.0.member())?;
+        let since_ms = member.wall_clock().unix_ms().saturating_sub(age_ms);
+        let heard = member.last_heard(&FeedFilter::all()).await.ok()?;
+        Some(heard.into_iter().filter(|(_, at_ms)| *at_ms >= since_ms).map(|(id, _)| id).collect())
+    }
+
     pub fn stopping(&self) -> &CancellationToken {
         self.0.stopping()
     }
@@ -78,19 +96,33 @@ impl Registry {
         if self.0.member().state().rival_claim(expired) == Some(AddressClaim::FromHost) {
             return Ok(());
         }
+        self.register(expired, expired.registered_weight, declared, Revision(0)).await
+    }
 
+    /// Registers a node again, with another weight.
+    pub async fn reweigh(&self, node: &NodeRecord, weight: Weight, declared: Declared) -> Result<()> {
+        self.register(node, weight, declared, node.mod_revision).await
+    }
+
+    async fn register(
+        &self,
+        before: &NodeRecord,
+        weight: Weight,
+        declared: Declared,
+        revision: Revision,
+    ) -> Result<()> {
         let node = NodeSpec {
-            weight: expired.registered_weight,
-            health_path: expired.health_path.clone(),
-            metadata: expired.metadata.clone(),
-            ttl_seconds: expired.ttl_seconds,
-            zone: expired.zone.clone(),
+            weight,
+            health_path: before.health_path.clone(),
+            metadata: before.metadata.clone(),
+            ttl_seconds: before.ttl_seconds,
+            zone: before.zone.clone(),
             is_static: false,
             declared,
-            claim: expired.claim,
+            claim: before.claim,
         };
-        let key = expired.address();
-        self.propose(Command::Register { key, node, create_namespace: false, if_revision: Some(Revision(0)) })
+        let key = before.address();
+        self.propose(Command::Register { key, node, create_namespace: false, if_revision: Some(revision) })
             .await
     }
 

@@ -20,6 +20,11 @@ impl View {
         Self { state, caller }
     }
 
+    /// Returns the same state with everything readable, to decide what the caller gets. None of it may be sent.
+    pub fn unrestricted(&self) -> Self {
+        Self::new(Arc::clone(&self.state), None)
+    }
+
     pub fn revision(&self) -> Revision {
         self.state.revision()
     }

@@ -1,7 +1,8 @@
-//! Notes rejected clients: those with an ended token for the list of problems, and gateways for drains, because they keep
-//! routing by what they have.
+//! Notes rejected clients: those of adapters or with an ended token for the list of problems, and gateways for drains,
+//! because they keep routing by what they have.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, Uri};
@@ -10,7 +11,7 @@ use kenger_types::api::path;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
 use kenger_types::log::THROTTLED;
 use kenger_types::problem::{Problem, Subject};
-use kenger_types::{ErrorCode, NamespaceName, parse, reason};
+use kenger_types::{ApiError, ErrorCode, NamespaceName, parse, reason};
 
 use crate::access::issued::expired_token;
 use crate::access::{Caller, Client, reader};
@@ -19,6 +20,8 @@ use crate::error::HttpError;
 
 /// A token is listed as rejected for this time after its last use.
 const REJECTION_LASTS: Duration = Duration::from_mins(5);
+/// An error may quote the request.
+const CAUSE_MAX_CHARS: usize = 400;
 
 /// An unknown token is only logged, because anyone can send one.
 pub(crate) fn note_token(api: &Api, client: &Client, path: &str, error: &HttpError) {
@@ -30,6 +33,37 @@ pub(crate) fn note_token(api: &Api, client: &Client, path: &str, error: &HttpErr
     if let Some(name) = error.ended_token_name() {
         let rejected = reason::token_rejected(address.ip().to_canonical(), error.reason());
         let problem = Problem::new(Subject::Token, name, rejected, reason::replace_client_token());
+        api.member().raise_problem(problem, REJECTION_LASTS);
+    }
+}
+
+/// A token has one problem, which names its latest client. Clients without a valid token share one, because anyone can be one.
+pub(crate) fn note_adapter_client(api: &Api, sender: IpAddr, token: Option<&str>, error: &ApiError) {
+    use ErrorCode::{
+        Conflict, InvalidArgument, NotImplemented, PayloadTooLarge, PermissionDenied, Unauthenticated,
+    };
+
+    let remedy = match (error.error, token) {
+        (Unauthenticated, _) => Some(reason::give_client_credentials()),
+        (PermissionDenied, Some(_)) => Some(reason::extend_client_rights()),
+        (PermissionDenied, None)
+        | (InvalidArgument | Conflict | PayloadTooLarge | NotImplemented, Some(_)) => {
+            Some(reason::correct_client())
+        }
+        // The adapter is off. Scanners request such paths.
+        (NotImplemented, None) => None,
+        _ => return,
+    };
+    let cause: String = error.message.chars().filter(|it| !it.is_control()).take(CAUSE_MAX_CHARS).collect();
+    let rejected = reason::client_rejected(sender, cause);
+
+    // Each line is throttled separately, so strangers cannot hide known clients.
+    match token {
+        Some(token) => tracing::warn!(target: THROTTLED, token, "{rejected}"),
+        None => tracing::warn!(target: THROTTLED, "{rejected}"),
+    }
+    if let Some(remedy) = remedy {
+        let problem = Problem::new(Subject::Token, token.unwrap_or("-"), rejected, remedy);
         api.member().raise_problem(problem, REJECTION_LASTS);
     }
 }

@@ -145,8 +145,10 @@ pub(super) async fn check_share(
         let before = state.config_entry(key.as_str()).map_or(0, size_of);
         let more = size(key, value, description).saturating_sub(before);
 
-        let own =
-            state.config().filter(|entry| prefixes.iter().any(|prefix| prefix.covers(entry.key.as_str())));
+        // No prefix tells which keys were written by such a grant, so all count.
+        let own = state.config().filter(|entry| {
+            caller.is_granted(key) || prefixes.iter().any(|prefix| prefix.covers(entry.key.as_str()))
+        });
         let own = own.map(size_of).sum::<usize>() + more;
         let free = (max as usize).saturating_sub(state.config().map(size_of).sum::<usize>() + more);
         if more == 0 || is_fair_share(own, free) {

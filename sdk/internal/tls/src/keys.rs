@@ -100,7 +100,7 @@ impl SecretKeys {
 
 /// A private key or other text as it is replicated and backed up, in base64.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SealedText(String);
+pub struct SealedText(pub String);
 
 impl SealedText {
     /// The name is authenticated, so that one key cannot be passed off as another.

@@ -516,6 +516,18 @@ reasons! {
     replace_client_token()
         "give that client a new token from `kengerctl token create`, or stop it; if it is not yours, block its address",
         "请用 `kengerctl token create` 为该客户端创建新令牌，或将其停止；如果它不是你的客户端，请屏蔽其地址";
+    client_rejected(address: Text, cause: Text)
+        "a request of the discovery client at {address} was rejected: {cause}",
+        "位于 {address} 的服务发现客户端的请求被拒绝：{cause}";
+    give_client_credentials()
+        "give it a token as its Nacos password or Consul ACL token, or set `anonymous_token_name` and `anonymous_networks`",
+        "请将令牌配置为它的 Nacos 密码或 Consul ACL 令牌，或设置 `anonymous_token_name` 和 `anonymous_networks`";
+    extend_client_rights()
+        "give it a token with that right from `kengerctl token create`, or raise the limit that the error names",
+        "请用 `kengerctl token create` 为它创建具有该权限的令牌，或调高错误中提到的上限";
+    correct_client()
+        "correct the client's settings and restart it; it may be running without being registered",
+        "请修正该客户端的配置并重启；它可能仍在运行，但并未注册";
     webhook_failing(source: Text, cause: Text)
         "the webhook of `{source}` keeps failing: {cause}",
         "通过 `{source}` 设置的 webhook 持续失败：{cause}";
