@@ -15,6 +15,10 @@ from launcher import KENGER, ROOT, TIMEOUT_SECONDS, environment, fetch, new_host
 from member import Member
 from recordings import RELEASES, extract, recordings
 
+# Recorded and right values. Clients could not register the first weight again, and truncated the second.
+# The node list shows the stored weights.
+CORRECTED = {"/consul/cart/0/Service/Weights/Passing": (200, 2), "/nacos/0/weight": (2.5, 5)}
+
 
 def stem(recording):
     return recording.name.split(".")[0]
@@ -35,6 +39,7 @@ def member_for(recording, directory):
 
 def assert_whole(recording, content):
     expected = expected_content(recording)
+    expected |= {path: right for path, (recorded, right) in CORRECTED.items() if expected.get(path) == recorded}
     assert {path: content.get(path, "missing") for path in expected} == expected
 
 

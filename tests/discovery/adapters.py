@@ -73,6 +73,10 @@ class AdapterCluster(Cluster):
         node = {"ns": namespace, "host": service.host, "port": service.port, "weight": weight, "ttl_seconds": 3600}
         self.call("upstream/node/register", {**node, "metadata": {"version": service.version, **metadata}})
 
+    def drain(self, namespace, host, port):
+        """Also succeeds for the last node, unlike `kengerctl`."""
+        self.call("upstream/node/drain", {"ns": namespace, "host": host, "port": port})
+
     def nodes(self, namespace):
         """Returns the nodes by their address."""
         listed = self.call("upstream/node/list")

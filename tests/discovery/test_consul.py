@@ -35,7 +35,7 @@ def test_a_service_with_a_ttl_check_reports_its_own_status(cluster, client):
     assert service.register("c-ttl", "c-ttl/a b", "127.0.0.2", 81, **options)
 
     entry = client.health.service("c-ttl")[1][0]["Service"]
-    assert (entry["Tags"], entry["Meta"], entry["Weights"]["Passing"]) == (["blue"], {"version": "v1"}, 300)
+    assert (entry["Tags"], entry["Meta"], entry["Weights"]["Passing"]) == (["blue"], {"version": "v1"}, 3)
     assert client.catalog.services()[1]["c-ttl"] == ["blue"]
     assert client.catalog.service("C-TTL")[1][0]["ServicePort"] == 81
     assert client.agent.services()["c-ttl/a b"]["Port"] == 81

@@ -50,7 +50,7 @@ def test_a_subscriber_on_another_member_follows_weights_splits_and_draining(clus
         provider.register_instance(instance("g-push", 81, metadata={"version": "v1"}))
         eventually(pushed, {81: 1})
         provider.register_instance(instance("g-push", 82, weight=0.25, metadata={"version": "v2"}))
-        eventually(pushed, {81: 1, 82: 0.25})
+        eventually(pushed, {81: 4, 82: 1})
         assert "g-push" in consumer.list_services(ListServiceParam(page_size=1_000)).services
 
         cluster.ctl("split", "set", "g-push", "v1=90", "v2=10")
@@ -59,7 +59,7 @@ def test_a_subscriber_on_another_member_follows_weights_splits_and_draining(clus
         eventually(pushed, {81: 100})
         cluster.ctl("split", "clear", "g-push")
         cluster.ctl("node", "drain", "g-push", "127.0.0.2:81")
-        eventually(pushed, {82: 0.25})
+        eventually(pushed, {82: 1})
 
         provider.register_instance(instance("g-push", 81))
         provider.deregister_instance(DeregisterInstanceParam(service_name="g-push", ip="127.0.0.2", port=82))

@@ -33,9 +33,9 @@ def test_an_instance_is_registered_changed_and_removed(cluster, client):
     assert client.add_naming_instance("h-life", "127.0.0.2", 82, cluster_name="east")
 
     first = hosts(client, "h-life")[81]
-    assert (first["weight"], first["metadata"], first["clusterName"]) == (0.5, metadata, "DEFAULT")
+    assert (first["weight"], first["metadata"], first["clusterName"]) == (1, metadata, "DEFAULT")
     assert list(hosts(client, "h-life", clusters="east")) == [82]
-    assert client.get_naming_instance("h-life", "127.0.0.2", 81)["healthy"]
+    assert client.get_naming_instance("h-life", "127.0.0.2", 81)["weight"] == 0.5
     nodes = cluster.nodes("h-life")
     assert (nodes["127.0.0.2:81"]["weight"], nodes["127.0.0.2:82"]["zone"]) == (50, "east")
 
@@ -157,7 +157,6 @@ def test_tokens_and_quotas_apply(cluster, tmp_path):
 
     for denied in [
         lambda: client.add_naming_instance("h-foreign", "127.0.0.2", 81),
-        lambda: client.add_naming_instance("h-own", "127.0.0.2", 82, weight=11),
         lambda: client.list_naming_instance("h-foreign"),
         lambda: client.get_config("none", "G"),
         lambda: client.publish_config("none", "H", "x"),

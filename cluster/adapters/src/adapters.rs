@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 use crate::consul::Consul;
 use crate::nacos::{self, Nacos};
 use crate::polled::{Envoy, Prometheus, Traefik};
-use crate::{checks, dns};
+use crate::{balance, checks, dns};
 
 /// The file descriptors that adapters need besides the connections of the API's clients.
-pub const OPEN_FILES_MAX: usize = checks::PROBES_MAX + dns::CONNECTIONS_MAX;
+pub const OPEN_FILES_MAX: usize = checks::PROBES_MAX + checks::orphans::PROBES_MAX + dns::CONNECTIONS_MAX;
 
 /// A protocol on the API's port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +49,7 @@ impl Adapter {
         match self {
             Self::Consul => Arc::new(Consul::new(registry.clone())),
             Self::Envoy => Arc::new(Envoy),
-            Self::Nacos => Arc::new(Nacos),
+            Self::Nacos => Arc::new(Nacos::new(registry.clone())),
             Self::Prometheus => Arc::new(Prometheus),
             Self::Traefik => Arc::new(Traefik),
         }
@@ -93,6 +93,10 @@ pub async fn serve(listeners: Listeners, api: Api, enabled: BTreeSet<Adapter>) {
     }
     if enabled.contains(&Adapter::Consul) || enabled.contains(&Adapter::Nacos) {
         background.spawn(checks::run(registry.clone()));
+        background.spawn(balance::run(registry.clone()));
+    }
+    if enabled.contains(&Adapter::Nacos) {
+        background.spawn(checks::orphans::run(registry.clone()));
     }
     if let Some(server) = listeners.dns {
         background.spawn(server.run(registry));

@@ -2,15 +2,20 @@
 
 use kenger_api::adapter::{Candidate, FoldedWeights, View};
 use kenger_cluster::state::{NamespaceRecord, NodeRecord};
-use kenger_types::{NodeStatus, Split, Weight};
+use kenger_types::{NodeStatus, Share, Split, Weight};
 
 use crate::node_data::NodeData;
+use crate::weight::{self, ClientWeight};
 
 pub(crate) struct Instance<'a> {
     pub(crate) node: &'a NodeRecord,
     pub(crate) data: NodeData,
     /// See [`effective_weights`].
     pub(crate) weight: Weight,
+    /// The same share, as a whole number for Nacos's and Consul's clients.
+    pub(crate) listed_weight: u32,
+    /// The split has no share for its version.
+    lacks_share: bool,
 }
 
 impl Instance<'_> {
@@ -30,21 +35,64 @@ impl Instance<'_> {
     pub(crate) fn is_held(&self) -> bool {
         self.is_online() && !self.takes_traffic() && self.node.weight() > Weight::ZERO
     }
+
+    /// Returns true if lists must omit it, because many clients ignore weights and health.
+    pub(crate) fn is_taken_out(&self) -> bool {
+        self.node.is_draining
+            || self.node.own_weight() == Weight::ZERO
+            || (!self.takes_traffic() && (self.lacks_share || self.data.rpc_only))
+            || self.is_held()
+    }
+
+    pub(crate) fn client_weight(&self) -> ClientWeight {
+        self.data.client_weight(self.node)
+    }
 }
 
 /// Returns the registered nodes, ordered by host and port, and then the persistent ones that have expired, unless they
 /// have asked to be removed after a failure.
 pub(crate) fn instances<'a>(view: &'a View, namespace: &NamespaceRecord) -> Vec<Instance<'a>> {
-    let candidates: Vec<_> = view.nodes(namespace).map(|node| Candidate::from(&**node)).collect();
-    let weights = effective_weights(namespace.split.as_deref(), &candidates);
+    let split = namespace.split.as_deref();
+    let instance = |node: &'a NodeRecord| Instance {
+        node,
+        data: NodeData::of(node),
+        weight: Weight::ZERO,
+        listed_weight: 0,
+        lacks_share: split.is_some_and(|split| split.shares.of(Candidate::from(node).version) == Share::NONE),
+    };
+    let mut all: Vec<_> = view.nodes(namespace).map(|node| instance(node)).collect();
+    weigh(split, all.iter_mut().collect(), NodeRecord::weight);
 
-    let instance = |node: &'a NodeRecord, weight| Instance { node, data: NodeData::of(node), weight };
-    let registered = view.nodes(namespace).zip(weights).map(|(node, weight)| instance(node, weight));
-    let expired = view.expired_nodes(namespace).map(|node| instance(node, Weight::ZERO));
+    let expired = view.expired_nodes(namespace).map(|node| instance(node));
     let is_kept = |it: &Instance<'_>| {
         it.data.persistent && it.data.checks.iter().all(|check| check.deregister_after_ms.is_none())
     };
-    registered.chain(expired.filter(is_kept)).collect()
+    all.extend(expired.filter(is_kept));
+    all
+}
+
+/// Divides the traffic among a group of instances.
+pub(crate) fn weigh(split: Option<&Split>, group: Vec<&mut Instance<'_>>, own: fn(&NodeRecord) -> Weight) {
+    let candidates: Vec<_> =
+        group.iter().map(|it| Candidate { weight: own(it.node), ..it.node.into() }).collect();
+    let weights = effective_weights(split, &candidates);
+
+    // Unless an operator has intervened, clients read what they have registered, without the rounding of a scale.
+    let pairs = || group.iter().zip(&weights);
+    let is_as_registered =
+        pairs().all(|(it, weight)| [Weight::ZERO, it.node.registered_weight].contains(weight));
+    let exact: Vec<_> = pairs()
+        .map(
+            |(it, &weight)| {
+                if is_as_registered && weight > Weight::ZERO { it.client_weight() } else { weight.into() }
+            },
+        )
+        .collect();
+
+    for ((instance, weight), listed) in group.into_iter().zip(weights).zip(weight::whole_numbers(&exact)) {
+        instance.weight = weight;
+        instance.listed_weight = listed;
+    }
 }
 
 /// Returns weights that give each version its share of the split. Offline, draining and held nodes have 0: unlike gateways, these

@@ -3,13 +3,15 @@
 //! Each adapter translates one protocol into the operations of [`kenger_api::adapter`]. The state machine knows none of them: what
 //! a protocol needs besides a node's own properties is in `node_data`, which the state stores as opaque text.
 //!
-//! Modules import each other in one direction: `names`, `http` ← `node_data` ← `registration`, `instance` ← `checks`, [`dns`],
-//! `polled`, `consul`, `nacos` ← `adapters`.
+//! Modules import each other in one direction: `names`, `http`, `weight` ← `node_data` ← `dubbo` ← `balance`, `instance` ←
+//! `registration` ← `checks`, [`dns`], `polled`, `consul`, `nacos` ← `adapters`.
 
 mod adapters;
+mod balance;
 mod checks;
 mod consul;
 pub mod dns;
+mod dubbo;
 mod http;
 mod instance;
 mod nacos;
@@ -17,6 +19,7 @@ mod names;
 mod node_data;
 mod polled;
 mod registration;
+mod weight;
 
 pub use adapters::{Adapter, Listeners, OPEN_FILES_MAX, serve};
 pub use nacos::GRPC_PORT_OFFSET;

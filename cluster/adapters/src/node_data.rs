@@ -7,6 +7,8 @@ use kenger_types::{Host, Port};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::weight::ClientWeight;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeData {
@@ -25,6 +27,12 @@ pub(crate) struct NodeData {
     pub(crate) persistent: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) checks: Vec<Check>,
+    /// Present if the node's registered weight is scaled down.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) weight: Option<ClientWeight>,
+    /// Dubbo's port in a namespace that also has HTTP ports. It serves only Nacos's clients.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) rpc_only: bool,
 }
 
 /// The identity of a node that has registered through Nacos's protocol.
@@ -141,9 +149,17 @@ impl NodeData {
 
     pub(crate) fn declared(&self) -> Declared {
         Declared {
-            is_not_serving: self.disabled || self.checks.iter().any(|check| check.status.is_down()),
+            is_not_serving: self.rpc_only || self.is_down(),
             opaque: serde_json::to_string(self).ok().map(Into::into),
         }
+    }
+
+    pub(crate) fn is_down(&self) -> bool {
+        self.disabled || self.checks.iter().any(|check| check.status.is_down())
+    }
+
+    pub(crate) fn client_weight(&self, node: &NodeRecord) -> ClientWeight {
+        self.weight.unwrap_or(node.registered_weight.into())
     }
 
     pub(crate) fn is_unreachable(&self) -> bool {

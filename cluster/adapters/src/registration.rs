@@ -5,23 +5,25 @@ use std::collections::BTreeMap;
 use kenger_api::adapter::{Principal, Result};
 use kenger_cluster::state::NodeRecord;
 use kenger_types::api::{NodeAddress, NodeRegister};
-use kenger_types::limits::{METADATA_MAX_PAIRS, WEIGHT_DEFAULT, WEIGHT_MAX};
+use kenger_types::limits::METADATA_MAX_PAIRS;
 use kenger_types::metadata::VERSION_KEY;
-use kenger_types::{ApiError, HealthPath, Host, Metadata, TtlSeconds, Weight, Zone, parse};
+use kenger_types::{ApiError, HealthPath, Host, Metadata, TtlSeconds, Zone, parse};
 use serde_json::{Map, Value};
 
+use crate::balance::Neighbours;
 use crate::http::parsed;
 use crate::node_data::NodeData;
+use crate::weight::{self, ClientWeight};
 
 /// The time to live of a persistent node: an unreachable one is offline after this time.
 pub(crate) const PERSISTENT_TTL_SECONDS: u32 = 10;
-/// Nacos's and Consul's default weight is 1.
-pub(crate) const WEIGHT_SCALE: f64 = WEIGHT_DEFAULT as f64;
+/// A registration looks at this many nodes of its namespace. The leader looks at all.
+const NEIGHBOURS_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Registration {
     pub(crate) address: NodeAddress,
-    pub(crate) weight: Weight,
+    pub(crate) weight: ClientWeight,
     pub(crate) metadata: BTreeMap<String, String>,
     /// Ignored for a persistent node.
     pub(crate) ttl_seconds: Option<TtlSeconds>,
@@ -38,12 +40,12 @@ impl Registration {
         metadata.append(&mut node.metadata.clone().into());
         Self {
             address: node.address(),
-            weight: node.registered_weight,
+            weight: data.client_weight(node),
             metadata,
             ttl_seconds: node.ttl_seconds,
             health_path: node.health_path.clone(),
             zone: node.zone.clone(),
-            data,
+            data: NodeData { weight: None, rpc_only: false, ..data },
         }
     }
 
@@ -52,27 +54,30 @@ impl Registration {
         let (metadata, oversized) = split_metadata(metadata)?;
         data.metadata = oversized;
 
+        let neighbours = principal.peek().and_then(|view| {
+            let nodes = view.nodes(view.namespace(&address.ns).ok()??).take(NEIGHBOURS_MAX);
+            Some(Neighbours::new(
+                nodes.filter(|node| (&node.host, node.port) != (&address.host, address.port)),
+            ))
+        });
+        let weight = neighbours.unwrap_or_default().fit(weight, &metadata, &mut data);
+
         let ttl_seconds =
             if data.persistent { Some(ttl("ttl", PERSISTENT_TTL_SECONDS.into())?) } else { ttl_seconds };
         let node = NodeRegister::new(address.ns, address.host, address.port);
         let node = NodeRegister { weight, metadata, ttl_seconds, health_path, zone, ..node };
         principal.register(node, data.declared()).await.map_err(|mut error| {
             if error.field.as_deref() == Some("weight") {
-                error.message += &format!(" (Kenger's weights are {WEIGHT_SCALE} times the client's)");
+                error.message += &format!(" (Kenger's weights are {} times the client's)", weight::SCALE);
             }
             error
         })
     }
 }
 
-/// Converts a weight of Nacos or Consul. A positive one stays positive.
-pub(crate) fn weight(field: &str, weight: f64) -> Result<Weight> {
-    let max = f64::from(WEIGHT_MAX) / WEIGHT_SCALE;
-    if !(0.0..=max).contains(&weight) {
-        return Err(ApiError::invalid(field, format!("{weight} is not from 0 to {max}")));
-    }
-    let scaled = ((weight * WEIGHT_SCALE).round() as i64).max(i64::from(weight > 0.0));
-    Weight::try_from(scaled).map_err(|error| ApiError::invalid(field, error))
+/// Reads a weight in Consul's range.
+pub(crate) fn weight(field: &str, weight: f64) -> Result<ClientWeight> {
+    ClientWeight::new(field, weight, u16::MAX)
 }
 
 pub(crate) fn ttl(field: &str, seconds: u64) -> Result<TtlSeconds> {
@@ -115,13 +120,6 @@ fn split_metadata(mut all: BTreeMap<String, String>) -> Result<(Metadata, BTreeM
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn weights_are_scaled_and_bounded() {
-        let scaled = |value| weight("weight", value).ok().map(Weight::get);
-        assert_eq!([0.0, 0.001, 0.29, 1.0, 100.0].map(scaled), [0, 1, 29, 100, 10_000].map(Some));
-        assert_eq!([-1.0, 100.1, f64::NAN, f64::INFINITY].map(scaled), [None; 4]);
-    }
 
     #[test]
     fn no_metadata_is_lost_and_the_version_always_fits() {

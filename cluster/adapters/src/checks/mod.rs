@@ -3,6 +3,7 @@
 //!
 //! The result of each check is stored with its node, so a new leader continues where the last one has stopped.
 
+pub(crate) mod orphans;
 mod probe;
 
 use std::collections::HashMap;

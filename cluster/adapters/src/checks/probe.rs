@@ -32,7 +32,7 @@ pub(super) async fn run(host: &Host, probe: &Probe) -> Status {
 }
 
 /// A name may resolve to an address that no node may have.
-async fn connect(host: &Host, port: Port) -> io::Result<TcpStream> {
+pub(super) async fn connect(host: &Host, port: Port) -> io::Result<TcpStream> {
     let addresses = lookup_host((host.as_str(), port.get())).await?;
     let allowed: Vec<SocketAddr> =
         addresses.filter(|address| check_node_address(address.ip()).is_ok()).collect();

@@ -37,7 +37,7 @@ impl Entry<'_> {
 
     /// Consul has no weight 0.
     fn weights(&self) -> Value {
-        json!({"Passing": self.instance.weight.get().max(1), "Warning": 1})
+        json!({"Passing": self.instance.listed_weight.max(1), "Warning": 1})
     }
 
     pub(super) fn node(&self) -> Value {

@@ -11,11 +11,13 @@ use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::service::Service;
 use super::{DEFAULT_GROUP, DEFAULT_TENANT, or_default};
+use crate::dubbo;
 
 /// The entry's description keeps the format, such as `yaml`.
 const FORMAT_PREFIX: &str = "Nacos type: ";
-/// A publication starts over if another client creates or deletes the entry meanwhile.
+/// A publication starts over if another client changes the entry meanwhile.
 const ATTEMPTS_MAX: usize = 5;
 
 /// As the client has spelled it, because it looks for that in notifications.
@@ -87,9 +89,10 @@ impl ConfigName {
         let mut attempts = 1;
         loop {
             match self.try_publish(principal, publication).await {
-                Err(ApiError { error: ErrorCode::ConfigExists | ErrorCode::ConfigNotFound, .. })
-                    if attempts < ATTEMPTS_MAX =>
-                {
+                Err(ApiError {
+                    error: ErrorCode::ConfigExists | ErrorCode::ConfigNotFound | ErrorCode::RevisionMismatch,
+                    ..
+                }) if attempts < ATTEMPTS_MAX => {
                     attempts += 1;
                 }
                 result => return result,
@@ -102,7 +105,11 @@ impl ConfigName {
         let description = format.map(|format| format!("{FORMAT_PREFIX}{format}").parse::<Description>());
         let description = description.transpose().map_err(|error| ApiError::invalid("type", error))?;
 
-        let Some(current) = self.content(&principal.read(Freshness::Linearizable).await?)? else {
+        let current = self.content(&principal.read(Freshness::Linearizable).await?)?;
+        let granted = self.dubbo_grant(principal, current.as_ref(), Some(text));
+        let principal = granted.as_ref().unwrap_or(principal);
+
+        let Some(current) = current else {
             return principal
                 .add_config(ConfigAdd {
                     description,
@@ -121,16 +128,33 @@ impl ConfigName {
             value: Some(text.into()),
             value_type: Some(ValueType::Str),
             description,
-            if_revision: cas_md5.map(|_| current.revision),
+            if_revision: (cas_md5.is_some() || granted.is_some()).then_some(current.revision),
             ..ConfigUpdate::default()
         };
         principal.update_config(update).await
     }
 
+    /// A token that may register an application needs no grant to publish Dubbo's records of it, where it may read them.
+    fn dubbo_grant(
+        &self,
+        principal: &Principal,
+        before: Option<&Content>,
+        after: Option<&str>,
+    ) -> Option<Principal> {
+        let application =
+            dubbo::publisher(&self.group, &self.data_id, before.map(|it| it.text.as_str()), after)?;
+        principal.granted(self.key().ok()?, &Service::new(&self.tenant, "", application).ok()?.ns)
+    }
+
     /// Also succeeds if there is no such entry.
     pub(super) async fn remove(&self, principal: &Principal) -> Result<()> {
-        match principal
-            .delete_config(ConfigDelete { id: None, key: Some(self.key()?), if_revision: None })
+        let current = self.content(&principal.read(Freshness::Linearizable).await?)?;
+        let granted = self.dubbo_grant(principal, current.as_ref(), None);
+        let if_revision = granted.as_ref().map(|_| current.map_or(Revision(0), |it| it.revision));
+        match granted
+            .as_ref()
+            .unwrap_or(principal)
+            .delete_config(ConfigDelete { id: None, key: Some(self.key()?), if_revision })
             .await
         {
             Err(error) if error.error != ErrorCode::ConfigNotFound => Err(error),

@@ -5,21 +5,24 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
-use kenger_api::adapter::{Freshness, HttpAdapter, Principal, Request, Result};
+use kenger_api::adapter::{Freshness, HttpAdapter, Principal, Registry, Request, Result};
 use kenger_types::{ApiError, ErrorCode};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
+use super::clock::Clock;
 use super::config::{self, ConfigName, Listened, Publication};
 use super::naming::InstanceDefinition;
-use super::service::{self, Service};
+use super::service::{self, Selection, Service};
 use crate::http::{self, Params, parsed};
 use crate::node_data::NodeData;
 use crate::registration::{self, Registration};
 
 const LOGIN_PATHS: [&str; 3] = ["v1/auth/login", "v1/auth/users/login", "v3/auth/user/login"];
-/// Clients log in again after this time, and get the same token.
-const LOGIN_TTL_SECONDS: u32 = 18_000;
+/// Clients log in again after this time. It is short, because most do not when a server rejects their ticket.
+const LOGIN_TTL_SECONDS: u32 = 60;
+/// The result of a login without a password.
+pub(super) const NO_TOKEN: &str = "none";
 const HEARTBEAT_INTERVAL_KEY: &str = "preserved.heart.beat.interval";
 const HEARTBEAT_INTERVAL_MS: u64 = 5_000;
 /// The codes in the response to a heartbeat. After the second one, the client registers again.
@@ -35,7 +38,13 @@ pub(super) const LISTEN_MAX_CONFIGS: usize = 3_000;
 const FIELD_SEPARATOR: char = '\u{2}';
 const LINE_SEPARATOR: char = '\u{1}';
 
-pub(crate) struct Nacos;
+pub(crate) struct Nacos(Clock);
+
+impl Nacos {
+    pub(crate) fn new(registry: Registry) -> Self {
+        Self(Clock::new(registry))
+    }
+}
 
 impl HttpAdapter for Nacos {
     fn path(&self) -> &'static str {
@@ -44,7 +53,8 @@ impl HttpAdapter for Nacos {
 
     fn handle(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
         Box::pin(async move {
-            serve(&request, request.head.uri.path().strip_prefix(self.path()).unwrap_or_default()).await
+            serve(&request, request.head.uri.path().strip_prefix(self.path()).unwrap_or_default(), &self.0)
+                .await
         })
     }
 
@@ -60,13 +70,21 @@ impl HttpAdapter for Nacos {
     }
 }
 
-async fn serve(Request { head, body, connection }: &Request, path: &str) -> Result<Response> {
+async fn serve(Request { head, body, connection }: &Request, path: &str, clock: &Clock) -> Result<Response> {
     let path = path.trim_matches('/');
     let params = Params::of_query(head).with_form(body);
     if LOGIN_PATHS.contains(&path) {
         let password = params.get("password");
-        connection.authenticate(password, &head.headers, "nacos").await.map_err(explain_token)?;
-        let token = password.unwrap_or("none").trim();
+        let principal =
+            connection.authenticate(password, &head.headers, "nacos").await.map_err(explain_token)?;
+        // A member that has just started cannot issue tickets yet.
+        principal.read(Freshness::Stale).await?;
+
+        // Clients log this, and put it into URLs.
+        let token = match password.map(str::trim).filter(|password| !password.is_empty()) {
+            Some(password) => principal.ticket().await.unwrap_or_else(|| password.to_owned()),
+            None => NO_TOKEN.to_owned(),
+        };
         return Ok(http::json(
             &json!({"accessToken": token, "tokenTtl": LOGIN_TTL_SECONDS, "globalAdmin": false}),
         ));
@@ -78,15 +96,20 @@ async fn serve(Request { head, body, connection }: &Request, path: &str) -> Resu
 
     // The Node client never logs in, and sends its password each time.
     let token = params.get("accessToken").or(header(&head.headers, "accessToken")).or(params.get("password"));
-    let principal = connection.authenticate(token, &head.headers, "nacos").await.map_err(explain_token)?;
+    let bearer = header(&head.headers, "authorization").and_then(|value| value.strip_prefix("Bearer "));
+    let token = token.filter(|token| *token != NO_TOKEN).or(bearer);
+    let principal = connection.resume(token, &head.headers, "nacos").await.map_err(explain_token)?;
     let call = Call { principal, params, headers: &head.headers };
     match (head.method.as_str(), path) {
+        ("POST" | "DELETE", "v1/ns/instance") if call.definition()?.is_consumer(&call.service()?) => {
+            Ok(http::text("ok"))
+        }
         ("POST", "v1/ns/instance") => call.register().await.map(|()| http::text("ok")),
         ("PUT" | "PATCH", "v1/ns/instance") => call.modify().await.map(|()| http::text("ok")),
         ("DELETE", "v1/ns/instance") => call.deregister().await.map(|()| http::text("ok")),
         ("GET", "v1/ns/instance") => call.instance().await,
         ("PUT", "v1/ns/instance/beat") => call.heartbeat().await,
-        ("GET", "v1/ns/instance/list") => call.instances().await,
+        ("GET", "v1/ns/instance/list") => call.instances(clock).await,
         ("GET", "v1/ns/service/list") => call.services().await,
         ("GET", "v1/cs/configs") => call.get_config().await,
         ("POST", "v1/cs/configs") => call.publish_config().await.map(|()| http::text("true")),
@@ -164,7 +187,7 @@ impl Call<'_> {
 
         let mut registration = Registration::of(node);
         if self.params.get("weight").is_some() {
-            registration.weight = registration::weight("weight", definition.weight)?;
+            registration.weight = definition.weight()?;
         }
         if self.params.get("metadata").is_some() {
             registration.metadata = registration::metadata(definition.metadata);
@@ -181,6 +204,9 @@ impl Call<'_> {
             Some(json) => http::from_value(&http::json_value("beat", json.as_bytes())?)?,
             None => self.definition()?,
         };
+        if definition.is_consumer(&service) {
+            return Ok(heartbeat_response(BEAT_OK, HEARTBEAT_INTERVAL_MS));
+        }
         let address = definition.address(&service)?;
 
         let is_registered = self.principal.heartbeat(vec![address.clone()]).await? == [true];
@@ -207,18 +233,18 @@ impl Call<'_> {
         }
 
         let interval_ms = node.and_then(|node| node.metadata.get(HEARTBEAT_INTERVAL_KEY)?.parse().ok());
-        let interval_ms: u64 = interval_ms.unwrap_or(HEARTBEAT_INTERVAL_MS);
-        Ok(http::json(&json!({"code": code, "clientBeatInterval": interval_ms, "lightBeatEnabled": true})))
+        Ok(heartbeat_response(code, interval_ms.unwrap_or(HEARTBEAT_INTERVAL_MS)))
     }
 
-    async fn instances(&self) -> Result<Response> {
+    async fn instances(&self, clock: &Clock) -> Result<Response> {
         let service = self.service()?;
         let view = self.principal.read(Freshness::BestEffort).await?;
-        let mut info = service.info(
-            &view,
-            self.text("clusters"),
-            self.params.boolean("healthyOnly")?.unwrap_or(false),
-        )?;
+        let selection = Selection {
+            clusters: self.text("clusters").to_owned(),
+            healthy_only: self.params.boolean("healthyOnly")?.unwrap_or(false),
+            avoid_empty: header(self.headers, "user-agent").is_some_and(service::ignores_empty_lists),
+        };
+        let mut info = service.info(&view, &selection, clock.now_ms().await)?;
         info.name = service.grouped_name();
         Ok(http::json(&json!(info)))
     }
@@ -226,7 +252,8 @@ impl Call<'_> {
     async fn instance(&self) -> Result<Response> {
         let service = self.service()?;
         let address = self.definition()?.address(&service)?;
-        let instances = service.instances(&self.principal.read(Freshness::BestEffort).await?)?;
+        let view = self.principal.read(Freshness::BestEffort).await?;
+        let instances = service.instances(&view)?;
         let instance = instances.iter().find(|it| it.ip == address.host && it.port == address.port);
 
         let mut instance = json!(instance.ok_or_else(|| ApiError::new(
@@ -234,6 +261,10 @@ impl Call<'_> {
             format!("there is no instance {address}")
         ))?);
         instance["service"] = service.grouped_name().into();
+        if let Some(node) = view.node(&address) {
+            // Scripts write back what they have read.
+            instance["weight"] = NodeData::of(node).client_weight(node).get().into();
+        }
         Ok(http::json(&instance))
     }
 
@@ -245,6 +276,10 @@ impl Call<'_> {
             service::list(&view, self.text("namespaceId"), self.text("groupName"), page, page_size);
         Ok(http::json(&json!({"count": count, "doms": names})))
     }
+}
+
+fn heartbeat_response(code: u32, interval_ms: u64) -> Response {
+    http::json(&json!({"code": code, "clientBeatInterval": interval_ms, "lightBeatEnabled": true}))
 }
 
 /// Reads JSON, or `KEY=VALUE` with commas.

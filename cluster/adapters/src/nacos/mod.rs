@@ -1,10 +1,12 @@
 //! Nacos's naming and configuration services, over HTTP v1 and over the gRPC protocol of clients from 2.0 on.
 //!
-//! Modules import each other in one direction: `service`, `config` ← `naming` ← `http`, `grpc`.
+//! Modules import each other in one direction: `clock`, `listing` ← `service` ← `config`, `naming` ← `http`, `grpc`.
 
+mod clock;
 mod config;
 mod grpc;
 mod http;
+mod listing;
 mod naming;
 mod service;
 

@@ -1,17 +1,19 @@
 //! An instance as clients register it, over either transport.
 
 use kenger_api::adapter::Result;
+use kenger_types::ApiError;
 use kenger_types::api::NodeAddress;
-use kenger_types::{ApiError, Port};
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
 use super::or_default;
 use super::service::{DEFAULT_CLUSTER, Service};
+use crate::dubbo;
 use crate::http::parsed;
 use crate::node_data::{Check, NacosOrigin, NodeData, Probe, Status};
 use crate::registration::{self, Registration};
+use crate::weight::ClientWeight;
 
 /// Nacos's default for HTTP clients, which send a heartbeat every five seconds.
 const HEARTBEAT_TIMEOUT_MS: u64 = 15_000;
@@ -20,13 +22,15 @@ const HEARTBEAT_TIMEOUT_KEY: &str = "preserved.heart.beat.timeout";
 /// more: the Python client registers again by a timer, and not when it has connected.
 const CONNECTION_TTL_SECONDS: u64 = 60;
 const PERSISTENT_CHECK_INTERVAL_MS: u64 = 3_000;
+/// As in Nacos.
+const WEIGHT_MAX: u16 = 10_000;
 
 #[derive(Debug, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct InstanceDefinition {
     pub(super) ip: String,
     #[serde(deserialize_with = "number")]
-    pub(super) port: Option<Port>,
+    pub(super) port: Option<u16>,
     #[serde(deserialize_with = "number")]
     pub(super) weight: f64,
     pub(super) healthy: bool,
@@ -54,18 +58,31 @@ impl Default for InstanceDefinition {
 }
 
 impl InstanceDefinition {
+    /// Dubbo's consumers register without a port, only to be shown in a console. They are acknowledged, and not stored.
+    pub(super) fn is_consumer(&self, service: &Service) -> bool {
+        self.port == Some(0) && service.name.starts_with(dubbo::CONSUMERS_PREFIX)
+    }
+
+    pub(super) fn weight(&self) -> Result<ClientWeight> {
+        ClientWeight::new("weight", self.weight, WEIGHT_MAX)
+    }
+
     pub(super) fn address(&self, service: &Service) -> Result<NodeAddress> {
+        let port = self.port.ok_or_else(|| ApiError::invalid("port", "is required"))?;
         Ok(NodeAddress {
             ns: service.ns.clone(),
             host: registration::host("ip", &self.ip)?,
-            port: self.port.ok_or_else(|| ApiError::invalid("port", "is required"))?,
+            port: parsed("port", &port.to_string())?,
         })
     }
 
     /// `connection` is the id of the gRPC connection, which stands in for heartbeats.
     pub(super) fn registration(self, service: &Service, connection: Option<&str>) -> Result<Registration> {
         let address = self.address(service)?;
-        let metadata = registration::metadata(self.metadata);
+        let weight = self.weight()?;
+        let mut metadata = registration::metadata(self.metadata);
+        dubbo::adopt_version_label(&mut metadata);
+
         let ttl_seconds = match (connection, metadata.get(HEARTBEAT_TIMEOUT_KEY)) {
             (Some(_), _) => CONNECTION_TTL_SECONDS,
             (None, Some(timeout_ms)) => parsed::<u64>(HEARTBEAT_TIMEOUT_KEY, timeout_ms)?.div_ceil(1_000),
@@ -97,7 +114,7 @@ impl InstanceDefinition {
         };
         Ok(Registration {
             address,
-            weight: registration::weight("weight", self.weight)?,
+            weight,
             metadata,
             ttl_seconds: Some(registration::ttl(HEARTBEAT_TIMEOUT_KEY, ttl_seconds)?),
             health_path: None,

@@ -3,22 +3,19 @@
 use std::collections::BTreeMap;
 
 use kenger_api::adapter::{Result, View};
+use kenger_cluster::state::NodeRecord;
 use kenger_types::{Host, NamespaceName, Port};
 use serde::Serialize;
 
-use super::{DEFAULT_GROUP, DEFAULT_TENANT, or_default};
-use crate::instance::{Instance, instances};
-use crate::names;
+use super::{DEFAULT_GROUP, DEFAULT_TENANT, listing, or_default};
+use crate::instance::Instance;
 use crate::node_data::{NacosOrigin, NodeData};
-use crate::registration::WEIGHT_SCALE;
+use crate::{dubbo, names};
 
 pub(super) const DEFAULT_CLUSTER: &str = "DEFAULT";
 const GROUP_SEPARATOR: &str = "@@";
 /// HTTP clients poll this often.
 const CACHE_MS: u64 = 1_000;
-/// Added to the revision to make `lastRefTime`. Clients ignore a list that is older than theirs, which may have a timestamp
-/// from a real Nacos.
-const REF_TIME_OFFSET: u64 = 1 << 41;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Service {
@@ -26,6 +23,24 @@ pub(super) struct Service {
     pub(super) group: String,
     pub(super) name: String,
     pub(super) ns: NamespaceName,
+}
+
+/// What a client wants of a list.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Selection {
+    /// With commas; empty: all.
+    pub(super) clusters: String,
+    pub(super) healthy_only: bool,
+    /// See [`ignores_empty_lists`].
+    pub(super) avoid_empty: bool,
+}
+
+/// These clients keep their last instances instead, but do skip disabled ones. Dubbo, on the Java client, would call those.
+pub(super) fn ignores_empty_lists(client_version: &str) -> bool {
+    // The npm package calls itself Java 1.0.0.
+    ["Nacos-Go-Client", "Nacos-Java-Client:v1.0.0", "Nacos-Python-Client:v2", "Nacos-Python-Client:v3"]
+        .iter()
+        .any(|name| client_version.starts_with(name))
 }
 
 /// The instances of a service. No field may be null.
@@ -79,21 +94,24 @@ impl Service {
         format!("{}{GROUP_SEPARATOR}{}", self.group, self.name)
     }
 
-    /// Returns the instances that clients may use or wait for. As in Nacos, disabled ones are omitted. `clusters` is a list
-    /// with commas; empty: all.
-    pub(super) fn info(&self, view: &View, clusters: &str, healthy_only: bool) -> Result<ServiceInfo> {
+    /// Returns the instances that clients may use or wait for. As in Nacos, disabled ones are omitted.
+    pub(super) fn info(&self, view: &View, selection: &Selection, now_ms: u64) -> Result<ServiceInfo> {
+        let Selection { clusters, healthy_only, avoid_empty } = selection;
         let is_selected = |it: &InstanceInfo| {
             clusters.is_empty() || clusters.split(',').any(|name| name.trim() == it.cluster_name)
         };
         let mut hosts = self.instances(view)?;
-        hosts.retain(|it| it.enabled && (it.healthy || !healthy_only) && is_selected(it));
+        hosts.retain(|it| (it.healthy || !healthy_only) && is_selected(it));
+        if !avoid_empty || hosts.iter().any(|it| it.enabled) {
+            hosts.retain(|it| it.enabled);
+        }
 
         Ok(ServiceInfo {
             name: self.name.clone(),
             group_name: self.group.clone(),
             clusters: clusters.to_owned(),
             cache_millis: CACHE_MS,
-            last_ref_time: REF_TIME_OFFSET + view.revision().0,
+            last_ref_time: now_ms,
             checksum: "",
             all_ips: false,
             reach_protection_threshold: false,
@@ -103,35 +121,50 @@ impl Service {
     }
 
     pub(super) fn instances(&self, view: &View) -> Result<Vec<InstanceInfo>> {
-        let all = view.namespace(&self.ns)?.map(|namespace| instances(view, namespace)).unwrap_or_default();
+        let Some(namespace) = view.namespace(&self.ns)? else { return Ok(Vec::new()) };
+        let all = listing::instances(view, namespace, |node| self.application_of(node));
         // The service `a.B` shares its namespace with the service `a` of the group `B`.
         let is_of_another = |it: &Instance<'_>| {
             it.data.nacos.as_ref().and_then(Self::of).is_some_and(|it| it.ns == self.ns && it != *self)
         };
         Ok(all
             .iter()
-            .filter(|instance| !is_of_another(instance))
-            .map(|instance| self.render(instance))
+            .filter(|(instance, _)| !is_of_another(instance))
+            .map(|(instance, enabled)| self.render(instance, *enabled))
             .collect())
+    }
+
+    /// Returns the other namespaces on which the list depends.
+    pub(super) fn applications<'a>(&'a self, view: &'a View) -> impl Iterator<Item = NamespaceName> {
+        let namespace = view.namespace(&self.ns).ok().flatten();
+        namespace.into_iter().flat_map(|it| view.nodes(it)).filter_map(|node| self.application_of(node))
+    }
+
+    fn application_of(&self, node: &NodeRecord) -> Option<NamespaceName> {
+        let name =
+            node.metadata.get("application").filter(|_| self.name.starts_with(dubbo::PROVIDERS_PREFIX))?;
+        Some(Self::new(&self.tenant, &self.group, name).ok()?.ns)
     }
 
     fn of(origin: &NacosOrigin) -> Option<Self> {
         Self::new(&origin.tenant, &origin.group, &origin.service).ok()
     }
 
-    fn render(&self, instance: &Instance<'_>) -> InstanceInfo {
-        let Instance { node, data, weight } = instance;
+    fn render(&self, instance: &Instance<'_>, enabled: bool) -> InstanceInfo {
+        let Instance { node, data, .. } = instance;
         let cluster = data.nacos.as_ref().map_or(DEFAULT_CLUSTER, |origin| &origin.cluster);
         let service_name = self.grouped_name();
         InstanceInfo {
             instance_id: format!("{}#{}#{cluster}#{service_name}", node.host, node.port),
             ip: node.host.clone(),
             port: node.port,
-            weight: f64::from(if instance.takes_traffic() { *weight } else { node.own_weight() }.get())
-                / WEIGHT_SCALE,
+            weight: if instance.takes_traffic() {
+                instance.listed_weight.into()
+            } else {
+                instance.client_weight().get().ceil()
+            },
             healthy: instance.is_healthy(),
-            // Many clients ignore weights.
-            enabled: !(data.disabled || node.is_draining || instance.is_held()),
+            enabled,
             ephemeral: !(data.persistent || node.is_static),
             cluster_name: cluster.to_owned(),
             service_name,

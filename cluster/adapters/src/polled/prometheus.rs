@@ -55,7 +55,7 @@ async fn nodes(principal: &Principal, request: &Request) -> Result<Vec<Value>> {
         .collect())
 }
 
-fn target(Instance { node, data, weight }: &Instance<'_>) -> Value {
+fn target(Instance { node, data, weight, .. }: &Instance<'_>) -> Value {
     let mut labels = BTreeMap::new();
     let mut add = |name: &str, value: String| labels.insert(format!("__meta_kenger_{name}"), value);
     add("ns", node.ns.to_string());

@@ -39,7 +39,7 @@ const WINDOW_BYTES: u32 = 64 << 10;
 /// Serves until the member is stopping.
 pub(crate) async fn serve(listener: TcpListener, api: Api) {
     let registry = Registry::new(api.clone());
-    let subscribers = Arc::new(Subscribers::default());
+    let subscribers = Arc::new(Subscribers::new(registry.clone()));
     let _pushing = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&subscribers).follow(registry.clone())));
 
     let serve = move |stream, connection| serve_connection(stream, connection, registry, subscribers);

@@ -12,8 +12,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::wire::Encoded;
+use crate::nacos::clock::Clock;
 use crate::nacos::config::ConfigName;
-use crate::nacos::service::{Service, ServiceInfo};
+use crate::nacos::service::{Selection, Service, ServiceInfo};
 
 /// Changes are gathered for this long.
 const GATHER: Duration = Duration::from_millis(50);
@@ -26,7 +27,7 @@ const HOLD_MAX: Duration = Duration::from_secs(1);
 /// What a client has subscribed to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Subscription {
-    Service { service: Service, clusters: String },
+    Service { service: Service, selection: Selection },
     Config { name: ConfigName, key: ConfigKey },
 }
 
@@ -45,7 +46,7 @@ impl Subscription {
         }
     }
 
-    fn notification(&self, view: &View) -> Option<Encoded> {
+    fn notification(&self, view: &View, now_ms: u64) -> Option<Encoded> {
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct Notification<'a> {
@@ -57,8 +58,8 @@ impl Subscription {
 
         Some(match self {
             Self::Config { name, .. } => Encoded::push("ConfigChangeNotifyRequest", "config", name),
-            Self::Service { service, clusters } => {
-                let service_info = service.info(view, clusters, false).ok()?;
+            Self::Service { service, selection } => {
+                let service_info = service.info(view, selection, now_ms).ok()?;
                 let Service { tenant, group, name, .. } = service;
                 let fields =
                     Notification { namespace: tenant, group_name: group, service_name: name, service_info };
@@ -126,15 +127,37 @@ impl Outbox {
 
 /// Outboxes by the number of their connection.
 type Outboxes = HashMap<u128, Arc<Outbox>>;
+/// The applications of each Dubbo interface, as of its last push.
+type Dependencies = HashMap<Topic, HashSet<Topic>>;
 
-#[derive(Default)]
 pub(super) struct Subscribers {
+    pub(super) clock: Clock,
     by_topic: Mutex<HashMap<Topic, HashMap<Arc<Subscription>, Outboxes>>>,
     changed: Mutex<HashSet<Topic>>,
+    /// The connections that get a push although nothing has changed.
+    requested: Mutex<HashMap<Topic, HashSet<u128>>>,
     has_changes: Notify,
 }
 
 impl Subscribers {
+    pub(super) fn new(registry: Registry) -> Self {
+        Self {
+            clock: Clock::new(registry),
+            by_topic: Mutex::default(),
+            changed: Mutex::default(),
+            requested: Mutex::default(),
+            has_changes: Notify::new(),
+        }
+    }
+
+    /// Pushes a service's list to one of its subscribers.
+    pub(super) fn request(&self, subscription: &Subscription, connection: u128) {
+        if matches!(subscription, Subscription::Service { .. }) {
+            lock(&self.requested).entry(subscription.topic()).or_default().insert(connection);
+            self.has_changes.notify_one();
+        }
+    }
+
     pub(super) fn add(&self, subscription: &Arc<Subscription>, connection: u128, outbox: &Arc<Outbox>) {
         let mut by_topic = lock(&self.by_topic);
         let outboxes =
@@ -160,13 +183,22 @@ impl Subscribers {
     /// Never returns.
     pub(super) async fn follow(self: Arc<Self>, registry: Registry) {
         let push = async {
+            let mut dependencies = Dependencies::new();
             loop {
                 self.has_changes.notified().await;
                 sleep(GATHER).await;
-                let changed = std::mem::take(&mut *lock(&self.changed));
+                let mut changed = std::mem::take(&mut *lock(&self.changed));
+                let requested = std::mem::take(&mut *lock(&self.requested));
                 let Some(view) = registry.view() else { continue };
-                for topic in changed {
-                    self.push(&topic, &view).await;
+
+                let indirect: Vec<_> =
+                    dependencies.extract_if(|_, sources| !sources.is_disjoint(&changed)).collect();
+                changed.extend(indirect.into_iter().map(|(topic, _)| topic));
+                for topic in &changed {
+                    self.push(topic, None, &view, &mut dependencies).await;
+                }
+                for (topic, connections) in &requested {
+                    self.push(topic, Some(connections), &view, &mut dependencies).await;
                 }
             }
         };
@@ -177,10 +209,24 @@ impl Subscribers {
         );
     }
 
-    async fn push(&self, topic: &Topic, view: &View) {
+    async fn push(
+        &self,
+        topic: &Topic,
+        only: Option<&HashSet<u128>>,
+        view: &View,
+        dependencies: &mut Dependencies,
+    ) {
         let subscriptions = lock(&self.by_topic).get(topic).cloned().unwrap_or_default();
-        for (subscription, outboxes) in subscriptions {
-            let Some(message) = subscription.notification(view) else { continue };
+        dependencies.remove(topic);
+        for (subscription, mut outboxes) in subscriptions {
+            if let Subscription::Service { service, .. } = &*subscription {
+                for ns in service.applications(view) {
+                    dependencies.entry(topic.clone()).or_default().insert(Topic::Namespace(ns));
+                }
+            }
+
+            outboxes.retain(|connection, _| only.is_none_or(|only| only.contains(connection)));
+            let Some(message) = subscription.notification(view, self.clock.now_ms().await) else { continue };
             outboxes.values().for_each(|outbox| outbox.put(Some(Arc::clone(&subscription)), message.clone()));
             tokio::task::yield_now().await;
         }

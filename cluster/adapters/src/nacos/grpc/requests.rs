@@ -14,7 +14,7 @@ use super::session::{Session, is_transient};
 use super::wire::{Encoded, Payload};
 use crate::http;
 use crate::nacos::config::{self, ConfigName, Listened, Publication};
-use crate::nacos::http::{LISTEN_MAX_CONFIGS, explain_token};
+use crate::nacos::http::{LISTEN_MAX_CONFIGS, NO_TOKEN, explain_token};
 use crate::nacos::naming::InstanceDefinition;
 use crate::nacos::service::{self, Service};
 use crate::names::PART_MAX_BYTES;
@@ -119,6 +119,7 @@ pub(super) async fn respond(session: &Session, payload: Payload) -> std::result:
         ("HealthCheckRequest", false) => Err(Status::unavailable("the connection is not registered")),
         (_, true) => Ok(authenticated(session, &payload, &envelope)
             .await
+            .inspect_err(|error| session.connection.note_rejection(None, error))
             .unwrap_or_else(|error| envelope.error(kind, &error))),
         (_, false) => Ok(envelope.reconnect()),
     }
@@ -132,8 +133,8 @@ async fn authenticated(
     let in_metadata = metadata.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("accessToken"));
     let token =
         in_metadata.map(|(_, token)| token).or_else(|| envelope.headers.as_ref()?.access_token.as_ref());
-    let principal =
-        session.connection.authenticate(token.map(String::as_str), &HeaderMap::new(), "nacos").await;
+    let token = token.map(String::as_str).filter(|token| *token != NO_TOKEN);
+    let principal = session.connection.resume(token, &HeaderMap::new(), "nacos").await;
     let principal = principal.map_err(explain_token)?;
     if !session.is_owned_by(&principal)? {
         return Ok(envelope.reconnect());
@@ -199,6 +200,7 @@ impl Call<'_> {
     async fn instance(&self, request: NamingRequest) -> Result<Value> {
         let service = request.service()?;
         match request.action.as_str() {
+            _ if request.instance.is_consumer(&service) => {}
             "registerInstance" => {
                 let registration = request.instance.registration(&service, Some(&self.session.id()))?;
                 self.session.register(&self.principal, registration).await?;
@@ -215,8 +217,11 @@ impl Call<'_> {
     async fn batch(&self, request: NamingRequest) -> Result<Value> {
         let service = request.service()?;
         let id = self.session.id();
-        let registrations =
-            request.instances.into_iter().map(|instance| instance.registration(&service, Some(&id)));
+        let registrations = request
+            .instances
+            .into_iter()
+            .filter(|instance| !instance.is_consumer(&service))
+            .map(|instance| instance.registration(&service, Some(&id)));
         let registrations = registrations.collect::<Result<Vec<_>>>()?;
 
         let mut gone = self.session.addresses().await;
@@ -239,8 +244,10 @@ impl Call<'_> {
         }
         self.principal.read(Freshness::BestEffort).await?.namespace(&service.ns)?;
 
-        let subscription =
-            Subscription::Service { service: service.clone(), clusters: request.clusters.clone() };
+        let selection = self.session.selection(&request.clusters, false);
+        let subscription = Subscription::Service { service: service.clone(), selection: selection.clone() };
+        // Before subscribing, so that every push is newer.
+        let now_ms = self.session.subscribers.clock.now_ms().await;
         if request.subscribe {
             self.session.subscribe(subscription)?;
         } else {
@@ -248,12 +255,14 @@ impl Call<'_> {
         }
         // Read after subscribing, so that no change is missed.
         let view = self.principal.read(Freshness::Stale).await?;
-        Ok(json!({"serviceInfo": service.info(&view, &request.clusters, false)?}))
+        Ok(json!({"serviceInfo": service.info(&view, &selection, now_ms)?}))
     }
 
     async fn query(&self, request: &NamingRequest) -> Result<Value> {
         let view = self.principal.read(Freshness::BestEffort).await?;
-        Ok(json!({"serviceInfo": request.service()?.info(&view, &request.clusters, request.healthy_only)?}))
+        let selection = self.session.selection(&request.clusters, request.healthy_only);
+        let now_ms = self.session.subscribers.clock.now_ms().await;
+        Ok(json!({"serviceInfo": request.service()?.info(&view, &selection, now_ms)?}))
     }
 
     async fn list(&self, request: &NamingRequest) -> Result<Value> {

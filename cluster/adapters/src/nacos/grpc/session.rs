@@ -17,6 +17,7 @@ use tonic::{Status, Streaming};
 
 use super::push::{Outbox, Subscribers, Subscription, lock};
 use super::wire::{Encoded, Payload};
+use crate::nacos::service::{self, Selection};
 use crate::node_data::NodeData;
 use crate::registration::Registration;
 
@@ -46,11 +47,12 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Session {
     pub(super) connection: Connection,
     registry: Registry,
-    subscribers: Arc<Subscribers>,
+    pub(super) subscribers: Arc<Subscribers>,
     number: u128,
     pub(super) outbox: Arc<Outbox>,
     has_stream: AtomicBool,
-    set_up: SetOnce<()>,
+    /// Whether the client ignores empty lists.
+    set_up: SetOnce<bool>,
     stream_ended: SetOnce<()>,
     /// From the first authenticated call.
     owner: SetOnce<(Principal, StreamPermit)>,
@@ -101,7 +103,7 @@ impl Session {
         tokio::spawn(async move {
             while let Ok(Some(payload)) = incoming.message().await {
                 self.heard();
-                if payload.metadata.kind == "ConnectionSetupRequest" && self.set_up.set(()).is_ok() {
+                if payload.metadata.kind == "ConnectionSetupRequest" && !self.set_up.initialized() {
                     self.acknowledge_setup(&payload);
                 }
             }
@@ -113,6 +115,7 @@ impl Session {
     /// Clients that do not negotiate abilities do not know the acknowledgement.
     fn acknowledge_setup(&self, setup: &Payload) {
         let setup: serde_json::Value = serde_json::from_slice(&setup.body.value).unwrap_or_default();
+        let _ = self.set_up.set(setup["clientVersion"].as_str().is_some_and(service::ignores_empty_lists));
         if !setup["abilityTable"].is_null() {
             let abilities = json!({"abilityTable": {"supportPersistentInstanceByGrpc": true}});
             self.outbox.put(None, Encoded::push("SetupAckRequest", "internal", &abilities));
@@ -151,8 +154,13 @@ impl Session {
     pub(super) async fn keep_alive(&self) -> bool {
         let renew = async {
             let mut failed_ticks = 0;
+            let mut is_first_tick = true;
             while failed_ticks < FAILED_TICKS_MAX {
                 sleep(TICK).await;
+                if std::mem::take(&mut is_first_tick) {
+                    // The client has ignored the first lists if the clock of its last server was ahead.
+                    lock(&self.subscriptions).iter().for_each(|it| self.subscribers.request(it, self.number));
+                }
                 let silent_ticks = self.silent_ticks.fetch_add(1, Ordering::Relaxed);
                 if silent_ticks >= SILENT_TICKS_GONE {
                     return true;
@@ -276,9 +284,19 @@ pub(super) fn is_transient(error: &ApiError) -> bool {
 
 /// Subscriptions. The caller has checked that the token may read their subject.
 impl Session {
+    pub(super) fn selection(&self, clusters: &str, healthy_only: bool) -> Selection {
+        Selection {
+            clusters: clusters.to_owned(),
+            healthy_only,
+            avoid_empty: self.set_up.get() == Some(&true),
+        }
+    }
+
+    /// A push follows, because a Java client that has reconnected discards the response.
     pub(super) fn subscribe(&self, subscription: Subscription) -> Result<()> {
         let mut subscriptions = lock(&self.subscriptions);
         if subscriptions.contains(&subscription) {
+            self.subscribers.request(&subscription, self.number);
             return Ok(());
         }
         let topic = subscription.topic();
@@ -292,6 +310,7 @@ impl Session {
 
         let subscription = Arc::new(subscription);
         self.subscribers.add(&subscription, self.number, &self.outbox);
+        self.subscribers.request(&subscription, self.number);
         subscriptions.insert(subscription);
         Ok(())
     }

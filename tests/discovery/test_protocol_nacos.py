@@ -1,0 +1,265 @@
+"""What Java, Go and Node clients depend on, as plain requests. These tests are quick, and in the standard tier."""
+
+import hashlib
+import json
+import re
+import subprocess
+import time
+
+import pytest
+import requests
+from adapters import AdapterCluster, versions
+from launcher import ADMIN_TOKEN, KENGER, PROXY_PORT, TIMEOUT_SECONDS, environment, eventually, new_host
+from nacos_wire import Connection
+
+IP = "127.0.0.2"
+GO_CLIENT = "Nacos-Go-Client:v2.2.7"
+# A gateway names its client with this header.
+RELAYED = "x-kenger-plaintext-client"
+
+
+def call(cluster, method, path, token=ADMIN_TOKEN, headers=None, member=0, **fields):
+    url = f"{cluster.urls[member]}/nacos/v1/{path}?accessToken={token}"
+    return requests.request(method, url, data=fields, headers=headers, timeout=TIMEOUT_SECONDS)
+
+
+def register(cluster, service, port, metadata=None, ip=IP, **fields):
+    metadata = json.dumps({"preserved.heart.beat.timeout": "3600000", **(metadata or {})})
+    return call(cluster, "POST", "ns/instance", serviceName=service, ip=ip, port=port, metadata=metadata, **fields)
+
+
+def listed(cluster, service, field="weight", **options):
+    hosts = call(cluster, "GET", "ns/instance/list", serviceName=service, **options).json()["hosts"]
+    return {host["port"]: host[field] for host in hosts}
+
+
+def node_weights(cluster, service):
+    return [node["weight"] for node in cluster.nodes(service).values()]
+
+
+def endpoints(*ports):
+    return {"dubbo.endpoints": json.dumps([{"port": port, "protocol": "tri"} for port in ports])}
+
+
+def test_a_push_follows_every_subscription_and_has_the_time_of_day(cluster):
+    register(cluster, "p-push", 81)
+    with Connection(cluster.hosts[1]) as client:
+        for _ in range(3):
+            before_ms = int(time.time() * 1_000)
+            responded_ms = client.subscribe("p-push")["lastRefTime"]
+            eventually(lambda since=responded_ms: any(push["lastRefTime"] > since for push in client.pushes))
+            assert client.pushed() == [81]
+            assert before_ms - 2_000 <= responded_ms <= time.time() * 1_000 + 2_000
+
+
+def test_shares_survive_truncation(cluster):
+    for port, version in [(81, "v1"), (82, "v2"), (83, "v2")]:
+        register(cluster, "p-share", port, {"version": version})
+    assert listed(cluster, "p-share") == {81: 1, 82: 1, 83: 1}
+
+    cluster.ctl("node", "weight", "p-share", f"{IP}:81", "90")
+    assert listed(cluster, "p-share") == {81: 9, 82: 10, 83: 10}
+    cluster.ctl("split", "set", "p-share", "v1=99", "v2=1")
+    assert listed(cluster, "p-share") == {81: 198, 82: 1, 83: 1}
+
+
+def test_the_whole_range_of_weights_keeps_its_ratios_also_for_gateways(cluster):
+    token = cluster.token("p-range", "register")
+    weights = {81: 100, 82: 3, 83: 10_000, 84: 500}
+    for port, weight in weights.items():
+        assert register(cluster, "p-range", port, weight=weight, token=token).ok
+    assert listed(cluster, "p-range") == weights
+    eventually(lambda: node_weights(cluster, "p-range"), [100, 3, 10_000, 500])
+    assert register(cluster, "p-range", 85, weight=10_001).status_code == 400
+
+    cluster.ctl("node", "drain", "p-range", f"{IP}:82")
+    for port in [83, 84]:
+        call(cluster, "DELETE", "ns/instance", serviceName="p-range", ip=IP, port=port)
+    eventually(lambda: node_weights(cluster, "p-range"), [10_000, 0])
+
+
+def test_what_is_taken_out_is_omitted_unless_the_client_would_ignore_the_list(cluster):
+    for port, version in [(81, "v1"), (82, "v1"), (83, "v1"), (84, "v2")]:
+        register(cluster, "p-out", port, {"version": version})
+    cluster.ctl("split", "set", "p-out", "v1=100")
+    cluster.ctl("node", "weight", "p-out", f"{IP}:82", "0")
+    cluster.ctl("node", "drain", "p-out", f"{IP}:83")
+    go = {"User-Agent": GO_CLIENT}
+    assert list(listed(cluster, "p-out")) == list(listed(cluster, "p-out", headers=go)) == [81]
+
+    for port in [84, 81]:
+        cluster.drain("p-out", IP, port)
+    assert listed(cluster, "p-out") == {}
+    assert set(listed(cluster, "p-out", "enabled", headers=go).values()) == {False}
+    with Connection(cluster.hosts[0], client=GO_CLIENT) as client:
+        client.subscribe("p-out")
+        eventually(lambda: client.pushed("enabled"), [False] * 4)
+
+
+def test_dubbo_interfaces_follow_their_application(cluster):
+    interface = "providers:p.Shop:1.0:"
+    for port, version in [(81, "v1"), (82, "v2")]:
+        register(cluster, "p-app", port, {"kenger.version": version, **endpoints(port, port + 10)})
+    # 92 is a second protocol, and the application of 83 has not registered yet.
+    for port in [81, 82, 83, 92]:
+        register(cluster, interface, port, {"application": "p-app", "version": "1.0"})
+    register(cluster, interface, 99, {"application": "p-other"})
+
+    with Connection(cluster.hosts[2]) as client:
+        client.subscribe(interface)
+        for command, ports in [
+            ("split set p-app v1=100", [81, 99]),
+            ("split clear p-app", [81, 82, 83, 92, 99]),
+            (f"node drain p-app {IP}:82", [81, 83, 99]),
+            (f"node weight p-app {IP}:81 0", [83, 99]),
+        ]:
+            cluster.ctl(*command.split())
+            assert list(listed(cluster, interface)) == ports
+            eventually(client.pushed, ports)
+
+
+def test_a_dubbo_port_beside_an_http_port_gets_no_requests_from_gateways(cluster):
+    rpc = cluster.service("rpc")
+    web = cluster.service("web", host=rpc.host)
+    register(cluster, "p-both", rpc.port, endpoints(rpc.port), ip=rpc.host)
+    host, gateway = cluster.gateway("p-both")
+    url = f"http://{host}:{PROXY_PORT}/"
+    eventually(lambda: versions(url, 1), {"rpc": 1})
+
+    register(cluster, "p-both", web.port, {"version": "v1"}, ip=web.host)
+    eventually(lambda: versions(url, 30), {"web": 30})
+    gateway.terminate()
+
+    cluster.ctl("split", "set", "p-both", "v1=100")
+    assert set(listed(cluster, "p-both")) == {rpc.port, web.port}
+    cluster.drain("p-both", web.host, web.port)
+    assert listed(cluster, "p-both") == {}
+
+
+def test_only_dubbo_consumers_may_have_port_0(cluster):
+    consumer = {"serviceName": "consumers:p.Shop::", "ip": IP, "port": 0}
+    assert call(cluster, "POST", "ns/instance", **consumer).ok
+    assert call(cluster, "PUT", "ns/instance/beat", **consumer).json()["code"] == 10_200
+    assert call(cluster, "DELETE", "ns/instance", **consumer).ok
+    with Connection(cluster.hosts[0]) as client:
+        assert client.register(consumer["serviceName"], ip=IP, port=0)["success"]
+        assert client.register("p-zero", ip=IP, port=0)["errorCode"] == 400
+
+
+def test_a_token_publishes_the_dubbo_records_of_its_applications_and_nothing_else(cluster):
+    grant = ["--read-config", "nacos/public/"]
+    own = cluster.token("p-dubbo", "register", "--ns", "p-own", *grant)
+    reader = cluster.token("p-reader", "read", *grant)
+    revision = hashlib.md5(b"").hexdigest()
+    definition = json.dumps({"parameters": {"application": "p-own"}})
+
+    for token, group, data_id, content, status in [
+        (ADMIN_TOKEN, "mapping", "p.Shared", "p-foreign", 200),
+        (ADMIN_TOKEN, "mapping", "p.properties", "a=1", 200),
+        (own, "mapping", "p.Shared", "p-own", 403),
+        (own, "mapping", "p.Shared", "p-foreign,p-third", 403),
+        (own, "mapping", "p.Shared", "p-foreign,p-own", 200),
+        (own, "mapping", "p.Shared", None, 403),
+        (own, "mapping", "p.properties", "a=1,p-own", 403),
+        (reader, "mapping", "p.New", "p-own", 403),
+        (own, "mapping", "p.New", "p-own", 200),
+        (own, "dubbo", "p.New:::provider:p-own", definition, 200),
+        (own, "dubbo", "p.New:1.0:g:consumer:p-own", '{"application":"p-own"}', 200),
+        (own, "dubbo", "p.New:::provider:p-foreign", definition, 403),
+        (own, "dubbo", "p.New::.condition-router", definition, 403),
+        (own, "dubbo", "dubbo.properties", definition, 403),
+        (own, revision, "p-own", '{"app":"p-own"}', 200),
+        (own, revision, "p-own", None, 200),
+        (own, revision, "p-foreign", '{"app":"p-foreign"}', 403),
+        (own, "DEFAULT_GROUP", "p-own", '{"app":"p-own"}', 403),
+    ]:
+        fields = {"group": group, "dataId": data_id, "content": content}
+        response = call(cluster, "POST" if content else "DELETE", "cs/configs", token, **fields)
+        assert response.status_code == status, (fields, response.text)
+
+
+def test_a_login_returns_a_ticket_for_nacos_only_that_ends_with_its_token(cluster):
+    token = cluster.token("p-login", "register", "--ns", "p-login")
+    ticket = call(cluster, "POST", "auth/login", "", password=token).json()["accessToken"]
+    assert re.fullmatch(r"kgl_[\w.-]+", ticket)
+
+    assert register(cluster, "p-login", 81, token=ticket, member=2).ok
+    assert register(cluster, "p-login", 81, token="", headers={"Authorization": f"Bearer {ticket}"}).ok
+    assert register(cluster, "p-foreign", 81, token=ticket).status_code == 403
+    assert register(cluster, "p-login", 81, token=ticket[:-4]).status_code == 403
+    assert call(cluster, "POST", "auth/login", "", password=ticket).status_code == 403
+    url = f"{cluster.urls[0]}/api/upstream/node/list"
+    assert requests.get(url, headers={"X-API-Token": ticket}, timeout=TIMEOUT_SECONDS).status_code == 401
+
+    cluster.ctl("token", "revoke", "p-login")
+    eventually(lambda: register(cluster, "p-login", 81, token=ticket).status_code, 403)
+
+
+def test_rejected_clients_are_logged_and_listed_with_a_remedy(tmp_path):
+    with AdapterCluster(tmp_path, "--register-weight-max=1000", size=1) as cluster:
+
+        def problems():
+            found = cluster.call("cluster/problems")["problems"]
+            return {it["name"]: json.dumps(it) for it in found if it["code"] == "client_rejected"}
+
+        token = cluster.token("apps", "register")
+        assert register(cluster, "web", 81, weight=10, token=token).ok
+        assert call(cluster, "GET", "cs/configs", dataId="missing").status_code == 404
+        assert problems() == {}
+
+        with Connection(cluster.hosts[0], token) as client:
+            for _ in range(5):
+                assert client.register("web", ip=IP, port=81, weight=200)["errorCode"] == 403
+        assert call(cluster, "GET", "ns/instance/list", "", serviceName="web").status_code == 403
+
+        assert re.search("127.0.0.1.*register_weight_max.*raise the limit", problems()["apps"])
+        assert "anonymous_networks" in problems()["-"]
+        eventually(lambda: cluster.log_tail("member-0").count("discovery client at 127.0.0.1"), 2)
+
+
+@pytest.mark.parametrize(("networks", "status"), [("127.0.0.0/24", 200), ("127.0.0.9/32", 403)])
+def test_clients_without_credentials_get_a_tokens_rights_from_listed_networks(tmp_path, networks, status):
+    with AdapterCluster(tmp_path, "--anonymous-token-name=apps", f"--anonymous-networks={networks}", size=1) as cluster:
+
+        def attempt(service="web", token="", headers=None):
+            return register(cluster, service, 81, token=token, headers=headers).status_code
+
+        def get(path):
+            return requests.get(cluster.urls[0] + path, timeout=TIMEOUT_SECONDS).status_code
+
+        assert attempt() == 403
+        cluster.token("apps", "register", "--ns", "web")
+        assert attempt() == attempt(headers={RELAYED: "127.0.0.9"}) == get("/v1/health/service/web") == status
+        with Connection(cluster.hosts[0], "") as client:
+            assert client.register("web", ip=IP, port=82)["success"] == (status == 200)
+
+        assert attempt("other") == attempt(token="wrong") == 403
+        for headers in [{RELAYED: "127.0.1.1"}, {"Origin": "null"}, {"User-Agent": "Mozilla/5.0"}]:
+            assert attempt(headers=headers) == 403
+        assert get("/api/upstream/node/list") == 401
+        assert "kgl_" not in call(cluster, "POST", "auth/login", "").text
+
+        cluster.ctl("token", "revoke", "apps")
+        assert attempt() == 403
+
+
+@pytest.mark.parametrize("flag", ["--anonymous-token-name=apps", "--anonymous-networks=127.0.0.0/8"])
+def test_anonymous_access_needs_both_settings(flag):
+    command = [KENGER, "serve", "--check", f"--token={ADMIN_TOKEN}", flag]
+    result = subprocess.run(command, env=environment(), capture_output=True, text=True, check=False)
+    assert (result.returncode, "set both" in result.stderr) == (64, True)
+
+
+def test_a_provider_that_ended_while_its_member_was_down_is_removed_before_its_lease_ends(tmp_path):
+    with AdapterCluster(tmp_path, size=1) as cluster:
+        alive = cluster.service("v1")
+        with Connection(cluster.hosts[0]) as client:
+            assert client.register("firewalled", ip=new_host(), port=81)["success"]
+            assert client.register("web", ip=alive.host, port=alive.port)["success"]
+            assert client.register("web", ip=new_host(), port=81)["success"]
+            cluster.kill_member(0)
+        cluster.start()
+
+        eventually(lambda: len(cluster.nodes("web")), 1)
+        assert listed(cluster, "web", "healthy") == {alive.port: True}
+        assert listed(cluster, "firewalled", "healthy") == {81: True}
