@@ -56,7 +56,7 @@ def wait_until(what: str, condition: Callable[[], object], timeout_seconds: floa
         time.sleep(POLL_SECONDS)
 
 
-def eventually(read: Callable[[], Any], expected: object = True) -> Any:
+def eventually(read: Callable[[], Any], expected: object = True, timeout_seconds: float = TIMEOUT_SECONDS) -> Any:
     """Waits until `read` returns `expected`, or anything true, and returns that. I/O errors are retried."""
     value: object = None
 
@@ -70,7 +70,7 @@ def eventually(read: Callable[[], Any], expected: object = True) -> Any:
         return bool(expected is True and value) or value == expected
 
     try:
-        wait_until(f"the value is {expected!r}", matches)
+        wait_until(f"the value is {expected!r}", matches, timeout_seconds)
     except AssertionError as error:
         raise AssertionError(f"{error}; the last one was {value!r}") from None
     return value

@@ -21,6 +21,11 @@ pub(crate) fn gitea(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "gitea", version: "1.25.5", target }.download()
 }
 
+/// Debian's is too old for the clients of Nacos and Consul.
+pub(crate) fn go(target: &Path) -> Result<PathBuf, String> {
+    Tool { name: "go", version: "1.26", target }.download()
+}
+
 pub(crate) fn cargo_deny(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "cargo-deny", version: "0.19.0", target }.download()
 }

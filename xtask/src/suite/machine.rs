@@ -66,11 +66,10 @@ pub(super) const TOOLS: &[Tool] = &[
 ];
 
 /// Needed only by `--all`.
-pub(super) const JAVA: &[Tool] = &[Tool {
-    probe: Probe::Program("javac"),
-    package: "default-jdk-headless",
-    needed_for: "Java applications",
-}];
+pub(super) const JAVA: &[Tool] = &[
+    Tool { probe: Probe::Program("javac"), package: "default-jdk-headless", needed_for: "Java applications" },
+    Tool { probe: Probe::Program("mvn"), package: "maven", needed_for: "Java applications" },
+];
 
 pub(super) const DOCKER_TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("debootstrap"), package: "debootstrap", needed_for: "base images" },

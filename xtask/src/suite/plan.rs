@@ -9,9 +9,15 @@ use super::rust_tests::{self, Test};
 use super::{Done, Options, Outcome, Suite, Tier, lints, machine};
 use crate::tools;
 use crate::upgrade::{self, OLD_BIN};
+use crate::workspace::find_program;
 
 /// The Traefik that reads our discovery protocols.
 const TEST_TRAEFIK: &str = "KENGER_TEST_TRAEFIK";
+/// The compiler of the Go applications.
+const TEST_GO: &str = "KENGER_TEST_GO";
+/// The files in `tests/discovery` that have their own steps.
+const PROTOCOL_TESTS: &str = "test_protocol_";
+const APPLICATION_TESTS: &str = "test_apps_";
 
 /// The earlier releases that upgrades start from, with the names of the steps that build them.
 const RELEASES: [(&str, &str); 3] = [
@@ -59,6 +65,7 @@ impl Suite {
         self.check("compatibility", self.pytest(&["tests/compatibility"]));
         self.python_sdk();
         self.check("openapi", self.pytest(&["tests/openapi"]));
+        self.check("discovery protocols", self.pytest(&["tests/discovery", "-k", PROTOCOL_TESTS]));
         self.faults(tier);
         if tier == Tier::All {
             self.discovery();
@@ -73,6 +80,7 @@ impl Suite {
                 "releases of real sites",
                 self.pytest(&["--numprocesses=4", "--dist=worksteal", "tests/releases"]),
             );
+            self.discovery_applications();
             self.upgrades(&tests);
             self.packages_and_containers(options, &tests);
         }
@@ -149,7 +157,27 @@ impl Suite {
             program.map(|program| suite.export(TEST_TRAEFIK, program)).into()
         });
         // Its tests mostly wait for leases to end.
-        self.check("discovery", self.pytest(&["--numprocesses=5", "tests/discovery"]));
+        let others = format!("not {PROTOCOL_TESTS} and not {APPLICATION_TESTS}");
+        self.check("discovery", self.pytest(&["--numprocesses=5", "tests/discovery", "-k", &others]));
+    }
+
+    /// Runs Java, Go and Node applications. They have deadlines, so all are built first.
+    fn discovery_applications(&mut self) {
+        let has_go = self.step("go", |suite| {
+            let program =
+                find_program("go").map_or_else(|| lints::downloaded("Go", || tools::go(&suite.target)), Ok);
+            program.map(|program| suite.export(TEST_GO, program)).into()
+        });
+        let build = self.python().map(|python| {
+            let mut command = Command::new(python);
+            command.args(["-B", "tests/discovery/applications.py"]).env("PYTHONPATH", "tests/support");
+            command
+        });
+        if has_go && self.check("build of discovery applications", build) {
+            let arguments =
+                ["--numprocesses=4", "--dist=worksteal", "tests/discovery", "-k", APPLICATION_TESTS];
+            self.check("discovery applications", self.pytest(&arguments));
+        }
     }
 
     fn upgrades(&mut self, tests: &[Test]) {

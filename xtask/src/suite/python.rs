@@ -72,7 +72,7 @@ impl Suite {
     }
 
     /// Returns the Python with the pinned packages.
-    fn python(&self) -> Result<PathBuf, Outcome> {
+    pub(super) fn python(&self) -> Result<PathBuf, Outcome> {
         let python = self.environment.get(TEST_PYTHON).map(PathBuf::from);
         python.ok_or_else(|| Outcome::Skipped("the Python packages are not installed".to_owned()))
     }
