@@ -61,6 +61,8 @@ impl Principal {
             };
             if freshness == Freshness::Linearizable || !api.has_been_ready() {
                 barrier?;
+                // An adapter may go on to use `Registry::view`, before `Registry::catch_up` has returned.
+                api.set_has_been_ready();
             }
             Ok(View::new(api.member().state(), Some(caller.clone())))
         };

@@ -24,7 +24,7 @@ impl Registry {
         Self(api)
     }
 
-    /// Waits until the member has caught up for the first time. Until this has returned, no adapter reads a stale state.
+    /// Waits until the member has caught up for the first time. Until then, no adapter reads a stale state.
     pub async fn catch_up(&self) {
         while !self.0.member().is_ready() {
             tokio::time::sleep(READINESS_POLL_INTERVAL).await;
@@ -32,7 +32,7 @@ impl Registry {
         self.0.set_has_been_ready();
     }
 
-    /// Returns the member's own state, with all namespaces. `None` before [`Registry::catch_up`] has returned.
+    /// Returns the member's own state, with all namespaces. `None` until it has caught up for the first time.
     pub fn view(&self) -> Option<View> {
         self.0.has_been_ready().then(|| View::new(self.0.member().state(), None))
     }
