@@ -2,11 +2,12 @@
 
 import http.client
 import json
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 from urllib.parse import urlencode
 
-from launcher import ADMIN_TOKEN, TIMEOUT_SECONDS, eventually, new_host
+from launcher import ADMIN_PORT, ADMIN_TOKEN, TIMEOUT_SECONDS, eventually, new_host
 
 
 class Reply(NamedTuple):
@@ -76,3 +77,16 @@ def test_the_first_responses_after_a_restart_of_all_members_are_true(own_cluster
         cluster.start()
     assert {result.result() for result in results} == {200}
     assert client.ports("web") == [2, 2, 2]
+
+
+def test_a_watch_through_a_gateway_leaves_a_member_that_hangs(own_cluster):
+    cluster = own_cluster
+    host, _ = cluster.gateway("web")
+    client = Client(f"{host}:{ADMIN_PORT}")
+    index = client.get("health/service/web").revision
+    waiting = client.send("GET", "health/service/web", index=index, wait="10m")
+
+    cluster.members.pop(cluster.leader()).send_signal(signal.SIGSTOP)
+    assert waiting().status == 200
+    eventually(lambda: client.put("agent/service/register", {"Name": "web", "Port": 1}).status, 200)
+    assert client.ports("web", index=index) == [1]

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use http::header::{AUTHORIZATION, HOST, ORIGIN};
+use http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN};
 use http::request::Parts;
 use kenger_types::address::is_local_host;
 use kenger_types::api::header::API_TOKEN;
@@ -14,6 +14,10 @@ use crate::config::DefaultToken;
 const PREFIXES: [&str; 4] = ["/v1/", "/nacos/", "/compat/", "/v3/discovery:"];
 const NACOS_CONFIGS: &str = "/nacos/v1/cs/configs";
 const NACOS_LISTENER: &str = "/nacos/v1/cs/configs/listener";
+const NACOS_WAIT_HEADER: &str = "long-pulling-timeout";
+const CONSUL_KV: &str = "/v1/kv/";
+/// How long a member may hold a request that another one has failed.
+const RETRY_WAIT_MS: u64 = 1_000;
 /// Consul's limit for a blocking query, which is longer than Nacos's.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
@@ -34,24 +38,46 @@ pub(super) fn has(path: &str) -> bool {
 
 /// A repeated publication of a configuration could overwrite a later one. All other writes can be retried.
 pub(super) fn is_idempotent(head: &Parts) -> bool {
-    head.uri.path() != NACOS_CONFIGS
+    head.uri.path() != NACOS_CONFIGS && !head.uri.path().starts_with(CONSUL_KV)
+}
+
+/// Consul's `agent/health` responds with 503 if a service is critical, which is no failure of the member.
+pub(super) fn reports_health(response: &HeaderMap) -> bool {
+    response.contains_key("x-consul-reason")
 }
 
 /// Returns how long a member may hold a blocking query of Consul or a long poll of Nacos; `None` for other requests.
 pub(super) fn wait(head: &Parts) -> Option<Duration> {
     let parameter =
         |name: &str| head.uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+    let blocks = parameter("index").is_some_and(|index| index != "0") || parameter("hash").is_some();
     let asked = match head.uri.path() {
         NACOS_LISTENER => {
-            let header = head.headers.get("long-pulling-timeout").and_then(|value| value.to_str().ok());
+            let header = head.headers.get(NACOS_WAIT_HEADER).and_then(|value| value.to_str().ok());
             header.and_then(parse::integer).map(Duration::from_millis)
         }
-        path if path.starts_with("/v1/") && parameter("index").is_some_and(|index| index != "0") => {
+        path if path.starts_with("/v1/") && blocks => {
             parameter("wait").and_then(|wait| parse::duration(wait).ok()).filter(|wait| !wait.is_zero())
         }
         _ => return None,
     };
     Some(asked.unwrap_or(WAIT_MAX).min(WAIT_MAX))
+}
+
+/// A second full wait would exceed the client's timeout. Both protocols allow an early response without a change.
+pub(super) fn shorten_wait(head: &mut Parts) {
+    if wait(head).is_none_or(|wait| wait <= Duration::from_millis(RETRY_WAIT_MS)) {
+        return;
+    }
+
+    // Of two equal parameters, the first counts.
+    let target =
+        format!("{}?wait={RETRY_WAIT_MS}ms&{}", head.uri.path(), head.uri.query().unwrap_or_default());
+    if head.uri.path() == NACOS_LISTENER {
+        head.headers.insert(NACOS_WAIT_HEADER, RETRY_WAIT_MS.into());
+    } else if let Ok(uri) = target.parse() {
+        head.uri = uri;
+    }
 }
 
 #[cfg(test)]
@@ -71,6 +97,27 @@ mod tests {
         assert_eq!(seconds("/v1/health/service/a?index=7", &[]), Some(600));
         assert_eq!(seconds("/v1/health/service/a?index=0&wait=1m", &[]), None);
         assert_eq!(seconds(NACOS_LISTENER, &[("Long-Pulling-Timeout", "30000")]), Some(30));
+        assert_eq!(seconds("/v1/agent/service/a?hash=7f", &[]), Some(600));
+    }
+
+    #[test]
+    fn a_retry_waits_briefly() {
+        for (target, expected_ms) in [
+            ("/v1/kv/a?index=7&wait=55s", Some(1_000)),
+            ("/v1/kv/a?index=7&wait=5ms", Some(5)),
+            ("/v1/kv/a", None),
+            (NACOS_LISTENER, Some(1_000)),
+        ] {
+            let mut head = head(target, &[]);
+            shorten_wait(&mut head);
+            assert_eq!(wait(&head), expected_ms.map(Duration::from_millis), "{target}");
+        }
+    }
+
+    #[test]
+    fn a_write_of_a_key_is_not_retried() {
+        assert!(!is_idempotent(&head("/v1/kv/a?cas=0", &[])));
+        assert!(is_idempotent(&head("/v1/agent/service/register", &[])));
     }
 
     #[test]

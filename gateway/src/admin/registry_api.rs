@@ -31,7 +31,7 @@ use kenger_types::limits::{BODY_MAX_BYTES, WAIT_MAX_MS};
 use kenger_types::{ApiError, ErrorCode};
 use serde::de::IgnoredAny;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::adapters;
 use super::member_pool::{Caller, MemberConnection, MemberPool};
@@ -45,6 +45,8 @@ const LARGE_BODIES_MAX: usize = 32;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A member must begin its response within this time. One without a leader waits for three seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A request that waits for an event checks this often whether the feed has moved to another member.
+const FEED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Most members that redirect a request to another one.
 const REDIRECTS_MAX: usize = 3;
 
@@ -90,7 +92,7 @@ impl Drop for Place {
 struct Forwarding<'a> {
     pool: &'a MemberPool,
     caller: Caller,
-    head: &'a Parts,
+    head: Parts,
     body: &'a Bytes,
     /// Sending it twice does no harm.
     is_idempotent: bool,
@@ -172,15 +174,25 @@ impl RegistryApi {
         let mut forwarding = Forwarding {
             pool: &self.pool,
             caller: Caller::new(from, &head, &body),
-            head: &head,
             body: &body,
             is_idempotent: head.method.is_safe() || is_idempotent_write(&head, &body),
             may_be_applied: false,
+            head,
         };
-        for member in self.order() {
-            match forwarding.follow(&member).await {
+        let can_move = forwarding.is_idempotent && wait(&forwarding.head).is_some();
+        let mut tried = Vec::new();
+        while let Some(member) = self.order().into_iter().find(|member| !tried.contains(member)) {
+            tried.push(member.clone());
+            let outcome = tokio::select! {
+                outcome = forwarding.follow(&member) => outcome,
+                () = self.feed_moves_from(&tried), if can_move => {
+                    forwarding.may_be_applied |= !forwarding.head.method.is_safe();
+                    Err("the feed has moved to another member".to_owned())
+                }
+            };
+            match outcome {
                 // Nothing was done, and another member may be able to do it.
-                Ok(response) if response.0.status() == StatusCode::SERVICE_UNAVAILABLE => {
+                Ok(response) if is_unavailable(&response.0) => {
                     refusal = Some(response);
                 }
                 Ok(response) => return Ok(self.client_response(response, place)),
@@ -191,6 +203,7 @@ impl RegistryApi {
                     }
                 }
             }
+            adapters::shorten_wait(&mut forwarding.head);
         }
 
         // A 503 would tell the client that nothing was done.
@@ -219,10 +232,21 @@ impl RegistryApi {
 
     /// Returns the members. The sender of the feed is the first, because it is alive, and usually the leader.
     fn order(&self) -> Vec<Endpoint> {
-        let connected = self.feed.report().member.and_then(|member| member.parse::<Endpoint>().ok());
+        let connected = self.feed_sender();
         let others =
             self.client.known_endpoints().into_iter().filter(|member| Some(member) != connected.as_ref());
         connected.clone().into_iter().chain(others).collect()
+    }
+
+    fn feed_sender(&self) -> Option<Endpoint> {
+        self.feed.report().member?.parse().ok()
+    }
+
+    /// To a waiting request, a member that hangs or is cut off looks like one without news. The feed notices within seconds.
+    async fn feed_moves_from(&self, members: &[Endpoint]) {
+        while self.feed_sender().is_none_or(|sender| members.contains(&sender)) {
+            sleep(FEED_CHECK_INTERVAL).await;
+        }
     }
 
     /// Refuses requests of web pages whose host name resolves to this machine. They could read everything here, and a member would take
@@ -257,6 +281,15 @@ async fn receive(body: Incoming) -> Result<Bytes, ApiError> {
         }
         Err(_) => Err(ApiError::invalid("", format!("the body did not arrive within {BODY_TIMEOUT:?}"))),
     }
+}
+
+fn is_unavailable(response: &Response<Incoming>) -> bool {
+    response.status() == StatusCode::SERVICE_UNAVAILABLE && !adapters::reports_health(response.headers())
+}
+
+/// Returns how long a member may hold a request that waits for an event.
+fn wait(head: &Parts) -> Option<Duration> {
+    adapters::wait(head).or(WAITING.contains(&api_path(head)).then_some(Duration::from_millis(WAIT_MAX_MS)))
 }
 
 fn is_stream(head: &Parts) -> bool {
@@ -321,10 +354,9 @@ impl Forwarding<'_> {
         member: &Endpoint,
         mut connection: MemberConnection,
     ) -> Result<MemberResponse, Failure> {
-        let request = member_request(member, self.head, self.body)
+        let request = member_request(member, &self.head, self.body)
             .map_err(|error| Failure::Other(error.to_string()))?;
-        let wait = if WAITING.contains(&api_path(self.head)) { WAIT_MAX_MS } else { 0 };
-        let limit = RESPONSE_TIMEOUT + adapters::wait(self.head).unwrap_or(Duration::from_millis(wait));
+        let limit = RESPONSE_TIMEOUT + wait(&self.head).unwrap_or_default();
 
         let mut is_sent = false;
         let response = timeout(limit, async {
