@@ -3,10 +3,18 @@
 import http.client
 import json
 import signal
+import ssl
+import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
 from urllib.parse import urlencode
 
+import grpc
+import launcher
+import pytest
+from adapters import AdapterCluster
 from launcher import ADMIN_PORT, ADMIN_TOKEN, TIMEOUT_SECONDS, eventually, new_host
 
 
@@ -90,3 +98,65 @@ def test_a_watch_through_a_gateway_leaves_a_member_that_hangs(own_cluster):
     assert waiting().status == 200
     eventually(lambda: client.put("agent/service/register", {"Name": "web", "Port": 1}).status, 200)
     assert client.ports("web", index=index) == [1]
+
+
+@pytest.fixture
+def identity(tmp_path):
+    """The files of a self-signed certificate for shop.test, and of its key."""
+    files = tmp_path / "cert.pem", tmp_path / "key.pem"
+    command = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=shop.test"
+    command += " -addext subjectAltName=DNS:shop.test -addext basicConstraints=CA:FALSE"
+    subprocess.run([*command.split(), "-out", files[0], "-keyout", files[1]], check=True)
+    return files
+
+
+def expect_checks(client, name, good, bad):
+    """Each check begins with the opposite of its expected status, so only a probe can satisfy the test."""
+    for port, check in enumerate(good + bad, 1):
+        status = "critical" if check in good else "passing"
+        client.register(name, port, Check={**check, "Interval": "1s", "Status": status})
+    eventually(lambda: client.ports(name, passing=1), list(range(1, len(good) + 1)))
+
+
+def test_grpc_checks(cluster, identity):
+    client = Client(cluster.api)
+    replies = {b"": b"\x08\x01", b"\n\x02up": b"\x08\x01", b"\n\x04down": b"\x08\x02"}
+    check = grpc.unary_unary_rpc_method_handler(
+        lambda request, call: replies.get(request) or call.abort(grpc.StatusCode.NOT_FOUND, "")
+    )
+    health = grpc.method_handlers_generic_handler("grpc.health.v1.Health", {"Check": check})
+    server = grpc.server(ThreadPoolExecutor(2), [health])
+    credentials = grpc.ssl_server_credentials([(identity[1].read_bytes(), identity[0].read_bytes())])
+    plain = f"{client.source}:{server.add_insecure_port(f'{client.source}:0')}"
+    tls = {"GRPC": f"localhost:{server.add_secure_port(f'{client.source}:0', credentials)}", "GRPCUseTLS": True}
+    server.start()
+    cluster.callback(server.stop, None)
+
+    good = [{"GRPC": plain}, {"GRPC": f"{plain}/up"}, {**tls, "TLSSkipVerify": True}]
+    bad = [{"GRPC": f"{plain}/down"}, {"GRPC": f"{plain}/unknown"}, tls, {**tls, "GRPCUseTLS": False}]
+    expect_checks(client, "pc-grpc", good, bad)
+
+
+def test_https_checks(tmp_path, identity, monkeypatch):
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response_only(int(self.path[1:]))
+            self.end_headers()
+
+    server = ThreadingHTTPServer((new_host(), 0), Handler)
+    host, port = server.server_address
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*identity)
+    server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+
+    https = {"HTTP": f"https://{host}:{port}/200"}
+    tcp = {"TCP": f"{host}:{port}", "TCPUseTLS": True}
+    named = {"TLSServerName": "shop.test"}
+    good = [https | named, tcp | named, https | {"TLSSkipVerify": True}]
+    bad = [https, tcp, named | {"HTTP": f"https://{host}:{port}/500"}]
+    variables = launcher.environment(SSL_CERT_FILE=str(identity[0]))
+    monkeypatch.setattr(launcher, "environment", lambda: variables)
+    with AdapterCluster(tmp_path, size=1) as cluster:
+        cluster.callback(server.shutdown)
+        expect_checks(Client(cluster.api, source=host), "web", good, bad)

@@ -89,11 +89,22 @@ impl Check {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Probe {
     pub(crate) port: Port,
-    /// `None`: only opens a TCP connection.
+    /// Without this and `grpc`, the probe only connects.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) http: Option<HttpProbe>,
+    /// The service to name in a gRPC health check; empty for the whole server. From schema V5 on, like `tls`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) grpc: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) tls: Option<TlsProbe>,
     pub(crate) interval_ms: u64,
     pub(crate) timeout_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TlsProbe {
+    pub(crate) server_name: Host,
+    pub(crate) skip_verify: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

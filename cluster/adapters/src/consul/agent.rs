@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use kenger_api::adapter::{Freshness, Result};
+use kenger_cluster::state::Schema;
 use kenger_types::{ApiError, ErrorCode};
 use serde_json::{Map, Value, json};
 
@@ -11,7 +12,7 @@ use super::definition::{self, CheckDefinition, ServiceDefinition};
 use super::entry::Entry;
 use super::index::{Found, Key, Reach};
 use crate::http;
-use crate::node_data::{NodeData, Status};
+use crate::node_data::{NodeData, Probe, Status};
 use crate::registration::Registration;
 
 /// A change starts over if the leader has stored the result of a check meanwhile.
@@ -28,12 +29,22 @@ pub(super) async fn register(call: &Call<'_>) -> Result<()> {
         let keeps_standalone = !call.params.flag("replace-existing-checks")?;
         definition::carry_over(&mut registration, Registration::of(&before.node), keeps_standalone);
     }
-    registration.submit(&call.principal).await?;
+    submit(call, registration).await?;
 
     match before.map(|before| before.node.address()).filter(|before| *before != address) {
         Some(moved_from) => call.principal.deregister(moved_from, None).await,
         None => Ok(()),
     }
+}
+
+/// A leader of release 0.4 would run a gRPC or TLS check as a plain one, and store it as that.
+async fn submit(call: &Call<'_>, registration: Registration) -> Result<()> {
+    let is_new = |probe: &Probe| probe.grpc.is_some() || probe.tls.is_some();
+    let needs_v5 = registration.data.checks.iter().any(|check| check.probe.as_ref().is_some_and(is_new));
+    if needs_v5 && !call.registry.supports(Schema::V5).await {
+        return Err(http::unsupported("gRPC and TLS checks until all members run release 0.5"));
+    }
+    registration.submit(&call.principal).await
 }
 
 /// Also succeeds for an unknown id, so that it can be retried.
@@ -64,7 +75,7 @@ pub(super) async fn add_check(call: &Call<'_>) -> Result<()> {
     let mut registration = Registration::of(&find(call, &Key::Service(check.serviceid.clone())).await?.node);
     let default_id = check.name().to_owned();
     check.add_to(&mut registration, &default_id)?;
-    registration.submit(&call.principal).await
+    submit(call, registration).await
 }
 
 pub(super) async fn remove_check(call: &Call<'_>, id: &str) -> Result<()> {

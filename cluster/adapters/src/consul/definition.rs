@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 
 use crate::http::{self, parsed, unsupported};
 use crate::names;
-use crate::node_data::{Check, ConsulOrigin, HttpProbe, NodeData, Probe, Status};
+use crate::node_data::{Check, ConsulOrigin, HttpProbe, NodeData, Probe, Status, TlsProbe};
 use crate::registration::{self, Registration};
 
 const CHECKS_MAX: usize = 8;
@@ -28,8 +28,9 @@ const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
 const TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// Fields whose keys are the user's.
 const MAPS: [&str; 3] = ["meta", "header", "taggedaddresses"];
-const UNSUPPORTED_CHECKS: [&str; 9] =
-    ["args", "script", "scriptargs", "dockercontainerid", "grpc", "h2ping", "udp", "aliasservice", "body"];
+const UNSUPPORTED_CHECKS: [&str; 8] =
+    ["args", "script", "scriptargs", "dockercontainerid", "h2ping", "udp", "aliasservice", "body"];
+const ONE_KIND: &str = "needs exactly one of TTL, HTTP, GRPC and TCP";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -67,6 +68,11 @@ pub(super) struct CheckDefinition {
     method: String,
     header: BTreeMap<String, Vec<String>>,
     tcp: String,
+    tcpusetls: bool,
+    grpc: String,
+    grpcusetls: bool,
+    tlsservername: String,
+    tlsskipverify: bool,
     interval: Value,
     timeout: Value,
     deregistercriticalserviceafter: Value,
@@ -150,6 +156,7 @@ impl CheckDefinition {
         !is_set(&self.ttl)
             && self.http.is_empty()
             && self.tcp.is_empty()
+            && self.grpc.is_empty()
             && self.unsupported_field().is_none()
     }
 
@@ -164,7 +171,9 @@ impl CheckDefinition {
     /// Replaces a check with the same id.
     pub(super) fn add_to(self, registration: &mut Registration, default_id: &str) -> Result<()> {
         if let Some(field) = self.unsupported_field() {
-            return Err(unsupported(format_args!("checks with {field:?}; use a TTL, HTTP or TCP check")));
+            return Err(unsupported(format_args!(
+                "checks with {field:?}; use a TTL, HTTP, gRPC or TCP check"
+            )));
         }
         let ids = [&self.checkid, &self.id, default_id];
         let id = ids
@@ -181,14 +190,14 @@ impl CheckDefinition {
             (None, Some(ttl)) => {
                 registration.ttl_seconds = Some(registration::ttl("TTL", milliseconds(ttl).div_ceil(1_000))?);
             }
-            (Some(Probe { port, http: Some(http), .. }), None)
+            (Some(Probe { port, http: Some(http), tls: None, .. }), None)
                 if *port == registration.address.port && http.headers.is_empty() =>
             {
                 // Gateways check the same path.
                 registration.health_path = http.target.parse().ok();
             }
             (Some(_), None) => {}
-            _ => return Err(ApiError::invalid("Check", "needs exactly one of TTL, HTTP and TCP")),
+            _ => return Err(ApiError::invalid("Check", ONE_KIND)),
         }
 
         let status = match self.status.as_str() {
@@ -213,14 +222,22 @@ impl CheckDefinition {
     }
 
     fn probe(&self, own: &Host) -> Result<Option<Probe>> {
-        let (field, authority, http) = match (self.http.as_str(), self.tcp.as_str()) {
-            ("", "") => return Ok(None),
-            ("", tcp) => ("TCP", tcp.to_owned(), None),
-            (url, "") => {
-                let (authority, http) = self.http_probe(url)?;
-                ("HTTP", authority, Some(http))
+        let mut http = None;
+        let mut grpc = None;
+        let (field, authority, uses_tls) = match (self.http.as_str(), self.tcp.as_str(), self.grpc.as_str()) {
+            ("", "", "") => return Ok(None),
+            ("", tcp, "") => ("TCP", tcp.to_owned(), self.tcpusetls),
+            ("", "", target) => {
+                let (authority, service) = target.split_once('/').unwrap_or((target, ""));
+                grpc = Some(service.to_owned());
+                ("GRPC", authority.to_owned(), self.grpcusetls)
             }
-            _ => return Err(ApiError::invalid("Check", "needs exactly one of TTL, HTTP and TCP")),
+            (url, "", "") => {
+                let url = parsed("HTTP", url)?;
+                http = Some(self.http_probe(&url)?);
+                ("HTTP", host_and_port(&url)?, url.scheme_str() == Some("https"))
+            }
+            _ => return Err(ApiError::invalid("Check", ONE_KIND)),
         };
 
         // For a Consul agent, localhost is the service's own machine.
@@ -234,11 +251,15 @@ impl CheckDefinition {
             ));
         }
 
+        let server_name =
+            if self.tlsservername.is_empty() { host } else { parsed("TLSServerName", &self.tlsservername)? };
         let interval = duration("Interval", &self.interval)?
             .ok_or_else(|| ApiError::invalid("Interval", "is required"))?;
         Ok(Some(Probe {
             port: parsed(field, port)?,
             http,
+            grpc,
+            tls: uses_tls.then_some(TlsProbe { server_name, skip_verify: self.tlsskipverify }),
             interval_ms: milliseconds(
                 interval.clamp(INTERVAL_MIN, Duration::from_secs(TTL_SECONDS_MAX.into())),
             ),
@@ -248,14 +269,7 @@ impl CheckDefinition {
         }))
     }
 
-    /// Also returns the `HOST:PORT` of the URL.
-    fn http_probe(&self, url: &str) -> Result<(String, HttpProbe)> {
-        let url: Uri = parsed("HTTP", url)?;
-        let authority =
-            url.authority().filter(|it| url.scheme_str() == Some("http") && !it.as_str().contains('@'));
-        let authority = authority.ok_or_else(|| {
-            unsupported("check URLs other than http://HOST:PORT/PATH; use a TCP or TTL check")
-        })?;
+    fn http_probe(&self, url: &Uri) -> Result<HttpProbe> {
         let head = match self.method.to_ascii_uppercase().as_str() {
             "" | "GET" => false,
             "HEAD" => true,
@@ -277,11 +291,18 @@ impl CheckDefinition {
 
         let target =
             url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
-        Ok((
-            format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(80)),
-            HttpProbe { target, head, headers },
-        ))
+        Ok(HttpProbe { target, head, headers })
     }
+}
+
+fn host_and_port(url: &Uri) -> Result<String> {
+    let (authority, default_port) =
+        match (url.authority().filter(|it| !it.as_str().contains('@')), url.scheme_str()) {
+            (Some(authority), Some("http")) => (authority, 80),
+            (Some(authority), Some("https")) => (authority, 443),
+            _ => return Err(unsupported("check URLs other than http[s]://HOST:PORT/PATH")),
+        };
+    Ok(format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(default_port)))
 }
 
 /// Many clients register again periodically. That must not fail the checks, end a maintenance, or drop a check that was added later.
@@ -383,6 +404,8 @@ mod tests {
         for other in [
             json!({"HTTP": "http://127.0.0.3/", "Interval": "1s"}),
             json!({"HTTP": "http://127.0.0.2@127.0.0.3/", "Interval": "1s"}),
+            json!({"HTTP": "https://127.0.0.3/", "Interval": "1s"}),
+            json!({"GRPC": "127.0.0.3:80/web", "Interval": "1s"}),
             json!({"TCP": "127.0.0.3:80", "Interval": "1s"}),
         ] {
             assert!(with_check(&other).is_err(), "{other}");
@@ -393,8 +416,8 @@ mod tests {
     fn an_error_names_its_cause() {
         for (check, cause) in [
             (json!({"Args": ["true"], "Interval": "1s"}), "args"),
-            (json!({"GRPC": "127.0.0.2:80", "Interval": "1s"}), "grpc"),
-            (json!({"HTTP": "https://127.0.0.2/", "Interval": "1s"}), "http://"),
+            (json!({"GRPC": "127.0.0.2", "Interval": "1s"}), "GRPC"),
+            (json!({"HTTP": "ftp://127.0.0.2/", "Interval": "1s"}), "http[s]://"),
             (json!({"HTTP": "http://127.0.0.2/", "Interval": "1s", "Method": "POST"}), "POST"),
             (
                 json!({"HTTP": "http://127.0.0.2/", "Interval": "1s", "Header": {"a": ["b\r\nc: d"]}}),

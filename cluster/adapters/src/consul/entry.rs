@@ -114,6 +114,7 @@ impl Entry<'_> {
         };
         let kind = match &check.probe {
             None => "ttl",
+            Some(Probe { grpc: Some(_), .. }) => "grpc",
             Some(Probe { http: None, .. }) => "tcp",
             Some(_) => "http",
         };

@@ -92,6 +92,8 @@ impl InstanceDefinition {
         let probe = (!self.ephemeral).then_some(Probe {
             port: address.port,
             http: None,
+            grpc: None,
+            tls: None,
             interval_ms: PERSISTENT_CHECK_INTERVAL_MS,
             timeout_ms: PERSISTENT_CHECK_INTERVAL_MS,
         });

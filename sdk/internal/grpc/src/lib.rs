@@ -1,4 +1,4 @@
-//! A gRPC client for generating load: calls with prepared messages, over one HTTP/2 connection.
+//! A gRPC client for load and health checks: calls with prepared messages, over one HTTP/2 connection.
 //!
 //! A reply is passed to a closure in pieces, so a caller that ignores it needs no buffer.
 

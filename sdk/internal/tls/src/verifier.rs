@@ -10,7 +10,10 @@ use std::time::Duration;
 use kenger_types::Timestamp;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+    verify_tls13_signature_with_raw_key,
+};
 use rustls::pki_types::{
     CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
 };
@@ -26,7 +29,8 @@ use crate::x509::Parsed;
 
 #[derive(Debug)]
 pub struct Verifier {
-    webpki: Arc<WebPkiServerVerifier>,
+    /// `None` accepts any certificate.
+    webpki: Option<Arc<WebPkiServerVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
     listed: Vec<Parsed>,
     is_name_chosen: bool,
@@ -47,7 +51,13 @@ impl Verifier {
 
         let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider()).build().ok()?;
         let algorithms = provider().signature_verification_algorithms;
-        Some(Arc::new(Self { webpki, algorithms, listed: parsed, is_name_chosen }))
+        Some(Arc::new(Self { webpki: Some(webpki), algorithms, listed: parsed, is_name_chosen }))
+    }
+
+    /// Checks only that the server has the key of its certificate, for a health check that asks for no more.
+    pub fn insecure() -> Arc<Self> {
+        let algorithms = provider().signature_verification_algorithms;
+        Arc::new(Self { webpki: None, algorithms, listed: Vec::new(), is_name_chosen: false })
     }
 
     pub fn client_config(self: Arc<Self>) -> Result<ClientConfig, Error> {
@@ -74,11 +84,12 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let Some(webpki) = &self.webpki else { return Ok(ServerCertVerified::assertion()) };
         if let Some(listed) = self.listed.iter().find(|listed| listed.der == *certificate) {
             return verify_without_path(listed, name, self.is_name_chosen, now);
         }
 
-        self.webpki.verify_server_cert(certificate, intermediates, name, ocsp, now).or_else(|error| {
+        webpki.verify_server_cert(certificate, intermediates, name, ocsp, now).or_else(|error| {
             match Parsed::new(certificate) {
                 Some(leaf) if !leaf.has_unknown_critical_extension && self.has_listed_signer(&leaf) => {
                     verify_without_path(&leaf, name, true, now)
@@ -96,7 +107,7 @@ impl ServerCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let Some(key) = bare_key(certificate) else {
-            return self.webpki.verify_tls12_signature(message, certificate, signed);
+            return verify_tls12_signature(message, certificate, signed, &self.algorithms);
         };
         let (_, algorithms) = (self.algorithms.mapping.iter())
             .find(|(scheme, _)| *scheme == signed.scheme)
@@ -116,12 +127,12 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         match bare_key(certificate) {
             Some(key) => verify_tls13_signature_with_raw_key(message, &key.into(), signed, &self.algorithms),
-            None => self.webpki.verify_tls13_signature(message, certificate, signed),
+            None => verify_tls13_signature(message, certificate, signed, &self.algorithms),
         }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.webpki.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 

@@ -40,7 +40,10 @@ const GRAPH: &[(&str, &[&str])] = &[
     ),
     ("kenger-page", &["kenger-types"]),
     ("kenger-api", &["kenger-cluster", "kenger-page", "kenger-process", "kenger-types"]),
-    ("kenger-adapters", &["kenger-api", "kenger-cluster", "kenger-types"]),
+    (
+        "kenger-adapters",
+        &["kenger-api", "kenger-cluster", "kenger-grpc", "kenger-outbound", "kenger-tls", "kenger-types"],
+    ),
     ("kenger-sdk", &["kenger-atomic-file", "kenger-types"]),
     (
         "kenger-gateway",
