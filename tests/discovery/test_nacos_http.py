@@ -176,13 +176,6 @@ def test_tokens_and_quotas_apply(cluster, tmp_path):
         ("POST", "ns/instance", {"serviceName": "h-bad", "ip": "a b", "port": 1}, 400, "ip"),
         ("POST", "ns/instance", {"serviceName": "h-bad", "ip": "127.0.0.2", "port": 1, "weight": "NaN"}, 400, "weight"),
         ("POST", "ns/instance", {"serviceName": "h-bad", "ip": "127.0.0.2", "port": 1, "metadata": "{"}, 400, "JSON"),
-        (
-            "POST",
-            "ns/instance",
-            {"serviceName": "h-bad", "ip": "127.0.0.2", "port": 1, "metadata": "a=" + "x" * 9_000},
-            400,
-            "8192",
-        ),
         ("POST", "cs/configs", {"dataId": "../a", "content": "x"}, 400, "slash"),
         ("POST", "cs/configs", {"dataId": "a", "content": "x", "betaIps": "127.0.0.2"}, 501, "betaIps"),
         ("GET", "console/namespaces", {}, 501, "does not support"),

@@ -160,3 +160,14 @@ def test_https_checks(tmp_path, identity, monkeypatch):
     with AdapterCluster(tmp_path, size=1) as cluster:
         cluster.callback(server.shutdown)
         expect_checks(Client(cluster.api, source=host), "web", good, bad)
+
+
+def test_a_service_may_have_a_tag_for_each_of_its_methods(cluster):
+    client = Client(cluster.api, cluster.token("pc-tags", "register"))
+    tags = [f"e-{method:0450x}" for method in range(250)]
+    client.register("pc-tags", 1, Tags=tags)
+    assert client.get("health/service/pc-tags").json[0]["Service"]["Tags"] == tags
+
+    reply = client.put("agent/service/register", {"Name": "pc-tags", "Port": 2, "Tags": tags * 2})
+    assert (reply.status, b"131072" in reply.body) == (400, True)
+    client.put("agent/service/deregister/pc-tags-1")

@@ -18,8 +18,8 @@ use crate::error::HttpError;
 const NAMESPACES_MAX: u64 = 10_000;
 /// The limits for all namespaces together are this many times the limits for one.
 const FULL_NAMESPACES_MAX: u64 = 16;
-/// Size of the opaque data that an adapter stores with a node.
-const DECLARED_MAX_BYTES: u64 = 8 << 10;
+/// Size of the opaque data that an adapter stores with a node. go-micro adds a tag of about 400 bytes for each method.
+const DECLARED_MAX_BYTES: u64 = 128 << 10;
 
 /// Limits for tokens with the role `register`.
 #[derive(Debug, Clone)]
@@ -296,7 +296,7 @@ mod tests {
             limits.check(caller, &state(), &node(&json!({"port": 81})), &declared).is_ok()
         };
         assert!(check(&caller("a service's"), 50) && !check(&caller("a service's"), 51));
-        assert!(check(&Caller::default(), 8_192) && !check(&Caller::default(), 8_193));
+        assert!(check(&Caller::default(), 131_072) && !check(&Caller::default(), 131_073));
     }
 
     #[test]
