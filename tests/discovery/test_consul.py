@@ -193,7 +193,7 @@ def test_tokens_apply(cluster, client):
     for denied in [
         lambda: scoped.agent.service.register("c-foreign", address="127.0.0.2", port=82),
         lambda: scoped.health.service("c-foreign"),
-        consul.Consul(cluster.hosts[0], API_PORT).catalog.services,
+        consul.Consul(cluster.hosts[0], API_PORT).agent.services,
     ]:
         with pytest.raises(consul.ACLPermissionDenied):
             denied()
@@ -205,7 +205,7 @@ def test_what_is_not_supported_is_an_error(cluster, client):
             unsupported()
 
     url = f"http://{cluster.apis[0]}/v1/health/service/a"
-    response = requests.get(url, {"filter": "Service.Port == 1", "token": ADMIN_TOKEN}, timeout=30)
+    response = requests.get(url, {"filter": "Service.ID matches a", "token": ADMIN_TOKEN}, timeout=30)
     assert (response.status_code, "filter" in response.text) == (501, True)
 
     foreign = {"Name": "c-bad", "Address": "127.0.0.2", "Port": 1, "Check": {"TCP": "127.0.0.3:1", "Interval": "1s"}}

@@ -6,6 +6,7 @@ import signal
 import ssl
 import subprocess
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
@@ -171,3 +172,112 @@ def test_a_service_may_have_a_tag_for_each_of_its_methods(cluster):
     reply = client.put("agent/service/register", {"Name": "pc-tags", "Port": 2, "Tags": tags * 2})
     assert (reply.status, b"131072" in reply.body) == (400, True)
     client.put("agent/service/deregister/pc-tags-1")
+
+
+def test_what_an_operator_has_taken_out_is_in_no_list(cluster):
+    client = Client(cluster.api)
+    for port, version in enumerate(["v1", "v1", "v1", "v2"], 1):
+        client.register("pc-out", port, Meta={"version": version})
+    cluster.ctl("node", "weight", "pc-out", f"{client.source}:2", "0")
+    cluster.ctl("node", "drain", "pc-out", f"{client.source}:3")
+    cluster.ctl("split", "set", "pc-out", "v1=100")
+
+    assert client.ports("pc-out") == [1]
+    assert list(client.get("agent/services", filter='Service == "pc-out"').json) == ["pc-out-1"]
+    for path in ["catalog/service", "agent/health/service/name"]:
+        assert len(client.get(f"{path}/pc-out").json) == 1
+
+    # Each service still finds itself.
+    assert len({check["ServiceID"] for check in client.get("health/checks/pc-out").json}) == 4
+    assert client.get("agent/service/pc-out-3").status == 200
+    cluster.ctl("split", "clear", "pc-out")
+    assert client.ports("pc-out") == [1, 4]
+
+
+def test_a_member_is_a_shared_agent_and_a_gateway_a_local_one(cluster):
+    host, gateway = cluster.gateway("pc-agent")
+    local = Client(f"{host}:{ADMIN_PORT}")
+    remote = Client(cluster.api)
+    local.register("pc-agent", 1, Address=host, Check={"TTL": "1h", "Status": "critical"})
+    remote.register("pc-agent", 1)
+
+    def addresses(client):
+        return {it["Address"] for it in client.get("agent/services").json.values() if it["Service"] == "pc-agent"}
+
+    assert addresses(Client(cluster.api)) == {host, remote.source}
+    assert addresses(local) == {host}
+    assert remote.get("agent/service/pc-agent-1").json["Address"] == remote.source
+    assert local.get("agent/health/service/id/pc-agent-1", format="text")[:2] == (503, b"critical")
+    gateway.terminate()
+
+
+def test_a_health_indicator_without_a_token_gets_an_empty_catalog(cluster):
+    Client(cluster.api).register("pc-hidden", 1)
+    anonymous = Client(cluster.api, token=None)
+    assert anonymous.get("catalog/services")[:2] == (200, b"{}")
+    assert anonymous.get("catalog/services", index=1).status == 403
+    assert anonymous.get("health/service/pc-hidden").status == 403
+    assert Client(cluster.api, token="wrong").get("catalog/services").status == 403
+
+
+@pytest.mark.parametrize("weight", [1, 100, 65_535])
+def test_a_service_can_be_registered_again_as_it_was_read(cluster, weight):
+    name = f"pc-again-{weight}"
+    client = Client(cluster.api, cluster.token(name, "register"))
+    client.register(name, 1, Weights={"Passing": weight, "Warning": 1}, Tags=["a"], Meta={"b": "c"})
+    before = client.get(f"agent/service/{name}-1").json
+    assert before["Weights"]["Passing"] == weight
+
+    client.register(name, 1, **before)
+    assert client.get(f"agent/service/{name}-1").json["ContentHash"] == before["ContentHash"]
+    client.register(name, 1, **client.get(f"health/service/{name}").json[0]["Service"])
+
+
+def test_a_watch_of_one_service_blocks_on_its_hash(cluster):
+    client = Client(cluster.api)
+    path = "agent/service/pc-hash-1"
+    client.register("pc-hash", 1, Check={"TTL": "1h"})
+    known = client.get(path).headers["X-Consul-ContentHash"]
+    waiting = client.send("GET", path, hash=known)
+
+    client.register("pc-hash", 2)
+    client.put("agent/check/fail/service:pc-hash-1")
+    started = time.monotonic()
+    assert client.get(path, hash=known, wait="500ms").json["ContentHash"] == known
+    assert time.monotonic() - started >= 0.5
+
+    client.register("pc-hash", 1, Tags=["new"])
+    assert waiting().json["Tags"] == ["new"]
+
+
+def test_the_agent_reports_health_by_status(cluster):
+    client = Client(cluster.api)
+    paths = ["agent/health/service/id/pc-health-1", "agent/health/service/name/pc-health"]
+    assert [client.get(path).status for path in paths] == [404, 404]
+
+    client.register("pc-health", 2)
+    for status, code in [("passing", 200), ("warning", 429), ("critical", 503)]:
+        client.register("pc-health", 1, Check={"TTL": "1h", "Status": status})
+        one, both = (client.get(path) for path in paths)
+        assert (one.status, one.json["AggregatedStatus"]) == (code, status)
+        assert (both.status, [it["AggregatedStatus"] for it in both.json]) == (code, [status, "passing"])
+
+
+def test_each_list_has_a_filter(cluster):
+    client = Client(cluster.api, cluster.token("pc-filter", "register", "--ns", "pc-filter"))
+    other = new_host()
+    client.register("pc-filter", 1, Tags=["blue"], Meta={"env": "a"})
+    client.register("pc-filter", 2, Tags=["green"], Address=other)
+
+    for path, expression in [
+        ("health/service/pc-filter", '"blue" in Service.Tags and Service.Meta.env == a'),
+        ("health/checks/pc-filter", "blue in ServiceTags"),
+        ("health/state/any", "blue in ServiceTags"),
+        ("catalog/service/pc-filter", 'ServiceMeta["env"] == "a"'),
+        ("catalog/nodes", f'Address == "{other}"'),
+        ("agent/services", "env in Meta"),
+        ("agent/checks", "ServiceID == `pc-filter-1`"),
+    ]:
+        assert (len(client.get(path).json), len(client.get(path, filter=expression).json)) == (2, 1), path
+        assert client.get(path, filter="Unknown == a").status == 400
+    assert client.get("catalog/services", filter="ServiceMeta.env == a").json == {"pc-filter": ["blue"]}

@@ -1,15 +1,11 @@
-//! The agent endpoints: the services and checks of the client's machine.
+//! The agent endpoints that change the services and checks of the client's machine.
 
-use axum::response::Response;
 use kenger_api::adapter::{Freshness, Result};
 use kenger_cluster::state::Schema;
 use kenger_types::{ApiError, ErrorCode};
-use serde_json::{Map, Value, json};
 
 use super::Call;
-use super::catalog::entries;
 use super::definition::{self, CheckDefinition, ServiceDefinition};
-use super::entry::Entry;
 use super::index::{Found, Key, Reach};
 use crate::http;
 use crate::node_data::{NodeData, Probe, Status};
@@ -148,44 +144,10 @@ async fn find_within(call: &Call<'_>, key: &Key, reach: Reach) -> Result<Found> 
 }
 
 /// Spring registers again after this error.
-fn unknown(key: &Key) -> ApiError {
+pub(super) fn unknown(key: &Key) -> ApiError {
     let message = match key {
         Key::Service(id) => format!("Unknown service ID {id:?}"),
         Key::Check(id) => format!("Unknown check ID {id:?}"),
     };
     ApiError::new(ErrorCode::NodeNotFound, message)
-}
-
-pub(super) async fn services(call: &Call<'_>) -> Result<Response> {
-    Ok(http::json(&of_agent(call, |entry| vec![(entry.id(), entry.service())]).await?.into()))
-}
-
-pub(super) async fn service(call: &Call<'_>, id: &str) -> Result<Response> {
-    let services = of_agent(call, |entry| vec![(entry.id(), entry.service())]).await?;
-    services.get(id).map(http::json).ok_or_else(|| unknown(&Key::Service(id.to_owned())))
-}
-
-pub(super) async fn checks(call: &Call<'_>) -> Result<Response> {
-    let by_id = |check: Value| (check["CheckID"].as_str().unwrap_or_default().to_owned(), check);
-    Ok(http::json(&of_agent(call, |entry| entry.checks().into_iter().map(by_id).collect()).await?.into()))
-}
-
-/// Renders the nodes that the client's machine has registered.
-async fn of_agent(
-    call: &Call<'_>,
-    render: impl Fn(&Entry<'_>) -> Vec<(String, Value)>,
-) -> Result<Map<String, Value>> {
-    let view = call.principal.read(Freshness::BestEffort).await?;
-    let names = call.index.namespaces_of(&call.agent);
-
-    let namespaces = names.iter().filter_map(|name| view.namespace(name).ok().flatten());
-    let entries = namespaces.flat_map(|namespace| entries(call, &view, namespace));
-    let own = entries
-        .filter(|entry| entry.instance.data.consul.as_ref().is_some_and(|origin| origin.agent == call.agent));
-    Ok(own.flat_map(|entry| render(&entry)).collect())
-}
-
-pub(super) fn describe(call: &Call<'_>) -> Response {
-    let config = json!({"Datacenter": call.datacenter(), "NodeName": call.agent, "Server": false});
-    http::json(&json!({"Config": config, "Member": {"Name": call.agent, "Addr": call.agent}, "Meta": {}}))
 }

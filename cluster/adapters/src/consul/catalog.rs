@@ -1,29 +1,29 @@
 //! The health and catalog endpoints, with blocking queries.
+//!
+//! Lists of instances omit what an operator has taken out, because some clients ignore checks. Lists of checks keep it: a service
+//! that misses itself there may register again, which would end its draining.
 
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
-use axum::http::HeaderValue;
 use axum::response::Response;
-use kenger_api::adapter::{Freshness, Result, View};
+use kenger_api::adapter::{Result, View};
 use kenger_cluster::state::NamespaceRecord;
-use kenger_types::{NamespaceName, Revision};
+use kenger_types::NamespaceName;
 use serde_json::{Map, Value, json};
 
 use super::Call;
-use super::definition::{duration, status};
-use super::entry::{Entry, PASSING};
+use super::definition::status;
+use super::entry::{Entry, PASSING, machine};
+use super::query::{Query, Scope, with_index};
 use crate::instance::instances;
 use crate::{http, names};
-
-/// Consul's default and limit for `wait`.
-const WAIT_DEFAULT: Duration = Duration::from_secs(300);
-const WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub(super) async fn health(call: &Call<'_>, name: &str) -> Result<Response> {
     let only_passing = call.params.flag("passing")?;
     of_service(call, name, |entry| {
         let checks = entry.checks();
-        let is_listed = !only_passing || checks.iter().all(|check| check["Status"] == PASSING);
+        let is_wanted = !only_passing || checks.iter().all(|check| check["Status"] == PASSING);
+        let is_listed = is_wanted && !entry.instance.is_taken_out();
         is_listed.then(|| json!({"Node": entry.node(), "Service": entry.service(), "Checks": checks}))
     })
     .await
@@ -34,7 +34,7 @@ pub(super) async fn checks(call: &Call<'_>, name: &str) -> Result<Response> {
 }
 
 pub(super) async fn service(call: &Call<'_>, name: &str) -> Result<Response> {
-    of_service(call, name, |entry| [entry.catalog_service()]).await
+    of_service(call, name, |entry| (!entry.instance.is_taken_out()).then(|| entry.catalog_service())).await
 }
 
 pub(super) async fn checks_in_state(call: &Call<'_>, state: &str) -> Result<Response> {
@@ -46,7 +46,7 @@ pub(super) async fn checks_in_state(call: &Call<'_>, state: &str) -> Result<Resp
             .namespaces()
             .flat_map(|namespace| entries(call, view, namespace))
             .flat_map(|entry| entry.checks());
-        Ok(checks.filter(|check| state == "any" || check["Status"] == state).collect())
+        call.filter.select(checks.filter(|check| state == "any" || check["Status"] == state))
     })
     .await
 }
@@ -54,6 +54,10 @@ pub(super) async fn checks_in_state(call: &Call<'_>, state: &str) -> Result<Resp
 /// Lists the namespaces that have nodes, with their tags.
 pub(super) async fn services(call: &Call<'_>) -> Result<Response> {
     blocking(call, None, |view| {
+        if call.params.get("filter").is_some() {
+            return filtered_services(call, view);
+        }
+
         let mut services = call.index.services();
         let entry = |namespace: &NamespaceRecord| {
             let (name, tags) = services.remove(&namespace.name).unwrap_or_default();
@@ -63,6 +67,26 @@ pub(super) async fn services(call: &Call<'_>) -> Result<Response> {
         };
         let listed = view.namespaces().filter(|namespace| view.nodes(namespace).next().is_some());
         Ok(listed.map(entry).collect::<Map<_, _>>().into())
+    })
+    .await
+}
+
+fn filtered_services(call: &Call<'_>, view: &View) -> Result<Value> {
+    let mut services = BTreeMap::<_, BTreeSet<_>>::new();
+    for entry in view.namespaces().flat_map(|namespace| entries(call, view, namespace)) {
+        if call.filter.accepts(&entry.catalog_service())? {
+            services.entry(entry.name().to_owned()).or_default().extend(entry.tags().iter().cloned());
+        }
+    }
+    Ok(json!(services))
+}
+
+/// Lists the hosts that have a service.
+pub(super) async fn machines(call: &Call<'_>) -> Result<Response> {
+    blocking(call, None, |view| {
+        let nodes = view.namespaces().flat_map(|namespace| view.nodes(namespace));
+        let hosts: BTreeSet<_> = nodes.map(|node| &node.host).collect();
+        call.filter.select(hosts.into_iter().map(|host| machine(host, call.datacenter())))
     })
     .await
 }
@@ -87,51 +111,25 @@ async fn of_service<I: IntoIterator<Item = Value>>(
     blocking(call, Some(&ns), |view| {
         let entries =
             view.namespace(&ns)?.map(|namespace| entries(call, view, namespace)).unwrap_or_default();
-        Ok(entries.iter().filter(has_tags).flat_map(render).collect())
+        call.filter.select(entries.iter().filter(has_tags).flat_map(render))
     })
     .await
 }
 
 /// Consul ignores the case of a name. An exact match wins.
-fn in_any_case(call: &Call<'_>, ns: NamespaceName) -> NamespaceName {
+pub(super) fn in_any_case(call: &Call<'_>, ns: NamespaceName) -> NamespaceName {
     let view = call.principal.peek().filter(|view| !matches!(view.namespace(&ns), Ok(Some(_))));
     let mut names = view.iter().flat_map(View::namespaces).map(|namespace| &namespace.name);
     names.find(|name| name.as_str().eq_ignore_ascii_case(ns.as_str())).cloned().unwrap_or(ns)
 }
 
-/// With `index`, first waits for a later change of the namespace, or of any. Without one, the client gets its own index back.
+/// With `index`, first waits for a later change of the namespace, or of any.
 async fn blocking(
     call: &Call<'_>,
     ns: Option<&NamespaceName>,
     render: impl FnOnce(&View) -> Result<Value>,
 ) -> Result<Response> {
-    let Call { principal, params, .. } = call;
-    let freshness = match (params.has("consistent"), params.has("stale")) {
-        (true, _) => Freshness::Linearizable,
-        (false, true) => Freshness::Stale,
-        (false, false) => Freshness::BestEffort,
-    };
-    let known = params.parsed("index")?.filter(|index| *index > 0).map(Revision);
-    let wait = duration("wait", &params.get("wait").into())?.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX);
-
-    let mut view = principal.read(freshness).await?;
-    let mut index = view.revision();
-    if let Some(known) = known {
-        // A waiting request must not keep an old state in memory.
-        drop(view);
-        let has_changed = principal.wait_for_nodes(ns, known, wait).await?;
-        view = principal.read(freshness).await?;
-        index = if has_changed { view.revision() } else { known };
-    }
-
-    let mut response = http::json(&render(&view)?);
-    let headers = response.headers_mut();
-    // With 0, clients would not block.
-    headers.insert("x-consul-index", index.0.max(1).into());
-    headers.insert(
-        "x-consul-knownleader",
-        HeaderValue::from_static(if call.registry.leader().is_some() { "true" } else { "false" }),
-    );
-    headers.insert("x-consul-lastcontact", 0.into());
-    Ok(response)
+    let query = Query::of(call)?;
+    let (index, view) = query.block(query.read().await?, Scope::Nodes(ns)).await?;
+    Ok(with_index(http::json(&render(&view)?), index, call.registry))
 }

@@ -1,21 +1,28 @@
 //! Renders a node as Consul's node, service and checks.
 
+use kenger_types::Host;
 use serde_json::{Map, Value, json};
 
 use crate::instance::Instance;
+use crate::names;
 use crate::node_data::{Check, Probe, Status};
 
 pub(super) const PASSING: &str = "passing";
-const WARNING: &str = "warning";
-const CRITICAL: &str = "critical";
+pub(super) const WARNING: &str = "warning";
+pub(super) const CRITICAL: &str = "critical";
+pub(super) const MAINTENANCE: &str = "maintenance";
 
 pub(super) struct Entry<'a> {
     pub(super) instance: Instance<'a>,
     pub(super) datacenter: &'a str,
 }
 
+pub(super) fn machine(host: &Host, datacenter: &str) -> Value {
+    json!({"ID": "", "Node": host, "Address": host, "Datacenter": datacenter, "TaggedAddresses": {}, "Meta": {}})
+}
+
 impl Entry<'_> {
-    fn name(&self) -> &str {
+    pub(super) fn name(&self) -> &str {
         let Instance { node, data, .. } = &self.instance;
         data.consul.as_ref().map_or(node.ns.as_str(), |origin| &origin.name)
     }
@@ -41,8 +48,18 @@ impl Entry<'_> {
     }
 
     pub(super) fn node(&self) -> Value {
-        let host = &self.instance.node.host;
-        json!({"ID": "", "Node": host, "Address": host, "Datacenter": self.datacenter, "TaggedAddresses": {}, "Meta": {}})
+        machine(&self.instance.node.host, self.datacenter)
+    }
+
+    /// Has the registered weight instead of the current share, so that a client can register it again.
+    pub(super) fn agent_service(&self) -> Value {
+        let mut service = self.service();
+        service["Weights"]["Passing"] = (self.instance.client_weight().get().round() as u32).max(1).into();
+        // The result of a check must not change the hash.
+        let revision = service["ModifyIndex"].take();
+        service["ContentHash"] = names::hash(service.to_string()).into();
+        service["ModifyIndex"] = revision;
+        service
     }
 
     pub(super) fn service(&self) -> Value {
@@ -100,7 +117,7 @@ impl Entry<'_> {
             () => return checks,
         };
         let id = format!("_service_maintenance:{}", self.id());
-        checks.push(self.render_check(&id, "Service Maintenance Mode", "maintenance", CRITICAL, reason));
+        checks.push(self.render_check(&id, "Service Maintenance Mode", MAINTENANCE, CRITICAL, reason));
         checks
     }
 

@@ -122,6 +122,17 @@ impl Index {
             .collect()
     }
 
+    /// Returns the namespaces in which any machine has registered this id.
+    pub(super) fn namespaces_with(&self, key: &Key) -> BTreeSet<NamespaceName> {
+        self.current()
+            .by_key
+            .get(key)
+            .into_iter()
+            .flatten()
+            .map(|indexed| indexed.address.ns.clone())
+            .collect()
+    }
+
     /// Returns the namespaces in which a machine has registered nodes.
     pub(super) fn namespaces_of(&self, agent: &Host) -> BTreeSet<NamespaceName> {
         let entries = self.current();

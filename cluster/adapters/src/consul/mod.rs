@@ -2,32 +2,39 @@
 //!
 //! In Consul, each machine has an agent, and ids are unique only per agent. Here, the client's address stands for its agent.
 //!
-//! Modules import each other in one direction: `definition`, `index`, `entry` ← `agent`, `catalog`.
+//! Modules import each other in one direction: `definition`, `index`, `entry`, `filter` ← `query` ← `agent`, `catalog` ←
+//! `agent_reads`.
 
 mod agent;
+mod agent_reads;
 mod catalog;
 mod definition;
 mod entry;
+mod filter;
 mod index;
+mod query;
 
 use std::borrow::Cow;
 
+use axum::http::header::{AUTHORIZATION, VIA};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use kenger_api::adapter::{HttpAdapter, Principal, Registry, Request, Result};
-use kenger_types::{ApiError, ErrorCode, Host};
+use kenger_types::api::header::{API_TOKEN, PLAINTEXT_CLIENT};
+use kenger_types::{ApiError, ErrorCode, Host, Revision};
 use percent_encoding::percent_decode_str;
 use serde_json::json;
 
 use crate::http::{self, Params};
 use crate::node_data::Status;
+use filter::Filter;
 use index::Index;
 
 const TOKEN_HEADER: &str = "x-consul-token";
 const DATACENTER_DEFAULT: &str = "dc1";
 /// Ignoring these would return nodes that the client has excluded.
-const UNSUPPORTED_FILTERS: [&str; 3] = ["filter", "node-meta", "peer"];
+const UNSUPPORTED_PARAMETERS: [&str; 2] = ["node-meta", "peer"];
 
 pub(crate) struct Consul {
     registry: Registry,
@@ -37,10 +44,13 @@ pub(crate) struct Consul {
 /// An authenticated request.
 struct Call<'a> {
     principal: Principal,
+    filter: Filter,
     params: Params,
     body: &'a [u8],
     /// The machine that has sent it.
     agent: Host,
+    /// It has come through a gateway on that machine.
+    is_local_agent: bool,
     index: &'a Index,
     registry: &'a Registry,
 }
@@ -70,18 +80,30 @@ impl Consul {
         let params = Params::of_query(head);
         let token = head.headers.get(TOKEN_HEADER).and_then(|value| value.to_str().ok());
         let token = token.filter(|token| !token.is_empty()).or(params.get("token"));
-        let principal = connection.authenticate(token, &head.headers, "consul").await?;
-        if let Some(name) = UNSUPPORTED_FILTERS.into_iter().find(|name| params.get(name).is_some()) {
-            return Err(http::unsupported(format_args!(
-                "the parameter {name:?}; filter by `tag` and `passing`"
-            )));
+        let has_token = token.is_some()
+            || head.headers.contains_key(AUTHORIZATION)
+            || head.headers.contains_key(API_TOKEN);
+        // Spring's health indicator sends this without its token, and Consul lists nothing instead of rejecting it.
+        let is_probe = path == "catalog/services" && !has_token && params.get("index").is_none();
+        let principal = match connection.authenticate(token, &head.headers, "consul").await {
+            Err(error) if is_probe && error.error == ErrorCode::Unauthenticated => {
+                return Ok(query::with_index(http::json(&json!({})), Revision(0), &self.registry));
+            }
+            authenticated => authenticated?,
+        };
+        if let Some(name) = UNSUPPORTED_PARAMETERS.into_iter().find(|name| params.get(name).is_some()) {
+            return Err(http::unsupported(format_args!("the parameter {name:?}")));
         }
 
+        let is_relayed =
+            head.headers.get_all(VIA).iter().any(|via| via.as_bytes().ends_with(b"kenger-gateway"));
         let call = Call {
             principal,
+            filter: Filter::parse(params.get("filter").unwrap_or_default())?,
             params,
             body,
             agent: connection.sender(&head.headers)?,
+            is_local_agent: is_relayed && !head.headers.contains_key(PLAINTEXT_CLIENT),
             index: &self.index,
             registry: &self.registry,
         };
@@ -101,11 +123,17 @@ async fn read(call: &Call<'_>, path: &str) -> Option<Result<Response>> {
         ("health/state", status) => catalog::checks_in_state(call, &status).await,
         ("catalog/service", name) => catalog::service(call, &name).await,
         ("catalog/services", _) => catalog::services(call).await,
+        ("catalog/nodes", _) => catalog::machines(call).await,
         ("catalog/datacenters", _) => Ok(http::json(&json!([call.datacenter()]))),
-        ("agent/services", _) => agent::services(call).await,
-        ("agent/service", id) => agent::service(call, &id).await,
-        ("agent/checks", _) => agent::checks(call).await,
-        ("agent/self", _) => Ok(agent::describe(call)),
+        ("agent/services", _) => agent_reads::services(call).await,
+        ("agent/service", id) => agent_reads::service(call, &id).await,
+        ("agent/checks", _) => agent_reads::checks(call).await,
+        ("agent/health", _) => match split(path, 4) {
+            ("agent/health/service/id", id) => agent_reads::health_by_id(call, &id).await,
+            ("agent/health/service/name", name) => agent_reads::health_by_name(call, &name).await,
+            _ => return None,
+        },
+        ("agent/self", _) => Ok(agent_reads::describe(call)),
         ("status/peers", _) => Ok(http::json(
             &call.principal.members().iter().map(|it| format!("member-{}:8300", it.id)).collect(),
         )),

@@ -1,0 +1,139 @@
+//! The agent endpoints that read.
+//!
+//! A gateway on the client's machine acts as that machine's agent. Any other address acts as one agent that all machines share,
+//! whose list clients use for discovery.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use kenger_api::adapter::{Freshness, Result, View};
+use kenger_types::NamespaceName;
+use serde_json::{Map, Value, json};
+
+use super::Call;
+use super::agent::unknown;
+use super::catalog::{entries, in_any_case};
+use super::entry::{CRITICAL, Entry, MAINTENANCE, PASSING, WARNING};
+use super::index::Key;
+use super::query::{Query, Scope, with_index};
+use crate::{http, names};
+
+pub(super) fn describe(call: &Call<'_>) -> Response {
+    let config = json!({"Datacenter": call.datacenter(), "NodeName": call.agent, "Server": false});
+    http::json(&json!({"Config": config, "Member": {"Name": call.agent, "Addr": call.agent}, "Meta": {}}))
+}
+
+pub(super) async fn services(call: &Call<'_>) -> Result<Response> {
+    by_id(call, "ID", |entry| is_listed(call, entry).then(|| entry.agent_service())).await
+}
+
+pub(super) async fn checks(call: &Call<'_>) -> Result<Response> {
+    by_id(call, "CheckID", |entry| entry.checks()).await
+}
+
+/// With `hash`, waits until the service has another one.
+pub(super) async fn service(call: &Call<'_>, id: &str) -> Result<Response> {
+    let query = Query::of(call)?;
+    let mut view = query.read().await?;
+    if let Some(hash) = call.params.get("hash") {
+        let ns = find(call, &view, id)?.instance.node.ns.clone();
+        let is_known = |view: &View| {
+            find(call, view, id).is_ok_and(|entry| entry.agent_service()["ContentHash"] == hash)
+        };
+        view = query.block_while(view, Scope::Nodes(Some(&ns)), is_known).await?;
+    }
+
+    let service = find(call, &view, id)?.agent_service();
+    let hash = [("x-consul-contenthash", service["ContentHash"].as_str().unwrap_or_default())];
+    Ok(with_index((hash, http::json(&service)).into_response(), view.revision(), call.registry))
+}
+
+pub(super) async fn health_by_id(call: &Call<'_>, id: &str) -> Result<Response> {
+    let view = call.principal.read(Freshness::BestEffort).await?;
+    let entry = find(call, &view, id)?;
+    Ok(health_response(call, &entry.checks(), &health(&entry)))
+}
+
+pub(super) async fn health_by_name(call: &Call<'_>, name: &str) -> Result<Response> {
+    let view = call.principal.read(Freshness::BestEffort).await?;
+    let ns = in_any_case(call, names::namespace("service", &[name])?);
+    // A name that the token may not read is an error, not an empty list.
+    view.namespace(&ns)?;
+
+    let mut entries = of_agent(call, &view, |name| *name == ns);
+    entries.retain(|entry| is_listed(call, entry));
+    let checks: Vec<_> = entries.iter().flat_map(Entry::checks).collect();
+    Ok(health_response(call, &checks, &entries.iter().map(health).collect()))
+}
+
+fn health(entry: &Entry<'_>) -> Value {
+    let checks = entry.checks();
+    json!({"AggregatedStatus": worst(&checks).1, "Service": entry.agent_service(), "Checks": checks})
+}
+
+fn health_response(call: &Call<'_>, checks: &[Value], body: &Value) -> Response {
+    let (code, status) = worst(checks);
+    let body = if call.params.get("format") == Some("text") { http::text(status) } else { http::json(body) };
+    (code, [("x-consul-reason", status)], body).into_response()
+}
+
+fn worst(checks: &[Value]) -> (StatusCode, &'static str) {
+    let has = |field: &str, value: &str| checks.iter().any(|check| check[field] == value);
+    match () {
+        () if has("Type", MAINTENANCE) => (StatusCode::SERVICE_UNAVAILABLE, MAINTENANCE),
+        () if has("Status", CRITICAL) => (StatusCode::SERVICE_UNAVAILABLE, CRITICAL),
+        () if has("Status", WARNING) => (StatusCode::TOO_MANY_REQUESTS, WARNING),
+        () if checks.is_empty() => (StatusCode::NOT_FOUND, "no such service"),
+        () => (StatusCode::OK, PASSING),
+    }
+}
+
+/// Machines may use the same id. Then all keys but the first also have the node's address.
+async fn by_id<I: IntoIterator<Item = Value>>(
+    call: &Call<'_>,
+    id_field: &str,
+    render: impl Fn(&Entry<'_>) -> I,
+) -> Result<Response> {
+    let view = call.principal.read(Freshness::BestEffort).await?;
+    let own = call.is_local_agent.then(|| call.index.namespaces_of(&call.agent));
+
+    let mut items = Map::new();
+    for entry in of_agent(call, &view, |ns| own.as_ref().is_none_or(|own| own.contains(ns))) {
+        for item in render(&entry) {
+            let mut key = item[id_field].as_str().unwrap_or_default().to_owned();
+            if items.contains_key(&key) {
+                key = format!("{key}@{}", entry.instance.node.address());
+            }
+            items.extend(call.filter.accepts(&item)?.then_some((key, item)));
+        }
+    }
+    Ok(http::json(&items.into()))
+}
+
+fn find<'a>(call: &'a Call<'_>, view: &'a View, id: &str) -> Result<Entry<'a>> {
+    let key = Key::Service(id.to_owned());
+    let indexed = call.index.namespaces_with(&key);
+    // The id of a node from another protocol begins with its namespace.
+    let candidates = of_agent(call, view, |ns| indexed.contains(ns) || id.starts_with(ns.as_str()));
+    candidates.into_iter().find(|entry| entry.id() == id).ok_or_else(|| unknown(&key))
+}
+
+/// Returns the agent's nodes in some namespaces. Those that the client's machine has registered come first.
+fn of_agent<'a>(
+    call: &'a Call<'_>,
+    view: &'a View,
+    is_wanted: impl Fn(&NamespaceName) -> bool,
+) -> Vec<Entry<'a>> {
+    let is_own =
+        |entry: &Entry<'_>| entry.instance.data.consul.as_ref().is_some_and(|it| it.agent == call.agent);
+    let namespaces = view.namespaces().filter(|namespace| is_wanted(&namespace.name));
+    let (mut nodes, others): (Vec<_>, _) =
+        namespaces.flat_map(|namespace| entries(call, view, namespace)).partition(is_own);
+    if !call.is_local_agent {
+        nodes.extend(others);
+    }
+    nodes
+}
+
+fn is_listed(call: &Call<'_>, entry: &Entry<'_>) -> bool {
+    call.is_local_agent || !entry.instance.is_taken_out()
+}
