@@ -200,7 +200,7 @@ def test_tokens_apply(cluster, client):
 
 
 def test_what_is_not_supported_is_an_error(cluster, client):
-    for unsupported in [lambda: client.kv.get("a"), client.session.create]:
+    for unsupported in [lambda: client.kv.put("a", "b", acquire="session"), client.session.create]:
         with pytest.raises(consul.ConsulException, match="does not support"):
             unsupported()
 

@@ -1,5 +1,6 @@
 """Consul's protocol, as its clients depend on it."""
 
+import base64
 import http.client
 import json
 import signal
@@ -58,6 +59,9 @@ class Client:
 
     def put(self, path, body=None, **query):
         return self.send("PUT", path, body, **query)()
+
+    def delete(self, path, **query):
+        return self.send("DELETE", path, **query)()
 
     def register(self, name, port, **fields):
         reply = self.put("agent/service/register", {"Name": name, "ID": f"{name}-{port}", "Port": port, **fields})
@@ -119,11 +123,11 @@ def expect_checks(client, name, good, bad):
     eventually(lambda: client.ports(name, passing=1), list(range(1, len(good) + 1)))
 
 
-def test_grpc_checks(cluster, identity):
+def test_grpc_checks(cluster, identity, request):
     client = Client(cluster.api)
     replies = {b"": b"\x08\x01", b"\n\x02up": b"\x08\x01", b"\n\x04down": b"\x08\x02"}
     check = grpc.unary_unary_rpc_method_handler(
-        lambda request, call: replies.get(request) or call.abort(grpc.StatusCode.NOT_FOUND, "")
+        lambda message, call: replies.get(message) or call.abort(grpc.StatusCode.NOT_FOUND, "")
     )
     health = grpc.method_handlers_generic_handler("grpc.health.v1.Health", {"Check": check})
     server = grpc.server(ThreadPoolExecutor(2), [health])
@@ -131,7 +135,7 @@ def test_grpc_checks(cluster, identity):
     plain = f"{client.source}:{server.add_insecure_port(f'{client.source}:0')}"
     tls = {"GRPC": f"localhost:{server.add_secure_port(f'{client.source}:0', credentials)}", "GRPCUseTLS": True}
     server.start()
-    cluster.callback(server.stop, None)
+    request.addfinalizer(lambda: server.stop(None))
 
     good = [{"GRPC": plain}, {"GRPC": f"{plain}/up"}, {**tls, "TLSSkipVerify": True}]
     bad = [{"GRPC": f"{plain}/down"}, {"GRPC": f"{plain}/unknown"}, tls, {**tls, "GRPCUseTLS": False}]
@@ -281,3 +285,91 @@ def test_each_list_has_a_filter(cluster):
         assert (len(client.get(path).json), len(client.get(path, filter=expression).json)) == (2, 1), path
         assert client.get(path, filter="Unknown == a").status == 400
     assert client.get("catalog/services", filter="ServiceMeta.env == a").json == {"pc-filter": ["blue"]}
+
+
+def test_kv_returns_the_bytes_and_flags_that_were_written(cluster):
+    client = Client(cluster.api)
+    path = "kv/bytes%2F%E5%90%8D%20a+b"
+    values = ["\ufeff a: 名\r\n".encode(), bytes(range(256)), bytes(100_000), b'{"consul_base64":"YQ=="}', b""]
+    for value, flags in zip(values, [0, 2**64 - 1, 0, 7, 0], strict=True):
+        assert client.put(path, value, flags=flags).json is True
+        [pair] = client.get(path).json
+        assert (pair["Key"], pair["Flags"]) == ("bytes/名 a+b", flags)
+        assert pair["Value"] == (base64.b64encode(value).decode() or None)
+        assert client.get(path, raw="").body == value
+
+    assert client.put(path, b"x" * 300_000).status == 413
+    assert [client.put(f"kv/{key}").status for key in ["", "%FF", "%0A", "x" * 250]] == [400] * 4
+
+
+def test_kv_lists_and_deletes_by_prefix(cluster):
+    client = Client(cluster.api)
+    keys = ["tree/", "tree/a", *(f"tree/b/{number:02}" for number in range(20))]
+    for key in ["trees", *reversed(keys)]:
+        client.put(f"kv/{key}")
+
+    assert [pair["Key"] for pair in client.get("kv/tree/", recurse="").json] == keys
+    assert client.get("kv/tree/", keys="", separator="/").json == ["tree/", "tree/a", "tree/b/"]
+    assert client.delete("kv/tree/", recurse="").json is True
+    assert client.get("kv/tree", keys="").json == ["trees"]
+    assert client.get("kv/tree/", recurse="")[:2] == (404, b"")
+
+
+def test_kv_compare_and_set_has_one_winner(cluster):
+    clients = [Client(api) for api in cluster.apis * 2]
+    client = clients[0]
+    assert client.put("kv/cas", cas=1).json is False
+    index = 0
+    for _ in range(2):
+        writes = [it.send("PUT", "kv/cas", f"{index} {it.source}", cas=index) for it in clients]
+        assert sum(write().json for write in writes) == 1
+        client.put("kv/other", str(index))
+        index = client.get("kv/cas").revision
+
+    assert client.put("kv/cas", cas="").status == 400
+    assert [client.delete("kv/cas", cas=cas).json for cas in [0, index - 1, index, index]] == [False, False, True, True]
+
+
+@pytest.mark.parametrize("query", [{}, {"recurse": ""}], ids=["key", "prefix"])
+def test_kv_queries_wake_for_their_own_keys(cluster, query):
+    client = Client(cluster.api)
+    path = f"kv/wake-{len(query)}"
+    index = client.get(path, **query).revision
+    for method, value, status in [("PUT", "a", 200), ("PUT", "b", 200), ("DELETE", None, 404)]:
+        waiting = client.send("GET", path, index=index, **query)
+        client.send(method, path, value)()
+        for reply in [waiting(), client.get(path, index=index, **query)]:
+            assert (reply.status, reply.revision > index) == (status, True)
+
+        index = reply.revision
+        if value:
+            client.put("kv/other", value)
+        assert client.get(path, index=index, wait="200ms", **query).revision == index
+        # An index of another cluster.
+        assert client.get(path, index=2**60, **query).revision < 2**60
+
+
+def test_kv_has_the_grants_and_history_of_the_configuration(cluster):
+    cluster.ctl("config", "set", "consul/team/secret", "a")
+    cluster.ctl("config", "set", "consul/team/limit", "5", "--type", "int")
+    grants = ["--read-config", "consul/team/limit", "--write-config", "consul/team/own/"]
+    client = Client(cluster.api, cluster.token("pc-kv", "read", *grants))
+
+    assert client.get("kv/", keys="").json == ["team/limit"]
+    assert client.get("kv/team/limit", raw="").body == b"5"
+    assert client.get("kv/team/s", keys="", index=client.get("kv/team/limit").revision, wait="1ms").status == 404
+    for denied in [
+        client.get("kv/team/secret"),
+        client.put("kv/team/limit", cas=1),
+        client.delete("kv/team/", recurse=""),
+        Client(cluster.api, cluster.token("pc-no-kv", "read")).get("kv/team/", recurse=""),
+    ]:
+        assert denied.status == 403
+
+    client.put("kv/team/own/a", b"\xff", flags=1)
+    client.put("kv/team/own/a", "text")
+    assert cluster.ctl("config", "get", "consul/team/own/a") == "text\n"
+    last = max(it["revision"] for it in json.loads(cluster.ctl("history", "-o", "json")) if "team/own/a" in str(it))
+    cluster.ctl("undo", str(last))
+    [pair] = client.get("kv/team/own/a").json
+    assert (pair["Value"], pair["Flags"]) == ("/w==", 1)

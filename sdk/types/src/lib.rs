@@ -31,6 +31,8 @@ pub mod audit;
 pub mod certificate;
 pub mod cluster;
 pub mod config;
+#[doc(hidden)]
+pub mod consul_kv;
 pub mod error;
 pub mod exposition;
 pub mod extended;

@@ -1,8 +1,8 @@
-//! Consul's HTTP API: registration with checks, health and catalog.
+//! Consul's HTTP API: registration with checks, health, catalog and the KV store.
 //!
 //! In Consul, each machine has an agent, and ids are unique only per agent. Here, the client's address stands for its agent.
 //!
-//! Modules import each other in one direction: `definition`, `index`, `entry`, `filter` ← `query` ← `agent`, `catalog` ←
+//! Modules import each other in one direction: `definition`, `index`, `entry`, `filter` ← `query` ← `agent`, `catalog`, `kv` ←
 //! `agent_reads`.
 
 mod agent;
@@ -12,6 +12,7 @@ mod definition;
 mod entry;
 mod filter;
 mod index;
+mod kv;
 mod query;
 
 use std::borrow::Cow;
@@ -33,8 +34,8 @@ use index::Index;
 
 const TOKEN_HEADER: &str = "x-consul-token";
 const DATACENTER_DEFAULT: &str = "dc1";
-/// Ignoring these would return nodes that the client has excluded.
-const UNSUPPORTED_PARAMETERS: [&str; 2] = ["node-meta", "peer"];
+/// Ignoring these would return nodes that the client has excluded, or pretend that it holds a lock.
+const UNSUPPORTED_PARAMETERS: [&str; 4] = ["node-meta", "peer", "acquire", "release"];
 
 pub(crate) struct Consul {
     registry: Registry,
@@ -107,6 +108,9 @@ impl Consul {
             index: &self.index,
             registry: &self.registry,
         };
+        if let ("kv", name) = split(path, 1) {
+            return kv::serve(&call, head, &name).await;
+        }
         let routed = match head.method {
             Method::GET => read(&call, path).await,
             Method::PUT => write(&call, path).await.map(|done| done.map(|()| http::text(""))),

@@ -20,6 +20,8 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 pub(super) enum Scope<'a> {
     /// Of one namespace, or of all.
     Nodes(Option<&'a NamespaceName>),
+    /// Of the configuration keys with this prefix.
+    Keys(&'a str),
 }
 
 pub(super) struct Query<'a> {
@@ -78,6 +80,7 @@ impl<'a> Query<'a> {
         let wait = self.deadline.saturating_duration_since(Instant::now());
         let has_changed = match scope {
             Scope::Nodes(ns) => self.principal.wait_for_nodes(ns, since, wait).await?,
+            Scope::Keys(prefix) => self.principal.wait_for_keys(prefix, since, wait).await?,
         };
         let view = self.read().await?;
         Ok((if has_changed { view.revision() } else { since }, view))

@@ -90,6 +90,15 @@ impl Principal {
         self.wait::<role::Config>(&self.caller.config_filter(), since, wait).await
     }
 
+    /// As [`Principal::wait_for_config`], for at least the readable keys that start with `prefix`.
+    pub async fn wait_for_keys(&self, prefix: &str, since: Revision, wait: Duration) -> Result<bool> {
+        // Waking up must not reveal a key that the caller may not read.
+        let narrow = prefix.parse().ok().filter(|_| self.caller.may_read_key(prefix));
+        let filter =
+            narrow.map_or_else(|| self.caller.config_filter(), |prefix| FeedFilter::config_keys([prefix]));
+        self.wait::<role::Config>(&filter, since, wait).await
+    }
+
     async fn wait<R: Requirement>(
         &self,
         filter: &FeedFilter,
@@ -176,6 +185,10 @@ impl Principal {
         self.run(RequestKind::Write, async |caller| config::add(&self.api, caller, request).await)
             .await
             .map(drop)
+    }
+
+    pub fn check_may_write_key(&self, key: &ConfigKey) -> Result<()> {
+        Ok(self.caller.check_write_key(key)?)
     }
 
     pub async fn update_config(&self, request: ConfigUpdate) -> Result<()> {

@@ -77,6 +77,18 @@ impl View {
         }
     }
 
+    /// Returns the readable entries whose key starts with `prefix`, ordered by key.
+    ///
+    /// # Errors
+    /// The caller may read no configuration at all.
+    pub fn configs(&self, prefix: &ConfigKey) -> Result<Vec<&ConfigRecord>> {
+        self.caller.as_ref().map(Caller::check_config).transpose()?;
+        let is_wanted = |key: &str| {
+            key.starts_with(prefix.as_str()) && self.caller.as_ref().is_none_or(|it| it.may_read_key(key))
+        };
+        Ok(self.state.config().map(Arc::as_ref).filter(|record| is_wanted(record.key.as_str())).collect())
+    }
+
     fn allows(&self, namespace: &NamespaceName) -> bool {
         self.caller.as_ref().is_none_or(|caller| caller.allows(namespace))
     }
