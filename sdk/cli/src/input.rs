@@ -12,14 +12,17 @@ pub(crate) fn read(file: &Path) -> Result<String, Invalid> {
 }
 
 pub(crate) fn read_up_to(file: &Path, max_bytes: u64) -> Result<String, Invalid> {
+    let text = parse::decode(&read_bytes(file, max_bytes)?).map(String::from);
+    text.map_err(|error| Invalid(format!("{}: {error}", name(file))))
+}
+
+pub(crate) fn read_bytes(file: &Path, max_bytes: u64) -> Result<Vec<u8>, Invalid> {
     let bytes = if file == "-" {
         parse::read_bytes_up_to(stdin(), max_bytes)
     } else {
         File::open(file).and_then(|file| parse::read_bytes_up_to(file, max_bytes))
     };
-    let bytes = bytes.map_err(|error| Invalid(error.to_string()));
-    let text = bytes.and_then(|bytes| parse::decode(&bytes).map(String::from));
-    text.map_err(|error| Invalid(format!("{}: {error}", name(file))))
+    bytes.map_err(|error| Invalid(format!("{}: {error}", name(file))))
 }
 
 /// As [`read`], for certificates and keys.

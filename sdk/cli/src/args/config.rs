@@ -35,6 +35,8 @@ pub(crate) enum ConfigCommand {
         #[command(flatten)]
         condition: Condition,
     },
+    /// Import the export of a Nacos console, or the output of `consul kv export`
+    Import(ConfigImportArgs),
     /// Show changes of entries as they happen
     #[command(after_help = "Example: kengerctl config watch")]
     Watch {
@@ -75,4 +77,23 @@ pub(crate) struct ConfigSetArgs {
     pub(crate) description: Option<Description>,
     #[command(flatten)]
     pub(crate) condition: Condition,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  kengerctl config import nacos_config_export.zip --dry-run
+  kengerctl config import consul.json --overwrite")]
+pub(crate) struct ConfigImportArgs {
+    /// Zip file of Nacos or JSON file of Consul, or - for standard input
+    pub(crate) file: PathBuf,
+    /// Id of the Nacos namespace, which the export does not contain [default: public]
+    #[arg(long, value_name = "ID")]
+    pub(crate) nacos_namespace: Option<String>,
+    /// Validate the file and list the changes, but change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Replace entries that differ from the file
+    #[arg(long)]
+    pub(crate) overwrite: bool,
 }

@@ -40,7 +40,7 @@ pub(crate) use bench::{
 };
 pub(crate) use certificate::{AcmeCommand, AcmeEnableArgs, CertAddArgs, CertCommand};
 pub(crate) use cluster::{BackupArgs, ClusterCommand, MemberCommand};
-pub(crate) use config::{ConfigCommand, ConfigSetArgs};
+pub(crate) use config::{ConfigCommand, ConfigImportArgs, ConfigSetArgs};
 pub(crate) use context::ContextCommand;
 pub use credentials::CredentialArgs;
 use credentials::variable;

@@ -9,7 +9,7 @@ use kenger_types::limits::{CONFIG_MAX_ENTRIES, CONFIG_VALUE_MAX_BYTES};
 use kenger_types::{ConfigKey, Revision, parse};
 use serde_json::{Value, json};
 
-use super::{consistency, remark_staleness, watch};
+use super::{consistency, import, remark_staleness, watch};
 use crate::args::{ConfigCommand, ConfigSetArgs};
 use crate::clock;
 use crate::error::CommandError;
@@ -24,6 +24,7 @@ pub(super) async fn run(client: &Client, command: ConfigCommand, output: Output)
             output.value(&entry, text(&entry.value))
         }
         ConfigCommand::Set(args) => set(client, args, output).await,
+        ConfigCommand::Import(args) => import::run(client, args, output).await,
         ConfigCommand::List { key, stale } => list(client, key, stale.stale, output).await,
         ConfigCommand::Delete { key, condition } => {
             let (key, if_revision) = (Some(key), condition.if_revision);

@@ -8,6 +8,7 @@ mod cluster;
 mod config;
 mod context;
 mod gateway;
+mod import;
 mod literals;
 mod member;
 mod namespace;
