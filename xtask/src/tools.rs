@@ -17,6 +17,10 @@ pub(crate) fn traefik(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "traefik", version: "3.7.1", target }.download()
 }
 
+pub(crate) fn consul(target: &Path) -> Result<PathBuf, String> {
+    Tool { name: "consul", version: "1.7.3", target }.download()
+}
+
 pub(crate) fn gitea(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "gitea", version: "1.25.5", target }.download()
 }

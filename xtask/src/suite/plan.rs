@@ -13,6 +13,8 @@ use crate::workspace::find_program;
 
 /// The Traefik that reads our discovery protocols.
 const TEST_TRAEFIK: &str = "KENGER_TEST_TRAEFIK";
+/// The Consul whose keys move in and back.
+const TEST_CONSUL: &str = "KENGER_TEST_CONSUL";
 /// The compiler of the Go applications.
 const TEST_GO: &str = "KENGER_TEST_GO";
 /// The files in `tests/discovery` that have their own steps.
@@ -155,6 +157,10 @@ impl Suite {
         self.step("traefik", |suite| {
             let program = lints::downloaded("Traefik", || tools::traefik(&suite.target));
             program.map(|program| suite.export(TEST_TRAEFIK, program)).into()
+        });
+        self.step("consul", |suite| {
+            let program = lints::downloaded("Consul", || tools::consul(&suite.target));
+            program.map(|program| suite.export(TEST_CONSUL, program)).into()
         });
         // Its tests mostly wait for leases to end.
         let others = format!("not {PROTOCOL_TESTS} and not {APPLICATION_TESTS}");
