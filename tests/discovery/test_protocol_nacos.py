@@ -9,7 +9,7 @@ import time
 import pytest
 import requests
 from adapters import AdapterCluster, versions
-from launcher import ADMIN_TOKEN, KENGER, PROXY_PORT, TIMEOUT_SECONDS, environment, eventually, new_host
+from launcher import ADMIN_TOKEN, KENGER, PROXY_PORT, TIMEOUT_SECONDS, environment, eventually, fetch, new_host
 from nacos_wire import Connection
 
 IP = "127.0.0.2"
@@ -87,9 +87,10 @@ def test_what_is_taken_out_is_omitted_unless_the_client_would_ignore_the_list(cl
     go = {"User-Agent": GO_CLIENT}
     assert list(listed(cluster, "p-out")) == list(listed(cluster, "p-out", headers=go)) == [81]
 
-    for port in [84, 81]:
-        cluster.drain("p-out", IP, port)
+    # The held version does not stand in.
+    cluster.drain("p-out", IP, 81)
     assert listed(cluster, "p-out") == {}
+    assert fetch(cluster.api, "/v1/health/service/p-out") == b"[]"
     assert set(listed(cluster, "p-out", "enabled", headers=go).values()) == {False}
     with Connection(cluster.hosts[0], client=GO_CLIENT) as client:
         client.subscribe("p-out")

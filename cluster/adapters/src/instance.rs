@@ -40,7 +40,8 @@ impl Instance<'_> {
     pub(crate) fn is_taken_out(&self) -> bool {
         self.node.is_draining
             || self.node.own_weight() == Weight::ZERO
-            || (!self.takes_traffic() && (self.lacks_share || self.data.rpc_only))
+            // An RPC port may have no version, and then follows the HTTP ports of its host.
+            || if self.data.rpc_only { !self.takes_traffic() } else { self.lacks_share }
             || self.is_held()
     }
 
