@@ -130,7 +130,8 @@ async fn drain(
         if draining && progress.drained && progress.last_node {
             return Err(CommandError::Unconfirmed(format!(
                 "{address} in {ns:?} is draining, but still gets all requests, because no other node can serve: start \
-                 another one before you stop it, or end the draining with --undo"
+                 another one before you stop it, or end the draining with --undo. That holds only through gateways: Nacos, Consul \
+                 and DNS clients no longer find it"
             )));
         }
         if !draining || progress.drained {
