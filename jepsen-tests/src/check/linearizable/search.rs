@@ -262,8 +262,9 @@ impl Search<'_> {
             };
             let other = &self.ops[other];
             if self.optional.has(slot) {
-                // Of two equal unanswered operations, one is enough.
-                return self.optional.has(other_slot) && other_slot < slot && other.action == mine.action;
+                // Of two equal unanswered operations, the earlier one is enough. The later one may be too late for a change.
+                let is_earlier = (other.called, other_slot) < (mine.called, slot);
+                return self.optional.has(other_slot) && is_earlier && other.action == mine.action;
             }
             // Revisions only grow, so the answer with the lower `mod_revision` comes first.
             matches!((answered_revision(other), answered_revision(mine)), (Some(other), Some(mine)) if other < mine)
