@@ -164,6 +164,9 @@ def test_a_token_publishes_the_dubbo_records_of_its_applications_and_nothing_els
         (own, "mapping", "p.properties", "a=1,p-own", 403),
         (reader, "mapping", "p.New", "p-own", 403),
         (own, "mapping", "p.New", "p-own", 200),
+        (own, "mapping-p.New", "p-own", "1798427464318", 200),
+        (own, "mapping-p.New", "p-foreign", "1798427464318", 403),
+        (own, "mapping-p.New", "p-own", "a=1", 403),
         (own, "dubbo", "p.New:::provider:p-own", definition, 200),
         (own, "dubbo", "p.New:1.0:g:consumer:p-own", '{"application":"p-own"}', 200),
         (own, "dubbo", "p.New:::provider:p-foreign", definition, 403),
@@ -177,6 +180,22 @@ def test_a_token_publishes_the_dubbo_records_of_its_applications_and_nothing_els
         fields = {"group": group, "dataId": data_id, "content": content}
         response = call(cluster, "POST" if content else "DELETE", "cs/configs", token, **fields)
         assert response.status_code == status, (fields, response.text)
+
+
+def test_a_group_lists_the_configurations_that_the_token_may_read(cluster):
+    for key in ["p-list/b", "p-list/a", "p-list/a/nested", "p-list2/c"]:
+        cluster.ctl("config", "set", f"nacos/public/{key}", key)
+    narrow = cluster.token("p-list", "read", "--read-config", "nacos/public/p-list/b")
+
+    def page(token=ADMIN_TOKEN, **fields):
+        body = call(cluster, "GET", "cs/configs", token, search="accurate", dataId="", group="p-list", **fields).json()
+        return body["totalCount"], [(item["dataId"], item["content"]) for item in body["pageItems"]]
+
+    assert page(pageNo=1, pageSize=2**31 - 1) == (2, [("a", "p-list/a"), ("b", "p-list/b")])
+    assert page(pageNo=2, pageSize=1) == (2, [("b", "p-list/b")])
+    assert page(narrow) == (1, [("b", "p-list/b")])
+    assert page(tenant="other") == (0, [])
+    assert call(cluster, "GET", "cs/configs", search="blur", group="p-*").status_code == 501
 
 
 def test_a_login_returns_a_ticket_for_nacos_only_that_ends_with_its_token(cluster):

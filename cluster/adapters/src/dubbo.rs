@@ -50,6 +50,11 @@ pub(crate) fn publisher<'a>(
         return (is_appended && after?.split(',').map(str::trim).all(is_name)).then_some(added);
     }
 
+    if group.starts_with("mapping-") {
+        // Dubbo 2.7 has a group for each interface, in which each application writes the time.
+        return [before, after].into_iter().flatten().all(|it| it.parse::<u64>().is_ok()).then_some(data_id);
+    }
+
     let all_contents = |test: &dyn Fn(Value) -> bool| {
         [before, after].into_iter().flatten().all(|text| serde_json::from_str(text).is_ok_and(test))
     };

@@ -68,6 +68,17 @@ impl ConfigName {
             .map_err(|error| ApiError::invalid("dataId", error))
     }
 
+    /// Returns the readable configurations of the same tenant and group, ordered by data id.
+    pub(super) fn whole_group(&self, view: &View) -> Result<Vec<Self>> {
+        let tenant = or_default(&self.tenant, DEFAULT_TENANT);
+        let prefix = format!("nacos/{tenant}/{}/", self.group);
+        let records = view.configs(&crate::http::parsed("group", &prefix)?)?;
+        let names = records
+            .iter()
+            .map(|record| Self { data_id: record.key.as_str()[prefix.len()..].to_owned(), ..self.clone() });
+        Ok(names.filter(|name| name.key().is_ok()).collect())
+    }
+
     /// An operator may have stored another type than text, which clients get as JSON.
     pub(super) fn content(&self, view: &View) -> Result<Option<Content>> {
         Ok(view.config(&self.key()?)?.map(|record| {

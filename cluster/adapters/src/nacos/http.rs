@@ -305,6 +305,10 @@ impl Call<'_> {
     }
 
     async fn get_config(&self) -> Result<Response> {
+        let is_narrowed = ["dataId", "appName", "config_tags"].iter().any(|it| !self.text(it).is_empty());
+        if self.text("search") == "accurate" && !self.text("group").is_empty() && !is_narrowed {
+            return self.list_group().await;
+        }
         if self.params.has("search") || self.params.has("show") {
             return Err(http::unsupported("searching configurations; use `kengerctl config list`"));
         }
@@ -321,6 +325,27 @@ impl Call<'_> {
             );
         }
         Ok(response)
+    }
+
+    /// Dubbo 2.7 finds the applications of an interface this way.
+    async fn list_group(&self) -> Result<Response> {
+        let page: usize = self.params.parsed("pageNo")?.unwrap_or(1).max(1);
+        let page_size = self.params.parsed("pageSize")?.unwrap_or(usize::MAX).max(1);
+        let view = self.principal.read(Freshness::BestEffort).await?;
+        let names = self.config_name().whole_group(&view)?;
+
+        let mut items = Vec::new();
+        for name in names.chunks(page_size).nth(page - 1).unwrap_or_default() {
+            let mut item = json!(name);
+            item["content"] = name.content(&view)?.map(|content| content.text).into();
+            items.push(item);
+        }
+        Ok(http::json(&json!({
+            "totalCount": names.len(),
+            "pageNumber": page,
+            "pagesAvailable": names.len().div_ceil(page_size),
+            "pageItems": items,
+        })))
     }
 
     async fn publish_config(&self) -> Result<()> {
