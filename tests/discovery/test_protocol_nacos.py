@@ -119,6 +119,19 @@ def test_dubbo_interfaces_follow_their_application(cluster):
             eventually(client.pushed, ports)
 
 
+def test_the_label_splits_a_dubbo_interface_whose_callers_read_its_own_version(cluster):
+    for name, own in [("plain", {}), ("numbered", {"version": "1.0"})]:
+        interface = f"providers:p.{name}:{own.get('version', '')}:"
+        for port, label in [(81, "v1"), (82, "v2")]:
+            register(cluster, interface, port, {"kenger.version": label, **own})
+
+        [namespace] = [word for word in cluster.ctl("ns", "list").split() if "providers" in word and name in word]
+        cluster.ctl("split", "set", namespace, "v1=0", "v2=100")
+        metadata = listed(cluster, interface, "metadata")
+        assert list(metadata) == [82]
+        assert metadata[82].get("version") == own.get("version")
+
+
 def test_a_dubbo_port_beside_an_http_port_gets_no_requests_from_gateways(cluster):
     rpc = cluster.service("rpc")
     web = cluster.service("web", host=rpc.host)

@@ -19,12 +19,26 @@ pub(crate) fn is_application(metadata: &Metadata) -> bool {
     metadata.get(ENDPOINTS_KEY).is_some() && metadata.get("preserved.register.source").is_none()
 }
 
-pub(crate) fn adopt_version_label(metadata: &mut BTreeMap<String, String>) {
-    if let Some(version) =
-        metadata.get(VERSION_LABEL).filter(|_| metadata.contains_key(ENDPOINTS_KEY)).cloned()
-    {
+/// Makes the label the version of the node.
+pub(crate) fn adopt_version_label(service: &str, metadata: &mut BTreeMap<String, String>) {
+    let is_provider = metadata.contains_key(ENDPOINTS_KEY) || interface_version(service).is_some();
+    if let Some(version) = metadata.get(VERSION_LABEL).filter(|_| is_provider).cloned() {
         metadata.insert(VERSION_KEY.to_owned(), version);
     }
+}
+
+/// Undoes [`adopt_version_label`] for callers, which ignore a provider with another version of the interface.
+pub(crate) fn restore_interface_version<'a>(service: &'a str, metadata: &mut BTreeMap<&'a str, &'a str>) {
+    match interface_version(service).filter(|_| metadata.contains_key(VERSION_LABEL)) {
+        Some("") => metadata.remove(VERSION_KEY),
+        Some(version) => metadata.insert(VERSION_KEY, version),
+        None => None,
+    };
+}
+
+fn interface_version(service: &str) -> Option<&str> {
+    let (_interface, rest) = service.strip_prefix(PROVIDERS_PREFIX)?.split_once(':')?;
+    rest.split_once(':').map(|(version, _group)| version)
 }
 
 /// An application registers one port, and lists those of all its protocols.

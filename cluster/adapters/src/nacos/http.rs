@@ -191,6 +191,7 @@ impl Call<'_> {
         }
         if self.params.get("metadata").is_some() {
             registration.metadata = registration::metadata(definition.metadata);
+            crate::dubbo::adopt_version_label(&self.service()?.name, &mut registration.metadata);
         }
         registration.data.disabled = self.enabled()?.map_or(registration.data.disabled, |enabled| !enabled);
         registration.submit(&self.principal).await

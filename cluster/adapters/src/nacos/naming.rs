@@ -81,7 +81,7 @@ impl InstanceDefinition {
         let address = self.address(service)?;
         let weight = self.weight()?;
         let mut metadata = registration::metadata(self.metadata);
-        dubbo::adopt_version_label(&mut metadata);
+        dubbo::adopt_version_label(&service.name, &mut metadata);
 
         let ttl_seconds = match (connection, metadata.get(HEARTBEAT_TIMEOUT_KEY)) {
             (Some(_), _) => CONNECTION_TTL_SECONDS,

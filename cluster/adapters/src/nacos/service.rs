@@ -154,6 +154,8 @@ impl Service {
         let Instance { node, data, .. } = instance;
         let cluster = data.nacos.as_ref().map_or(DEFAULT_CLUSTER, |origin| &origin.cluster);
         let service_name = self.grouped_name();
+        let mut metadata = data.all_metadata(node);
+        dubbo::restore_interface_version(&self.name, &mut metadata);
         InstanceInfo {
             instance_id: format!("{}#{}#{cluster}#{service_name}", node.host, node.port),
             ip: node.host.clone(),
@@ -168,11 +170,7 @@ impl Service {
             ephemeral: !(data.persistent || node.is_static),
             cluster_name: cluster.to_owned(),
             service_name,
-            metadata: data
-                .all_metadata(node)
-                .into_iter()
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect(),
+            metadata: metadata.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         }
     }
 }
