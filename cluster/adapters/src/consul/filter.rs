@@ -72,7 +72,8 @@ impl Test {
                 Some(field) => {
                     self.run(field, rest, MAP_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)))
                 }
-                None => is_map.then_some(matches!(self.operator, Operator::IsEmpty) != self.is_negated),
+                None if is_map => Some(matches!(self.operator, Operator::IsEmpty) != self.is_negated),
+                None => self.run(&omitted_field(name)?, rest, false),
             },
         }
     }
@@ -93,6 +94,15 @@ impl Operator {
             (Self::IsEmpty, Value::Object(fields)) => fields.is_empty(),
             _ => return None,
         })
+    }
+}
+
+/// Returns the value that a field of Consul Connect has for an ordinary service. Clients use these to exclude proxies.
+fn omitted_field(name: &str) -> Option<Value> {
+    match name {
+        "Kind" | "ServiceKind" => Some("".into()),
+        "Connect" | "ServiceConnect" => Some(serde_json::json!({"Native": false})),
+        _ => None,
     }
 }
 
@@ -241,6 +251,7 @@ mod tests {
             r#"Meta.env == "生产" and Meta["a.b"] == c"#,
             "Meta.zone != a and Meta.zone is empty and Tags is not empty",
             "Checks.Status == warning and Checks.Status != warning",
+            "Kind == `` and ServiceKind != connect-proxy and Connect.Native == false",
             "Port == 1 and Port == 2 or Port == 80",
             "not Port == 1 and (Port == 2 or Port == 80)",
         ] {
