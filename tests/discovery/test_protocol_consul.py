@@ -309,7 +309,8 @@ def test_kv_lists_and_deletes_by_prefix(cluster):
         client.put(f"kv/{key}")
 
     assert [pair["Key"] for pair in client.get("kv/tree/", recurse="").json] == keys
-    assert client.get("kv/tree/", keys="", separator="/").json == ["tree/", "tree/a", "tree/b/"]
+    for spelling in ["separator", "seperator"]:
+        assert client.get("kv/tree/", keys="", **{spelling: "/"}).json == ["tree/", "tree/a", "tree/b/"]
     assert client.delete("kv/tree/", recurse="").json is True
     assert client.get("kv/tree", keys="").json == ["trees"]
     assert client.get("kv/tree/", recurse="")[:2] == (404, b"")

@@ -84,7 +84,8 @@ async fn list(call: &Call<'_>, prefix: &ConfigKey) -> Result<Response> {
     let response = if records.is_empty() && !(only_keys && prefix.as_str() == PREFIX) {
         StatusCode::NOT_FOUND.into_response()
     } else if only_keys {
-        let separator = call.params.get("separator");
+        // Consul also accepts the misspelling.
+        let separator = call.params.get("separator").or_else(|| call.params.get("seperator"));
         let mut names: Vec<_> = records.iter().map(|record| folder(&record.key, prefix, separator)).collect();
         names.dedup();
         http::json(&names.into())
