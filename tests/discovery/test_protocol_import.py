@@ -62,6 +62,8 @@ def test_a_nacos_export_keeps_contents_and_types(cluster, run):
 def test_a_consul_export_replaces_only_on_request(cluster, run):
     export = exported(("moved/", b""), ("moved/binary", b"\xff"), ("moved/text", b"a"))
     cluster.ctl("config", "set", "consul/moved/text", "edited")
+    assert run(export, "--dry-run")[-1].endswith("(dry run; replacing needs --overwrite)")
+    assert run(export, "--dry-run", "--overwrite")[-1].endswith("(dry run)")
     with pytest.raises(subprocess.CalledProcessError, match="status 73"):
         run(export)
     assert run(export, "--overwrite")[-2:] == ["~ consul/moved/text", "2 added, 1 replaced, 0 unchanged"]

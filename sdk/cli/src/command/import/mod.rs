@@ -47,7 +47,8 @@ pub(super) async fn run(client: &Client, args: ConfigImportArgs, output: Output)
     let mut text: String = lines.collect();
     text += &format!("{} added, {} replaced, {} unchanged", added.len(), replaced.len(), unchanged.len());
     if args.dry_run {
-        return output.answer(&data, || text + " (dry run)\n");
+        let hint = if replaced.is_empty() || args.overwrite { "" } else { "; replacing needs --overwrite" };
+        return output.answer(&data, || format!("{text} (dry run{hint})\n"));
     }
     if let Some(key) = replaced.first().filter(|_| !args.overwrite) {
         return Err(CommandError::Conflict(format!(
