@@ -103,7 +103,7 @@ async fn a_system_continues_with_the_data_of_its_directory() {
     assert_eq!(again.stop(), Some(0));
 
     // The members have stored their addresses, so other ports are refused.
-    let (code, text) = System::refused(system.base() + 7, &arguments);
+    let (code, text) = System::refused(free_base(), &arguments);
     assert_eq!(code, Some(EXIT_IO), "{text}");
     assert!(text.contains(&format!("--port-base {}", system.base())), "{text}");
 }

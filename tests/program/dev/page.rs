@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::client::{Traffic, register_silent_node};
-use super::system::{System, kill};
+use super::system::{System, free_base, kill};
 use crate::support::{Browser, eventually, skip};
 
 /// A version of the demo service that fails each request.
@@ -16,7 +16,7 @@ struct FailingService(Child);
 impl FailingService {
     fn start(system: &System) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kenger"));
-        let listen = format!("127.0.0.1:{}", system.base() + 2_003);
+        let listen = format!("127.0.0.1:{}", free_base());
         command.args([
             "demo-service",
             "--version",
