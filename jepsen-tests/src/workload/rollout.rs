@@ -27,6 +27,8 @@ const GATEWAY: u32 = 2;
 const GATEWAY_CLIENTS: usize = 4;
 const REQUEST_INTERVAL_MS: std::ops::Range<u64> = 2..12;
 const STEPS: &str = "20,100";
+/// The first of these steps has too few requests when its time is over, so the judge must wait for more.
+const THIN_STEPS: &str = "2,100";
 const STEP_SECONDS: u32 = 1;
 const BAKE_SECONDS: u32 = 6;
 /// Response times say nothing on a machine under faults.
@@ -151,7 +153,8 @@ impl Team {
                 fates = FATES.to_vec();
                 rng.shuffle(&mut fates);
             }
-            start_rollout(number, &self.clients, &mut rng).await;
+            let steps = if matches!(fates.last(), Some(Fate::Works)) { THIN_STEPS } else { STEPS };
+            start_rollout(number, steps, &self.clients, &mut rng).await;
             if self.clients.stop.is_cancelled() {
                 break;
             }
@@ -214,9 +217,9 @@ fn name(number: u32) -> ServiceVersion {
 }
 
 /// Starts a rollout. Repeats the request until the registry has it.
-async fn start_rollout(number: u32, clients: &Clients, rng: &mut fastrand::Rng) {
+async fn start_rollout(number: u32, steps: &str, clients: &Clients, rng: &mut fastrand::Rng) {
     let body = RolloutStart {
-        steps: STEPS.parse().expect("valid steps"),
+        steps: steps.parse().expect("valid steps"),
         step_seconds: Some(STEP_SECONDS),
         bake_seconds: Some(BAKE_SECONDS),
         warm_up_seconds: Some(WARM_UP_SECONDS),
