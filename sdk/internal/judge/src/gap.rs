@@ -10,7 +10,7 @@ use crate::meter::OTHER_PATHS;
 use crate::population::Populations;
 use crate::rate::Rate;
 use crate::relevance::{EQUAL_SHARE, FORM_REDIRECTS_MIN, relevant};
-use crate::signal::{Outcomes, Signal, latency_quantile, requests, settled, successes};
+use crate::signal::{Outcomes, Signal, ended, latency_quantile, requests, settled, successes};
 use crate::verdict::Subject;
 use crate::{Arm, EXAMPLES_MAX, path};
 
@@ -116,7 +116,7 @@ impl Path<'_> {
         let own_failures = signal.server_failures(canary) - canary.get(Counter::FailedOnBoth) as f64;
         // A single request for a path that the stable version has not served may be a probe that no version can handle.
         let needed = if successes(stable) > 0.0 { 1.0 } else { 2.0 };
-        if successes(canary) > 0.0 || own_failures < needed {
+        if has_succeeded(canary) || own_failures < needed {
             return None;
         }
 
@@ -273,8 +273,51 @@ impl Path<'_> {
     }
 }
 
+/// An open response may be a healthy stream, or a body that has yet to fail. Such responses count if they outnumber the bodies
+/// that did fail.
+fn has_succeeded(counts: &Counts) -> bool {
+    let open = (settled(counts) - ended(counts)).max(0.0);
+    successes(counts) > open.min(counts.get(Counter::Ended(Outcome::BrokenBody)) as f64)
+}
+
 /// Approximates the chance that this many further requests are all bad (beta-binomial).
 fn chance_of_run(usual: Rate, length: f64) -> f64 {
     let earlier = (length - 1.0).max(0.0) / 2.0;
     ((usual.bad + PRIOR_REQUESTS + earlier) / (usual.total + 2.0 * PRIOR_REQUESTS + earlier)).powf(length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the counts of responses with status 200.
+    fn responses(complete: u64, broken: u64, open: u64) -> Counts {
+        let mut counts = Counts::ZERO;
+        counts.increase(Counter::Requests, complete + broken + open);
+        counts.increase(Counter::Accepted, complete + broken + open);
+        counts.increase(Counter::Ended(Outcome::Success), complete);
+        counts.increase(Counter::Ended(Outcome::BrokenBody), broken);
+        counts
+    }
+
+    fn gap_of(canary: Counts) -> Option<GapKind> {
+        let mut ledger = Ledger::default();
+        let account = ledger.checks.entry("/".to_owned()).or_default();
+        account.reported = Arms { canary, stable: responses(5, 0, 0) };
+        gaps(&ledger, &RolloutOptions::default()).first().map(|gap| gap.kind)
+    }
+
+    #[test]
+    fn an_open_response_does_not_excuse_failed_bodies() {
+        for (broken, open) in [(1, 0), (1, 1), (3, 2)] {
+            assert_eq!(gap_of(responses(0, broken, open)), Some(GapKind::Failing), "{broken}, {open}");
+        }
+    }
+
+    #[test]
+    fn open_streams_and_complete_responses_are_successes() {
+        for (complete, broken, open) in [(0, 0, 1), (0, 1, 20), (1, 1, 1)] {
+            assert_eq!(gap_of(responses(complete, broken, open)), None, "{complete}, {broken}, {open}");
+        }
+    }
 }
