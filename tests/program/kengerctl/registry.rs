@@ -258,6 +258,11 @@ async fn benchmarks_remove_their_nodes() {
     assert_eq!(heartbeat["operations"].as_u64().unwrap() % 10, 0);
     assert!(heartbeat["operations"].as_u64().unwrap() > 0, "{heartbeat}");
 
+    for option in ["", " --stale"] {
+        let lookup = cluster.json(&format!("bench lookup --clients 2 --duration 500ms{option}")).await;
+        assert!(lookup["operations"].as_u64().unwrap() > 0 && lookup["failed"] == json!({}), "{lookup}");
+    }
+
     let watch = cluster.json("bench watch --watchers 3 --changes 20").await;
     assert_eq!(watch["also"]["events"], 60.0, "every watcher gets every change: {watch}");
     assert_eq!(cluster.json("ns list").await, json!([]));
@@ -296,6 +301,7 @@ async fn benchmarks_refuse_a_namespace_with_other_nodes() {
         "register --duration 100ms",
         "register --duration 100ms --keep",
         "heartbeat --duration 100ms",
+        "lookup --duration 100ms",
         "watch --changes 1",
         "watch --changes 1 --keep",
         "load --nodes 1",

@@ -85,6 +85,9 @@ pub(crate) enum ClusterBench {
         #[arg(long)]
         registered: bool,
     },
+    /// Measure reads of a service's nodes
+    #[command(after_help = "Example: kengerctl bench lookup --nodes 100 --stale")]
+    Lookup(LookupArgs),
     /// Measure the time from the acknowledgement of a change until subscribers receive it
     #[command(after_help = "Example: kengerctl bench watch --watchers 100")]
     Watch {
@@ -130,6 +133,22 @@ pub(crate) enum ClusterBench {
         #[arg(long)]
         cleanup: bool,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LookupArgs {
+    /// Number of connections, each with one request at a time
+    #[arg(long, default_value_t = 64, value_parser = connections)]
+    pub(crate) clients: usize,
+    /// Number of nodes
+    #[arg(long, default_value_t = 10, value_parser = nodes)]
+    pub(crate) nodes: u32,
+    /// Duration of the measurement, at most 10 minutes
+    #[arg(long, default_value = "10s", value_parser = duration)]
+    pub(crate) duration: Duration,
+    /// Measure stale reads instead of linearizable ones
+    #[arg(long)]
+    pub(crate) stale: bool,
 }
 
 #[derive(Debug, Args)]

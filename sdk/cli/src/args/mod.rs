@@ -36,7 +36,8 @@ use crate::output::{Format, Output};
 
 pub(crate) use audit::{HistoryArgs, UndoArgs};
 pub(crate) use bench::{
-    BenchArgs, BenchCommand, BenchOptions, CONNECTIONS_MAX, ClusterBench, GrpcArgs, HttpArgs, ServerLoad,
+    BenchArgs, BenchCommand, BenchOptions, CONNECTIONS_MAX, ClusterBench, GrpcArgs, HttpArgs, LookupArgs,
+    ServerLoad,
 };
 pub(crate) use certificate::{AcmeCommand, AcmeEnableArgs, CertAddArgs, CertCommand};
 pub(crate) use cluster::{BackupArgs, ClusterCommand, MemberCommand};

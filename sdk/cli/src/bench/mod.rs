@@ -9,6 +9,7 @@ mod context;
 mod generator;
 mod heartbeat;
 mod load;
+mod lookup;
 mod register;
 mod route;
 mod watch;
@@ -60,7 +61,9 @@ pub(crate) async fn run(
         }
         ClusterBench::Load { .. } => bench.create_namespace(true).await?,
         // The namespace must be new, also with `--keep`: existing nodes would falsify the result.
-        ClusterBench::Register { .. } | ClusterBench::Route { .. } => bench.create_namespace(false).await?,
+        ClusterBench::Register { .. } | ClusterBench::Lookup(_) | ClusterBench::Route { .. } => {
+            bench.create_namespace(false).await?
+        }
         ClusterBench::Heartbeat { .. } | ClusterBench::Watch { .. } => bench.create_namespace(keep).await?,
     };
     let keeps_nodes = keep || matches!(command, ClusterBench::Load { .. });
@@ -99,6 +102,7 @@ async fn measure(
             let load = heartbeat::Load { connections, nodes, batch, rate, duration, registered };
             heartbeat::run(bench, members, load).await
         }
+        ClusterBench::Lookup(args) => lookup::run(bench, members, args).await,
         ClusterBench::Watch { watchers, changes, from_leader } => {
             watch::run(bench, members, watch::Load { watchers, changes, from_leader }).await
         }

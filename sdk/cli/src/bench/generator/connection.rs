@@ -7,6 +7,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
+use hyper::http::request::Builder;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use kenger_sdk::{Client, Endpoint};
@@ -42,15 +43,20 @@ impl RequestBuilder {
         body: &impl Serialize,
     ) -> Result<PreparedRequest, CommandError> {
         let body = serde_json::to_vec(body).map_err(|error| CommandError::Other(error.to_string()))?;
-        let mut request = Request::builder()
-            .method(Method::POST)
-            .uri(path)
-            .header(HOST, self.host.clone())
-            .header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let request = Request::post(path).header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        self.finish(request, Bytes::from(body))
+    }
+
+    pub(crate) fn get(&self, target: &str) -> Result<PreparedRequest, CommandError> {
+        self.finish(Request::get(target), Bytes::new())
+    }
+
+    fn finish(&self, request: Builder, body: Bytes) -> Result<PreparedRequest, CommandError> {
+        let mut request = request.header(HOST, self.host.clone());
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization.clone());
         }
-        request.body(Bytes::from(body)).map_err(|error| CommandError::Other(error.to_string()))
+        request.body(body).map_err(|error| CommandError::Other(error.to_string()))
     }
 }
 
