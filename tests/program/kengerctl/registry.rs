@@ -267,8 +267,10 @@ async fn benchmarks_remove_their_nodes() {
     assert_eq!(watch["also"]["events"], 60.0, "every watcher gets every change: {watch}");
     assert_eq!(cluster.json("ns list").await, json!([]));
 
-    cluster.json("bench load --nodes 50 --clients 4").await;
+    cluster.json("bench load --nodes 50 --clients 4 --unique-metadata").await;
     assert_eq!(cluster.json("ns list").await[0]["node_count"], 50);
+    let nodes = cluster.json("node list bench").await;
+    assert_ne!(nodes[0]["metadata"]["instance"], nodes[1]["metadata"]["instance"], "{nodes}");
     assert_eq!(cluster.ctl("bench load --cleanup").await.0, 0);
     assert_eq!(cluster.json("ns list").await, json!([]));
 }

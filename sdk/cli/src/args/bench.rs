@@ -129,6 +129,9 @@ pub(crate) enum ClusterBench {
         /// Time until the nodes go offline; they get no heartbeats
         #[arg(long, default_value = "1d", value_name = "TIME")]
         ttl: TtlSeconds,
+        /// Give each node different metadata, so that members cannot share its memory
+        #[arg(long)]
+        unique_metadata: bool,
         /// Only delete the nodes of an earlier `bench load`
         #[arg(long)]
         cleanup: bool,

@@ -18,11 +18,13 @@ pub(super) async fn run(
     nodes: u32,
     clients: usize,
     ttl_seconds: u32,
+    has_unique_metadata: bool,
 ) -> Result<Report, CommandError> {
     let before = members.usage().await;
     let ns = bench.ns.clone();
-    let totals =
-        fill(bench, nodes, clients, move |n| workload::registration(&ns, n, Some(ttl_seconds))).await?;
+    let registration =
+        if has_unique_metadata { workload::unique_registration } else { workload::registration };
+    let totals = fill(bench, nodes, clients, move |n| registration(&ns, n, Some(ttl_seconds))).await?;
     let usage = members.usage().await.since(&before);
     let mut report = Report::of_run("load", &totals, 1, &usage);
     report.setting = BTreeMap::from([("nodes", u64::from(nodes)), ("clients", clients as u64)]);

@@ -109,8 +109,8 @@ async fn measure(
         ClusterBench::Route { gateways, nodes, changes } => {
             route::run(bench, members, route::Load { gateways: gateways.concat(), nodes, changes }).await
         }
-        ClusterBench::Load { nodes, clients, ttl, .. } => {
-            load::run(bench, members, nodes, clients, ttl.get()).await
+        ClusterBench::Load { nodes, clients, ttl, unique_metadata, .. } => {
+            load::run(bench, members, nodes, clients, ttl.get(), unique_metadata).await
         }
     }
 }

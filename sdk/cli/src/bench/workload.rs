@@ -1,5 +1,6 @@
 //! The nodes that benchmarks register. Their addresses are derived from numbers.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use kenger_types::api::{NodeAddress, NodeRegister};
@@ -35,10 +36,23 @@ pub(super) fn registration(
     let NodeAddress { ns, host, port } = address(ns, n)?;
     let ttl_seconds = ttl_seconds.map(|ttl| i64::from(ttl).try_into()).transpose();
     let ttl_seconds = ttl_seconds.map_err(|Invalid(why)| CommandError::Usage(why))?;
-    let version = [("version".to_owned(), format!("v{}", n % 2 + 1))];
-    let metadata = Metadata::try_from(std::collections::BTreeMap::from(version));
-    let metadata = metadata.map_err(|Invalid(why)| CommandError::Other(why))?;
-    Ok(NodeRegister { metadata, ttl_seconds, ..NodeRegister::new(ns, host, port) })
+    Ok(NodeRegister { metadata: metadata(n, None)?, ttl_seconds, ..NodeRegister::new(ns, host, port) })
+}
+
+/// Like [`registration`], with a label that no other node has.
+pub(super) fn unique_registration(
+    ns: &NamespaceName,
+    n: u32,
+    ttl_seconds: Option<u32>,
+) -> Result<NodeRegister, CommandError> {
+    let label = ("instance".to_owned(), format!("instance-{n:07}"));
+    Ok(NodeRegister { metadata: metadata(n, Some(label))?, ..registration(ns, n, ttl_seconds)? })
+}
+
+fn metadata(n: u32, label: Option<(String, String)>) -> Result<Metadata, CommandError> {
+    let mut labels = BTreeMap::from([("version".to_owned(), format!("v{}", n % 2 + 1))]);
+    labels.extend(label);
+    Metadata::try_from(labels).map_err(|Invalid(why)| CommandError::Other(why))
 }
 
 /// Returns the `n`-th address on this machine that refuses connections.

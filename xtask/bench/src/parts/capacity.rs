@@ -23,10 +23,13 @@ pub(crate) fn run(lab: &Lab, plan: &Plan) -> Result<Vec<Row>, String> {
     let members = &mut Members::start(lab)?;
 
     let (nodes, endpoints) = (plan.nodes.to_string(), members.endpoints());
-    bench(lab, &endpoints, &[], &["load", "--nodes", &nodes])?;
+    bench(lab, &endpoints, &[], &["load", "--unique-metadata", "--nodes", &nodes])?;
     let mut rows = vec![heartbeats(lab, members, plan, "1")?, heartbeats(lab, members, plan, BATCH)?];
     let row = Row::new(format!("{nodes} nodes: memory"), resident_of_each(&members.pids())?);
-    rows.push(row.conditions("each member, after the above; nodes of `kengerctl bench load`"));
+    let leader = members.leader().ok_or("the cluster has no leader")? + 1;
+    rows.push(
+        row.conditions(format!("after the above; member {leader} leads; each node has different metadata")),
+    );
     rows.push(restart(members, &nodes)?);
     Ok(rows)
 }
