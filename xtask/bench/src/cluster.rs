@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::clock::wait_until;
 use super::http::Server;
 use super::lab::{Lab, Process, free_addresses};
@@ -14,6 +16,7 @@ pub(super) const POLL_LIMIT: Duration = Duration::from_secs(2);
 /// Time limit of one write before it is repeated. Much longer than a write takes with a leader, and shorter than etcd
 /// holds a request while it has none.
 pub(super) const WRITE_LIMIT: Duration = Duration::from_millis(250);
+pub(super) const CALL_LIMIT: Duration = Duration::from_secs(5);
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// The addresses of a member.
@@ -91,6 +94,19 @@ impl<'a, P: Product> Cluster<'a, P> {
     /// Returns the number of the leader.
     pub(super) fn leader(&self) -> Option<usize> {
         P::leader(&self.servers())
+    }
+
+    pub(super) fn leader_endpoint(&self) -> Result<String, String> {
+        let leader = self.leader().ok_or("the cluster has no leader")?;
+        Ok(self.endpoints().swap_remove(leader))
+    }
+
+    pub(super) fn post(&self, path: &str, body: &Value) -> Result<(), String> {
+        match self.servers()[0].post(path, body, CALL_LIMIT) {
+            Ok(response) if response.status == 200 => Ok(()),
+            Ok(response) => Err(format!("{path}: {}", response.body)),
+            Err(error) => Err(format!("{path}: {error}")),
+        }
     }
 
     /// Kills a member with SIGKILL.

@@ -1,15 +1,13 @@
 //! etcd, with its default timers.
 
 use std::process::Command;
-use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 
 use super::cluster::{Addresses, Cluster, POLL_LIMIT, Product, WRITE_LIMIT};
 use super::http::Server;
 use super::lab::Lab;
-
-const GRANT_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) struct Etcd;
 
@@ -21,13 +19,14 @@ impl Cluster<'_, Etcd> {
 
     /// Requests a lease with this id.
     pub(super) fn grant(&self, id: u64) -> Result<(), String> {
-        let body = json!({ "ID": id.to_string(), "TTL": "3600" });
-        let answer = self.servers()[0].post("/v3/lease/grant", &body, GRANT_LIMIT);
-        match answer {
-            Ok(answer) if answer.status == 200 => Ok(()),
-            Ok(answer) => Err(format!("etcd grants no lease: {}", answer.body)),
-            Err(error) => Err(format!("etcd grants no lease: {error}")),
-        }
+        self.post("/v3/lease/grant", &json!({ "ID": id.to_string(), "TTL": "3600" }))
+    }
+
+    pub(super) fn put(&self, key: &str, value: &str) -> Result<(), String> {
+        self.post(
+            "/v3/kv/put",
+            &json!({ "key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(value) }),
+        )
     }
 }
 

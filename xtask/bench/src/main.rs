@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use xtask::process;
 use xtask::workspace::{self, target};
 
@@ -84,12 +84,19 @@ enum Role {
     Service(service::Options),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+/// The parts run in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
     /// Durable writes, beside etcd.
     Writes,
+    /// Latency of a single client's writes, beside etcd.
+    LoneWrite,
     /// Heartbeats, beside etcd.
     Heartbeats,
+    /// Linearizable and stale reads of a service, beside etcd.
+    Lookups,
+    /// Requests that do nothing: the limit of the HTTP stack and the load generator.
+    EmptyRequests,
     /// Writes and heartbeats over TLS, beside plaintext.
     Tls,
     /// Time from the acknowledgement of a change to its event.
@@ -121,27 +128,6 @@ enum Part {
     /// Memory and elections while a cluster grows to 1,000,000 nodes.
     Scale,
 }
-
-/// All parts, in the order in which they run.
-const ALL: [Part; 17] = [
-    Part::Writes,
-    Part::Heartbeats,
-    Part::Tls,
-    Part::Watch,
-    Part::Route,
-    Part::Gateway,
-    Part::FrontDoor,
-    Part::DeadNode,
-    Part::Restarts,
-    Part::Closing,
-    Part::Dns,
-    Part::Nacos,
-    Part::Failover,
-    Part::Capacity,
-    Part::HealthChecks,
-    Part::Dashboard,
-    Part::Scale,
-];
 
 /// Number and duration of the runs.
 struct Plan {
@@ -240,7 +226,8 @@ fn measure(root: &Path, options: &Options) -> Result<bool, String> {
 
     let lab = Lab::open(&target(root), &kenger)?;
     let mut session = Session::start(&lab, Plan::new(options, &target(root)))?;
-    let parts = ALL.iter().filter(|part| options.only.is_empty() || options.only.contains(part));
+    let parts =
+        Part::value_variants().iter().filter(|part| options.only.is_empty() || options.only.contains(part));
     for part in parts {
         session.part(*part);
     }
@@ -311,7 +298,10 @@ impl<'a> Session<'a> {
         let (lab, plan, etcd) = (self.lab, &self.plan, self.etcd.as_ref());
         match part {
             Part::Writes => parts::throughput::writes(lab, &self.members, etcd, plan),
+            Part::LoneWrite => parts::throughput::lone_write(lab, &self.members, etcd, plan),
             Part::Heartbeats => parts::throughput::heartbeats(lab, &self.members, etcd, plan),
+            Part::Lookups => parts::throughput::lookups(lab, &self.members, etcd, plan),
+            Part::EmptyRequests => parts::throughput::empty_requests(lab, &self.members, plan),
             Part::Tls => parts::tls::run(lab, plan),
             Part::Watch => parts::feed::watch(lab, &self.members, plan),
             Part::Route => parts::feed::route(lab, &self.members, plan),

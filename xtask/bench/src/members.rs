@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::clock::{retry, wait_until};
-use super::cluster::{Addresses, Cluster, POLL_LIMIT, Product, WRITE_LIMIT};
+use super::cluster::{Addresses, CALL_LIMIT, Cluster, POLL_LIMIT, Product, WRITE_LIMIT};
 use super::http::Server;
 use super::lab::{Lab, Process, TOKEN, free_addresses};
 use super::load;
@@ -17,7 +17,6 @@ const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789
 const GATEWAY_START_LIMIT: Duration = Duration::from_secs(60);
 const ROLLOUT_START_LIMIT: Duration = Duration::from_secs(30);
 const CTL_LIMIT: Duration = Duration::from_secs(20);
-const CALL_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) struct Kenger;
 
@@ -61,14 +60,6 @@ impl Members<'_> {
                 rollout["step"] == 1 && (rollout["state"] == "running" || rollout["state"] == "blocked")
             },
         )
-    }
-
-    fn post(&self, path: &str, body: &Value) -> Result<(), String> {
-        match self.servers()[0].post(path, body, CALL_LIMIT) {
-            Ok(response) if response.status == 200 => Ok(()),
-            Ok(response) => Err(format!("{path}: {}", response.body)),
-            Err(error) => Err(format!("{path}: {error}")),
-        }
     }
 
     /// Starts a gateway with one worker for one namespace. Returns its address.

@@ -1,4 +1,6 @@
-//! Measures durable writes and heartbeats of 64 clients, beside etcd's JSON gateway and its gRPC API.
+//! Measures durable writes, heartbeats and lookups, beside etcd's JSON gateway and its gRPC API.
+
+use std::ops::Range;
 
 use crate::Plan;
 use crate::cluster::Cluster;
@@ -13,6 +15,7 @@ use crate::table::Row;
 const VALUE: &str = r#"{"ns":"bench","host":"127.128.0.0","port":20000,"version":"v1"}"#;
 /// A put of [`VALUE`], in Base64. `kengerctl bench` replaces `{n}` by another number in each request.
 const JSON_PUT: &str = r#"{"key":"{n}","value":"eyJucyI6ImJlbmNoIiwiaG9zdCI6IjEyNy4xMjguMC4wIiwicG9ydCI6MjAwMDAsInZlcnNpb24iOiJ2MSJ9"}"#;
+const GRPC_PUT: &str = "etcdserverpb.KV/Put";
 /// The tag and length of the field `key` of etcd's `PutRequest`, followed by twelve digits.
 const GRPC_KEY: &str = "0a0c{n}";
 /// The tag of the field `ID` of etcd's `LeaseKeepAliveRequest`.
@@ -22,13 +25,20 @@ const GRPC_LEASE_ID: &str = "08";
 const FIRST_LEASE: u64 = 100_000_000_000;
 const LEASES: u64 = 64;
 
+/// The number of nodes or keys that a lookup returns.
+const SERVICE_NODES: u32 = 10;
+/// The common prefix of these keys in etcd, and the first key after them.
+const SERVICE_KEYS: Range<&str> = "service/".."service0";
+/// `serializable = true` in etcd's `RangeRequest`.
+const GRPC_SERIALIZABLE: &str = "3801";
+
 /// The arguments of `kengerctl bench` for each server.
 struct Loads<'a> {
     what: &'static str,
     conditions: &'static str,
     kenger: &'a [&'a str],
-    etcd_json: &'a [&'a str],
-    etcd_grpc: &'a [&'a str],
+    /// By the name of the API.
+    etcd: &'a [(&'static str, &'a [&'a str])],
 }
 
 pub(crate) fn writes(
@@ -37,15 +47,55 @@ pub(crate) fn writes(
     etcd: Option<&Cluster<'_, Etcd>>,
     plan: &Plan,
 ) -> Result<Vec<Row>, String> {
-    let put = format!("{GRPC_KEY}{}", hex(&field(2, VALUE)));
+    let put = put_message();
     let loads = Loads {
         what: "durable writes",
         conditions: "registrations of new nodes; etcd: puts",
         kenger: &["register"],
-        etcd_json: &["http", "--path", "/v3/kv/put", "--body", JSON_PUT],
-        etcd_grpc: &["grpc", "--method", "etcdserverpb.KV/Put", "--message", &put],
+        etcd: &[
+            ("JSON", &["http", "--path", "/v3/kv/put", "--body", JSON_PUT]),
+            ("gRPC", &["grpc", "--method", GRPC_PUT, "--message", &put]),
+        ],
     };
     loads.compare(lab, members, etcd, plan)
+}
+
+/// Measures the latency of one client at the leader.
+pub(crate) fn lone_write(
+    lab: &Lab,
+    members: &Members<'_>,
+    etcd: Option<&Cluster<'_, Etcd>>,
+    plan: &Plan,
+) -> Result<Vec<Row>, String> {
+    let duration = plan.run_time();
+    let put = put_message();
+    let leader = [members.leader_endpoint()?];
+    let run = |words: &[&str]| {
+        let words = [words, &["--clients", "1", "--duration", &duration]].concat();
+        bench(lab, &leader, &[], &words).map(|report| report.latency_ms("p50"))
+    };
+
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
+    for _ in 0..plan.rounds {
+        ours.push(run(&["register"])?);
+        let Some(etcd) = etcd else { continue };
+        let target = etcd.leader_endpoint()?;
+        theirs.push(run(&["grpc", "--method", GRPC_PUT, "--message", &put, "--targets", &target])?);
+    }
+
+    let ratio = median(ours.iter().zip(&theirs).map(|(ours, theirs)| ours / theirs));
+    let mut row = Row::new("latency of a lone write", format!("p50 {:.2} ms", median(ours)));
+    if let Some(etcd) = etcd {
+        row = row.compared_with(format!("etcd {} gRPC p50 {:.2} ms", etcd.version(), median(theirs)), ratio);
+    }
+    Ok(vec![
+        row.conditions(format!("one connection to the leader; {} × {duration}, interleaved", plan.rounds)),
+    ])
+}
+
+fn put_message() -> String {
+    format!("{GRPC_KEY}{}", hex(&field(2, VALUE)))
 }
 
 pub(crate) fn heartbeats(
@@ -65,23 +115,54 @@ pub(crate) fn heartbeats(
     let mut grpc =
         vec!["grpc", "--method", "etcdserverpb.Lease/LeaseKeepAlive", "--stream", "--numbers", &count];
     grpc.extend(messages.iter().map(String::as_str));
+    let json = ["http", "--path", "/v3/lease/keepalive", "--body", r#"{"ID":"{n}"}"#, "--numbers", &count];
 
     let loads = Loads {
         what: "heartbeats",
         conditions: "1,000 nodes, one per request; etcd: keep-alives of 64 leases, with gRPC in one stream per connection",
         kenger: &["heartbeat", "--nodes", "1000"],
-        etcd_json: &[
-            "http",
-            "--path",
-            "/v3/lease/keepalive",
-            "--body",
-            r#"{"ID":"{n}"}"#,
-            "--numbers",
-            &count,
-        ],
-        etcd_grpc: &grpc,
+        etcd: &[("JSON", &json), ("gRPC", &grpc)],
     };
     loads.compare(lab, members, etcd, plan)
+}
+
+pub(crate) fn lookups(
+    lab: &Lab,
+    members: &Members<'_>,
+    etcd: Option<&Cluster<'_, Etcd>>,
+    plan: &Plan,
+) -> Result<Vec<Row>, String> {
+    if let Some(etcd) = etcd {
+        (0..SERVICE_NODES).try_for_each(|n| etcd.put(&format!("{}{n}", SERVICE_KEYS.start), VALUE))?;
+    }
+
+    let nodes = format!("--nodes={SERVICE_NODES}");
+    let range = hex(&[field(1, SERVICE_KEYS.start), field(2, SERVICE_KEYS.end)].concat());
+    let compare = |what, kenger: &[&str], range: &str| {
+        let loads = Loads {
+            what,
+            conditions: "a service of 10 nodes; etcd: a range of 10 keys",
+            kenger,
+            etcd: &[("gRPC", &["grpc", "--method", "etcdserverpb.KV/Range", "--message", range])],
+        };
+        loads.compare(lab, members, etcd, plan)
+    };
+
+    let mut rows = compare("linearizable lookups", &["lookup", &nodes], &range)?;
+    rows.extend(compare("stale lookups", &["lookup", &nodes, "--stale"], &(range + GRPC_SERIALIZABLE))?);
+    Ok(rows)
+}
+
+/// Measures the limit that the HTTP stack and the load generator set for all other loads.
+pub(crate) fn empty_requests(lab: &Lab, members: &Members<'_>, plan: &Plan) -> Result<Vec<Row>, String> {
+    let targets = members.endpoints().join(",");
+    let loads = Loads {
+        what: "empty requests",
+        conditions: "/healthz, without a token",
+        kenger: &["http", "--path", "/healthz", "--targets", &targets],
+        etcd: &[],
+    };
+    loads.compare(lab, members, None, plan)
 }
 
 impl Loads<'_> {
@@ -98,7 +179,7 @@ impl Loads<'_> {
         };
 
         let mut ours = Vec::new();
-        let mut theirs = [("JSON", self.etcd_json, Vec::new()), ("gRPC", self.etcd_grpc, Vec::new())];
+        let mut theirs: Vec<_> = self.etcd.iter().map(|&(api, words)| (api, words, Vec::new())).collect();
         for _ in 0..plan.rounds {
             ours.push(run(&members.pids(), self.kenger)?);
             let Some(etcd) = etcd else { continue };
