@@ -130,7 +130,7 @@ fn a_gateway_serves_while_the_registry_is_down() {
         let v1 = Service::named("v1").await;
         let TestGateway { registry, gateway, address, admin } =
             TestGateway::start(vec![node(v1.address, 1)]).await;
-        drop(registry);
+        registry.kill().await;
         eventually("the gateway has noticed the outage", async || {
             get(admin, "/nodes").await.header("x-kenger-stale") == Some("true")
         })
@@ -155,7 +155,7 @@ fn a_gateway_that_starts_without_the_registry_uses_the_cache() {
         let admin = first.admin();
         eventually("it is ready", async || get(admin, "/readyz").await.status == 200).await;
         first.shutdown().await;
-        drop(registry);
+        registry.kill().await;
 
         let second = Gateway::start(config.clone()).await.unwrap();
         let (address, admin) = (second.listeners()[0], second.admin());
@@ -201,7 +201,7 @@ fn a_cache_does_not_show_whether_other_namespaces_exist() {
         let admin = first.admin();
         eventually("it is ready", async || get(admin, "/readyz").await.status == 200).await;
         first.shutdown().await;
-        drop(registry);
+        registry.kill().await;
 
         // Earlier releases did not write this list.
         let written = std::fs::read_to_string(&path).unwrap();

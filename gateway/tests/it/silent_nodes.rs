@@ -91,7 +91,7 @@ fn a_gateway_that_starts_while_nodes_are_silent_knows_them() {
         without_cache.shutdown().await;
 
         gateway.shutdown().await;
-        drop(registry);
+        registry.kill().await;
         config.cache_file = Some(path.clone());
         let with_cache = Gateway::start(config).await.unwrap();
         assert_eq!(get(with_cache.listeners()[0], "/").await.text(), "alive");

@@ -98,6 +98,12 @@ impl Registry {
         Self { address, state, wake, task }
     }
 
+    /// Returns once the port is closed. After a drop, it stays open until a worker gets to the task.
+    pub(crate) async fn kill(mut self) {
+        self.task.abort();
+        let _ = (&mut self.task).await;
+    }
+
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
