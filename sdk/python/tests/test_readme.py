@@ -2,13 +2,12 @@
 
 import re
 import signal
-import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from conftest import LIMIT, FakeRegistry, ok
+from conftest import LIMIT, FakeRegistry, free_port, ok
 from launcher import wait_until
 
 PAGES = [Path(__file__).parents[1] / "README.md", Path(__file__).parents[3] / "docs/clients.md"]
@@ -20,9 +19,7 @@ EXAMPLES = re.findall(r"```python\n(.*?)```", TEXT, re.DOTALL)
 def test_an_example_runs(registry: FakeRegistry, tmp_path: Path, number: int) -> None:
     entry = {"id": 1, "key": "request_limit", "value": 100}
     registry.answers = {"search": ok({"items": [entry], "total": 1}), "update": ok(entry)}
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        port = str(free.getsockname()[1])
+    port = str(free_port())
     example = tmp_path / "example.py"
     text = EXAMPLES[number].replace("http://127.0.0.1:5000", registry.url).replace("8000", port)
     example.write_text(text, encoding="utf-8")

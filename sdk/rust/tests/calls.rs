@@ -42,7 +42,7 @@ fn truncated() -> Reply {
 async fn calls_fail_over_and_keep_to_the_endpoint_that_works() {
     let second = fine().await;
     let third = fine().await;
-    let endpoints = [nobody().await, second.url(), third.url()];
+    let endpoints = [nobody(), second.url(), third.url()];
     let client = builder().endpoints(endpoints).build().unwrap();
     client.set_weight(&weight()).await.unwrap();
     client.set_weight(&weight()).await.unwrap();
@@ -144,7 +144,7 @@ async fn a_refusal_is_final_and_has_a_code_and_a_field() {
 #[tokio::test]
 async fn the_error_lists_all_endpoints_if_none_accepts_the_request() {
     let busy = Member::answering(error(ErrorCode::NoLeader, "no leader: the election is under way")).await;
-    let dead = nobody().await;
+    let dead = nobody();
     let client = builder().endpoints([dead.clone(), busy.url()]).build().unwrap();
     let error = client.set_weight(&weight()).await.unwrap_err();
     assert_eq!((error.code(), error.is_retryable()), (Some(ErrorCode::NoLeader), true));

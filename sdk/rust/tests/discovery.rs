@@ -136,14 +136,14 @@ async fn ready_says_why_there_is_no_state() {
     assert_eq!(discovery.ready().await.unwrap_err().code(), Some(ErrorCode::Unauthenticated));
     assert_eq!(discovery.pick(), None);
 
-    let client = builder().endpoints([nobody().await]).timeout(Duration::from_millis(100)).build().unwrap();
+    let client = builder().endpoints([nobody()]).timeout(Duration::from_millis(100)).build().unwrap();
     assert!(matches!(discover(&client).ready().await, Err(Error::Unavailable { .. })));
 }
 
 #[tokio::test]
 async fn the_task_ends_with_the_last_clone() {
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
-    let discovery = discover(&builder().endpoints([nobody().await]).build().unwrap());
+    let discovery = discover(&builder().endpoints([nobody()]).build().unwrap());
     let clone = discovery.clone();
 
     drop(discovery);

@@ -41,7 +41,7 @@ async fn forgetful() -> Member {
 #[tokio::test]
 async fn a_forgotten_node_is_registered_again_and_deregistered_at_the_end() {
     let member = forgetful().await;
-    let dead = nobody().await;
+    let dead = nobody();
     let client = builder().endpoints([dead, member.url()]).build().unwrap();
     let registration = client.register_and_keep(node(), KeepOptions::default());
     registration.registered().await.unwrap();

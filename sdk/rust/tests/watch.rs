@@ -166,7 +166,7 @@ async fn the_watch_reconnects_to_the_leader_named_by_a_bookmark() {
 
 #[tokio::test]
 async fn the_watch_uses_another_member_while_the_leader_is_unreachable() {
-    let location = format!("location: {}/api/upstream/watch\r\n", nobody().await);
+    let location = format!("location: {}/api/upstream/watch\r\n", nobody());
     let follower = Member::start(move |_, request: &Request| {
         if request.target.contains("from=leader") {
             raw_reply(307, &location, b"")
@@ -196,7 +196,7 @@ async fn follower_of(leader: &Arc<Mutex<String>>, events: Vec<String>) -> Member
 
 #[tokio::test]
 async fn the_watch_switches_to_the_leader_once_it_is_reachable() {
-    let named = Arc::new(Mutex::new(nobody().await));
+    let named = Arc::new(Mutex::new(nobody()));
     // As a member does that is cut off from the others: it lives, and nothing new comes from it.
     let follower = follower_of(&named, vec![bookmark(5), snapshot(5), change(6)]).await;
     let mut watch = watch(&[&follower], WatchOptions { from_leader: true, ..WatchOptions::default() });
@@ -234,7 +234,7 @@ async fn the_watch_leaves_a_leader_that_hangs_for_the_new_one() {
 #[tokio::test]
 async fn the_leader_of_another_cluster_does_not_replace_the_present_stream() {
     let foreign = Member::answering(open(&[bookmark_of(FOREIGN, 9, Some((1, "127.0.0.1:1")))])).await;
-    let named = Arc::new(Mutex::new(nobody().await));
+    let named = Arc::new(Mutex::new(nobody()));
     let follower = follower_of(&named, vec![bookmark(5), snapshot(5)]).await;
     let mut watch = watch(&[&follower], WatchOptions { from_leader: true, ..WatchOptions::default() });
     assert_eq!(events(&mut watch, 3).await, ["disconnected Connection", "connected", "snapshot 5"]);

@@ -15,7 +15,7 @@ use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::Signal;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use super::{configure, get, registry, request, serves};
 use crate::run::Running;
@@ -186,7 +186,11 @@ async fn a_restart_refuses_no_connection_and_serves_while_a_stream_is_open() {
 async fn a_stream_ends_with_the_grace_period_and_a_restart_applies_new_addresses() {
     let systemd = Systemd::new(true).await;
     let removed = free_address();
-    let narrowed = std::net::TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap();
+    // It does not listen, so the gateway can bind the port too, but no other test is given it.
+    let reservation = TcpSocket::new_v4().unwrap();
+    reservation.set_reuseaddr(true).unwrap();
+    reservation.bind(([0, 0, 0, 0], 0).into()).unwrap();
+    let narrowed = reservation.local_addr().unwrap();
     systemd.configure(&[removed, narrowed]);
     let mut gateway = systemd.start("1s");
     systemd.has_receipts(1).await;

@@ -88,7 +88,7 @@ async fn each_kind_of_error_has_an_exit_code_and_a_message() {
         assert!(ran.err.contains("because of the test"), "{}", ran.err);
         assert_eq!(ran.out, "", "{code:?}");
     }
-    let ran = run(&nobody().await, &WEIGHT).await;
+    let ran = run(&nobody(), &WEIGHT).await;
     assert_eq!(ran.code, 69);
     assert!(ran.err.contains("refused") && ran.err.contains("--endpoints"), "{}", ran.err);
     let garbage = Member::answering(json_reply(200, &json!("hello"))).await;
@@ -108,7 +108,7 @@ async fn a_change_without_a_response_is_unknown_and_not_sent_again() {
 #[tokio::test]
 async fn an_unreachable_first_endpoint_is_skipped_without_a_message() {
     let member = Member::answering(ok(&node_json(8080))).await;
-    let ran = run(&format!("{},{}", nobody().await, member.url()), &WEIGHT).await;
+    let ran = run(&format!("{},{}", nobody(), member.url()), &WEIGHT).await;
     assert_eq!((ran.code, ran.err.as_str()), (0, ""));
     assert!(ran.out.starts_with("127.0.0.1:8080 in \"demo\" has weight 100"), "{}", ran.out);
     assert_eq!(member.seen()[0].json()["weight"], 5);
@@ -275,7 +275,7 @@ async fn node_list_shows_why_a_gateway_sends_no_requests_to_a_node() {
     let listed: Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!((&listed[0]["weight"], &listed[0]["gateway_weight"]), (&json!(100), &json!(7)));
     assert_eq!(listed[4]["ns"], "other");
-    let ran = run(&member.url(), &["node", "list", "--gateway", &nobody().await]).await;
+    let ran = run(&member.url(), &["node", "list", "--gateway", &nobody()]).await;
     assert_eq!((ran.code, ran.err.contains("registry member")), (69, false), "{}", ran.err);
     assert!(ran.err.contains("gateway") && ran.err.contains("refused"), "{}", ran.err);
 }

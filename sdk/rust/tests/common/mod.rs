@@ -13,7 +13,7 @@ use kenger_sdk::{Client, ClientBuilder};
 use kenger_types::{ApiError, ErrorCode};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 
 /// A request as it arrived.
@@ -198,10 +198,11 @@ pub(crate) async fn hung() -> (TcpListener, String) {
     (listener, url)
 }
 
-/// Returns an address that refuses connections.
-pub(crate) async fn nobody() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+/// Returns an address that refuses connections. Its port remains bound, so that no other test gets it.
+pub(crate) fn nobody() -> String {
+    let socket = Box::leak(Box::new(TcpSocket::new_v4().unwrap()));
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    format!("http://{}", socket.local_addr().unwrap())
 }
 
 /// Returns a client with timeouts that a busy machine does not reach.
