@@ -42,9 +42,9 @@ impl Suite {
             return;
         }
 
-        self.text_checks();
         let build = rust_tests::build_command(&self.root, tier).map_err(Outcome::Failed);
         let build = self.background("build", Schedule::Normal, build);
+        self.text_checks();
         self.step("system packages", |_| machine::install_tools(machine::TOOLS).into());
         if tier == Tier::All {
             self.step("java", |_| machine::install_tools(machine::JAVA).into());
@@ -64,10 +64,8 @@ impl Suite {
             Ok(tests) => self.step("tests", |suite| suite.run_tests(rust_tests::of_tier(tests, tier))),
             Err(why) => self.step("tests", |_| Outcome::Failed(why.clone()).into()),
         };
-        self.check("compatibility", self.pytest(&["tests/compatibility"]));
         self.python_sdk();
-        self.check("openapi", self.pytest(&["tests/openapi"]));
-        self.check("discovery protocols", self.pytest(&["tests/discovery", "-k", PROTOCOL_TESTS]));
+        self.interfaces();
         self.faults(tier);
         if tier == Tier::All {
             self.discovery();
@@ -136,6 +134,18 @@ impl Suite {
 
     pub(super) fn run_tests<'a>(&self, tests: impl Iterator<Item = &'a Test>) -> Done {
         rust_tests::run(tests.collect(), &self.environment)
+    }
+
+    /// Tests what other programs rely on. Each of these steps runs one test at a time, so they run concurrently.
+    fn interfaces(&mut self) {
+        let commands = [
+            ("compatibility", self.pytest(&["tests/compatibility"])),
+            ("openapi", self.pytest(&["tests/openapi"])),
+            ("discovery protocols", self.pytest(&["tests/discovery", "-k", PROTOCOL_TESTS])),
+        ];
+        for step in commands.map(|(name, command)| self.background(name, Schedule::Normal, command)) {
+            self.join(step);
+        }
     }
 
     /// Runs clusters under faults. Mutants break a rule on purpose, to show that the checkers notice.
