@@ -34,7 +34,6 @@ const STANDARD: &[&str] = &[
     "kenger-judge::rollouts goals::",
     "kenger-sim cluster::tests::",
     "kenger-state::properties ",
-    "xtask tidy::tests::the_repository_is_tidy",
 ];
 
 const ALL: &[&str] = &[
@@ -53,6 +52,13 @@ const ALL: &[&str] = &[
     "kenger-state::memory ",
     "kenger-state::properties later_commands_",
     "kenger::program kengerctl::registry::the_route_benchmark_",
+    // Disk faults with the optional engine. The standard tier has them with sled.
+    "kenger-cluster storage::tests::disk_full::redb_",
+    "kenger-cluster storage::tests::flipped_bits::redb_",
+    "kenger-cluster storage::tests::kill::redb_",
+    "kenger-cluster storage::tests::power_cut::redb_",
+    // The standard tier has the same check as a step.
+    "xtask tidy::tests::the_repository_is_tidy",
     // Long scenarios whose parts have shorter tests.
     "jepsen-tests::process encryption::founding_",
     "jepsen-tests::process releases::a_good_version_",
