@@ -172,19 +172,23 @@ pub(crate) fn cache_file() -> (tempfile::TempDir, PathBuf) {
     (directory, path)
 }
 
-/// Returns an address that refuses connections. The port remains bound until the process ends, so that no
-/// other test gets it.
+/// Returns an address that refuses connections.
 pub(crate) fn dead_address() -> SocketAddr {
+    reserve_port([127, 0, 0, 1])
+}
+
+/// Returns an address that no other process uses, so that a server can end and start again there.
+pub(crate) fn own_address() -> SocketAddr {
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    reserve_port([127, high, low, 2])
+}
+
+/// Keeps a port bound until the process ends. A server can still bind it by number, but no socket that asks for any port gets it.
+fn reserve_port(ip: [u8; 4]) -> SocketAddr {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
-    socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+    socket.set_reuse_address(true).unwrap();
+    socket.bind(&SocketAddr::from((ip, 0)).into()).unwrap();
     let address = socket.local_addr().unwrap().as_socket().unwrap();
     std::mem::forget(socket);
     address
-}
-
-/// Returns an address for any port. No other process uses its ports, not even for outgoing connections, so that a server can end and
-/// start again at the same port.
-pub(crate) fn own_address() -> SocketAddr {
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    ([127, high, low, 2], 0).into()
 }
