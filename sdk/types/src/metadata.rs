@@ -1,6 +1,7 @@
 //! Key-value pairs that a service registers for a node.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use serde::ser::SerializeMap;
@@ -19,14 +20,12 @@ pub const VERSION_KEY: &str = "version";
 /// bytes, without control characters.
 ///
 /// Cloning is cheap: clones share the pairs. Build it from a `BTreeMap<String, String>` with `try_from`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Metadata(
-    // Sorted by key; `None` if there are no pairs. Takes less memory than a map, which matters with a hundred
-    // thousand nodes.
-    Option<Arc<[Pair]>>,
+    // Keys and values in turn, sorted by key; `None` if there are no pairs. Each follows a character whose code is its
+    // length in bytes. A single allocation matters with a hundred thousand nodes.
+    Option<Arc<str>>,
 );
-
-type Pair = (Box<str>, Box<str>);
 
 describe!(Metadata, "Key-value pairs that describe a node.", {
     "type": "object",
@@ -48,12 +47,13 @@ impl Metadata {
 
     /// Returns all pairs, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().flat_map(|pairs| pairs.iter()).map(|(key, value)| (&**key, &**value))
+        let mut rest = self.0.as_deref().unwrap_or_default();
+        std::iter::from_fn(move || Some((take_text(&mut rest)?, take_text(&mut rest)?)))
     }
 
     /// Returns the number of pairs.
     pub fn len(&self) -> usize {
-        self.0.as_ref().map_or(0, |pairs| pairs.len())
+        self.iter().count()
     }
 
     /// Returns the total length of all keys and values, in bytes.
@@ -64,6 +64,21 @@ impl Metadata {
     /// Returns true if there are no pairs.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
+    }
+}
+
+/// Removes the first key or value from packed pairs.
+fn take_text<'a>(packed: &mut &'a str) -> Option<&'a str> {
+    let mut chars = packed.chars();
+    let bytes = chars.next()? as usize;
+    let (text, rest) = chars.as_str().split_at_checked(bytes)?;
+    *packed = rest;
+    Some(text)
+}
+
+impl fmt::Debug for Metadata {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
     }
 }
 
@@ -97,9 +112,14 @@ impl TryFrom<BTreeMap<String, String>> for Metadata {
             check("key", key, key, 1, METADATA_KEY_MAX_BYTES)?;
             check("value", key, value, 0, METADATA_VALUE_MAX_BYTES)?;
         }
-        let boxed = pairs.into_iter().map(|(key, value)| (key.into_boxed_str(), value.into_boxed_str()));
-        let pairs: Arc<[Pair]> = boxed.collect();
-        Ok(Self((!pairs.is_empty()).then_some(pairs)))
+
+        let mut packed = String::new();
+        for text in pairs.iter().flat_map(|(key, value)| [key, value]) {
+            // Every checked length is a valid character code.
+            packed.extend(char::from_u32(text.len() as u32));
+            packed.push_str(text);
+        }
+        Ok(Self((!packed.is_empty()).then(|| packed.into())))
     }
 }
 
@@ -122,4 +142,21 @@ fn check(part: &str, key: &str, text: &str, min: usize, max: usize) -> Result<()
         return Err(Invalid(format!("a metadata {part} has no control characters, but {subject} has one")));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_of_every_length_are_read_back() {
+        for bytes in 0..=METADATA_VALUE_MAX_BYTES {
+            let value = "é".repeat(bytes / 2) + &"x".repeat(bytes % 2);
+            let pairs = BTreeMap::from([("a".to_owned(), value), ("区".to_owned(), String::new())]);
+            let metadata = Metadata::try_from(pairs.clone()).unwrap();
+
+            assert_eq!((metadata.len(), metadata.get("区")), (2, Some("")));
+            assert_eq!(BTreeMap::from(metadata), pairs);
+        }
+    }
 }
