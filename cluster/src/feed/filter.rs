@@ -1,8 +1,9 @@
 //! Selects what a subscriber follows: namespaces and resources, or the configuration.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use kenger_state::{ResourceRecord, State};
+use kenger_state::{NamespaceRecord, ResourceRecord, State};
 use kenger_types::resource::{KindName, Resource, Spec};
 use kenger_types::token::KeyPrefix;
 use kenger_types::{ConfigKey, FeedDigest, NamespaceName};
@@ -66,6 +67,12 @@ impl FeedFilter {
     /// Returns the selected namespaces; nothing if all are selected.
     pub fn selected(&self) -> impl Iterator<Item = &NamespaceName> {
         self.namespaces.iter()
+    }
+
+    /// Returns the selected namespaces that exist, ordered by name.
+    pub fn namespaces_in<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Arc<NamespaceRecord>> {
+        let all = self.is_all().then(|| state.namespaces());
+        all.into_iter().flatten().chain(self.selected().filter_map(|name| state.namespace(name)))
     }
 
     pub fn wants(&self, namespace: &NamespaceName) -> bool {

@@ -250,7 +250,7 @@ impl LeaseSessions {
     /// monotonic clock and the current wall clock. `None` if the session is over.
     pub(super) fn last_heard(&self, session: Session, filter: &FeedFilter) -> Option<HashMap<NodeId, u64>> {
         let state = Arc::clone(&self.lock().state);
-        let wanted = state.namespaces().filter(|namespace| filter.wants(&namespace.name));
+        let wanted = filter.namespaces_in(&state);
         let ids: Vec<NodeId> =
             wanted.flat_map(|namespace| state.nodes_of(namespace.id)).map(|node| node.id).collect();
         let (now, unix_ms) = (self.env.now(), self.env.unix_ms());

@@ -77,9 +77,8 @@ fn select(
     status: Option<NodeStatus>,
     version: Option<&str>,
 ) -> Vec<Arc<NodeRecord>> {
-    state
-        .namespaces()
-        .filter(|namespace| filter.wants(&namespace.name))
+    filter
+        .namespaces_in(state)
         .flat_map(|namespace| state.nodes_of(namespace.id))
         .filter(|node| status.is_none_or(|status| node.status == status))
         .filter(|node| {

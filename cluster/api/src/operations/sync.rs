@@ -42,7 +42,7 @@ pub(crate) struct Pool {
 impl Pools {
     /// Recently deleted namespaces come last, without nodes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Pool> {
-        let present = self.state.namespaces().filter(|namespace| self.filter.wants(&namespace.name));
+        let present = self.filter.namespaces_in(&self.state);
         let deleted = self.state.deleted_namespaces().filter(|name| self.filter.wants(name));
 
         present.map(|namespace| self.pool(namespace)).chain(deleted.map(|name| Pool {

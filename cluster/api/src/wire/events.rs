@@ -69,7 +69,7 @@ fn config_change(event: &FeedEvent) -> Bytes {
 /// [`SnapshotEvent`](kenger_types::feed::SnapshotEvent).
 pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFilter) -> Bytes {
     let revision = state.revision();
-    let namespaces = || state.namespaces().filter(|namespace| filter.wants(&namespace.name));
+    let namespaces = || filter.namespaces_in(state);
     let expired = || namespaces().flat_map(|namespace| state.expired_nodes_of(namespace.id));
     let mut out = head(EventName::Snapshot, Some(revision), 64 << 10);
     out.extend_from_slice(

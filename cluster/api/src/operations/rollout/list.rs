@@ -28,10 +28,9 @@ pub(crate) async fn list(
     let filter = caller.filter(query.ns.map(Into::into))?;
     let stale = query.consistency.is_stale();
     let state = read(api, query.consistency).await?;
-    let shown: Vec<_> = state
-        .value
-        .namespaces()
-        .filter(|it| filter.wants(&it.name) && !it.rollouts.is_empty())
+    let shown: Vec<_> = filter
+        .namespaces_in(&state.value)
+        .filter(|namespace| !namespace.rollouts.is_empty())
         .cloned()
         .collect();
     let is_active = shown.iter().any(|namespace| namespace.active_rollout().is_some());
