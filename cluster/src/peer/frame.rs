@@ -72,6 +72,8 @@ pub(super) async fn write_all(
     while let Some(frame) = outbox.recv().await {
         let write = async {
             writer.feed(frame).await?;
+            // Tokio runs a woken task next. Yielding lets the other ready tasks add their frames to this system call.
+            tokio::task::yield_now().await;
             while let Ok(frame) = outbox.try_recv() {
                 writer.feed(frame).await?;
             }
