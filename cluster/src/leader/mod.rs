@@ -3,7 +3,7 @@
 //! to the leader.
 //!
 //! Modules import each other in one direction: `contact`, `leadership` ← `observer` (who leads) ← `call` ←
-//! `proposer` (writes), `reader` (reads). `failover` uses `observer`.
+//! `proposer` (writes, through `group_commit`), `reader` (reads). `failover` uses `observer`.
 //!
 //! Imported by `membership`, `lease` and `member`.
 
@@ -11,6 +11,7 @@ mod call;
 mod contact;
 mod failover;
 mod first_write;
+mod group_commit;
 mod leadership;
 mod observer;
 mod proposer;

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use super::call::LeaderCall;
 use super::first_write::FirstWrite;
+use super::group_commit::GroupCommit;
 use super::leadership::{LeadTerm, Leader};
 use crate::error::ProposeError;
 use crate::outcome::Committed;
@@ -38,7 +39,7 @@ const HOP_ALLOWANCE: Duration = Duration::from_millis(500);
 
 /// Proposes commands, and counts them.
 pub(crate) struct Proposer {
-    raft: Raft,
+    groups: GroupCommit<Write>,
     leader: LeaderCall,
     first_write: FirstWrite,
     places: Arc<Semaphore>,
@@ -49,7 +50,7 @@ pub(crate) struct Proposer {
 impl Proposer {
     pub(crate) fn new(raft: Raft, leader: LeaderCall, first_write: FirstWrite) -> Self {
         Self {
-            raft,
+            groups: GroupCommit::start(move |group| submit(raft.clone(), group)),
             leader,
             first_write,
             places: Arc::new(Semaphore::new(PROPOSALS_IN_FLIGHT_MAX)),
@@ -119,21 +120,15 @@ impl Proposer {
         let guess = mutant::is(Mutant::AcknowledgeBeforeCommit)
             .then(|| State::clone(&self.first_write.state()).apply(&proposal));
         let (responder, answer) = ProgressResponder::complete_only();
-        let mut write = self.raft.write(proposal).responder(responder);
-        if let Some(LeadTerm(term)) = term {
-            write = write.with_leader(LeaderId { term: Term(term), node_id: *self.raft.node_id() });
-        }
-        // Made before the first wait: Raft may have the write even if the caller gives up there.
+        let _in_flight = self.groups.push(Write { proposal, term, responder });
         let mut pending = PendingWrite { answer: Some(answer), place: Some(place) };
-        let stopped = |reason: String| ProposeError::Unknown(format!("Raft has stopped{reason}"));
-        write.await.map_err(|fatal| stopped(format!(": {fatal}")))?;
         if let Some(Applied { revision, result, .. }) = guess {
             return Ok(Committed { revision, output: result? });
         }
         let limit = self.leader.timing.commit_timeout;
         match timeout(limit, pending.wait()).await {
             Ok(Ok(result)) => outcome(result),
-            Ok(Err(_)) => Err(stopped(String::new())),
+            Ok(Err(_)) => Err(ProposeError::Unknown("Raft has stopped".to_owned())),
             Err(_) => {
                 let waited = limit.as_millis();
                 Err(ProposeError::Unknown(format!("a quorum did not confirm it within {waited} ms")))
@@ -182,6 +177,32 @@ impl Proposer {
     pub(crate) async fn drained(&self) {
         let all = u32::try_from(PROPOSALS_IN_FLIGHT_MAX).unwrap_or(u32::MAX);
         let _ = self.places.acquire_many(all).await;
+    }
+}
+
+/// A proposal on its way to Raft.
+struct Write {
+    proposal: Proposal,
+    /// Raft rejects the write in any other term.
+    term: Option<LeadTerm>,
+    responder: ProgressResponder<TypeConfig, ClientWriteResult<TypeConfig>>,
+}
+
+/// Queues writes for Raft, which appends consecutive ones together.
+async fn submit(raft: Raft, mut group: Vec<Write>) {
+    if mutant::is(Mutant::SwapResults)
+        && let [first, .., last] = &mut group[..]
+    {
+        std::mem::swap(&mut first.responder, &mut last.responder);
+    }
+
+    for Write { proposal, term, responder } in group {
+        let mut write = raft.write(proposal).responder(responder);
+        if let Some(LeadTerm(term)) = term {
+            write = write.with_leader(LeaderId { term: Term(term), node_id: *raft.node_id() });
+        }
+        // A Raft that has stopped drops the responder, which tells the caller.
+        let _ = write.await;
     }
 }
 

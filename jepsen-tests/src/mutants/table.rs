@@ -88,6 +88,7 @@ fn entry(mutant: Mutant) -> Entry {
             &["linearizable/wrong_refusal", "linearizable/unexplained_change"],
             1,
         ),
+        Mutant::SwapResults => (run(&["register"], &[], 8), LINEARIZABLE, 3),
         Mutant::ResumeSkipsOne => {
             (run(&["feed"], &[], 20), &["feed/gap", "feed/wrong_resume", "feed/wrong_first_event"], 2)
         }

@@ -41,6 +41,8 @@ mutants! {
     ReadBeforeApplied = "read-before-applied",
     /// An entry is applied twice, and the second result is returned.
     ApplyTwice = "apply-twice",
+    /// Two writes of a group get each other's results.
+    SwapResults = "swap-results",
     /// A resumed feed begins one revision too late.
     ResumeSkipsOne = "resume-skips-one",
     /// A subscriber that is too slow misses revisions, instead of being disconnected.
