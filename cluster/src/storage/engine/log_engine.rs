@@ -2,6 +2,8 @@
 
 use std::io;
 
+use kenger_state::Schema;
+
 /// A value that an engine keeps beside the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MetaKey {
@@ -61,6 +63,9 @@ pub(crate) const META_MAX_BYTES: usize = 4 << 10;
 /// the operations, which includes at least everything before the last sync. After an error the engine must not be
 /// used again.
 pub(crate) trait LogEngine: Send {
+    /// Allows the layouts of `schema`, because releases that do not know it no longer open the directory.
+    fn allow(&mut self, _schema: Schema) {}
+
     /// Adds entries with consecutive indexes from `first` on.
     fn append(&mut self, first: u64, entries: &[Vec<u8>]) -> io::Result<()>;
 
@@ -71,7 +76,7 @@ pub(crate) trait LogEngine: Send {
     fn truncate_after(&mut self, index: Option<u64>) -> io::Result<()>;
 
     /// Removes entries up to and including `index`, starting with the first one, but only about `max_entries` of
-    /// them. Returns whether all are removed.
+    /// them. Returns whether it has finished. Entries that are stored together with a later one remain.
     fn purge(&mut self, index: u64, max_entries: usize) -> io::Result<bool>;
 
     /// Calls `visit` with each entry from `first` on, in order.

@@ -5,6 +5,7 @@ mod log_engine;
 pub(super) mod memory;
 mod redb;
 mod sled;
+mod sled_pack;
 mod sled_sync;
 
 pub(super) use log_engine::{EngineOpenError, LogEngine, MetaKey};

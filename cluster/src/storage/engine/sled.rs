@@ -4,6 +4,8 @@
 //! 4 KiB. The key of a chunk is the index of the entry and the number of the chunk, both big-endian. The first chunk
 //! starts with the number of chunks. Chunks are written in order, so only the last entry can be incomplete after a
 //! crash. Such an entry was never acknowledged, and is removed when the store is opened.
+//!
+//! From schema V5 on, small entries that are appended together share a value, see [`sled_pack`].
 
 use std::any::Any;
 use std::fs::{self, File};
@@ -12,8 +14,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::Duration;
 
+use kenger_mutant::{self as mutant, Mutant};
+use kenger_state::Schema;
+
 use super::log_engine::{EngineOpenError, LogEngine, META_MAX_BYTES, MetaKey};
-use super::sled_sync;
+use super::{sled_pack, sled_sync};
 use crate::env::{Disk, NativeDisk};
 use crate::storage::files;
 
@@ -39,6 +44,7 @@ pub(crate) struct SledEngine {
     db: sled::Db,
     /// A second open file on sled's data file, see [`sled_sync::check_written_back`].
     data_file: File,
+    may_pack: bool,
 }
 
 impl SledEngine {
@@ -60,7 +66,7 @@ impl SledEngine {
         };
         let data_file = File::open(path.join(DATA_FILE)).map_err(environment)?;
         NativeDisk.sync_directory(path).map_err(environment)?;
-        let mut engine = Self { log, meta, db, data_file };
+        let mut engine = Self { log, meta, db, data_file, may_pack: false };
         engine.check_sync(syncs)?;
         engine.remove_incomplete_tail()?;
         Ok(engine)
@@ -88,6 +94,7 @@ impl SledEngine {
         let (index, last_chunk) = split_key(&last_key)?;
         let first = self.log.get(key(index, 0)).map_err(into_io)?;
         let complete = match first {
+            Some(first) if sled_pack::decode(0, &first)?.is_some() => true,
             Some(first) => chunk_count(&first)? == u32::from(last_chunk) + 1,
             None => false,
         };
@@ -98,21 +105,41 @@ impl SledEngine {
         self.truncate_after(index.checked_sub(1))?;
         self.sync()
     }
+
+    fn insert_chunks(&self, index: u64, entry: &[u8]) -> io::Result<()> {
+        let (head, rest) = entry.split_at(entry.len().min(FIRST_CHUNK_BYTES));
+        let chunks = u16::try_from(1 + rest.len().div_ceil(VALUE_MAX_BYTES)).map_err(|_| too_large(entry))?;
+        self.log.insert(key(index, 0), [&chunks.to_be_bytes(), head].concat()).map_err(into_io)?;
+        for (chunk, value) in (1..chunks).zip(rest.chunks(VALUE_MAX_BYTES)) {
+            self.log.insert(key(index, chunk), value).map_err(into_io)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the index in the key of an entry. It is that of an earlier entry if the two share a pack.
+    fn stored_at(&self, index: u64) -> io::Result<u64> {
+        let Some((key, value)) = self.log.get_lt(key(index, 0)).map_err(into_io)? else { return Ok(index) };
+        let is_inside = last_index(&key, &value)? >= index && !mutant::is(Mutant::IgnorePacks);
+        Ok(if is_inside { split_key(&key)?.0 } else { index })
+    }
 }
 
 impl LogEngine for SledEngine {
-    fn append(&mut self, first: u64, entries: &[Vec<u8>]) -> io::Result<()> {
-        for (index, entry) in (first..).zip(entries) {
-            let (head, rest) = entry.split_at(entry.len().min(FIRST_CHUNK_BYTES));
-            let chunks =
-                u16::try_from(1 + rest.len().div_ceil(VALUE_MAX_BYTES)).map_err(|_| too_large(entry))?;
-            let mut value = Vec::with_capacity(COUNT_BYTES + head.len());
-            value.extend_from_slice(&chunks.to_be_bytes());
-            value.extend_from_slice(head);
-            self.log.insert(key(index, 0), value).map_err(into_io)?;
-            for (chunk, value) in (1..chunks).zip(rest.chunks(VALUE_MAX_BYTES)) {
-                self.log.insert(key(index, chunk), value).map_err(into_io)?;
+    fn allow(&mut self, schema: Schema) {
+        self.may_pack = schema >= Schema::V5;
+    }
+
+    fn append(&mut self, mut index: u64, mut entries: &[Vec<u8>]) -> io::Result<()> {
+        while !entries.is_empty() {
+            let count = if self.may_pack { sled_pack::fitting(entries, VALUE_MAX_BYTES).max(1) } else { 1 };
+            let (together, rest) = entries.split_at(count);
+            if let [entry] = together {
+                self.insert_chunks(index, entry)?;
+            } else {
+                self.log.insert(key(index, 0), sled_pack::encode(together)?).map_err(into_io)?;
             }
+            index += count as u64;
+            entries = rest;
         }
         Ok(())
     }
@@ -125,17 +152,28 @@ impl LogEngine for SledEngine {
     fn truncate_after(&mut self, index: Option<u64>) -> io::Result<()> {
         let first = match index {
             Some(u64::MAX) => return Ok(()),
-            Some(index) => key(index + 1, 0),
-            None => key(0, 0),
+            Some(index) => index + 1,
+            None => 0,
         };
-        while let Some((last, _)) = self.log.range(first..).next_back().transpose().map_err(into_io)? {
+        while let Some((last, _)) =
+            self.log.range(key(first, 0)..).next_back().transpose().map_err(into_io)?
+        {
             self.log.remove(last).map_err(into_io)?;
+        }
+
+        // One insert shortens a pack, so a crash cannot lose the entries that remain.
+        let start = self.stored_at(first)?;
+        if let Some(pack) = self.log.get(key(start, 0)).map_err(into_io)?
+            && let Some(mut entries) = sled_pack::decode(0, &pack)?
+        {
+            entries.truncate((first - start) as usize);
+            self.log.insert(key(start, 0), sled_pack::encode(&entries)?).map_err(into_io)?;
         }
         Ok(())
     }
 
     fn purge(&mut self, index: u64, max_entries: usize) -> io::Result<bool> {
-        let range = ..=key(index, u16::MAX);
+        let range = ..key(self.stored_at(index.saturating_add(1))?, 0);
         let keys: Vec<_> =
             self.log.range(range).keys().take(max_entries).collect::<Result<_, _>>().map_err(into_io)?;
         let is_done = keys.len() < max_entries;
@@ -147,10 +185,15 @@ impl LogEngine for SledEngine {
 
     fn read(&self, first: u64, visit: &mut dyn FnMut(u64, Vec<u8>) -> io::Result<()>) -> io::Result<()> {
         let mut entry = ChunkJoiner::default();
-        for pair in self.log.range(key(first, 0)..) {
+        for pair in self.log.range(key(self.stored_at(first)?, 0)..) {
             let (key, value) = pair.map_err(into_io)?;
             let (index, chunk) = split_key(&key)?;
-            if let Some(whole) = entry.add(index, chunk, &value)? {
+            if let Some(pack) = sled_pack::decode(chunk, &value)? {
+                entry.expect_complete()?;
+                for (index, packed) in (index..).zip(pack).filter(|(index, _)| *index >= first) {
+                    visit(index, packed.to_vec())?;
+                }
+            } else if let Some(whole) = entry.add(index, chunk, &value)? {
                 visit(index, whole)?;
             }
         }
@@ -161,7 +204,9 @@ impl LogEngine for SledEngine {
         let first = self.log.first().map_err(into_io)?;
         let last = self.log.last().map_err(into_io)?;
         match (first, last) {
-            (Some((first, _)), Some((last, _))) => Ok(Some((split_key(&first)?.0, split_key(&last)?.0))),
+            (Some((first, _)), Some((last, value))) => {
+                Ok(Some((split_key(&first)?.0, last_index(&last, &value)?)))
+            }
             _ => Ok(None),
         }
     }
@@ -303,6 +348,12 @@ fn split_key(key: &[u8]) -> io::Result<(u64, u16)> {
         key.try_into().map_err(|_| damaged(format!("a key of the log has {} bytes", key.len())))?;
     let [i0, i1, i2, i3, i4, i5, i6, i7, c0, c1] = key;
     Ok((u64::from_be_bytes([i0, i1, i2, i3, i4, i5, i6, i7]), u16::from_be_bytes([c0, c1])))
+}
+
+/// Returns the index of the last entry in a value.
+fn last_index(key: &[u8], value: &[u8]) -> io::Result<u64> {
+    let (index, chunk) = split_key(key)?;
+    Ok(index + sled_pack::decode(chunk, value)?.map_or(0, |entries| entries.len() as u64 - 1))
 }
 
 fn chunk_count(first_chunk: &[u8]) -> io::Result<u32> {

@@ -115,6 +115,11 @@ pub(super) fn padding(term: u64, index: u64, bytes: usize) -> Entry {
     normal(term, index, Command::Expire { offline, delete: Vec::new() })
 }
 
+/// Returns an entry that changes nothing, but raises the directory's schema to V5. sled packs entries from then on.
+pub(super) fn needing_v5(term: u64, index: u64) -> Entry {
+    normal(term, index, Command::Displace { id: NodeId(u64::MAX), if_revision: Revision(1) })
+}
+
 /// Returns an entry that creates a namespace.
 pub(super) fn namespace(term: u64, index: u64, name: &str) -> Entry {
     let command = Command::AddNamespace {

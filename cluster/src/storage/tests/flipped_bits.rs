@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 
-use super::fixtures::{Engine, append_durably, log_id, padding, temp_dir, vote};
+use super::fixtures::{Engine, append_durably, log_id, needing_v5, padding, temp_dir, vote};
 use crate::config::StoreKind;
 
 /// Number of flipped bits, each in a new copy of the store.
@@ -63,7 +63,10 @@ async fn flip_bits(kind: StoreKind) {
         let term = 1 + batch * TERMS / BATCHES;
         opened.log_store.save_vote(&vote(term)).await.unwrap();
         let first = batch * BATCH_ENTRIES;
-        let new: Vec<_> = (first..first + BATCH_ENTRIES).map(|index| padding(term, index, 300)).collect();
+        let mut new: Vec<_> = (first..first + BATCH_ENTRIES).map(|index| padding(term, index, 300)).collect();
+        if batch == BATCHES / 2 {
+            new[0] = needing_v5(term, first);
+        }
         append_durably(&mut opened.log_store, new.clone()).await.unwrap();
         entries.extend(new);
     }

@@ -9,7 +9,9 @@ use openraft::{RaftLogReader, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
 
 use super::acknowledged::Acknowledged;
-use super::fixtures::{Engine, apply, callback, log_id, machine, namespace, padding, temp_dir, vote};
+use super::fixtures::{
+    Engine, apply, callback, log_id, machine, namespace, needing_v5, padding, temp_dir, vote,
+};
 use crate::codec::{self, Kind};
 use crate::config::StoreKind;
 use crate::raft::Machine;
@@ -19,6 +21,8 @@ use crate::storage::engine::memory::MemoryDisk;
 
 /// One of so many entries changes the state.
 const NAMESPACE_EVERY: u64 = 5;
+/// The log has both of sled's layouts: single entries before this index, and packs after it.
+const PACKED_FROM: u64 = 51;
 
 /// The contents of a store. The term and the index of an entry determine the rest of it, see [`entry_of`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -223,7 +227,7 @@ fn entry_of(term: u64, index: u64) -> Entry {
     }
     let mut random = fastrand::Rng::with_seed(index.rotate_left(17) ^ term);
     let bytes = if random.u32(..20) == 0 { random.usize(..40 << 10) } else { random.usize(..400) };
-    padding(term, index, bytes)
+    if index == PACKED_FROM { needing_v5(term, index) } else { padding(term, index, bytes) }
 }
 
 const RUNS: u64 = 4;

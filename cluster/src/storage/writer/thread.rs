@@ -211,10 +211,11 @@ impl StorageThread {
 
     /// Records the schema in the manifest before data of that schema is written.
     fn require(&mut self, schema: Option<Schema>) -> io::Result<()> {
-        match (&mut self.data_dir, schema) {
-            (Some(data_dir), Some(schema)) => data_dir.require(schema),
-            _ => Ok(()),
+        if let (Some(data_dir), Some(schema)) = (&mut self.data_dir, schema) {
+            data_dir.require(schema)?;
+            self.engine.allow(data_dir.schema());
         }
+        Ok(())
     }
 
     fn sync_batch(&mut self, batch: &Batch) -> io::Result<()> {

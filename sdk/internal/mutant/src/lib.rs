@@ -31,6 +31,8 @@ mutants! {
     /// The storage engine does not sync: acknowledged entries are only in the memory of the system (sled) or of the
     /// process (redb).
     SkipSync = "skip-sync",
+    /// The log is purged, truncated and read as if no sled value had several entries.
+    IgnorePacks = "ignore-packs",
     /// The vote is not stored, so a restarted member can vote twice in a term.
     ForgetVote = "forget-vote",
     /// A write is acknowledged when the leader has it in its log, before a quorum has it.
