@@ -28,7 +28,7 @@ const COUNT_BYTES: usize = 2;
 const FIRST_CHUNK_BYTES: usize = VALUE_MAX_BYTES - COUNT_BYTES;
 const KEY_BYTES: usize = 10;
 /// sled's page cache. A small one is enough, because the log is only read when the store is opened.
-const CACHE_BYTES: u64 = 64 << 20;
+const CACHE_BYTES: u64 = 2 << 20;
 /// Interval of sled's background flush, the only place where sled frees segments.
 const FLUSH_EVERY_MS: u64 = 500;
 const LOCK_TRIES_MAX: u32 = 250;
