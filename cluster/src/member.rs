@@ -34,7 +34,7 @@ use crate::feed::{FeedFilter, Subscription};
 use crate::gateways::{Condition, Reader};
 use crate::leader::{Leader, Leadership};
 use crate::outcome::{Committed, HeartbeatOutcome};
-use crate::peer::{self, MemberChange, Purpose, Request, Response};
+use crate::peer::{self, MemberChange};
 use crate::rollout::hold_command;
 use crate::secret::PeerSecret;
 use parts::Parts;
@@ -279,19 +279,11 @@ impl Member {
     /// # Errors
     /// No leader answered.
     pub async fn last_heard(&self, filter: &FeedFilter) -> Result<HashMap<NodeId, u64>, ReadError> {
-        let Parts { leader, keeper, config, .. } = self.parts();
-        let address = match leader.leader()? {
-            Leader::This => return keeper.last_heard(filter),
-            Leader::Other(address) => address,
-        };
-        let request = Request::LastHeard(filter.selected().cloned().collect());
-        let answer = |response| match response {
-            Response::LastHeard(heard) => Ok(heard),
-            other => Err(other),
-        };
-        let limit = config.timing.election_timeout_max;
-        let heard = leader.ask(&address, Purpose::Lease, &request, limit, answer).await?;
-        Ok(heard.into_iter().collect())
+        let Parts { leader, keeper, reader, .. } = self.parts();
+        match leader.leader()? {
+            Leader::This => keeper.last_heard(filter),
+            Leader::Other(_) => reader.last_heard(filter.selected().cloned().collect()).await,
+        }
     }
 
     /// Takes the report of a gateway.

@@ -3,7 +3,7 @@
 //! to the leader.
 //!
 //! Modules import each other in one direction: `contact`, `leadership` ← `observer` (who leads) ← `call` ←
-//! `proposer` (writes, through `group_commit`), `reader` (reads). `failover` uses `observer`.
+//! `proposer` (writes, through `group_commit`), `reader` (reads, through `rounds`). `failover` uses `observer`.
 //!
 //! Imported by `membership`, `lease` and `member`.
 
@@ -16,6 +16,7 @@ mod leadership;
 mod observer;
 mod proposer;
 mod reader;
+mod rounds;
 mod transfer;
 
 pub(crate) use call::LeaderCall;

@@ -1,35 +1,35 @@
 //! Makes reads linearizable (Raft's ReadIndex): asks the leader which log index a read must include, and
-//! waits until that index is applied here.
-//!
-//! Readers share rounds. Readers that come during a round wait for the next one, and all of them get its
-//! answer. They cannot join the round that has begun, because a write may have been acknowledged since.
+//! waits until that index is applied here. Also asks for the times of heartbeats, which are not replicated.
 
-use std::future::Future;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
+use kenger_types::{NamespaceName, NodeId};
 use openraft::LinearizerOption;
 use openraft::errors::{LinearizableReadError, RaftError};
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::call::LeaderCall;
 use super::leadership::Leader;
+use super::rounds::Rounds;
 use crate::error::ReadError;
 use crate::peer::{PeerAddress, Purpose, Request, Response};
 use crate::raft::Raft;
 
-/// Most readers that wait for a round.
-const READS_WAITING_MAX: usize = 16_384;
+/// The last heartbeat of each node, in milliseconds since 1970.
+type LastHeard = HashMap<NodeId, u64>;
 
 /// Makes reads linearizable.
 pub(crate) struct Reader {
     raft: Raft,
     commit_timeout: Duration,
     /// Rounds with this member's Raft, for itself and for the other members. They fail if it does not lead.
-    here: Rounds,
+    here: Rounds<(), u64>,
     /// Rounds for this member's own readers, with the leader.
-    anywhere: Rounds,
+    anywhere: Rounds<(), u64>,
+    heard: Rounds<Vec<NamespaceName>, LastHeard>,
+    heard_timeout: Duration,
 }
 
 impl Reader {
@@ -38,13 +38,16 @@ impl Reader {
         let commit_timeout = leader.timing.commit_timeout;
         let here = {
             let (raft, limit) = (raft.clone(), leader.timing.election_timeout_max);
-            Rounds::start(move || index_here(raft.clone(), limit))
+            Rounds::start(move |()| index_here(raft.clone(), limit))
         };
         let anywhere = {
             let here = here.clone();
-            Rounds::start(move || index_anywhere(leader.clone(), here.clone()))
+            let leader = leader.clone();
+            Rounds::start(move |()| index_anywhere(leader.clone(), here.clone()))
         };
-        Self { raft, commit_timeout, here, anywhere }
+        let heard_timeout = leader.timing.election_timeout_max;
+        let heard = Rounds::start(move |namespaces| last_heard(leader.clone(), namespaces));
+        Self { raft, commit_timeout, here, anywhere, heard, heard_timeout }
     }
 
     /// Waits until this member has applied every write that any member acknowledged before the call.
@@ -52,7 +55,7 @@ impl Reader {
         if mutant::is(Mutant::ReadWithoutIndex) {
             return Ok(());
         }
-        let index = self.anywhere.next().await?;
+        let index = self.anywhere.next(()).await?;
         if mutant::is(Mutant::ReadBeforeApplied) {
             return Ok(());
         }
@@ -61,7 +64,14 @@ impl Reader {
 
     /// Returns the index that a read must include, if this member leads. Never asks another member.
     pub(crate) async fn index_as_leader(&self) -> Result<u64, ReadError> {
-        self.here.next().await
+        self.here.next(()).await
+    }
+
+    /// Asks the leader, which is another member, about the nodes of these namespaces, or of all.
+    pub(crate) async fn last_heard(&self, namespaces: Vec<NamespaceName>) -> Result<LastHeard, ReadError> {
+        // The wait for the previous round counts, too.
+        let heard = timeout(self.heard_timeout, self.heard.next(namespaces)).await;
+        heard.map_err(|_| ReadError::NoLeader("the leader does not respond".to_owned()))?
     }
 
     async fn wait_until_applied(&self, index: u64) -> Result<(), ReadError> {
@@ -93,12 +103,12 @@ async fn index_here(raft: Raft, limit: Duration) -> Result<u64, ReadError> {
     }
 }
 
-async fn index_anywhere(call: LeaderCall, here: Rounds) -> Result<u64, ReadError> {
+async fn index_anywhere(call: LeaderCall, here: Rounds<(), u64>) -> Result<u64, ReadError> {
     let attempt = |leader| {
         let (call, here) = (&call, &here);
         async move {
             match leader {
-                Leader::This => here.next().await,
+                Leader::This => here.next(()).await,
                 Leader::Other(address) => index_of(call, &address).await,
             }
         }
@@ -115,96 +125,15 @@ async fn index_of(call: &LeaderCall, leader: &PeerAddress) -> Result<u64, ReadEr
     call.ask(leader, Purpose::Client, &Request::ReadIndex, limit, answer).await
 }
 
-type Waiter = oneshot::Sender<Result<u64, ReadError>>;
+async fn last_heard(call: LeaderCall, namespaces: Vec<NamespaceName>) -> Result<LastHeard, ReadError> {
+    // A member that was elected a moment ago has heard no node yet.
+    let Leader::Other(leader) = call.leader()? else { return Ok(LastHeard::new()) };
+    let extract = |response| match response {
+        Response::LastHeard(heard) => Ok(heard),
+        other => Err(other),
+    };
 
-/// Shares rounds of one kind among readers. The task ends with the last clone.
-#[derive(Clone)]
-struct Rounds {
-    waiters: mpsc::Sender<Waiter>,
-}
-
-impl Rounds {
-    fn start<F>(round: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<u64, ReadError>> + Send,
-    {
-        let (waiters, mut queue) = mpsc::channel::<Waiter>(READS_WAITING_MAX);
-        tokio::spawn(async move {
-            let mut batch = Vec::new();
-            // Takes only the readers that came before the round begins.
-            while queue.recv_many(&mut batch, READS_WAITING_MAX).await > 0 {
-                batch.retain(|waiter| !waiter.is_closed());
-                if batch.is_empty() {
-                    continue;
-                }
-                let answer = round().await;
-                for waiter in batch.drain(..) {
-                    let _ = waiter.send(answer.clone());
-                }
-            }
-        });
-        Self { waiters }
-    }
-
-    /// Returns the answer of the next round that begins.
-    async fn next(&self) -> Result<u64, ReadError> {
-        let (waiter, answer) = oneshot::channel();
-        self.waiters.try_send(waiter).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => ReadError::TooMany(READS_WAITING_MAX),
-            mpsc::error::TrySendError::Closed(_) => ReadError::Stopping,
-        })?;
-        answer.await.map_err(|_| ReadError::Stopping)?
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicU64, Ordering};
-
-    use tokio::sync::Notify;
-
-    use super::Rounds;
-
-    /// Returns rounds that answer with their number after a notification.
-    fn numbered() -> (Rounds, Arc<AtomicU64>, Arc<Notify>) {
-        let (begun, go) = (Arc::new(AtomicU64::new(0)), Arc::new(Notify::new()));
-        let rounds = {
-            let (begun, go) = (Arc::clone(&begun), Arc::clone(&go));
-            Rounds::start(move || {
-                let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
-                let go = Arc::clone(&go);
-                async move {
-                    go.notified().await;
-                    Ok(number)
-                }
-            })
-        };
-        (rounds, begun, go)
-    }
-
-    #[tokio::test]
-    async fn readers_that_come_during_a_round_share_the_next_one() {
-        let (rounds, begun, go) = numbered();
-        let ask = |rounds: &Rounds| {
-            let rounds = rounds.clone();
-            tokio::spawn(async move { rounds.next().await.unwrap() })
-        };
-        let first = ask(&rounds);
-        while begun.load(Ordering::SeqCst) == 0 {
-            tokio::task::yield_now().await;
-        }
-        let later: Vec<_> = (0..100).map(|_| ask(&rounds)).collect();
-        for _ in 0..1_000 {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(begun.load(Ordering::SeqCst), 1);
-        go.notify_one();
-        assert_eq!(first.await.unwrap(), 1);
-        go.notify_one();
-        for reader in later {
-            assert_eq!(reader.await.unwrap(), 2);
-        }
-        assert_eq!(begun.load(Ordering::SeqCst), 2);
-    }
+    let limit = call.timing.election_timeout_max;
+    let heard = call.ask(&leader, Purpose::Lease, &Request::LastHeard(namespaces), limit, extract).await?;
+    Ok(heard.into_iter().collect())
 }

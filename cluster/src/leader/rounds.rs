@@ -1,0 +1,121 @@
+//! Lets concurrent readers share a request to the leader.
+//!
+//! Readers that come during a round wait for the next one. They cannot join the round that has begun, because a write
+//! or a heartbeat may have been acknowledged since.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::error::ReadError;
+
+/// Maximum number of readers that wait for a round.
+const READS_WAITING_MAX: usize = 16_384;
+
+type Waiter<T> = oneshot::Sender<Result<T, ReadError>>;
+
+/// A round asks each distinct query `Q` once. The task ends with the last clone.
+#[derive(Clone)]
+pub(super) struct Rounds<Q, T> {
+    waiters: mpsc::Sender<(Q, Waiter<T>)>,
+}
+
+impl<Q: Ord + Send + 'static, T: Clone + Send + 'static> Rounds<Q, T> {
+    pub(super) fn start<F>(ask: impl Fn(Q) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<T, ReadError>> + Send,
+    {
+        let (waiters, mut queue) = mpsc::channel::<(Q, Waiter<T>)>(READS_WAITING_MAX);
+        tokio::spawn(async move {
+            let mut batch = Vec::new();
+            while queue.recv_many(&mut batch, READS_WAITING_MAX).await > 0 {
+                let mut by_query = BTreeMap::<Q, Vec<_>>::new();
+                for (query, waiter) in batch.drain(..).filter(|(_, waiter)| !waiter.is_closed()) {
+                    by_query.entry(query).or_default().push(waiter);
+                }
+                join_all(by_query.into_iter().map(|(query, waiters)| share(ask(query), waiters))).await;
+            }
+        });
+        Self { waiters }
+    }
+
+    /// Returns the result of the next round that begins.
+    pub(super) async fn next(&self, query: Q) -> Result<T, ReadError> {
+        let (waiter, result) = oneshot::channel();
+        self.waiters.try_send((query, waiter)).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => ReadError::TooMany(READS_WAITING_MAX),
+            mpsc::error::TrySendError::Closed(_) => ReadError::Stopping,
+        })?;
+        result.await.map_err(|_| ReadError::Stopping)?
+    }
+}
+
+async fn share<T: Clone>(asking: impl Future<Output = Result<T, ReadError>>, waiters: Vec<Waiter<T>>) {
+    let results = std::iter::repeat_n(asking.await, waiters.len());
+    for (waiter, result) in waiters.into_iter().zip(results) {
+        let _ = waiter.send(result);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use tokio::sync::Notify;
+
+    use super::Rounds;
+
+    /// Returns rounds that answer with their number after a notification.
+    fn numbered() -> (Rounds<(), u64>, Arc<AtomicU64>, Arc<Notify>) {
+        let (begun, go) = (Arc::new(AtomicU64::new(0)), Arc::new(Notify::new()));
+        let rounds = {
+            let (begun, go) = (Arc::clone(&begun), Arc::clone(&go));
+            Rounds::start(move |()| {
+                let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
+                let go = Arc::clone(&go);
+                async move {
+                    go.notified().await;
+                    Ok(number)
+                }
+            })
+        };
+        (rounds, begun, go)
+    }
+
+    #[tokio::test]
+    async fn readers_that_come_during_a_round_share_the_next_one() {
+        let (rounds, begun, go) = numbered();
+        let ask = |rounds: &Rounds<(), u64>| {
+            let rounds = rounds.clone();
+            tokio::spawn(async move { rounds.next(()).await.unwrap() })
+        };
+        let first = ask(&rounds);
+        while begun.load(Ordering::SeqCst) == 0 {
+            tokio::task::yield_now().await;
+        }
+        let later: Vec<_> = (0..100).map(|_| ask(&rounds)).collect();
+        for _ in 0..1_000 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(begun.load(Ordering::SeqCst), 1);
+        go.notify_one();
+        assert_eq!(first.await.unwrap(), 1);
+        go.notify_one();
+        for reader in later {
+            assert_eq!(reader.await.unwrap(), 2);
+        }
+        assert_eq!(begun.load(Ordering::SeqCst), 2);
+    }
+
+    #[tokio::test]
+    async fn only_readers_with_the_same_query_share_a_result() {
+        let asked = AtomicU64::new(0);
+        let rounds =
+            Rounds::start(move |query| std::future::ready(Ok((query, asked.fetch_add(1, Ordering::SeqCst)))));
+
+        let results = tokio::try_join!(rounds.next("a"), rounds.next("b"), rounds.next("a"));
+        assert_eq!(results.unwrap(), (("a", 0), ("b", 1), ("a", 0)));
+    }
+}
