@@ -2,10 +2,9 @@
 
 use std::sync::{Arc, LazyLock};
 
-use axum::Router;
-use axum::handler::Handler as _;
 use axum::http::{Method, Uri};
-use axum::middleware::{from_fn, from_fn_with_state};
+use axum::middleware::from_fn;
+use axum::{Router, routing};
 use kenger_page::Tab;
 use kenger_types::ErrorCode;
 use kenger_types::api::path;
@@ -13,11 +12,11 @@ use kenger_types::api::path;
 use crate::access::Access;
 use crate::access::RequestKind::{Heartbeat, Poll, Probe, Read, Write};
 use crate::adapter::{self, HttpAdapter};
-use crate::admission::{self, Admission};
+use crate::admission::Admission;
 use crate::api::Api;
 use crate::dashboard;
 use crate::endpoint::openapi::Document;
-use crate::endpoint::{Endpoint, Ignored, get, post, undocumented};
+use crate::endpoint::{Endpoint, Ignored, from_handler, get, post, undocumented};
 use crate::error::HttpError;
 use crate::handlers::{backup, ca, email, heartbeat, probe, sync, watch};
 use crate::operations::{
@@ -158,16 +157,16 @@ async fn openapi(_: &Api, _: &Authorized<role::Anyone>, _: Ignored) -> operation
 
 pub(crate) fn router(api: Api, adapters: Vec<Arc<dyn HttpAdapter>>) -> Router {
     let mut router = adapters.into_iter().fold(Router::new(), |router, it| adapter::mount(router, &api, it));
-    for Endpoint { path, access, kind, handler, .. } in table() {
+    for Endpoint { method, path, access, kind, serve, .. } in table() {
         let admission = Admission::new(&api, path, access, kind);
-        let handler = handler.fallback(method_not_allowed);
-        let route = handler.layer(from_fn_with_state(admission, admission::admit));
+        let handler = admission.clone().guard(serve);
+        let route = if method == Method::POST { routing::post(handler) } else { routing::get(handler) };
+        let route = route.fallback(admission.guard(from_handler(method_not_allowed)));
         let is_page = path.starts_with(dashboard::ROOT);
         router =
             router.route(path, if is_page { route.layer(from_fn(dashboard::explain_errors)) } else { route });
     }
-    let unmatched = from_fn_with_state(Admission::unmatched(&api), admission::admit);
-    router.fallback(path_not_found.layer(unmatched)).with_state(api)
+    router.fallback(Admission::unmatched(&api).guard(from_handler(path_not_found))).with_state(api)
 }
 
 async fn method_not_allowed(method: Method, uri: Uri) -> HttpError {

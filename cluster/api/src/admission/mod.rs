@@ -9,14 +9,15 @@ pub(crate) mod revocation;
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Extension;
-use axum::extract::{Request, State};
+use axum::extract::Request;
+use axum::handler::Handler;
 use axum::http::{HeaderMap, Method};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use kenger_types::ErrorCode;
 use tokio::time::Instant;
 
@@ -28,6 +29,10 @@ use crate::token::Role;
 
 /// Everything below has shorter limits, so a handler that takes longer is stuck.
 const HANDLER_MAX: Duration = Duration::from_secs(30);
+
+/// Responds to an admitted request. Not generic, so that axum's services are compiled once instead of once per endpoint.
+pub(crate) type Serve =
+    Arc<dyn Fn(Api, Caller, Request) -> BoxFuture<'static, Result<Response, HttpError>> + Send + Sync>;
 
 /// The rules of one path.
 #[derive(Clone)]
@@ -50,17 +55,32 @@ impl Admission {
         let (access, kind) = (Access::Role(Role::Read), RequestKind::Probe);
         Self { api: api.clone(), path, access, kind, metrics }
     }
+
+    /// Returns a handler that passes admitted requests to `serve`.
+    pub(crate) fn guard(self, serve: Serve) -> Guarded {
+        Guarded { admission: Arc::new(self), serve }
+    }
 }
 
-/// Runs the handler of an admitted request. Counts each response, also of refused requests.
-pub(crate) async fn admit(
-    State(admission): State<Admission>,
-    Extension(client): Extension<Client>,
-    request: Request,
-    next: Next,
-) -> Response {
+/// A handler instead of a middleware layer, which axum would clone and box several times per request.
+#[derive(Clone)]
+pub(crate) struct Guarded {
+    admission: Arc<Admission>,
+    serve: Serve,
+}
+
+impl Handler<(), Api> for Guarded {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, _: Api) -> Self::Future {
+        Box::pin(admit(self, request))
+    }
+}
+
+/// Runs the handler of an admitted request. Counts each response, also of rejected requests.
+async fn admit(Guarded { admission, serve }: Guarded, request: Request) -> Response {
     let started = Instant::now();
-    let handled = AssertUnwindSafe(handle(&admission, &client, request, next)).catch_unwind().await;
+    let handled = AssertUnwindSafe(handle(&admission, request, &serve)).catch_unwind().await;
     let response = match handled {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => error.into_response(),
@@ -73,13 +93,9 @@ pub(crate) async fn admit(
     response
 }
 
-async fn handle(
-    admission: &Admission,
-    client: &Client,
-    mut request: Request,
-    next: Next,
-) -> Result<Response, HttpError> {
+async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> Result<Response, HttpError> {
     let Admission { api, path, access, kind, .. } = admission;
+    let client = &request.extensions().get::<Client>().cloned().ok_or_else(HttpError::internal)?;
     let is_open = api.authenticator().is_open();
     host::check(request.version(), request.headers())?;
     if is_open && client.is_local {
@@ -126,10 +142,10 @@ async fn handle(
         request = body::receive(request, body::max_bytes(path), &mut body_memory, is_open).await?;
         revocation::check_before_write(api, &caller, *kind).await?;
     }
-    request.extensions_mut().insert(caller.clone());
 
     let is_read = request.method().is_safe();
-    let handler = pin!(within_limits(api.limits(), *kind, &caller, client, next.run(request)));
+    let serving = serve(api.clone(), caller.clone(), request).map(IntoResponse::into_response);
+    let handler = pin!(within_limits(api.limits(), *kind, &caller, client, serving));
     let response =
         if is_read { revocation::guard_read(api, &caller, *kind, handler).await? } else { handler.await? };
     if needed == Some(Role::Admin) || is_config_write {

@@ -10,14 +10,12 @@ mod reply;
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
 use axum::handler::Handler;
 use axum::http::Method;
-use axum::response::Response;
-use axum::routing::{self, MethodRouter};
-use futures_util::future::BoxFuture;
+use futures_util::FutureExt;
 
-use crate::access::{Access, Caller, RequestKind};
+use crate::access::{Access, RequestKind};
+use crate::admission::Serve;
 use crate::api::Api;
 use crate::operations::role::Requirement;
 use crate::operations::{Authorized, Result};
@@ -33,7 +31,7 @@ pub(crate) struct Endpoint {
     pub(crate) access: Access,
     /// The limit that its requests count against.
     pub(crate) kind: RequestKind,
-    pub(crate) handler: MethodRouter<Api>,
+    pub(crate) serve: Serve,
     /// `None` for the dashboard, which is not part of the API.
     documentation: Option<Documentation>,
 }
@@ -91,8 +89,15 @@ pub(crate) fn undocumented<T: 'static>(
     kind: RequestKind,
     handler: impl Handler<T, Api>,
 ) -> Endpoint {
-    let handler = if method == Method::POST { routing::post(handler) } else { routing::get(handler) };
-    Endpoint { method, path, access, kind, handler, documentation: None }
+    Endpoint { method, path, access, kind, serve: from_handler(handler), documentation: None }
+}
+
+/// Adapts an axum handler, which can extract the caller.
+pub(crate) fn from_handler<T: 'static>(handler: impl Handler<T, Api>) -> Serve {
+    Arc::new(move |api, caller, mut request| {
+        request.extensions_mut().insert(caller);
+        Box::pin(handler.clone().call(request, api).map(Ok))
+    })
 }
 
 fn declare<R: Requirement, I: Input, O: Reply>(
@@ -112,13 +117,5 @@ fn declare<R: Requirement, I: Input, O: Reply>(
     });
 
     let documentation = Some(Documentation { summary, input: I::describe, reply: O::describe });
-    Endpoint { documentation, ..erased(method, path, R::ACCESS, kind, serve) }
-}
-
-type Serve = Arc<dyn Fn(Api, Caller, Request) -> BoxFuture<'static, Result<Response>> + Send + Sync>;
-
-/// Not generic, so that axum's services are compiled once instead of once per endpoint.
-fn erased(method: Method, path: &'static str, access: Access, kind: RequestKind, serve: Serve) -> Endpoint {
-    let handler = move |State(api): State<Api>, caller: Caller, request: Request| serve(api, caller, request);
-    undocumented(method, path, access, kind, handler)
+    Endpoint { method, path, access: R::ACCESS, kind, serve, documentation }
 }
