@@ -14,7 +14,7 @@ pub(crate) struct Options {
 pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     let mut cargo = Command::new("cargo");
     cargo
-        .args(["run", "--locked", "--package", "kenger-bench", "--manifest-path"])
+        .args(["run", "--release", "--locked", "--package", "kenger-bench", "--manifest-path"])
         .arg(root.join("Cargo.toml"));
 
     let error = cargo.arg("--").args(&options.arguments).exec();
