@@ -33,12 +33,12 @@ jobs:
       - name: Compile on Debian 12
         run: |
           docker run --rm --volume "$PWD:/src:ro" --volume "$RUNNER_TEMP/build:/build" --workdir /src \
-            "rust:$RUST_VERSION-bookworm" cargo build --release --locked --bin kenger --target-dir /build
+            "rust:$RUST_VERSION-bookworm" cargo build --profile lto --locked --bin kenger --target-dir /build
 
       - name: Build the packages
         run: |
           rustup toolchain install "$RUST_VERSION" --profile minimal --no-self-update
-          cargo "+$RUST_VERSION" xtask dist --program "$RUNNER_TEMP/build/release/kenger"
+          cargo "+$RUST_VERSION" xtask dist --program "$RUNNER_TEMP/build/lto/kenger"
 
       - name: Install the Debian package
         run: sudo apt-get install --yes ./target/dist/*.deb && kengerctl --version

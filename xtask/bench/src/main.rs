@@ -38,7 +38,7 @@ use parts::front_door::Scenario;
 use rivals::SETTINGS;
 use table::Row;
 
-const BUILD_LIMIT: Duration = Duration::from_secs(30 * 60);
+const BUILD_LIMIT: Duration = Duration::from_secs(90 * 60);
 /// After this time, without the build, remaining parts are skipped.
 const TIME_LIMIT: Duration = Duration::from_secs(30 * 60);
 
@@ -240,12 +240,12 @@ fn measure(root: &Path, options: &Options) -> Result<bool, String> {
     Ok(is_whole)
 }
 
-/// Makes a release build of `kenger`, and returns its path.
+/// Builds `kenger` as the packages do, and returns its path.
 fn build(root: &Path) -> Result<PathBuf, String> {
     let mut build = Command::new("cargo");
-    build.args(["build", "--release", "--locked", "--package", "kenger"]).current_dir(root);
+    build.args(["build", "--profile=lto", "--locked", "--bin=kenger"]).current_dir(root);
     process::run(&mut build, BUILD_LIMIT).result?;
-    Ok(target(root).join("release/kenger"))
+    Ok(target(root).join("lto/kenger"))
 }
 
 /// The running clusters and the results so far.

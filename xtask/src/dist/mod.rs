@@ -78,8 +78,10 @@ fn release(root: &Path, target: &Path, dist: &Path, options: &Options) -> Result
 }
 
 fn compile(root: &Path, target: &Path) -> Result<PathBuf, String> {
-    output(Command::new("cargo").args(["build", "--release", "--locked", "--bin=kenger"]).current_dir(root))?;
-    Ok(target.join("release/kenger"))
+    output(
+        Command::new("cargo").args(["build", "--profile=lto", "--locked", "--bin=kenger"]).current_dir(root),
+    )?;
+    Ok(target.join("lto/kenger"))
 }
 
 /// The files are named after the version of the workspace, so `--program` must have the same.
