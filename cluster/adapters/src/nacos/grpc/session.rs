@@ -58,7 +58,8 @@ pub(super) struct Session {
     owner: SetOnce<(Principal, StreamPermit)>,
     silent_ticks: AtomicU32,
     /// Locked during writes, so that a renewal cannot bring back an instance that is being deregistered.
-    instances: tokio::sync::Mutex<BTreeMap<NodeAddress, Registration>>,
+    /// Boxed, because most connections have one, and the map allocates room for eleven.
+    instances: tokio::sync::Mutex<BTreeMap<NodeAddress, Box<Registration>>>,
     subscriptions: Mutex<HashSet<Arc<Subscription>>>,
 }
 
@@ -208,7 +209,7 @@ impl Session {
             .err()
             .is_none_or(|error| is_transient(error) || error.error == ErrorCode::RevisionMismatch)
         {
-            instances.insert(registration.address.clone(), registration);
+            instances.insert(registration.address.clone(), Box::new(registration));
         }
         result
     }
