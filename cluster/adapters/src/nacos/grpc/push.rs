@@ -16,7 +16,7 @@ use crate::nacos::clock::Clock;
 use crate::nacos::config::ConfigName;
 use crate::nacos::service::{Selection, Service, ServiceInfo};
 
-/// Changes are gathered for this long.
+/// Minimum time between two rounds of pushes. Changes are gathered meanwhile.
 const GATHER: Duration = Duration::from_millis(50);
 /// A push waits until the client's calls have been over for this long: Python's binding of the Rust client hangs if one overtakes
 /// the response to the call that has caused it.
@@ -184,9 +184,12 @@ impl Subscribers {
     pub(super) async fn follow(self: Arc<Self>, registry: Registry) {
         let push = async {
             let mut dependencies = Dependencies::new();
+            let mut next_round = Instant::now();
             loop {
                 self.has_changes.notified().await;
-                sleep(GATHER).await;
+                sleep_until(next_round).await;
+                next_round = Instant::now() + GATHER;
+
                 let mut changed = std::mem::take(&mut *lock(&self.changed));
                 let requested = std::mem::take(&mut *lock(&self.requested));
                 let Some(view) = registry.view() else { continue };
