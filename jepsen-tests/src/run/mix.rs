@@ -17,7 +17,7 @@ const SHORT: &[Entry] = &[
     ("register,feed", "power-cut,partition-mute", 3, 14, Backend::Netns, Store::Sled),
     ("register,expiry", "kill-minority,partition-bridge", 5, 14, Backend::Netns, Store::Redb),
     ("heartbeat,register", "pause-all,partition-deaf", 3, 16, Backend::Proxy, Store::Sled),
-    ("register", "power-cut-all,full-disk", 3, 14, Backend::Netns, Store::Sled),
+    ("register,burst", "power-cut-all,full-disk", 3, 14, Backend::Netns, Store::Sled),
     ("register", "power-cut-all,full-disk,read-only-disk", 3, 18, Backend::Netns, Store::Redb),
     ("gateway,settled", "kill-all,pause-leader", 3, 14, Backend::Netns, Store::Redb),
     ("register", "read-only-disk,partition-halves", 3, 14, Backend::Netns, Store::Sled),

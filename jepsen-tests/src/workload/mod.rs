@@ -1,6 +1,7 @@
 //! Uses the cluster while nemeses inject faults. Each workload has a file, and an entry in [`all`].
 
 mod bulk;
+mod burst;
 mod expiry;
 mod feed;
 mod gateway;
@@ -35,6 +36,11 @@ pub fn all() -> Vec<Entry> {
             name: "bulk",
             about: "the largest possible registrations, and a feed ring that holds few of them",
             create: || Box::new(bulk::Bulk),
+        },
+        Entry {
+            name: "burst",
+            about: "many registrations at the same moment, which are committed and stored together",
+            create: || Box::new(burst::Burst),
         },
         Entry {
             name: "expiry",
