@@ -34,6 +34,7 @@ use tower::ServiceExt;
 use crate::access::{Client, record_expiries};
 use crate::adapter::{Connection, HttpAdapter};
 use crate::api::Api;
+use crate::rare::rare;
 use crate::tls::{Protocol, Security};
 use crate::{dashboard, routes};
 
@@ -157,8 +158,7 @@ async fn accept_all<F: Future<Output = ()> + Send>(
             api.metrics().connections().inc();
             tokio::select! {
                 () = connection => {}
-                () = open.activity.closing() => {}
-                () = aborting.cancelled() => {}
+                _ = rare(aborting.run_until_cancelled(open.activity.closing())) => {}
             }
             api.metrics().connections().dec();
         });
@@ -259,11 +259,11 @@ async fn connection(stream: BoxStream, client: Client, router: Router, api: Api)
     let mut connection = pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = stopping.cancelled() => {
+        () = rare(stopping.cancelled()) => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
-        () = forbidden => {
+        () = rare(forbidden) => {
             connection.as_mut().graceful_shutdown();
             timeout(FORBIDDEN_DRAIN_MAX, connection).await.unwrap_or(Ok(()))
         }
