@@ -67,7 +67,7 @@ mod tests {
 
     use super::Rounds;
 
-    /// Returns rounds that answer with their number after a notification.
+    /// Returns rounds that respond with their number after a notification.
     fn numbered() -> (Rounds<(), u64>, Arc<AtomicU64>, Arc<Notify>) {
         let (begun, go) = (Arc::new(AtomicU64::new(0)), Arc::new(Notify::new()));
         let rounds = {
