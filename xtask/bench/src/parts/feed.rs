@@ -41,8 +41,8 @@ pub(crate) fn watch(lab: &Lab, members: &Members<'_>, plan: &Plan) -> Result<Vec
         .collect()
 }
 
-/// Measures one change at a time, with subscribers that only read lines. With as many SDK clients on one thread, most of
-/// the latency is their own.
+/// Measures one change at a time, with subscribers that only read lines. As many SDK clients need about as much
+/// CPU time as the members do.
 fn fan_out(members: &Members<'_>, changes: u32, plan: &Plan) -> Result<Row, String> {
     let node = SocketAddr::from(([127, 0, 0, 1], 1));
     members.register(FAN_OUT_NAMESPACE, node, 1)?;
