@@ -5,7 +5,7 @@
 //! validate and call the [`Member`](kenger_cluster::Member), whatever the protocol. Only `error` chooses HTTP statuses.
 //! [`adapter`] offers the same operations to the protocols of other registries.
 //!
-//! Modules import each other in one direction: `token`, `fold`, `figures`, `rare`, `tls` ← `error` ← `access`, `wire` ← `registration`,
+//! Modules import each other in one direction: `token`, `fold`, `figures`, `tls` ← `error` ← `access`, `wire` ← `registration`,
 //! `restore`, `metrics` ← `api` ← `problems` ← `admission`, `operations` ← `adapter`, `endpoint` ← `handlers`, `dashboard` ← `routes` ← `server`.
 
 mod access;
@@ -21,7 +21,6 @@ mod handlers;
 mod metrics;
 mod operations;
 mod problems;
-mod rare;
 mod registration;
 pub mod restore;
 mod routes;

@@ -34,7 +34,6 @@ use tower::ServiceExt;
 use crate::access::{Client, record_expiries};
 use crate::adapter::{Connection, HttpAdapter};
 use crate::api::Api;
-use crate::rare::rare;
 use crate::tls::{Protocol, Security};
 use crate::{dashboard, routes};
 
@@ -158,7 +157,8 @@ async fn accept_all<F: Future<Output = ()> + Send>(
             api.metrics().connections().inc();
             tokio::select! {
                 () = connection => {}
-                _ = rare(aborting.run_until_cancelled(open.activity.closing())) => {}
+                () = open.activity.closing() => {}
+                () = aborting.cancelled() => {}
             }
             api.metrics().connections().dec();
         });
@@ -259,11 +259,11 @@ async fn connection(stream: BoxStream, client: Client, router: Router, api: Api)
     let mut connection = pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = rare(stopping.cancelled()) => {
+        () = stopping.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
-        () = rare(forbidden) => {
+        () = forbidden => {
             connection.as_mut().graceful_shutdown();
             timeout(FORBIDDEN_DRAIN_MAX, connection).await.unwrap_or(Ok(()))
         }

@@ -14,7 +14,6 @@ use crate::access::{Caller, Client, Origin, Reservation, ticket};
 use crate::admission::{body, plaintext, rejection};
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::rare::rare;
 
 #[derive(Clone)]
 pub struct Connection {
@@ -128,8 +127,10 @@ impl Connection {
 
     /// Returns when the connection must be closed: the member is stopping, or its TLS settings forbid the connection now.
     pub async fn must_close(&self) {
-        let forbidden = self.api.tls().forbids(&self.client.security, self.api.member());
-        rare(self.api.stopping().run_until_cancelled(forbidden)).await;
+        tokio::select! {
+            () = self.api.stopping().cancelled() => {}
+            () = self.api.tls().forbids(&self.client.security, self.api.member()) => {}
+        }
     }
 }
 

@@ -8,23 +8,20 @@
 //! overwritten.
 
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::response::Response;
-use futures_util::future::BoxFuture;
 use futures_util::stream;
 use kenger_cluster::connections::InUse;
 use kenger_cluster::{FeedEvent, FeedItem, Leadership, Reader, Subscription};
 use kenger_types::feed::{BookmarkEvent, BookmarkExtension, Change, LeaderEvent};
 use kenger_types::{ClusterId, Extended, Revision};
 use tokio::sync::watch::Receiver;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::Instant;
 
 use crate::access::{Caller, CallerWatch, Reservation};
 use crate::api::Api;
-use crate::rare::rare;
 use crate::wire::{events, response};
 
 /// An idle stream sends a bookmark this often.
@@ -73,14 +70,14 @@ pub(super) struct EventStream {
     cluster_id: ClusterId,
     subscription: Subscription,
     leadership: Receiver<Leadership>,
-    /// Yields the reason when the stream must end. Like the timer, it outlives each event, because registering it is costly.
-    ended: BoxFuture<'static, String>,
+    condition: Condition,
     phase: Phase,
     /// The id of the last event.
     sent: Revision,
-    bookmark_due: Pin<Box<Sleep>>,
+    bookmark_due: Instant,
     /// The first item of the feed, while the bookmark before it is sent.
     next_item: Option<FeedItem>,
+    caller: CallerWatch,
     /// Changes when gateways shall report at once.
     reports_wanted: Receiver<u64>,
     wants_report: bool,
@@ -106,11 +103,12 @@ impl EventStream {
             cluster_id,
             subscription,
             leadership: api.member().leadership_changes(),
-            ended: Box::pin(rare(must_end(api.clone(), condition, api.authenticator().watch(caller)))),
+            condition,
             phase: Phase::Begin,
             sent: Revision(0),
-            bookmark_due: Box::pin(sleep(BOOKMARK_INTERVAL)),
+            bookmark_due: Instant::now() + BOOKMARK_INTERVAL,
             next_item: None,
+            caller: api.authenticator().watch(caller),
             reports_wanted: api.member().reports_wanted(),
             wants_report: false,
             gateway,
@@ -121,7 +119,7 @@ impl EventStream {
     }
 
     pub(super) fn into_response(self) -> Response {
-        let events = stream::unfold(Box::new(self), |mut stream| async move {
+        let events = stream::unfold(self, |mut stream| async move {
             let event = stream.next().await?;
             Some((Ok::<_, Infallible>(event), stream))
         });
@@ -147,7 +145,8 @@ impl EventStream {
             let may_report = self.gateway.is_some() && self.phase != Phase::Begin;
             tokio::select! {
                 biased;
-                reason = &mut self.ended => return Some(self.end(reason)),
+                reason = condition_lost(&self.api, &mut self.leadership, self.condition) => return Some(self.end(reason)),
+                error = self.caller.ended() => return Some(self.end(&error.error().message)),
                 item = self.subscription.next() => match item {
                     Ok(item) => if let Some(event) = self.encode(item).await { return Some(event) },
                     // The subscriber was too slow, or a snapshot of the leader replaced the state. It
@@ -162,7 +161,7 @@ impl EventStream {
                     return Some(self.bookmark(self.subscription.revision(), true));
                 }
                 Ok(()) = self.reports_wanted.changed(), if may_report => self.wants_report = true,
-                () = &mut self.bookmark_due => return Some(self.keepalive()),
+                () = tokio::time::sleep_until(self.bookmark_due) => return Some(self.keepalive()),
             }
         }
     }
@@ -216,7 +215,7 @@ impl EventStream {
     /// Returns the event of an idle stream: a bookmark, or a comment if the first event is not sent yet.
     fn keepalive(&mut self) -> Bytes {
         if self.phase == Phase::Begin {
-            self.bookmark_due.as_mut().reset(Instant::now() + BOOKMARK_INTERVAL);
+            self.bookmark_due = Instant::now() + BOOKMARK_INTERVAL;
             return COMMENT;
         }
         self.bookmark(self.subscription.revision(), false)
@@ -246,7 +245,7 @@ impl EventStream {
     fn send(&mut self, revision: Revision, event: Bytes) -> Bytes {
         self.sent = revision;
         let now = Instant::now();
-        self.bookmark_due.as_mut().reset(now + BOOKMARK_INTERVAL);
+        self.bookmark_due = now + BOOKMARK_INTERVAL;
         if let Some(gateway) = &self.gateway
             && now >= self.note_due
         {
@@ -260,11 +259,11 @@ impl EventStream {
     }
 
     /// Returns the last event of the stream.
-    fn end(&mut self, reason: String) -> Bytes {
+    fn end(&mut self, reason: &str) -> Bytes {
         self.phase = Phase::Ended;
         events::leader(&LeaderEvent {
             cluster_id: self.cluster_id,
-            reason,
+            reason: reason.to_owned(),
             leader: self.leadership.borrow().leader.clone(),
         })
     }
@@ -280,9 +279,12 @@ fn revision_before(first: &FeedItem) -> Revision {
     }
 }
 
-/// Waits until the condition is not met any more, or the caller is no longer valid. Returns the reason for the subscriber.
-async fn must_end(api: Api, condition: Condition, mut caller: CallerWatch) -> String {
-    let mut leadership = api.member().leadership_changes();
+/// Waits until the condition is not met any more. Returns the reason for the subscriber. Cancel-safe.
+async fn condition_lost(
+    api: &Api,
+    leadership: &mut Receiver<Leadership>,
+    condition: Condition,
+) -> &'static str {
     let lost = async {
         if leadership.wait_for(|now| !condition.is_met(now)).await.is_err() {
             // The member has ended. The subscription ends, too.
@@ -291,11 +293,10 @@ async fn must_end(api: Api, condition: Condition, mut caller: CallerWatch) -> St
     };
     tokio::select! {
         biased;
-        () = api.stopping().cancelled() => "the member is stopping".to_owned(),
+        () = api.stopping().cancelled() => "the member is stopping",
         () = lost => match condition {
-            Condition::IsLeader => "the member is no longer the leader".to_owned(),
-            Condition::HasLeader | Condition::None => "the member does not hear from a leader any more".to_owned(),
+            Condition::IsLeader => "the member is no longer the leader",
+            Condition::HasLeader | Condition::None => "the member does not hear from a leader any more",
         },
-        error = caller.ended() => error.error().message.clone(),
     }
 }
