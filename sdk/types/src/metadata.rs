@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
+use arcstr::ArcStr;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -24,7 +24,7 @@ pub const VERSION_KEY: &str = "version";
 pub struct Metadata(
     // Keys and values in turn, sorted by key; `None` if there are no pairs. Each follows a character whose code is its
     // length in bytes. A single allocation matters with a hundred thousand nodes.
-    Option<Arc<str>>,
+    Option<ArcStr>,
 );
 
 describe!(Metadata, "Key-value pairs that describe a node.", {
@@ -113,8 +113,10 @@ impl TryFrom<BTreeMap<String, String>> for Metadata {
             check("value", key, value, 0, METADATA_VALUE_MAX_BYTES)?;
         }
 
-        let mut packed = String::new();
-        for text in pairs.iter().flat_map(|(key, value)| [key, value]) {
+        let texts = pairs.iter().flat_map(|(key, value)| [key, value]);
+        let mut packed =
+            String::with_capacity(texts.clone().map(|text| size_of::<char>() + text.len()).sum());
+        for text in texts {
             // Every checked length is a valid character code.
             packed.extend(char::from_u32(text.len() as u32));
             packed.push_str(text);

@@ -5,7 +5,6 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
-use std::sync::Arc;
 
 use serde::de::{self, Visitor};
 
@@ -18,11 +17,16 @@ use crate::schema::{PRINTABLE, string};
 use crate::{Invalid, parse};
 
 /// Defines a string type whose values have passed `$read`, which also normalizes them.
+///
+/// By default, a value is a single pointer, which keeps the record of a node small.
 macro_rules! text {
     ($(#[doc = $doc:literal])* $name:ident, $read:path, $schema:expr) => {
+        $crate::name::text!($(#[doc = $doc])* $name(arcstr::ArcStr), $read, $schema);
+    };
+    ($(#[doc = $doc:literal])* $name:ident($storage:ty), $read:path, $schema:expr) => {
         $(#[doc = $doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(std::sync::Arc<str>);
+        pub struct $name($storage);
 
         $crate::schema::describe!($name, concat!($($doc, "\n"),*), |_| $schema);
 
@@ -51,7 +55,7 @@ macro_rules! text {
 
         impl From<$name> for String {
             fn from(value: $name) -> String {
-                value.0.as_ref().to_owned()
+                value.as_str().to_owned()
             }
         }
 
@@ -118,7 +122,8 @@ text!(
     ///
     /// Different spellings of one host become equal when they are parsed, or a node could be registered
     /// twice: names are converted to lower case, IPv6 addresses to the form of RFC 5952.
-    Host,
+    // Any IPv4 address fits inline, so a map of nodes compares and copies its keys without following pointers.
+    Host(ecow::EcoString),
     read_host,
     string(1, HOST_MAX_BYTES, "^[A-Za-z0-9._:-]+$")
 );
@@ -225,7 +230,7 @@ text!(
 
 impl From<&NamespaceName> for ResourceName {
     fn from(namespace: &NamespaceName) -> Self {
-        Self(Arc::clone(&namespace.0))
+        Self(namespace.0.clone())
     }
 }
 

@@ -2,8 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a step that fails is a test that fails")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt::{Debug, Display};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::str::FromStr;
 
 use kenger_types::limits::{
@@ -308,3 +309,21 @@ fn times_are_rfc_3339_to_the_millisecond() {
         bad.parse::<Timestamp>().unwrap_err();
     }
 }
+
+#[test]
+fn hosts_of_every_length_sort_and_hash_as_their_text() {
+    let mut texts: Vec<_> = (0..40).flat_map(|n| ["a".repeat(n + 1), "a".repeat(n) + "b"]).collect();
+    let mut hosts: Vec<Host> = texts.iter().map(|text| text.parse().unwrap()).collect();
+    texts.sort();
+    hosts.sort();
+    assert!(hosts.iter().map(Host::as_str).eq(&texts));
+
+    let hosts: HashSet<_> = hosts.into_iter().collect();
+    assert!(texts.iter().all(|text| hosts.contains(text.as_str())));
+}
+
+/// Released programs may rely on these, whichever library stores the text.
+const _: () = {
+    const fn has_auto_traits<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
+    has_auto_traits::<(Host, NamespaceName, Metadata)>();
+};
