@@ -144,7 +144,7 @@ impl LeaseSessions {
         let session = Session { number: inner.sessions, term };
         let mut clock = LeaseClock::start(self.env.now(), self.times.tick);
         let began_at = self.lease_time(&mut clock);
-        let mut table = LeaseTable::full(&inner.state, began_at, self.times);
+        let mut table = LeaseTable::full(&inner.state, began_at, self.env.now(), self.times);
         // An expiry that an earlier session of the same term proposed may still be committed.
         if let Some((_, proposed)) = inner.left.take().filter(|(of, _)| *of == term) {
             table.mark_again(&proposed);

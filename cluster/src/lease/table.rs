@@ -1,10 +1,11 @@
 //! Holds the leases of one session. Reads no clock, takes no lock and never waits.
 //!
-//! A lease takes about 100 bytes. A scan of 100,000 leases takes a millisecond. It is made only when the
+//! A lease takes about 80 bytes. A scan of 100,000 leases takes a millisecond. It is made only when the
 //! earliest deadline of the last scan has come, which is about once in a time to live while all nodes send
 //! heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
@@ -24,12 +25,13 @@ pub(super) struct LeaseTable {
     /// A lower bound of all deadlines.
     earliest: LeaseTime,
     times: LeaseTimes,
+    created: Instant,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Lease {
     epoch: u64,
-    ttl: Option<TtlSeconds>,
+    ttl_seconds: Option<NonZeroU32>,
     /// The lease never ends. Heartbeats are acknowledged all the same.
     is_static: bool,
     is_online: bool,
@@ -38,7 +40,26 @@ struct Lease {
     /// The time to live counts from here.
     renewed: LeaseTime,
     /// The last heartbeat or registration in this session. Only shown to users.
-    heard: Option<Instant>,
+    heard: Option<Offset>,
+}
+
+/// An instant in half its size: nanoseconds since an origin, counted from 1.
+#[derive(Debug, Clone, Copy)]
+struct Offset(NonZeroU64);
+
+impl Offset {
+    fn between(origin: Instant, instant: Instant) -> Self {
+        let nanos = u64::try_from((instant - origin).as_nanos()).unwrap_or(u64::MAX);
+        Self(NonZeroU64::MIN.saturating_add(nanos))
+    }
+
+    fn after(self, origin: Instant) -> Instant {
+        origin + Duration::from_nanos(self.0.get() - 1)
+    }
+}
+
+fn seconds(ttl: Option<TtlSeconds>) -> Option<NonZeroU32> {
+    NonZeroU32::new(ttl?.get())
 }
 
 /// A proposed expiry of one node, whose outcome is open.
@@ -75,10 +96,10 @@ pub struct LeaseStats {
 
 impl LeaseTable {
     /// Gives every node of the state a full time to live from `at` on, also to offline nodes.
-    pub(super) fn full(state: &State, at: LeaseTime, times: LeaseTimes) -> Self {
+    pub(super) fn full(state: &State, at: LeaseTime, now: Instant, times: LeaseTimes) -> Self {
         let lease = |node: &kenger_state::NodeRecord| Lease {
             epoch: node.epoch,
-            ttl: node.ttl_seconds,
+            ttl_seconds: seconds(node.ttl_seconds),
             is_static: node.is_static,
             is_online: node.status == NodeStatus::Online,
             is_proposed: false,
@@ -87,7 +108,7 @@ impl LeaseTable {
         };
         let leases: BTreeMap<_, _> = state.nodes().map(|node| (node.id, lease(node))).collect();
         let earliest = leases.values().map(|lease| lease.deadline(&times)).min().unwrap_or(LeaseTime::NEVER);
-        Self { leases, proposed: BTreeSet::new(), earliest, times }
+        Self { leases, proposed: BTreeSet::new(), earliest, times, created: now }
     }
 
     /// Records a heartbeat. Renews the lease only if the node is online and no expiry of it was proposed.
@@ -95,7 +116,7 @@ impl LeaseTable {
         let liveness = self.liveness(id);
         if let (Liveness::Alive { .. }, Some(lease)) = (liveness, self.leases.get_mut(&id)) {
             lease.renewed = lease.renewed.max(at);
-            lease.heard = Some(now);
+            lease.heard = Some(Offset::between(self.created, now));
         }
         liveness
     }
@@ -119,12 +140,12 @@ impl LeaseTable {
                 id,
                 Lease {
                     epoch,
-                    ttl,
+                    ttl_seconds: seconds(ttl),
                     is_static,
                     is_online: true,
                     is_proposed: false,
                     renewed: at,
-                    heard: Some(now),
+                    heard: Some(Offset::between(self.created, now)),
                 },
             ),
             LeaseEffect::Offline { id, epoch } => {
@@ -134,7 +155,7 @@ impl LeaseTable {
             }
             LeaseEffect::TtlChanged { id, ttl } => {
                 if let Some(lease) = self.leases.get_mut(&id) {
-                    lease.ttl = ttl;
+                    lease.ttl_seconds = seconds(ttl);
                     self.earliest = self.earliest.min(lease.deadline(&self.times));
                 }
             }
@@ -222,7 +243,7 @@ impl LeaseTable {
 
     /// Returns the last heartbeat or registration of a node in this session.
     pub(super) fn last_heard(&self, id: NodeId) -> Option<Instant> {
-        self.leases.get(&id)?.heard
+        Some(self.leases.get(&id)?.heard?.after(self.created))
     }
 
     /// Scans all leases. The caller sets `given_back`, which only the clock knows.
@@ -240,7 +261,7 @@ impl LeaseTable {
 impl Lease {
     /// Returns the node's own time to live, or the default.
     fn ttl(&self, times: &LeaseTimes) -> Duration {
-        self.ttl.map_or(times.ttl, |ttl| Duration::from_secs(ttl.get().into()))
+        self.ttl_seconds.map_or(times.ttl, |ttl| Duration::from_secs(ttl.get().into()))
     }
 
     /// Returns when the node must go offline, or be deleted if it is offline.
@@ -257,6 +278,19 @@ impl Lease {
         } else {
             // A time to live above the default delays the deletion by the difference.
             self.renewed.after(times.delete_after).after(ttl.saturating_sub(times.ttl))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_restores_its_instant() {
+        let origin = Instant::now();
+        for elapsed in [Duration::ZERO, Duration::from_nanos(1), Duration::from_secs(3_650 * 86_400)] {
+            assert_eq!(Offset::between(origin, origin + elapsed).after(origin), origin + elapsed);
         }
     }
 }
