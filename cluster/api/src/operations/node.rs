@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use kenger_cluster::state::{
     AddressClaim, Command, Declared, NamespaceKey, NodePatch, NodeRecord, NodeSpec, Output, Rejection,
     Schema, State as Registry,
@@ -15,7 +16,8 @@ use kenger_types::api::{
 use kenger_types::gateway::DrainProgress;
 use kenger_types::log::THROTTLED;
 use kenger_types::{
-    Extended, Host, Metadata, Node, NodeExtension, NodeId, NodeStatus, Timestamp, Weight, parse,
+    Extended, Host, Metadata, NamespaceName, Node, NodeExtension, NodeId, NodeStatus, Timestamp, Weight,
+    parse,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -50,12 +52,9 @@ pub(crate) async fn list(
     let requested = query.ns.map(BTreeSet::from);
     let filter = caller.filter(requested.clone())?;
 
-    let state = read(api, query.consistency).await?;
-    if let Some(missing) = requested.iter().flatten().find(|name| state.value.namespace(name).is_none()) {
-        return Err(Rejection::NamespaceNotFound(NamespaceKey::Name(missing.clone())).into());
-    }
+    let reading = read_existing(api, requested.as_ref(), query.consistency);
+    let (state, last_heard) = with_last_heard(api, &filter, query.consistency, reading).await?;
 
-    let last_heard = last_heard(api, &filter, query.consistency.is_stale()).await;
     let member = api.member().clone();
     Ok(state.map(|state| {
         let nodes = select(&state, &filter, query.status, query.version.as_deref());
@@ -89,16 +88,40 @@ fn select(
         .collect()
 }
 
-/// Returns when the leader received the last heartbeat of each node, in Unix milliseconds, as far as it knows.
-async fn last_heard(api: &Api, filter: &FeedFilter, stale: bool) -> HashMap<NodeId, u64> {
-    // A stale read must not wait for a leader if there is none.
-    if stale && api.member().leadership().leader.is_none() {
-        return HashMap::new();
+async fn read_existing(
+    api: &Api,
+    namespaces: Option<&BTreeSet<NamespaceName>>,
+    consistency: Consistency,
+) -> Result<At<Arc<Registry>>> {
+    let state = read(api, consistency).await?;
+    match namespaces.into_iter().flatten().find(|name| state.value.namespace(name).is_none()) {
+        Some(missing) => Err(Rejection::NamespaceNotFound(NamespaceKey::Name(missing.clone())).into()),
+        None => Ok(state),
     }
-    api.member().last_heard(filter).await.unwrap_or_else(|e| {
-        tracing::debug!(error = %e, "the leader did not report the last heartbeats");
-        HashMap::new()
-    })
+}
+
+/// During a read, asks when the leader received the last heartbeat of each node, in Unix milliseconds, as far as it knows.
+async fn with_last_heard<T>(
+    api: &Api,
+    filter: &FeedFilter,
+    consistency: Consistency,
+    reading: impl Future<Output = Result<T>>,
+) -> Result<(T, HashMap<NodeId, u64>)> {
+    // A stale read must not wait for a leader if there is none.
+    if consistency.is_stale() && api.member().leadership().leader.is_none() {
+        return Ok((reading.await?, HashMap::new()));
+    }
+
+    let ask = || api.member().last_heard(filter);
+    let (state, mut heard) = tokio::try_join!(reading, ask().map(Ok))?;
+    if heard.is_err() && !consistency.is_stale() {
+        // The read may have waited for an election.
+        heard = ask().await;
+    }
+
+    let heard =
+        heard.inspect_err(|error| tracing::debug!(%error, "the leader did not report the last heartbeats"));
+    Ok((state, heard.unwrap_or_default()))
 }
 
 fn last_heartbeat(member: &Member, node: &NodeRecord, by_leader_ms: Option<u64>) -> Option<Timestamp> {
