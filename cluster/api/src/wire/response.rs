@@ -16,6 +16,8 @@ use serde::Serialize;
 /// Approximate size of a chunk of a long body. Rendering a list of 100,000 nodes at once would block the
 /// other requests of the thread.
 const CHUNK_BYTES: usize = 64 << 10;
+/// Enough for a dozen nodes.
+const CHUNK_INITIAL_BYTES: usize = 4 << 10;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// Keeps nginx from buffering events.
@@ -88,7 +90,9 @@ pub(crate) fn chunks<P>(
 ) -> impl Iterator<Item = Bytes> {
     let mut pieces = pieces.into_iter();
     std::iter::from_fn(move || {
-        let mut chunk = Vec::new();
+        let first = pieces.next()?;
+        let mut chunk = Vec::with_capacity(CHUNK_INITIAL_BYTES);
+        write(first, &mut chunk);
         while chunk.len() < CHUNK_BYTES
             && let Some(piece) = pieces.next()
         {
