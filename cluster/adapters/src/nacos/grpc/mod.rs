@@ -53,8 +53,9 @@ async fn serve_connection(
     subscribers: Arc<Subscribers>,
 ) {
     let session = Arc::new(Session::new(connection, registry, subscribers));
-    let service = service_fn(|request| {
-        let session = Arc::clone(&session);
+    let of_calls = Arc::clone(&session);
+    let service = service_fn(move |request| {
+        let session = Arc::clone(&of_calls);
         async move { Ok::<_, Infallible>(call(session, request).await.unwrap_or_else(Status::into_http)) }
     });
     let serving = http2::Builder::new(TokioExecutor::new())
@@ -63,6 +64,8 @@ async fn serve_connection(
         .initial_connection_window_size(WINDOW_BYTES)
         .initial_stream_window_size(WINDOW_BYTES)
         .serve_connection(TokioIo::new(stream), service);
+    // In this task, each push and acknowledgement would also poll every reason to close the connection.
+    let serving = AbortOnDropHandle::new(tokio::spawn(serving));
 
     // Closing the connection abruptly is what makes every client move to another member.
     let has_left = tokio::select! {
