@@ -225,5 +225,5 @@ fn payload(kind: &str, body: &Value) -> Vec<u8> {
 }
 
 fn contains(message: &[u8], text: &str) -> bool {
-    message.windows(text.len()).any(|window| window == text.as_bytes())
+    memchr::memmem::find(message, text.as_bytes()).is_some()
 }
