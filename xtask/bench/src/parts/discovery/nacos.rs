@@ -43,15 +43,35 @@ pub(crate) fn run(lab: &Lab, plan: &Plan) -> Result<Vec<Row>, String> {
     let members = Cluster::<WithAdapters>::start(&lab)?;
     let follower = (members.leader().ok_or("no leader")? + 1) % members.pids().len();
 
-    let address = grpc_address(members.servers()[follower].address);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| error.to_string())?;
-    runtime.block_on(measure(address, members.pids()[follower], plan)).map_err(|error| error.to_string())
+    let member = |place: usize| (grpc_address(members.servers()[place].address), members.pids()[place]);
+    let mut rows = block_on(measure(member(follower), plan))?;
+    rows.push(block_on(empty_connections(member((follower + 1) % members.pids().len()), plan))?);
+    Ok(rows)
 }
 
-async fn measure(address: SocketAddr, pid: u32, plan: &Plan) -> Result<Vec<Row>, Error> {
+/// The clients end with their runtime.
+fn block_on<T>(measuring: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| error.to_string())?.block_on(measuring).map_err(|error| error.to_string())
+}
+
+/// Measures the limit that HTTP/2 sets.
+async fn empty_connections((address, pid): (SocketAddr, u32), plan: &Plan) -> Result<Row, Error> {
+    let count = plan.idle_connections;
+    let before_mb = resident_mb(pid)?;
+    let connect = |number| async move {
+        let client = Client::open(address, number).await?;
+        client.call("ServerCheckRequest", json!({})).await.map(|()| client)
+    };
+    let _clients = concurrently(count, connect).await?;
+
+    let row = Row::new("Nacos, memory with empty connections", format!("{:.0} MB", resident_mb(pid)?));
+    Ok(row.conditions(format!(
+        "{count} connections to the other follower, each after one call; {before_mb:.0} MB before"
+    )))
+}
+
+async fn measure((address, pid): (SocketAddr, u32), plan: &Plan) -> Result<Vec<Row>, Error> {
     let count = plan.idle_connections;
     let (sender, mut pushes) = mpsc::unbounded_channel();
     let clients = concurrently(count, |number| {
@@ -138,15 +158,18 @@ struct Client {
 }
 
 impl Client {
+    async fn open(address: SocketAddr, number: usize) -> Result<Self, Error> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(Self { channel: Channel::open(stream).await?, origin: format!("http://{address}"), number })
+    }
+
     async fn connect(
         address: SocketAddr,
         number: usize,
         pushes: mpsc::UnboundedSender<Push>,
     ) -> Result<Self, Error> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        let client =
-            Self { channel: Channel::open(stream).await?, origin: format!("http://{address}"), number };
+        let client = Self::open(address, number).await?;
 
         let setup = payload("ConnectionSetupRequest", &json!({}));
         let mut call = client
