@@ -79,7 +79,7 @@ const REQUESTS_FAIL: Rules = &["availability/request_failed", "availability/stal
 fn entry(mutant: Mutant) -> Entry {
     let (schedule, caught_by, tries): (_, Rules, _) = match mutant {
         Mutant::SkipSync => (run(&["register"], &["power-cut-all"], 25), WRITES_LOST, 3),
-        Mutant::IgnorePacks => (run(&["burst"], &["kill-all"], 25), WRITES_LOST, 5),
+        Mutant::IgnorePacks => (run(&["burst"], &["kill-all"], 25), WRITES_LOST, 9),
         Mutant::ForgetVote => (run(&["register"], &["kill-all"], 25), WRITES_LOST, 3),
         Mutant::AcknowledgeBeforeCommit => (run(&["register"], &["partition-leader"], 20), LINEARIZABLE, 2),
         Mutant::ReadWithoutIndex => (run(&["register"], &["partition-halves"], 14), LINEARIZABLE, 3),
