@@ -17,7 +17,8 @@ use crate::config::StoreKind;
 
 const OPTIONS_VARIABLE: &str = "KENGER_STORAGE_CHILD";
 const CHILD_TEST: &str = "storage::tests::child::child";
-const RUN_MAX: Duration = Duration::from_secs(60);
+/// Long enough to fill a disk on a busy machine.
+pub(super) const RUN_MAX: Duration = Duration::from_secs(240);
 const OPEN_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

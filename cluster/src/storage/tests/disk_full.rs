@@ -1,12 +1,11 @@
 //! On a full disk a store stops with an error and loses no acknowledged write.
 
 use std::io::Write;
-use std::time::Duration;
 
 use kenger_testkit::skip;
 
 use super::acknowledged::Acknowledged;
-use super::child::{Options, Worker};
+use super::child::{Options, RUN_MAX, Worker};
 use super::loop_device::{LoopDisk, fill};
 use crate::config::StoreKind;
 use crate::storage::reserve::{RESERVE_BYTES, RESERVE_FILE};
@@ -28,7 +27,7 @@ async fn fill_disk(test: &str, kind: StoreKind) {
     let mut acknowledged = Acknowledged::default();
     let (worker, contents) = Worker::open(&options).await.unwrap();
     acknowledged.check(&contents).unwrap();
-    let end = tokio::time::timeout(Duration::from_secs(240), worker.wait()).await.unwrap();
+    let end = tokio::time::timeout(RUN_MAX, worker.wait()).await.unwrap();
     end.events.iter().for_each(|event| acknowledged.add(event));
     let reason = end.failure.expect("the store has not failed");
     println!("{kind:?}: failed after {} entries: {reason}", acknowledged.entries);
