@@ -61,4 +61,5 @@ if __name__ == "__main__":
     servers, token, directory, service, host, port = sys.argv[1:]
     with grpc_client(servers.split(","), token, directory) as client:
         client.register_instance(RegisterInstanceParam(service_name=service, ip=host, port=int(port)))
+        print("registered", flush=True)
         threading.Event().wait(600)

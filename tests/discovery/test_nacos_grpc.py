@@ -87,7 +87,8 @@ def test_a_stopped_client_is_deregistered_until_it_continues_and_a_killed_one_fo
     program = Path(__file__).with_name("nacos_clients.py")
     arguments = [cluster.apis[0], ADMIN_TOKEN, tmp_path, "g-stop", "127.0.0.2", "81"]
     client = cluster.spawn("g-stop", sys.executable, "-B", program, *arguments, env=os.environ)
-    eventually(lambda: statuses(cluster, "g-stop"), ["online"])
+    eventually(lambda: "registered" in cluster.log_tail("g-stop").splitlines())
+    assert statuses(cluster, "g-stop") == ["online"]
 
     client.send_signal(signal.SIGSTOP)
     eventually(lambda: statuses(cluster, "g-stop") != ["online"])
