@@ -311,7 +311,7 @@ fn times_are_rfc_3339_to_the_millisecond() {
 }
 
 #[test]
-fn hosts_of_every_length_sort_and_hash_as_their_text() {
+fn short_and_long_hosts_sort_and_hash_as_their_text() {
     let mut texts: Vec<_> = (0..40).flat_map(|n| ["a".repeat(n + 1), "a".repeat(n) + "b"]).collect();
     let mut hosts: Vec<Host> = texts.iter().map(|text| text.parse().unwrap()).collect();
     texts.sort();
