@@ -6,6 +6,7 @@
 mod deploys;
 mod encryption;
 mod kengerkit;
+mod lookups;
 mod mixed_releases;
 mod paused_members;
 mod python;

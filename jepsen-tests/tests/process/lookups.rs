@@ -1,0 +1,62 @@
+//! Lookups at a follower that cannot reach the leader, which alone knows the times of heartbeats.
+
+use std::time::Duration;
+
+use jepsen_tests::harness::{Cluster, Cut, LinkFault, Network, Proxies, Reply, Settings, eventually_some};
+use kenger_types::{ErrorCode, Metadata};
+use tokio::time::sleep;
+
+use crate::node_address;
+
+/// Keeps the leader in office. A request that waited this long for it would exceed the client's timeout.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// Shorter than a read's wait for the leader.
+const OUTAGE: Duration = Duration::from_millis(500);
+
+fn settings() -> Settings {
+    Settings {
+        election_timeout_min: ELECTION_TIMEOUT,
+        election_timeout_max: ELECTION_TIMEOUT + Duration::from_secs(1),
+        ..Settings::default()
+    }
+}
+
+#[tokio::test]
+async fn a_stale_lookup_of_an_unknown_namespace_does_not_wait_for_a_paused_leader() {
+    let mut cluster = Cluster::start(settings()).await;
+    let leader = cluster.wait_for_leader().await;
+    let follower = cluster.api(leader % 3 + 1);
+    // Connects it to the leader. A handshake would time out before the client does.
+    follower.nodes().await.unwrap();
+    cluster.pause(leader);
+
+    let reply: Reply = follower.get("/api/upstream/node/list?ns=unknown&consistency=stale").await;
+
+    assert_eq!(reply.code(), Some(ErrorCode::NamespaceNotFound), "{reply:?}");
+}
+
+#[tokio::test]
+async fn a_lookup_that_waited_for_the_leader_has_the_time_of_the_last_heartbeat() {
+    let mut network = Proxies::new(3, 1).unwrap();
+    let cluster = network.start(settings()).await;
+    let leader = cluster.api(cluster.wait_for_leader().await);
+    let follower = cluster.api(leader.member % 3 + 1);
+
+    let address = node_address("127.0.0.1");
+    let registered = follower.register(&address, Metadata::default()).await.acknowledged();
+    sleep(Duration::from_secs(2)).await;
+    leader.heartbeat(&address).await.acknowledged();
+
+    // On a busy machine, the outage may last longer than the read waits.
+    let nodes = eventually_some("a lookup outlasts an outage", ELECTION_TIMEOUT, async || {
+        let fault = network.inject([((follower.member, leader.member), LinkFault::Cut(Cut::Reset))].into());
+        let repair = async {
+            sleep(OUTAGE).await;
+            network.remove(fault);
+        };
+        tokio::join!(follower.nodes(), repair).0
+    })
+    .await;
+
+    assert!(nodes[0].last_heartbeat > Some(registered.created_at), "{nodes:?}");
+}
