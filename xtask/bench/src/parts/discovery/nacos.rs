@@ -55,7 +55,7 @@ fn block_on<T>(measuring: impl Future<Output = Result<T, Error>>) -> Result<T, S
     runtime.map_err(|error| error.to_string())?.block_on(measuring).map_err(|error| error.to_string())
 }
 
-/// Measures the limit that HTTP/2 sets.
+/// Measures the memory of connections and their sessions, without instances or subscriptions.
 async fn empty_connections((address, pid): (SocketAddr, u32), plan: &Plan) -> Result<Row, Error> {
     let count = plan.idle_connections;
     let before_mb = resident_mb(pid)?;
