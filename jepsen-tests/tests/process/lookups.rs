@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use jepsen_tests::harness::{Cluster, Cut, LinkFault, Network, Proxies, Reply, Settings, eventually_some};
-use kenger_types::{ErrorCode, Metadata};
+use jepsen_tests::harness::{
+    Cluster, Cut, LinkFault, Network, Proxies, Reply, Settings, eventually, eventually_some,
+};
+use kenger_types::{ErrorCode, Metadata, Timestamp};
 use tokio::time::sleep;
 
 use crate::node_address;
@@ -12,6 +14,8 @@ use crate::node_address;
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Shorter than a read's wait for the leader.
 const OUTAGE: Duration = Duration::from_millis(500);
+/// Two reports of one heartbeat differ by less. The leader computes each from its age.
+const ROUNDING_MS: u64 = 200;
 
 fn settings() -> Settings {
     Settings {
@@ -44,8 +48,12 @@ async fn a_lookup_that_waited_for_the_leader_has_the_time_of_the_last_heartbeat(
 
     let address = node_address("127.0.0.1");
     let registered = follower.register(&address, Metadata::default()).await.acknowledged();
-    sleep(Duration::from_secs(2)).await;
-    leader.heartbeat(&address).await.acknowledged();
+    let later = Timestamp::from_unix_ms(registered.created_at.unix_ms() + ROUNDING_MS);
+    eventually("a heartbeat is later than the registration", ELECTION_TIMEOUT, async || {
+        leader.heartbeat(&address).await.acknowledged();
+        leader.nodes().await.is_some_and(|nodes| nodes[0].last_heartbeat > Some(later))
+    })
+    .await;
 
     // On a busy machine, the outage may last longer than the read waits.
     let nodes = eventually_some("a lookup outlasts an outage", ELECTION_TIMEOUT, async || {
