@@ -16,12 +16,13 @@ use crate::leader::{FirstWrite, LeadTerm, Proposer};
 use crate::peer::MemberReport;
 
 /// The first release (major, minor) that understands a schema.
-const RELEASES: [(Schema, (u64, u64)); 5] = [
+const RELEASES: [(Schema, (u64, u64)); 6] = [
     (Schema::V1, (0, 1)),
     (Schema::V2, (0, 2)),
     (Schema::V3, (0, 3)),
     (Schema::V4, (0, 4)),
     (Schema::V5, (0, 5)),
+    (Schema::V6, (0, 6)),
 ];
 
 /// Interval between checks of the members' releases.
@@ -108,8 +109,9 @@ mod tests {
             ("0.2.0", Some(Schema::V2)),
             ("0.3.0", Some(Schema::V3)),
             ("0.4.0", Some(Schema::V4)),
-            ("0.10.0-rc.1", Some(Schema::V5)),
-            ("1.0.0", Some(Schema::V5)),
+            ("0.5.0", Some(Schema::V5)),
+            ("0.10.0-rc.1", Some(Schema::V6)),
+            ("1.0.0", Some(Schema::V6)),
             ("unknown", None),
         ] {
             assert_eq!(understood_by(release), schema, "{release}");

@@ -21,11 +21,13 @@ pub enum Schema {
     V4,
     /// Release 0.5: the reasons of rollouts have codes, and namespaces cannot crowd each other out.
     V5,
+    /// Release 0.6: routes have hashes of `htpasswd`, and networks that pass during maintenance.
+    V6,
 }
 
 impl Schema {
     /// The newest schema that this release knows.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self::V6;
 
     /// Returns the number that stands for the schema in stores and messages.
     pub const fn number(self) -> u16 {
@@ -35,6 +37,7 @@ impl Schema {
             Schema::V3 => 3,
             Schema::V4 => 4,
             Schema::V5 => 5,
+            Schema::V6 => 6,
         }
     }
 
@@ -46,6 +49,7 @@ impl Schema {
             3 => Some(Schema::V3),
             4 => Some(Schema::V4),
             5 => Some(Schema::V5),
+            6 => Some(Schema::V6),
             _ => None,
         }
     }
@@ -59,6 +63,7 @@ impl fmt::Display for Schema {
             Schema::V3 => "v3",
             Schema::V4 => "v4",
             Schema::V5 => "v5",
+            Schema::V6 => "v6",
         })
     }
 }

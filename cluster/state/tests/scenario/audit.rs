@@ -409,10 +409,8 @@ fn a_token_displaces_only_its_own_records_from_v5_on() {
             [is_kept; 2]
         );
         if is_kept {
-            assert!(
-                bincode::deserialize::<State>(&bincode::serialize(&registry.0).unwrap()).unwrap()
-                    == registry.0
-            );
+            let copy = || bincode::deserialize::<State>(&bincode::serialize(&registry.0).unwrap()).unwrap();
+            assert!(kenger_state::since::with_schema(registry.0.schema(), copy) == registry.0);
             registry.undo(revisions[1]);
         }
     }
