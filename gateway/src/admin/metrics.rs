@@ -192,7 +192,7 @@ impl Sources {
         let revision = self.router.position().map_or(0, |(_, revision)| revision.0);
         single(encoder, "revision", "Revision of the registry that the gateway has reached", revision)?;
         if let Some(current) = self.router.routes() {
-            let routes = current.routes.load().as_ref().map_or(0, |routes| routes.table.len());
+            let routes = current.routes.load().as_ref().map_or(0, |routes| routes.resolver.table().len());
             single(encoder, "routes", "Routes in effect", routes as u64)?;
         }
 

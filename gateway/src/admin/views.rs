@@ -87,7 +87,7 @@ pub(super) fn routes(admin: &Admin, namespace: Option<&NamespaceName>) -> Value 
         view
     };
 
-    let all = routes.table.iter().map(|(_, (_, route))| &**route);
+    let all = routes.resolver.table().iter().map(|(_, (_, route))| &**route);
     all.filter(|route| namespace.is_none() || route.spec.namespace.as_ref() == namespace).map(view).collect()
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use kenger_types::NamespaceName;
-use kenger_types::route::{Route, RouteKey, RouteTable, UserName};
+use kenger_types::route::{Route, RouteKey, RouteResolver, UserName};
 use tokio::sync::watch;
 
 use super::tables::served::unknown_table;
@@ -36,7 +36,7 @@ pub(crate) struct NamedRoute {
 #[derive(Debug)]
 pub(crate) struct Routes {
     /// Each route has a position below the length of the table.
-    pub(crate) table: RouteTable<(usize, Arc<NamedRoute>)>,
+    pub(crate) resolver: RouteResolver<(usize, Arc<NamedRoute>)>,
     namespaces: BTreeMap<NamespaceName, SharedTable>,
     no_nodes: SharedTable,
 }
@@ -47,7 +47,8 @@ impl Routes {
         namespaces: BTreeMap<NamespaceName, SharedTable>,
     ) -> Self {
         let table = routes.keys().cloned().zip(routes.values().cloned().enumerate()).collect();
-        Self { table, namespaces, no_nodes: unknown_table(0) }
+        let resolver = RouteResolver::<(usize, Arc<NamedRoute>)>::new(table, |(_, route)| &route.spec);
+        Self { resolver, namespaces, no_nodes: unknown_table(0) }
     }
 
     /// Returns the nodes of a route. A redirect has none.

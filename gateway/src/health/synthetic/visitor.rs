@@ -54,7 +54,8 @@ impl Service {
     fn mount(&self, page: &str, public_host: Option<&str>) -> Option<Mount> {
         let routes = self.routes.as_ref()?.routes.load_full()?;
         let own = routes
-            .table
+            .resolver
+            .table()
             .iter()
             .filter(|(_, (_, route))| route.spec.namespace.as_ref() == Some(&self.namespace));
         let mounts = own.map(|(key, (_, route))| {
@@ -75,8 +76,9 @@ impl Service {
 
     fn route(&self, host: &str, target: &str) -> Destination {
         let routes = self.routes.as_ref().and_then(|current| current.routes.load_full());
-        let found =
-            routes.as_ref().and_then(|routes| routes.table.find(host.as_bytes(), target.as_bytes()).ok());
+        let found = routes
+            .as_ref()
+            .and_then(|routes| routes.resolver.table().find(host.as_bytes(), target.as_bytes()).ok());
         let Some(found) = found else { return Destination::Unrouted };
 
         let route = &found.value.1.spec;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use kenger_tls::password;
+use kenger_types::address::Network;
 use kenger_types::route::{PasswordHash, Route};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -29,23 +30,29 @@ const FAILURE_INTERVAL: Duration = Duration::from_secs(3);
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[inline]
-pub(super) fn require_open(route: &Route, request: &Request) -> Result<(), ProxyError> {
-    if let Some(networks) = &route.allow_from
-        && !networks.iter().any(|network| network.contains(request.origin.address))
-    {
+pub(super) fn require_open<'a>(
+    mut routes: impl Iterator<Item = &'a Route> + Clone,
+    request: &Request,
+) -> Result<(), ProxyError> {
+    let lists_client =
+        |networks: &[Network]| networks.iter().any(|network| network.contains(request.origin.address));
+    if !routes.clone().filter_map(|route| route.allow_from.as_deref()).all(lists_client) {
         return Err(ProxyError::Forbidden);
     }
-    if route.maintenance { Err(ProxyError::Maintenance) } else { Ok(()) }
+    if routes.any(|route| route.maintenance) { Err(ProxyError::Maintenance) } else { Ok(()) }
 }
 
-/// The route may have changed since the password was checked.
-pub(super) fn require_login(route: &Route, request: &Request) -> Result<(), ProxyError> {
-    match &route.passwords {
-        Some(users) if !users.values().any(|hash| request.password.as_ref() == Some(hash)) => {
-            Err(ProxyError::PasswordRequired)
+/// The routes may have changed since the password was checked.
+pub(super) fn require_login<'a>(
+    routes: impl Iterator<Item = &'a Route>,
+    request: &Request,
+) -> Result<(), ProxyError> {
+    for users in routes.filter_map(|route| route.passwords.as_ref()) {
+        if !users.values().any(|hash| request.passwords.contains(hash)) {
+            return Err(ProxyError::PasswordRequired);
         }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
 #[derive(Debug)]

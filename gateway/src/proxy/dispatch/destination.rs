@@ -1,5 +1,6 @@
 //! The nodes for a request, and the options and header edits of its route.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use kenger_types::{ByteSize, NamespaceName};
 
 use super::rate_limit::Limit;
 use crate::head::{RequestHead, fields, push_line, remove_fields};
-use crate::proxy::message::is_login;
+use crate::proxy::message::{Request, is_login};
 use crate::routing::{NamedRoute, SharedTable};
 
 const X_FORWARDED_PREFIX: &str = "x-forwarded-prefix";
@@ -30,6 +31,13 @@ pub(crate) struct Destination {
     pub(super) limit: Option<Limit>,
     /// The route adds credentials that authenticate the connection to the node.
     pub(super) logs_in: bool,
+}
+
+/// A request that has passed all restrictions except passwords.
+pub(crate) struct Dispatched {
+    pub(crate) destination: Rc<Destination>,
+    /// The request needs a password of each of these routes.
+    pub(crate) logins: Vec<Arc<NamedRoute>>,
 }
 
 /// The longest pause of a request or its response.
@@ -72,7 +80,7 @@ impl Destination {
             },
             route: Some(Arc::clone(route)),
             strips_exact_path,
-            limit: spec.rate_limit().map(|(rate, burst)| Limit::new(&route.name, rate.interval(), burst)),
+            limit: Limit::of_route(route),
             logs_in: spec
                 .request_headers
                 .added()
@@ -81,11 +89,9 @@ impl Destination {
     }
 
     /// Returns whether nodes get another head than the gateway has read.
-    pub(crate) fn edits_requests(&self) -> bool {
+    pub(crate) fn edits(&self, request: &Request) -> bool {
         self.route.as_ref().is_some_and(|route| {
-            route.spec.strip_prefix
-                || !route.spec.request_headers.is_empty()
-                || route.spec.passwords.is_some()
+            route.spec.strip_prefix || !route.spec.request_headers.is_empty() || !request.passwords.is_empty()
         })
     }
 
@@ -98,12 +104,15 @@ impl Destination {
     }
 
     /// Fills the empty head `edited`. `target` is the path and query for the node, in two parts.
-    pub(super) fn edit_request(&self, head: &RequestHead, target: [&[u8]; 2], edited: &mut RequestHead) {
+    pub(super) fn edit_request(
+        &self,
+        head: &RequestHead,
+        target: [&[u8]; 2],
+        is_withheld: impl Fn(&[u8]) -> bool,
+        edited: &mut RequestHead,
+    ) {
         let Some(route) = &self.route else { return };
         let edits = &route.spec.request_headers;
-        // An application would reject the route's password as a wrong login.
-        let is_password =
-            |name: &[u8]| route.spec.passwords.is_some() && name.eq_ignore_ascii_case(b"authorization");
 
         let (method, received_target) = head.method_and_target();
         for part in [method, b" ", target[0], target[1], b" HTTP/1.1\r\n"] {
@@ -114,7 +123,7 @@ impl Destination {
         let names_prefix = !stripped.is_empty() && !edits.drops(X_FORWARDED_PREFIX.as_bytes());
         let mut outer_prefix: &[u8] = b"";
         for (name, value) in
-            fields(head.as_bytes()).filter(|(name, _)| !edits.drops(name) && !is_password(name))
+            fields(head.as_bytes()).filter(|(name, _)| !edits.drops(name) && !is_withheld(name))
         {
             if names_prefix && name.eq_ignore_ascii_case(X_FORWARDED_PREFIX.as_bytes()) {
                 // Only that of a trusted proxy gets here.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-pub(crate) use self::destination::{Destination, ResponseTimeout};
+pub(crate) use self::destination::{Destination, Dispatched, ResponseTimeout};
 pub(crate) use self::worker_routes::{SharedRoutes, WorkerRoutes};
 use super::message::{LocalResponse, Request};
 use super::stream::Buffers;
@@ -56,11 +56,11 @@ impl Listener {
         request: &Request,
         now: Instant,
         matched: impl FnOnce(&Rc<Destination>),
-    ) -> Result<Rc<Destination>, LocalResponse> {
+    ) -> Result<Dispatched, LocalResponse> {
         match &self.selector {
             Selector::Fixed(destination) => {
                 matched(destination);
-                Ok(Rc::clone(destination))
+                Ok(Dispatched { destination: Rc::clone(destination), logins: Vec::new() })
             }
             Selector::Routes(routes) => routes.dispatch(request, self.port, now, matched),
         }
@@ -73,7 +73,8 @@ impl Listener {
         route: &Arc<NamedRoute>,
     ) -> Result<(), LocalResponse> {
         if let Selector::Routes(routes) = &self.selector {
-            request.password = Some(routes.passwords().check(request, route).await?);
+            let hash = routes.passwords().check(request, route).await?;
+            request.passwords.push(hash);
         }
         Ok(())
     }

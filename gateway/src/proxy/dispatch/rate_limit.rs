@@ -16,6 +16,8 @@ use std::{fmt, iter};
 
 use tokio::time::Instant;
 
+use crate::routing::NamedRoute;
+
 /// Together 262,144 slots in 4 MiB.
 const BUCKETS: usize = 1 << 15;
 const SLOTS_PER_BUCKET: usize = 8;
@@ -51,6 +53,10 @@ struct Slot {
 }
 
 impl Limit {
+    pub(crate) fn of_route(route: &NamedRoute) -> Option<Self> {
+        route.spec.rate_limit().map(|(rate, burst)| Self::new(&route.name, rate.interval(), burst))
+    }
+
     /// Allows one request per `interval`, and `burst` requests without a pause.
     pub(crate) fn new(route: &str, interval: Duration, burst: u32) -> Self {
         let interval_ns = nanos(interval);

@@ -1,9 +1,9 @@
 //! One worker's view of the routes, and the order in which they treat a request:
 //!
 //! 1. The token of a pending ACME challenge gets its response.
-//! 2. Host and path select the route.
+//! 2. Host and path select the route, and its guards: the restricted or limited routes that a node may read the path as.
 //! 3. Plain HTTP is redirected to HTTPS, or rejected if that has no certificate.
-//! 4. Allowed networks, maintenance and the rate limit apply.
+//! 4. Allowed networks, maintenance and the rate limits of all these routes apply.
 //! 5. The route redirects, or checks the password and forwards.
 
 use std::cell::{OnceCell, Ref, RefCell};
@@ -13,12 +13,12 @@ use std::sync::Arc;
 use arc_swap::{ArcSwapOption, Cache};
 use http::StatusCode;
 use kenger_types::certificate::AcmeChallenge;
-use kenger_types::route::{Action, Match, MatchError};
+use kenger_types::route::{Action, Match, MatchError, Resolution, Route};
 use tokio::time::Instant;
 
 use super::access::{self, PasswordChecker};
-use super::destination::Destination;
-use super::rate_limit::RateLimiter;
+use super::destination::{Destination, Dispatched};
+use super::rate_limit::{Limit, RateLimiter};
 use crate::certificates::CertificateStore;
 use crate::head::RequestHead;
 use crate::proxy::error::ProxyError;
@@ -30,6 +30,7 @@ const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
 type Found<'t, 'r> = Match<'t, 'r, (usize, Arc<NamedRoute>)>;
+type Resolved<'t, 'r> = Resolution<'t, 'r, (usize, Arc<NamedRoute>)>;
 type RoutesCache = Cache<Arc<ArcSwapOption<Routes>>, Option<Arc<Routes>>>;
 
 /// What the routed listeners of all workers share.
@@ -98,27 +99,30 @@ impl WorkerRoutes {
         port: u16,
         now: Instant,
         matched: impl FnOnce(&Rc<Destination>),
-    ) -> Result<Rc<Destination>, LocalResponse> {
+    ) -> Result<Dispatched, LocalResponse> {
         let (_, target) = request.head.method_and_target();
         if let Some(response) = self.challenge_response(target) {
             return Err(response);
         }
 
         let loaded = self.load()?;
-        let (found, destination) = loaded.find(request.host(), target)?;
+        let (resolved, destination) = loaded.find(request.host(), target)?;
         matched(destination);
-        self.require_https(&found, request, port)?;
-        access::require_open(&found.value.1.spec, request)?;
+        self.require_https(&resolved, request, port)?;
+        access::require_open(specs(&resolved), request)?;
 
-        if let Some(limit) = &destination.limit {
+        let guard_limits = resolved.guards.iter().filter_map(|(_, (_, route))| Limit::of_route(route));
+        for limit in guard_limits.chain(destination.limit) {
             self.shared
                 .limiter
-                .admit(limit, request.origin.address, now)
+                .admit(&limit, request.origin.address, now)
                 .map_err(LocalResponse::rate_limited)?;
         }
-        require_namespace(&found)?;
-        require_slash(&found, request)?;
-        Ok(Rc::clone(destination))
+        require_namespace(&resolved.found)?;
+        require_slash(&resolved.found, request)?;
+
+        let logins = resolved.values().map(|(_, route)| route).filter(|route| route.spec.passwords.is_some());
+        Ok(Dispatched { destination: Rc::clone(destination), logins: logins.cloned().collect() })
     }
 
     /// See [`Listener::refresh`](super::Listener::refresh). The request does not count against a rate limit again.
@@ -130,16 +134,20 @@ impl WorkerRoutes {
     ) -> Result<Rc<Destination>, LocalResponse> {
         let loaded = self.load()?;
         let received = request.received();
-        let (found, destination) = loaded.find(request.host(), received.method_and_target().1)?;
-        self.require_https(&found, request, port)?;
-        access::require_open(&found.value.1.spec, request)?;
-        access::require_login(&found.value.1.spec, request)?;
-        require_namespace(&found)?;
+        let (resolved, destination) = loaded.find(request.host(), received.method_and_target().1)?;
+        let found = &resolved.found;
+        self.require_https(&resolved, request, port)?;
+        access::require_open(specs(&resolved), request)?;
+        access::require_login(specs(&resolved), request)?;
+        require_namespace(found)?;
 
-        let edited = destination.edits_requests().then(|| {
+        // An application would reject the route's password as a wrong login.
+        let is_withheld =
+            |name: &[u8]| !request.passwords.is_empty() && name.eq_ignore_ascii_case(b"authorization");
+        let edited = destination.edits(request).then(|| {
             let mut edited = RequestHead::new(buffers.take_head());
             let target = found.forwarded_target(found.value.1.spec.strip_prefix);
-            destination.edit_request(received, target, &mut edited);
+            destination.edit_request(received, target, is_withheld, &mut edited);
             edited
         });
         request.logs_in |= destination.logs_in;
@@ -154,7 +162,7 @@ impl WorkerRoutes {
     }
 
     pub(super) fn has_host(&self, host: &[u8]) -> bool {
-        self.load().is_ok_and(|loaded| loaded.routes.table.has_host(host))
+        self.load().is_ok_and(|loaded| loaded.routes.resolver.table().has_host(host))
     }
 
     fn update(&self) {
@@ -164,7 +172,7 @@ impl WorkerRoutes {
         if latest.map(Arc::as_ptr) != loaded.as_ref().map(|loaded| Arc::as_ptr(&loaded.routes)) {
             *loaded = latest.map(|routes| Loaded {
                 routes: Arc::clone(routes),
-                destinations: vec![OnceCell::new(); routes.table.len()],
+                destinations: vec![OnceCell::new(); routes.resolver.table().len()],
             });
         }
     }
@@ -184,12 +192,12 @@ impl WorkerRoutes {
 
     fn require_https(
         &self,
-        found: &Found<'_, '_>,
+        resolved: &Resolved<'_, '_>,
         request: &Request,
         port: u16,
     ) -> Result<(), LocalResponse> {
         let Some(https_port) = self.shared.https_port else { return Ok(()) };
-        if request.origin.is_https || found.value.1.spec.allow_http {
+        if request.origin.is_https || specs(resolved).all(|route| route.allow_http) {
             return Ok(());
         }
         // A node may order certificates itself, and its CA could not follow a redirect before there is one.
@@ -203,13 +211,13 @@ impl WorkerRoutes {
         // own redirect exposes nothing.
         let host = request.host();
         if !host.is_empty() && self.shared.certificates.as_ref().is_some_and(|store| !store.serves(host)) {
-            require_namespace(found)?;
+            require_namespace(&resolved.found)?;
             return Err(ProxyError::NoCertificate.into());
         }
 
         let is_mapped =
             port != HTTP_PORT && Site { is_https: false, authority: host }.port() == Some(HTTP_PORT);
-        Err(match found.https_location(host, if is_mapped { HTTPS_PORT } else { https_port }) {
+        Err(match resolved.found.https_location(host, if is_mapped { HTTPS_PORT } else { https_port }) {
             Some(location) => redirect(StatusCode::PERMANENT_REDIRECT, &location),
             None => ProxyError::BadRequest(
                 "this route requires HTTPS, and the request has no host to redirect to",
@@ -224,22 +232,18 @@ impl Loaded {
         &self,
         host: &[u8],
         target: &'r [u8],
-    ) -> Result<(Found<'_, 'r>, &Rc<Destination>), ProxyError> {
-        let found = self
-            .routes
-            .table
-            .find_with(host, target, |matched, other| matched.1.spec.may_serve(&other.1.spec));
-        let found = found.map_err(|error| match error {
+    ) -> Result<(Resolved<'_, 'r>, &Rc<Destination>), ProxyError> {
+        let resolved = self.routes.resolver.resolve(host, target).map_err(|error| match error {
             MatchError::UnsafePath(reason) => ProxyError::BadRequest(reason),
             MatchError::NoRoute => ProxyError::NoRoute,
         })?;
 
-        let (position, route) = found.value;
+        let (position, route) = resolved.found.value;
         let destination = self.destinations[*position].get_or_init(|| {
             let nodes = Arc::clone(self.routes.nodes(&route.spec));
-            Rc::new(Destination::of_route(route, nodes, self.strips_exact_path(host, &found)))
+            Rc::new(Destination::of_route(route, nodes, self.strips_exact_path(host, &resolved.found)))
         });
-        Ok((found, destination))
+        Ok((resolved, destination))
     }
 
     /// See [`Destination::strips_exact_path`].
@@ -250,13 +254,17 @@ impl Loaded {
         }
 
         let path = found.key.path.as_str().trim_end_matches('/');
-        !self.routes.table.candidates(host).into_iter().any(|(key, (_, other))| {
+        !self.routes.resolver.table().candidates(host).into_iter().any(|(key, (_, other))| {
             !key.exact
                 && key.path.as_str().trim_end_matches('/') == path
                 && other.spec.strip_prefix
                 && other.spec.namespace == spec.namespace
         })
     }
+}
+
+fn specs<'t>(resolved: &Resolved<'t, '_>) -> impl Iterator<Item = &'t Route> + Clone {
+    resolved.values().map(|(_, route)| &route.spec)
 }
 
 fn challenge_token(target: &[u8]) -> Option<&[u8]> {

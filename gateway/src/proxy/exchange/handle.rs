@@ -16,6 +16,7 @@ use super::request_buffer::Buffering;
 use super::request_context::RequestContext;
 use super::response_head;
 use super::upload::Upload;
+use crate::proxy::dispatch::Dispatched;
 use crate::proxy::error::ProxyError;
 use crate::proxy::frame::{ClientEnd, Frame};
 use crate::proxy::message::{Body, LocalResponse, Request, ResponseRules, request_id};
@@ -89,8 +90,8 @@ async fn forward(
     if context.client.has_request_ids {
         request_id::assign(&mut request.head, &mut context.client.worker.request_ids.borrow_mut());
     }
-    let mut destination = context.dispatch(request)?;
-    if let Some(route) = destination.route.as_ref().filter(|route| route.spec.passwords.is_some()) {
+    let Dispatched { mut destination, logins } = context.dispatch(request)?;
+    for route in &logins {
         Box::pin(context.client.listener.authenticate(request, route)).await?;
         context.timer.record_progress();
     }
@@ -106,7 +107,7 @@ async fn forward(
 
     let mut held_since = None;
     loop {
-        if buffering.is_some() || held_since.is_some() || destination.edits_requests() {
+        if buffering.is_some() || held_since.is_some() || destination.edits(request) {
             destination = context.refresh(request)?;
             context.set_destination(&destination);
             upload.limit(request, destination.body_max)?;

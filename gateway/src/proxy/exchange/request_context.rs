@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::context::ClientContext;
 use crate::access_log::{Entry, WorkerLog};
 use crate::config::ListenerKind;
-use crate::proxy::dispatch::{Destination, ResponseTimeout};
+use crate::proxy::dispatch::{Destination, Dispatched, ResponseTimeout};
 use crate::proxy::error::ProxyError;
 use crate::proxy::message::{LocalResponse, Request, host_name};
 use crate::proxy::stall_timer::{Awaited, StallTimer};
@@ -65,7 +65,7 @@ impl<'a> RequestContext<'a> {
 
     /// Returns the destination of a new request, or the gateway's own response.
     #[inline]
-    pub(super) fn dispatch(&self, request: &Request) -> Result<Rc<Destination>, LocalResponse> {
+    pub(super) fn dispatch(&self, request: &Request) -> Result<Dispatched, LocalResponse> {
         let http2 = &self.client.worker.config.client.http2;
         if !http2.off_hosts.is_empty()
             && self.reuses_connection(request)

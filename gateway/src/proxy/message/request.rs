@@ -57,8 +57,8 @@ pub(crate) struct Request {
     pub(crate) asks_upgrade: bool,
     /// The head has credentials that authenticate the connection to the node.
     pub(crate) logs_in: bool,
-    /// The hash that the client's password has matched.
-    pub(crate) password: Option<PasswordHash>,
+    /// The hashes that the client's password has matched, one for each route that asks for it.
+    pub(crate) passwords: Vec<PasswordHash>,
     /// The client waits for an interim response before it sends the body.
     pub(crate) awaits_continue: bool,
     pub(crate) client: ResponseRules,
@@ -295,7 +295,7 @@ impl<'a> Facts<'a> {
         Request {
             head,
             unedited: None,
-            password: None,
+            passwords: Vec::new(),
             origin,
             version,
             body: Body::new(self.framing, encoding),

@@ -25,7 +25,7 @@ fn name_namespaces(sim: &mut Sim, names: [&str; 2]) {
 }
 
 fn ports(routes: &Routes) -> Vec<u16> {
-    let tables = routes.table.iter().map(|(_, (_, route))| routes.nodes(&route.spec).load_full());
+    let tables = routes.resolver.table().iter().map(|(_, (_, route))| routes.nodes(&route.spec).load_full());
     tables.flat_map(|table| Vec::from_iter(table.endpoints().map(|endpoint| endpoint.port.get()))).collect()
 }
 

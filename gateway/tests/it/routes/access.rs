@@ -116,12 +116,33 @@ fn neither_another_spelling_nor_an_earlier_start_evades_a_restriction() {
                 rig.fetch("a/admin/", "Connection: upgrade\r\nUpgrade: websocket\r\n").await.status,
                 status
             );
-            for url in ["a//admin", "a/%61dmin", "a/b/../admin", "a/admin;b"] {
-                assert_eq!(rig.fetch(url, "").await.status, 400, "{url}");
+            for url in
+                ["a//admin", "a/%61dmin", "a/b/../admin", "a/admin;b", "a/Admin", "a/admin%0A", "a//x/admin"]
+            {
+                assert_eq!(rig.fetch(url, "").await.status, status, "{url}");
             }
             assert_eq!(rig.fetch("a//administration", "").await.status, 200);
         }
         assert_eq!(demo.requests(), 3);
+    });
+}
+
+#[test]
+fn another_spelling_passes_with_the_passwords_of_all_its_routes() {
+    run(async {
+        let Two { rig, demo, .. } = Two::start(|_| ()).await;
+        rig.set_route("*", json!({})).await;
+        rig.set_route("*/admin", json!({"passwords": {"ann": HASH, "bob": OTHER_HASH}})).await;
+        rig.set_route("*/admin/keys", json!({"passwords": {"ann": HASH}})).await;
+
+        for (url, credentials, status) in [
+            ("a/admin;jsessionid=AB12", "bob:other", 200),
+            ("a/admin/Keys", "bob:other", 401),
+            ("a/Admin/Keys", "ann:sé:same", 200),
+        ] {
+            assert_eq!(rig.fetch(url, &login(credentials)).await.status, status, "{url}");
+            assert!(!demo.last_head().concat().to_lowercase().contains("authorization"));
+        }
     });
 }
 

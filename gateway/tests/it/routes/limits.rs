@@ -29,6 +29,23 @@ fn requests_beyond_the_burst_get_429_on_every_worker_and_reach_no_node() {
 }
 
 #[test]
+fn all_spellings_of_a_path_are_forwarded_under_its_limit() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        two.rig.set_route("*", json!({})).await;
+        two.rig.set_route("*/login", json!({"rate": "3/h"})).await;
+
+        for status in [200, 429] {
+            for url in ["a/login", "a/Login", "a/login;jsessionid=AB12"] {
+                assert_eq!(two.rig.fetch(url, "").await.status, status, "{url}");
+            }
+        }
+        assert_eq!(two.demo.last_head()[0], "GET /login;jsessionid=AB12");
+        assert_eq!(two.rig.fetch("a/cart;jsessionid=AB12", "").await.status, 200);
+    });
+}
+
+#[test]
 fn buffered_bodies_take_a_bounded_number_of_files() {
     run(async {
         let two = Two::start(|config| config.proxy.buffer.files_max = 1).await;

@@ -99,7 +99,7 @@ fn a_path_may_be_read_as_another_route_of_the_same_namespace_and_protection() {
         let two = Two::start(|_| ()).await;
         two.rig.set_route("*/", json!({})).await;
 
-        for (options, status) in [(json!({"compress": true}), 200), (json!({"rate": "5/m"}), 400)] {
+        for (options, status) in [(json!({"compress": true}), 200), (json!({"body_max": "1k"}), 400)] {
             two.rig.set_route("*/login", options).await;
             for sent in ["/login;jsessionid=AB12", "//login/x", "/a/../login"] {
                 assert_eq!(two.rig.fetch(&format!("a{sent}"), "").await.status, status, "{sent}");

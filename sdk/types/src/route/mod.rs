@@ -1,7 +1,7 @@
 //! Routes: what gateways do with a request, by its host and path. Since release 0.4.
 //!
 //! A route is a [resource](crate::resource) whose name is a [`RouteKey`] and whose spec is a [`Route`]. Gateways and
-//! `kengerctl route explain` match requests with the same [`RouteTable`].
+//! `kengerctl route explain` match requests with the same [`RouteResolver`], which adds restrictions to a [`RouteTable`].
 //!
 //! ```
 //! use kenger_types::route::RouteTable;
@@ -16,15 +16,17 @@
 //! # }
 //! ```
 //!
-//! Modules import each other in one direction: `host`, `path` ← `key`, `redirect` ← `table`, and `headers`, `values`,
-//! `password`, `redirect` ← `spec`.
+//! Modules import each other in one direction: `host`, `path` ← `key`, `redirect` ← `table` ← `guards`, and `headers`,
+//! `values`, `password`, `redirect` ← `spec`. `resolver` uses both.
 
+mod guards;
 mod headers;
 mod host;
 mod key;
 mod password;
 mod path;
 mod redirect;
+mod resolver;
 mod spec;
 mod table;
 mod values;
@@ -35,6 +37,7 @@ pub use key::{GroupName, RouteKey};
 pub use password::{PasswordHash, UserName};
 pub use path::RoutePath;
 pub use redirect::RedirectUrl;
+pub use resolver::{Resolution, RouteResolver};
 pub use spec::{Action, Route};
 pub use table::{Match, MatchError, RouteTable};
 pub use values::{Rate, Timeout};

@@ -26,6 +26,11 @@ impl RoutePath {
     pub(super) fn segments(&self) -> impl Iterator<Item = Box<[u8]>> {
         self.as_str().split('/').skip(1).map(|segment| percent_decode_str(segment).collect())
     }
+
+    /// Returns the undecoded segments that are not empty.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.as_str().split('/').filter(|segment| !segment.is_empty())
+    }
 }
 
 fn read_path(text: &str) -> Result<String, Invalid> {

@@ -129,9 +129,23 @@ impl Route {
         self.allow_from.is_some() || self.passwords.is_some() || self.maintenance
     }
 
+    pub(super) fn is_guard(&self) -> bool {
+        self.is_restricted() || self.rate.is_some()
+    }
+
     /// Returns whether this route may serve a request that a node could read as one of `other`: the client then reaches no
     /// other namespace, and evades no protection.
     pub fn may_serve(&self, other: &Self) -> bool {
+        // Each route counts its own requests.
+        self.forwards_like(other)
+            && self.rate.or(other.rate).is_none()
+            && (other.allow_from.is_none() || self.allow_from == other.allow_from)
+            && (other.passwords.is_none() || self.passwords == other.passwords)
+            && (!other.maintenance || self.maintenance)
+    }
+
+    /// As [`Route::may_serve`], for a request that passes the restrictions and rate limits of both routes.
+    pub(super) fn forwards_like(&self, other: &Self) -> bool {
         // Names every field, so that a new one gets a decision here.
         let Self {
             namespace,
@@ -144,21 +158,17 @@ impl Route {
             buffer: _,
             compress: _,
             body_max,
-            rate,
+            rate: _,
             burst: _,
             timeout: _,
-            allow_from,
-            passwords,
-            maintenance,
+            allow_from: _,
+            passwords: _,
+            maintenance: _,
             error_page: _,
         } = self;
 
-        // Without its prefix, the path could lead above the node's root. Each route counts its own requests.
-        let is_separate = *strip_prefix || rate.is_some() || other.rate.is_some();
-        !is_separate
-            && (other.allow_from.is_none() || *allow_from == other.allow_from)
-            && (other.passwords.is_none() || *passwords == other.passwords)
-            && (!other.maintenance || *maintenance)
+        // Without its prefix, the path could lead above the node's root.
+        !*strip_prefix
             && (namespace, redirect) == (&other.namespace, &other.redirect)
             && (*allow_http, *body_max) == (other.allow_http, other.body_max)
             && *request_headers == other.request_headers

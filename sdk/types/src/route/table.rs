@@ -9,8 +9,8 @@ use super::path::{PieceKind, Reading, pieces, scan, segments};
 use super::redirect::RedirectUrl;
 
 /// Maximum number of positions in the tree that the readings of one path may reach. A path with more is rejected.
-const POSITIONS_MAX: usize = 32;
-const AMBIGUOUS: &str =
+pub(super) const POSITIONS_MAX: usize = 32;
+pub(super) const AMBIGUOUS: &str =
     "the path is ambiguous: decoded or normalized, it leaves its route for another namespace or protection";
 
 /// The routes of one group, each with a value.
@@ -54,7 +54,7 @@ impl<T> RouteTable<T> {
     }
 
     /// As [`RouteTable::find`], but accepts a path that could be read as that of another route if `may_serve` returns true
-    /// for the values of the matched route and the other one. Gateways ask [`Route::may_serve`](super::Route::may_serve).
+    /// for the values of the matched route and the other one, as [`Route::may_serve`](super::Route::may_serve) does.
     ///
     /// # Errors
     /// No route matches, or the path is unsafe.
@@ -92,6 +92,11 @@ impl<T> RouteTable<T> {
     /// Returns all routes, in the order of insertion.
     pub fn iter(&self) -> impl Iterator<Item = (&RouteKey, &T)> {
         self.routes.iter().map(|(key, value)| (key, value))
+    }
+
+    /// Returns the route at a position of [`RouteTable::iter`].
+    pub(super) fn get(&self, index: usize) -> &(RouteKey, T) {
+        &self.routes[index]
     }
 
     /// Returns the number of routes.

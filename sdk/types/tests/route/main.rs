@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a step that fails is a test that fails")]
 
+mod guards;
 mod keys;
 mod matching;
 mod properties;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use kenger_types::route::{MatchError, RouteKey, RouteTable};
+use kenger_types::route::{MatchError, Route, RouteKey, RouteResolver, RouteTable};
 use percent_encoding::percent_decode_str;
 
 use crate::table;
@@ -157,4 +157,36 @@ fn what_was_matched_is_forwarded_and_no_server_reads_it_as_another_route() {
         }
     }
     assert!(accepted > 10_000, "only {accepted} requests had a route");
+}
+
+#[test]
+fn every_restricted_route_that_a_server_may_read_is_a_guard() {
+    let mut random = Rng::with_seed(2);
+    let mut guarded = 0;
+
+    for _ in 0..300 {
+        let table = random_table(&mut random);
+        let routes = table.iter().map(|(key, ())| {
+            let mut route = Route::to_namespace("web".parse().unwrap());
+            route.maintenance = true;
+            (key.clone(), route)
+        });
+        let resolver = RouteResolver::new(routes.collect(), |route| route);
+
+        for _ in 0..100 {
+            let target = random_target(&mut random);
+            let Ok(resolved) = resolver.resolve(b"a", target.as_bytes()) else { continue };
+            for read in interpretations(target.split(['?', '#']).next().unwrap()) {
+                let key = model(&table, "", &read).unwrap();
+                if key != resolved.found.key {
+                    guarded += 1;
+                    assert!(
+                        resolved.guards.iter().any(|guard| guard.0 == *key),
+                        "{target} as {read} evades {key}"
+                    );
+                }
+            }
+        }
+    }
+    assert!(guarded > 1_000, "only {guarded} readings had another route");
 }

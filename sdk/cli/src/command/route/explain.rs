@@ -5,7 +5,9 @@ use std::fmt;
 use kenger_sdk::{Client, Consistency};
 use kenger_types::NamespaceName;
 use kenger_types::certificate::{self, CertificateStatus};
-use kenger_types::route::{GroupName, HostPattern, Match, MatchError, Route, RouteKey, RouteTable};
+use kenger_types::route::{
+    GroupName, HostPattern, Match, MatchError, Route, RouteKey, RouteResolver, RouteTable,
+};
 use serde::Serialize;
 
 use super::url::Url;
@@ -26,6 +28,8 @@ struct Explanation<'a> {
     reason: String,
     /// Less specific routes that also match.
     overrides: Vec<String>,
+    /// Routes whose restrictions and rate limits also apply, because a node may read the path as theirs.
+    guards: Vec<String>,
     /// Gateways redirect the request to HTTPS first.
     https_redirect: bool,
     #[serde(flatten)]
@@ -50,20 +54,24 @@ pub(super) async fn run(
     output: Output,
 ) -> Result<(), CommandError> {
     let url = Url::parse(url)?;
-    let table = RouteTable::from_iter(view::specs(client, group, output).await?);
+    let routes =
+        RouteResolver::new(view::specs(client, group, output).await?.into_iter().collect(), |route| route);
+    let table = routes.table();
     literals::warn(table.candidates(url.host.as_str().as_bytes()), output);
-    let found = url.find(&table).map_err(|error| unmatched(error, &table, &url, group))?;
+    let resolved = url.resolve(&routes).map_err(|error| unmatched(error, table, &url, group))?;
+    let found = &resolved.found;
 
     let gateways = client.gateways_with_diagnostics().await?;
     let serving: Vec<_> = gateway::serving(&gateways, group).collect();
     let explanation = Explanation {
         route: found.key.to_string(),
         reason: reason(found.key),
-        overrides: overridden(&table, found.key, &url),
+        overrides: overridden(table, found.key, &url),
+        guards: resolved.guards.iter().map(|(key, _)| key.to_string()).collect(),
         https_redirect: !url.is_https
-            && !found.value.allow_http
+            && !resolved.values().all(|route| route.allow_http)
             && serving.iter().any(|ingress| ingress.https),
-        outcome: outcome(client, &found).await?,
+        outcome: outcome(client, found).await?,
         spec: found.value,
         certificate: certificate_of(&url.host, &client.certificates().await?.certificates).cloned(),
         gateways: serving.len(),
@@ -103,8 +111,11 @@ fn reason(key: &RouteKey) -> String {
 
 /// Returns the other routes that would match if they were the only one.
 fn overridden(table: &RouteTable<Route>, winner: &RouteKey, url: &Url) -> Vec<String> {
-    let matches_alone =
-        |key: &RouteKey| url.find(&RouteTable::from_iter([(key.clone(), Route::default())])).is_ok();
+    let matches_alone = |key: &RouteKey| {
+        RouteTable::from_iter([(key.clone(), ())])
+            .find(url.host.as_str().as_bytes(), url.target.as_bytes())
+            .is_ok()
+    };
     let others = table.iter().map(|(key, _)| key).filter(|key| *key != winner && matches_alone(key));
     others.take(ALTERNATIVES_MAX).map(ToString::to_string).collect()
 }
@@ -153,6 +164,7 @@ impl fmt::Display for Explanation<'_> {
         line("route", &self.route)?;
         line("because", &self.reason)?;
         line("overrides", &self.overrides.join(", "))?;
+        line("guarded by", &self.guards.join(", "))?;
         if self.https_redirect {
             line("first", "308 to HTTPS, because the route lacks --allow-http")?;
             if self.certificate.as_ref().is_none_or(|status| status.certificate.is_none()) {

@@ -1,7 +1,7 @@
 //! Detects redirect loops. Browsers cache a permanent redirect, so a loop outlasts its correction.
 
 use kenger_types::Invalid;
-use kenger_types::route::{Action, Match, Route, RouteKey, RouteTable};
+use kenger_types::route::{Action, Match, Route, RouteKey, RouteResolver};
 
 use super::url::Url;
 
@@ -9,7 +9,7 @@ use super::url::Url;
 const REDIRECTS_MAX: usize = 20;
 
 /// Fails if a request for the path of `key` is redirected endlessly. `table` already has the route.
-pub(super) fn check(table: &RouteTable<Route>, key: &RouteKey) -> Result<(), Invalid> {
+pub(super) fn check(table: &RouteResolver<Route>, key: &RouteKey) -> Result<(), Invalid> {
     let host = key.host.as_str().replace('*', "any-host");
     let mut url = Url::parse(&format!("{host}{}", key.path))?;
 
@@ -34,14 +34,14 @@ pub(super) fn redirect(found: &Match<'_, '_, Route>) -> Option<(u16, String)> {
 }
 
 /// Returns the location of a redirect, unless it may lead to another server: by a port, or by a host without its own routes.
-fn follow(table: &RouteTable<Route>, url: &Url) -> Option<Url> {
-    let (_, location) = redirect(&url.find(table).ok()?)?;
+fn follow(table: &RouteResolver<Route>, url: &Url) -> Option<Url> {
+    let (_, location) = redirect(&url.resolve(table).ok()?.found)?;
     if location.starts_with('/') {
         return Some(Url { target: location, ..url.clone() });
     }
 
     let next = Url::parse(&location).ok()?;
-    let is_routed = next.port.is_none() && next.find(table).ok()?.key.host == next.host;
+    let is_routed = next.port.is_none() && next.resolve(table).ok()?.found.key.host == next.host;
     is_routed.then_some(next)
 }
 
@@ -65,7 +65,7 @@ mod tests {
                 route.redirect = Some(url.parse().unwrap());
                 (key.parse().unwrap(), route)
             };
-            let table = routes.iter().map(redirect).collect();
+            let table = RouteResolver::new(routes.iter().map(redirect).collect(), |route| route);
             assert_eq!(check(&table, &routes[0].0.parse().unwrap()).is_err(), is_loop, "{routes:?}");
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kenger_sdk::{Client, Consistency};
 use kenger_types::api::{ResourceBatch, ResourcePut};
 use kenger_types::resource::{ResourceKey, Spec};
-use kenger_types::route::{HeaderEdits, HeaderName, HeaderValue, Route, RouteKey};
+use kenger_types::route::{HeaderEdits, HeaderName, HeaderValue, Route, RouteKey, RouteResolver};
 use kenger_types::{Invalid, Namespace, NamespaceName, Revision, parse};
 use serde_json::json;
 
@@ -89,7 +89,7 @@ async fn update(
     if after.redirect.is_some() {
         let mut routes = view::specs(client, &key.group, output).await?;
         routes.insert(key.clone(), after.clone());
-        loops::check(&routes.into_iter().collect(), key)?;
+        loops::check(&RouteResolver::new(routes.into_iter().collect(), |route| route), key)?;
     }
 
     let if_revision = args.condition.if_revision.or(mod_revision).unwrap_or_default();

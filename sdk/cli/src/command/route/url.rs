@@ -1,6 +1,6 @@
 //! The URL of a request, as a gateway would receive it.
 
-use kenger_types::route::{HostPattern, Match, MatchError, Route, RouteTable};
+use kenger_types::route::{HostPattern, MatchError, Resolution, Route, RouteResolver};
 use kenger_types::{Invalid, parse};
 
 const SCHEMES: [(&str, bool); 4] = [("https", true), ("http", false), ("wss", true), ("ws", false)];
@@ -33,7 +33,10 @@ impl Url {
         }
     }
 
-    pub(super) fn find<'t>(&self, table: &'t RouteTable<Route>) -> Result<Match<'t, '_, Route>, MatchError> {
-        table.find_with(self.host.as_str().as_bytes(), self.target.as_bytes(), Route::may_serve)
+    pub(super) fn resolve<'t>(
+        &self,
+        routes: &'t RouteResolver<Route>,
+    ) -> Result<Resolution<'t, '_, Route>, MatchError> {
+        routes.resolve(self.host.as_str().as_bytes(), self.target.as_bytes())
     }
 }
