@@ -97,14 +97,12 @@ pub(crate) async fn follow(
 
 fn with_resources(watch: Watch, router: &Router) -> Watch {
     let known = router.resources();
-    let watch = watch.with_resources::<Policy>(&known);
+    // A gateway that serves no routes still sends checks, which must stay out of restricted ones.
+    let watch = watch.with_resources::<Policy>(&known).with_resources::<Route>(&known);
     if router.routes().is_none() {
         return watch;
     }
-    watch
-        .with_resources::<Route>(&known)
-        .with_resources::<Certificate>(&known)
-        .with_resources::<AcmeChallenge>(&known)
+    watch.with_resources::<Certificate>(&known).with_resources::<AcmeChallenge>(&known)
 }
 
 fn options(router: &Router, position: Option<(ClusterId, Revision)>) -> WatchOptions {

@@ -2,7 +2,8 @@
 //!
 //! Modules use each other in one direction: [`nodes`] (the health of each node) ← [`versions`] (splits and rollouts),
 //! [`resource_view`] ← [`registry_view`] (the copy of the registry) ← [`tables`] (the routing table of each namespace) ← [`routes`] ←
-//! [`route_publisher`] (puts changes of routes into effect) ← [`router`], which forwards all reports to the namespaces.
+//! [`route_publisher`] (puts changes of routes into effect), [`restricted_paths`] ← [`router`], which forwards all reports to the
+//! namespaces.
 //!
 //! Requests do not call the router: each listener or route has the [`SharedTable`] of its namespace, and each request
 //! loads the current table.
@@ -10,6 +11,7 @@
 mod nodes;
 mod registry_view;
 mod resource_view;
+mod restricted_paths;
 mod route_publisher;
 mod router;
 mod routes;
@@ -22,6 +24,7 @@ pub(crate) use nodes::affinity::{NodeKey, Session};
 pub(crate) use nodes::check_history::CheckResult;
 pub(crate) use nodes::check_schedule::{CheckId, DueCheck};
 pub(crate) use nodes::endpoint::{Endpoint, EndpointId, FAILURES_MAX, InFlight};
+pub(crate) use restricted_paths::RestrictedPaths;
 pub(crate) use router::{CacheScope, FeedUpdate, Router};
 pub(crate) use routes::{CurrentRoutes, NamedRoute, Routes};
 pub(crate) use tables::decisions::LocalStop;

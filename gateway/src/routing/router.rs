@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use kenger_types::certificate::{AcmeChallenge, Certificate};
 use kenger_types::feed::{ChangeEvent, FeedExtension, SnapshotEvent};
-use kenger_types::resource::Resource;
-use kenger_types::route::GroupName;
+use kenger_types::resource::{Kind, Resource};
+use kenger_types::route::{GroupName, Route};
 use kenger_types::{ClusterId, Extended, FeedDigest, NamespaceName, Revision};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -18,6 +18,7 @@ use super::nodes::check_history::CheckResult;
 use super::nodes::check_schedule::{CheckId, DueCheck};
 use super::registry_view::{ApplyError, RegistryView, Touched, TouchedNodes, ViewCopy};
 use super::resource_view::{Decoded, ResourceChange};
+use super::restricted_paths::RestrictedPaths;
 use super::route_publisher::RoutePublisher;
 use super::routes::CurrentRoutes;
 use super::tables::decisions::LocalStop;
@@ -80,6 +81,8 @@ struct State {
     lacks_namespaces: bool,
     namespaces: ServedNamespaces,
     routes: Option<RoutePublisher>,
+    /// Built when checks need them, and dropped when a route changes.
+    restricted_paths: Option<Arc<RestrictedPaths>>,
     certificates: Decoded<Certificate>,
     challenges: Decoded<AcmeChallenge>,
     /// The next attempt to remove retiring namespaces.
@@ -108,6 +111,7 @@ impl Router {
                 lacks_namespaces: false,
                 namespaces,
                 routes: None,
+                restricted_paths: None,
                 certificates: Decoded::new(),
                 challenges: Decoded::new(),
                 retire_at: None,
@@ -151,6 +155,11 @@ impl Router {
     /// Returns `None` without routed listeners.
     pub(crate) fn routes(&self) -> Option<&Arc<CurrentRoutes>> {
         self.routes.as_ref()
+    }
+
+    pub(crate) fn restricted_paths(&self) -> Arc<RestrictedPaths> {
+        let State { view, restricted_paths, .. } = &mut *self.lock();
+        Arc::clone(restricted_paths.get_or_insert_with(|| Arc::new(RestrictedPaths::new(&view.resources()))))
     }
 
     /// The receiver has all certificates, and the revision at which they last changed; 0 while they are unknown.
@@ -269,6 +278,10 @@ impl Router {
     }
 
     fn apply_resources(&self, state: &mut State, changes: &[ResourceChange]) {
+        if changes.iter().any(|(key, _)| key.kind.as_str() == Route::NAME) {
+            state.restricted_paths = None;
+        }
+
         let (Some(current), Some(routes)) = (&self.routes, &mut state.routes) else { return };
         let is_first = current.routes.load().is_none();
         routes.apply(changes, &state.view, &mut state.namespaces);

@@ -140,6 +140,64 @@ fn urls_are_resolved_by_the_routes() {
 }
 
 #[test]
+fn a_restricted_route_is_entered_only_for_configured_pages_and_their_assets() {
+    run(async {
+        let lines = "/ 200 <a href=/admin/><a href=/Admin/7><a href=/in><a href=/shop><script src=/admin/a.js></script>
+             /in 302 location=/admin/7
+             /shop 200 <script src=/admin/b.js></script>
+             * 200 {}";
+        let stable = site(lines).await;
+        let canary = site(lines).await;
+        let open_pages = ["GET /", "GET /in", "GET /shop", "assets of /"];
+
+        for (is_routed, restricted, expected) in [
+            (true, "shop.test/admin", &open_pages[..]),
+            (true, "office@other.test/admin", &open_pages),
+            (false, "shop.test/admin", &open_pages),
+            (true, "shop.test", &["GET /", "assets of /"]),
+        ] {
+            let nodes = nodes(&stable, &canary);
+            let rig = if is_routed {
+                TestGateway::routed(nodes, |_| {}).await
+            } else {
+                TestGateway::start(nodes).await
+            };
+            rig.set_route("shop.test", json!({})).await;
+            rig.set_route("office@other.test", json!({})).await;
+            rig.set_route("blog.test", json!({"namespace": "blog", "maintenance": true})).await;
+            rig.set_route(restricted, json!({"allow_from": ["127.0.0.1"]})).await;
+
+            let report = browse(&rig, json!([])).await;
+            assert_eq!(names(&report), expected, "{restricted}");
+            assert!(faults(&report).is_empty());
+        }
+    });
+}
+
+#[test]
+fn a_page_that_is_restricted_during_a_rollout_is_not_requested_again() {
+    run(async {
+        let lines = "/ 200 <a href=/admin>\n* 200";
+        let stable = site(lines).await;
+        let canary = site(lines).await;
+        let rig = TestGateway::with_route(nodes(&stable, &canary), json!({}), |_| {}).await;
+        assert_eq!(names(&browse(&rig, json!([])).await), ["GET /", "GET /admin"]);
+
+        let count = async |name: &str| {
+            let check = step_report(&rig).await.checks.into_iter().find(|check| check.pattern == name);
+            check.unwrap().canary.get(Counter::Ended(Outcome::Success))
+        };
+        let count_after = async |rounds| {
+            let goal = count("GET /").await + rounds;
+            eventually("the rounds have passed", async || count("GET /").await >= goal).await;
+            count("GET /admin").await
+        };
+        rig.set_route("*/admin", json!({"maintenance": true})).await;
+        assert_eq!(count_after(1).await, count_after(6).await);
+    });
+}
+
+#[test]
 fn failures_behind_a_good_status_are_faults() {
     run(async {
         let digest = "/ 200 <template data-dgst=17></template>";

@@ -65,7 +65,7 @@ struct Visit<'a> {
 }
 
 impl<'a> Round<'a> {
-    /// Returns `None` while the canary cannot serve.
+    /// Returns `None` while the canary cannot serve, and if the next page must be skipped.
     pub(super) fn new(service: &'a Service, pages: &mut Pages) -> Option<Self> {
         let table = service.table.load();
         let active = table.rollout.as_ref()?;
@@ -78,7 +78,13 @@ impl<'a> Round<'a> {
         let Page { path, root, rounds, .. } = &pages.list[index];
         let visitor =
             |side| Visitor::new(service, &table, side, path, pages.list[*root].host, index + rounds);
-        let visitors = [visitor(Side::New)?].into_iter().chain(visitor(Side::Old)).collect();
+        let visitors: Vec<_> = [visitor(Side::New)?].into_iter().chain(visitor(Side::Old)).collect();
+        // Its route may have been restricted since the page was found.
+        if *root != index && visitors[0].is_restricted(path.as_str()) {
+            pages.record(index, &Findings { rest: FAILING_REST, ..Findings::default() });
+            return None;
+        }
+
         active.set_unvisited(pages.unvisited());
         Some(Self {
             service,
@@ -100,6 +106,9 @@ impl<'a> Round<'a> {
                 .await;
         for version in 0..visits.len() {
             visits[version].fault = self.fault(&visits[version], visits.get(1 - version)).await;
+        }
+        if !self.is_configured {
+            visits.iter_mut().for_each(Visit::skip_restricted_assets);
         }
         load_assets(&mut visits, assets).await;
 
@@ -262,6 +271,13 @@ impl<'a> Visit<'a> {
         Self { visitor, reply, document, redirect, fault: None, batch: Batch::default(), assets: None }
     }
 
+    fn skip_restricted_assets(&mut self) {
+        let visitor = self.visitor;
+        self.document
+            .assets
+            .retain(|(url, _)| !visitor.target(url).is_some_and(|target| visitor.is_restricted(&target)));
+    }
+
     fn has_failed(&self) -> bool {
         self.reply.has_failed() || self.fault.is_some() || matches!(self.assets, Some(Err(_)))
     }
@@ -298,8 +314,8 @@ async fn load_assets(visits: &mut [Visit<'_>], assets: &mut [Assets; 2]) {
 fn findings(visits: &[Visit<'_>], rest: Duration) -> Findings {
     let mut findings = Findings { rest, ..Findings::default() };
     for (version, Visit { visitor, document, redirect, batch, .. }) in visits.iter().enumerate() {
-        findings.links[version] =
-            document.links.iter().filter_map(|url| visitor.target(url)).chain(redirect.clone()).collect();
+        let links = document.links.iter().filter_map(|url| visitor.target(url)).chain(redirect.clone());
+        findings.links[version] = links.filter(|target| !visitor.is_restricted(target)).collect();
         findings.redirects[version] = redirect.is_some();
         findings.is_partial |= batch.is_partial || visits[version].is_throttled();
     }

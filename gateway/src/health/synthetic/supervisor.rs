@@ -22,7 +22,7 @@ pub(crate) async fn run_synthetic_checks(router: Arc<Router>, dialer: Arc<Dialer
                 let service = Service {
                     namespace: name.clone(),
                     table,
-                    routes: router.routes().cloned(),
+                    router: Arc::clone(&router),
                     dialer: Arc::clone(&dialer),
                     config: config.clone(),
                 };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kenger_judge::Attempt;
 use kenger_types::outcome::Outcome;
 use kenger_types::policy::GrpcService;
+use kenger_types::route::Resolution;
 use kenger_types::{HealthPath, NamespaceName};
 use url::{Position, Url};
 
@@ -14,7 +15,7 @@ use super::request::{Check, Reply, grpc_call};
 use crate::config::{ProxyConfig, Timeouts};
 use crate::dial::Dialer;
 use crate::health::client::{Request, host_header, request_head};
-use crate::routing::{CurrentRoutes, Endpoint, Mark, SharedTable, Side, Table};
+use crate::routing::{Endpoint, Mark, RestrictedPaths, Router, SharedTable, Side, Table};
 
 const PRODUCT: &str = "kenger-rollout-check";
 /// Cloudflare serves these paths on each site that it proxies. They never reach a node.
@@ -28,7 +29,7 @@ pub(super) const FOUND_URL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Service {
     pub(super) namespace: NamespaceName,
     pub(super) table: SharedTable,
-    pub(super) routes: Option<Arc<CurrentRoutes>>,
+    pub(super) router: Arc<Router>,
     pub(super) dialer: Arc<Dialer>,
     pub(super) config: ProxyConfig,
 }
@@ -52,7 +53,7 @@ struct Mount {
 impl Service {
     /// Prefers a route that leads to the page, then one for the host that clients use, then the shortest prefix.
     fn mount(&self, page: &str, public_host: Option<&str>) -> Option<Mount> {
-        let routes = self.routes.as_ref()?.routes.load_full()?;
+        let routes = self.router.routes()?.routes.load_full()?;
         let own = routes
             .resolver
             .table()
@@ -75,11 +76,11 @@ impl Service {
     }
 
     fn route(&self, host: &str, target: &str) -> Destination {
-        let routes = self.routes.as_ref().and_then(|current| current.routes.load_full());
-        let found = routes
+        let routes = self.router.routes().and_then(|current| current.routes.load_full());
+        let resolved = routes
             .as_ref()
-            .and_then(|routes| routes.resolver.table().find(host.as_bytes(), target.as_bytes()).ok());
-        let Some(found) = found else { return Destination::Unrouted };
+            .and_then(|routes| routes.resolver.resolve(host.as_bytes(), target.as_bytes()).ok());
+        let Some(Resolution { found, .. }) = resolved else { return Destination::Unrouted };
 
         let route = &found.value.1.spec;
         if route.namespace.as_ref() != Some(&self.namespace) {
@@ -123,6 +124,7 @@ pub(super) struct Visitor<'a> {
     /// Further origins by which the service may refer to itself.
     aliases: Vec<Url>,
     mount: Option<Mount>,
+    restricted: Arc<RestrictedPaths>,
     host: String,
     forwarded_proto: Option<&'static str>,
     mark: Option<Mark>,
@@ -174,6 +176,7 @@ impl<'a> Visitor<'a> {
             aliases: aliases.filter_map(url_at).collect(),
             host: host.to_owned(),
             mount,
+            restricted: service.router.restricted_paths(),
             forwarded_proto,
             mark: table.mark(backend, None),
             grpc: table.policy.health.grpc.clone(),
@@ -195,6 +198,10 @@ impl<'a> Visitor<'a> {
 
     pub(super) fn target(&self, url: &Url) -> Option<String> {
         if let Destination::Node(target) = self.locate(url) { Some(target) } else { None }
+    }
+
+    pub(super) fn is_restricted(&self, target: &str) -> bool {
+        self.restricted.contains(&self.service.namespace, target)
     }
 
     /// Returns whether a redirect to this URL accepts the host and scheme of the request.
@@ -251,7 +258,7 @@ impl<'a> Visitor<'a> {
     /// Returns the URL and the target to which a response redirects, if it is safe to follow.
     pub(super) fn next_hop(&self, from: &Url, reply: &Reply) -> Option<(Url, String)> {
         let url = location(from, reply).filter(|url| self.keeps_origin(url))?;
-        let target = self.target(&url).filter(|target| !is_action(target))?;
+        let target = self.target(&url).filter(|target| !is_action(target) && !self.is_restricted(target))?;
         Some((url, target))
     }
 }
