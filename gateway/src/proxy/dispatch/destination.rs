@@ -9,7 +9,7 @@ use kenger_types::{ByteSize, NamespaceName};
 
 use super::rate_limit::Limit;
 use crate::head::{RequestHead, fields, push_line, remove_fields};
-use crate::proxy::message::{Request, is_login};
+use crate::proxy::message::{PathHeaders, Request, is_login};
 use crate::routing::{NamedRoute, SharedTable};
 
 const X_FORWARDED_PREFIX: &str = "x-forwarded-prefix";
@@ -91,7 +91,10 @@ impl Destination {
     /// Returns whether nodes get another head than the gateway has read.
     pub(crate) fn edits(&self, request: &Request) -> bool {
         self.route.as_ref().is_some_and(|route| {
-            route.spec.strip_prefix || !route.spec.request_headers.is_empty() || !request.passwords.is_empty()
+            route.spec.strip_prefix
+                || !route.spec.request_headers.is_empty()
+                || !request.passwords.is_empty()
+                || request.path_headers != PathHeaders::None
         })
     }
 
@@ -108,7 +111,7 @@ impl Destination {
         &self,
         head: &RequestHead,
         target: [&[u8]; 2],
-        is_withheld: impl Fn(&[u8]) -> bool,
+        is_withheld: impl Fn(&[u8], &[u8]) -> bool,
         edited: &mut RequestHead,
     ) {
         let Some(route) = &self.route else { return };
@@ -123,7 +126,7 @@ impl Destination {
         let names_prefix = !stripped.is_empty() && !edits.drops(X_FORWARDED_PREFIX.as_bytes());
         let mut outer_prefix: &[u8] = b"";
         for (name, value) in
-            fields(head.as_bytes()).filter(|(name, _)| !edits.drops(name) && !is_withheld(name))
+            fields(head.as_bytes()).filter(|(name, value)| !edits.drops(name) && !is_withheld(name, value))
         {
             if names_prefix && name.eq_ignore_ascii_case(X_FORWARDED_PREFIX.as_bytes()) {
                 // Only that of a trusted proxy gets here.

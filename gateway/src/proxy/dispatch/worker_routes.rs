@@ -22,7 +22,7 @@ use super::rate_limit::{Limit, RateLimiter};
 use crate::certificates::CertificateStore;
 use crate::head::RequestHead;
 use crate::proxy::error::ProxyError;
-use crate::proxy::message::{LocalResponse, Request, Site};
+use crate::proxy::message::{LocalResponse, PathHeaders, Request, Site, changes_path};
 use crate::proxy::stream::Buffers;
 use crate::routing::{CurrentRoutes, NamedRoute, NoNodeReason, Routes};
 
@@ -141,9 +141,13 @@ impl WorkerRoutes {
         access::require_login(specs(&resolved), request)?;
         require_namespace(found)?;
 
-        // An application would reject the route's password as a wrong login.
-        let is_withheld =
-            |name: &[u8]| !request.passwords.is_empty() && name.eq_ignore_ascii_case(b"authorization");
+        let keeps_path_headers =
+            request.path_headers == PathHeaders::OfProxy && !resolved.has_guarded_neighbor;
+        let is_withheld = |name: &[u8], value: &[u8]| {
+            // An application would reject the route's password as a wrong login.
+            let is_password = !request.passwords.is_empty() && name.eq_ignore_ascii_case(b"authorization");
+            is_password || (!keeps_path_headers && changes_path(name, value))
+        };
         let edited = destination.edits(request).then(|| {
             let mut edited = RequestHead::new(buffers.take_head());
             let target = found.forwarded_target(found.value.1.spec.strip_prefix);

@@ -114,11 +114,15 @@ impl Forwarded {
         Self::new(config, Peer { address: [192, 0, 2, 1].into(), port: 18_080, is_tls: false })
     }
 
+    /// Returns whether the peer is a proxy whose forwarding headers reach the node.
+    pub(super) fn is_kept(&self) -> bool {
+        self.mode == ForwardedTrust::Keep
+    }
+
     /// Returns whether a forwarding header other than `X-Forwarded-For` reaches the node.
     pub(super) fn keeps(&self, name: &str, config: &ClientConfig) -> bool {
         // Cloud load balancers forward whatever `X-Real-IP` the client sends.
-        self.mode == ForwardedTrust::Keep
-            && (config.trusted_proxies.is_empty() || !name.eq_ignore_ascii_case(X_REAL_IP))
+        self.is_kept() && (config.trusted_proxies.is_empty() || !name.eq_ignore_ascii_case(X_REAL_IP))
     }
 
     /// Appends the gateway's forwarding headers, and returns the client that they name. `received` is empty if the
@@ -130,7 +134,7 @@ impl Forwarded {
         received: &impl Lines<'a>,
         config: &ClientConfig,
     ) -> Origin {
-        let keeps = self.mode == ForwardedTrust::Keep;
+        let keeps = self.is_kept();
         let origin = if keeps || (self.is_trusted && received.clone().next().is_some()) {
             // The listener's port is not the one that the client used. Applications would build wrong URLs from it.
             let address = self.write_address(head, received, config);
@@ -198,7 +202,7 @@ impl Forwarded {
 
     /// Completes `X-Forwarded-Proto` behind a trusted proxy. Only headers that the node sees count, so both agree.
     fn write_scheme<'a>(&self, head: &mut RequestHead, received: &impl Lines<'a>, address: IpAddr) -> Origin {
-        let keeps = self.mode == ForwardedTrust::Keep;
+        let keeps = self.is_kept();
         let named = if keeps {
             let header = SCHEME_HEADERS.into_iter().find_map(|name| received.last_element(name));
             header.or_else(|| received.parameter(b"proto="))

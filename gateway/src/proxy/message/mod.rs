@@ -11,6 +11,7 @@ mod local_response;
 mod login;
 mod media_type;
 mod node_urls;
+mod path_headers;
 mod proxy_header;
 mod request;
 pub(super) mod request_id;
@@ -27,6 +28,7 @@ pub(crate) use local_response::{ERROR_HEADER, LocalResponse};
 pub(super) use login::is_login;
 pub(super) use media_type::MediaType;
 pub(super) use node_urls::{NodeUrls, Site};
+pub(super) use path_headers::{PathHeaders, changes_path};
 pub(super) use proxy_header::{BadProxyHeader, read_proxy_header};
 pub(crate) use request::{Request, ResponseRules, read_http2_request, read_request};
 #[cfg(any(test, fuzzing))]

@@ -19,6 +19,7 @@ use super::body::{Body, Encoding, Framing};
 use super::field::{ConnectionOptions, Field, content_length, elements};
 use super::forwarded::{Forwarded, Origin};
 use super::login::is_login;
+use super::path_headers::{PathHeaders, changes_path};
 use super::target::{Target, is_host};
 use super::{cdn_loop, head_end};
 use crate::config::ClientConfig;
@@ -59,6 +60,7 @@ pub(crate) struct Request {
     pub(crate) logs_in: bool,
     /// The hashes that the client's password has matched, one for each route that asks for it.
     pub(crate) passwords: Vec<PasswordHash>,
+    pub(crate) path_headers: PathHeaders,
     /// The client waits for an interim response before it sends the body.
     pub(crate) awaits_continue: bool,
     pub(crate) client: ResponseRules,
@@ -179,7 +181,12 @@ fn from_parts(
 ) -> Result<Request, ProxyError> {
     let facts = Facts::collect(lines, version == Version::HTTP_10)?;
     let origin = write_head(&mut head, method, target, lines, &facts, config, forwarded);
-    Ok(facts.into_request(head, method, target, version, origin))
+
+    let mut request = facts.into_request(head, method, target, version, origin);
+    if lines.iter().any(|line| changes_path(line.name.as_bytes(), line.value)) {
+        request.path_headers = if forwarded.is_kept() { PathHeaders::OfProxy } else { PathHeaders::OfClient };
+    }
+    Ok(request)
 }
 
 /// Returns a copy of the head with a letter for each non-ASCII byte of the target, and the original target.
@@ -296,6 +303,7 @@ impl<'a> Facts<'a> {
             head,
             unedited: None,
             passwords: Vec::new(),
+            path_headers: PathHeaders::None,
             origin,
             version,
             body: Body::new(self.framing, encoding),

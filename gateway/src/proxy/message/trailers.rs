@@ -3,12 +3,13 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::field::{Field, is_http1_name};
+use super::path_headers::changes_path;
 
 const TRAILER_LINES_MAX: usize = 100;
 
 /// Some programs merge trailers into the headers, so that a client could forge the headers of the gateway.
 fn is_forwarded(name: &str) -> bool {
-    Field::of(name.as_bytes()) == Field::Other && is_http1_name(name)
+    Field::of(name.as_bytes()) == Field::Other && is_http1_name(name) && !changes_path(name.as_bytes(), b"")
 }
 
 /// Returns the forwarded fields of a trailer section, or `None` if it is malformed.

@@ -1,5 +1,7 @@
 //! What a route changes in requests and responses.
 
+use kenger_gateway::config::ForwardedTrust;
+
 use super::*;
 use crate::support::service::full;
 use crate::support::{RawClient, dead_address};
@@ -244,5 +246,27 @@ fn the_path_of_an_exact_route_stands_only_for_the_root_of_the_node() {
             let expected = format!("http://shop.test{expected}");
             assert_eq!(response.header("location"), Some(expected.as_str()), "{path}: {sent}");
         }
+    });
+}
+
+#[test]
+fn headers_that_change_the_path_pass_only_from_a_proxy_and_only_if_they_can_evade_nothing() {
+    run(async {
+        let direct = Two::start(|_| ()).await;
+        let proxied = Two::start(|config| config.proxy.client.forwarded = ForwardedTrust::Keep).await;
+        let lines = "SCRIPT_NAME: /x\r\nX.Original_URL: /x\r\nX-Forwarded-Prefix: /x\r\nX-Forwarded-Host: a/x\r\n\
+                     api_key: 7\r\nX-Forwarded-Proto: http\r\n";
+
+        for (two, limited, passed) in [(&direct, "*", 0), (&proxied, "*", 4), (&proxied, "*/login", 0)] {
+            two.rig.set_route(limited, json!({"rate": "9/s"})).await;
+            assert_eq!(two.rig.fetch("a/", lines).await.status, 200);
+            assert_eq!(two.demo.last_head().iter().filter(|line| line.ends_with("/x")).count(), passed);
+            assert_eq!(lines_named(&two.demo, "api_key"), ["7"]);
+            assert_eq!(lines_named(&two.demo, "x-forwarded-proto"), ["http"]);
+        }
+
+        proxied.rig.set_route("*", json!({"request_headers": {"set": {"script_name": "/app"}}})).await;
+        proxied.rig.fetch("a/", lines).await;
+        assert_eq!(lines_named(&proxied.demo, "script_name"), ["/app"]);
     });
 }
