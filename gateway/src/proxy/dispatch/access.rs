@@ -23,9 +23,11 @@ use crate::proxy::error::ProxyError;
 use crate::proxy::message::{LocalResponse, Request};
 use crate::routing::NamedRoute;
 
-/// Wrong passwords of one client at one route: this many without a pause, then one per interval.
+/// Different wrong passwords of one client for one user of a route: this many without a pause, then one per interval.
 const FAILURES_BURST: u32 = 20;
 const FAILURE_INTERVAL: Duration = Duration::from_secs(3);
+/// For this time, a client that repeats a wrong password makes no new guess.
+const REPEAT_WINDOW: Duration = Duration::from_hours(1);
 /// Longest wait for the turn to compute a hash. The limits of connections and streams bound the queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -58,6 +60,8 @@ pub(super) fn require_login<'a>(
 #[derive(Debug)]
 pub(super) struct PasswordChecker {
     failures: RateLimiter,
+    /// Admits each wrong login of a client once per [`REPEAT_WINDOW`].
+    wrong_logins: RateLimiter,
     turn: Arc<Semaphore>,
 }
 
@@ -72,7 +76,11 @@ type Verdict = Result<PasswordHash, LocalResponse>;
 
 impl PasswordChecker {
     pub(super) fn new() -> Self {
-        Self { failures: RateLimiter::new(), turn: Arc::new(Semaphore::new(1)) }
+        Self {
+            failures: RateLimiter::new(),
+            wrong_logins: RateLimiter::new(),
+            turn: Arc::new(Semaphore::new(1)),
+        }
     }
 
     /// Returns the hash that the request's password matches.
@@ -106,23 +114,33 @@ impl PasswordChecker {
     /// Calls `verify` only if the slow hash is needed, and returns `None` if that does.
     fn decide(&self, login: &Login, verify: impl FnOnce(&PasswordHash) -> Option<bool>) -> Option<Verdict> {
         let Login { route, client, user, password } = login;
-        let limit = Limit::new(&route.name, FAILURE_INTERVAL, FAILURES_BURST);
+        let hash = route.spec.passwords.as_ref().and_then(|users| users.get(user.as_str()));
+        let salt = hash.map_or(user.as_str(), PasswordHash::as_str);
+        let digest: [u8; 32] = Sha256::new_with_prefix(salt).chain_update(password).finalize().into();
+
+        // A script that polls with an old password learns nothing, and must not lock out the people at its address.
+        let once = Limit::new((&route.name, user, digest), REPEAT_WINDOW, 1);
+        if self.wrong_logins.is_exceeded(&once, *client, Instant::now()) {
+            return Some(Err(ProxyError::PasswordRequired.into()));
+        }
+
+        // Unknown users share one limit, so that a client cannot fill the table.
+        let limit = Limit::new((&route.name, hash.and(Some(user))), FAILURE_INTERVAL, FAILURES_BURST);
         // Also for the right password, or the status would still tell it from the wrong ones.
         if self.failures.is_exceeded(&limit, *client, Instant::now()) {
             return Some(Err(too_many()));
         }
 
-        let hash = route.spec.passwords.as_ref().and_then(|users| users.get(user.as_str()));
-        if let Some((hash, verified)) = hash.zip(route.verified.get(user.as_str())) {
-            let digest: [u8; 32] =
-                Sha256::new_with_prefix(hash.as_str()).chain_update(password).finalize().into();
-            if verified.get().map(|known| bool::from(known.ct_eq(&digest))).or_else(|| verify(hash))? {
-                verified.get_or_init(|| digest);
-                return Some(Ok(hash.clone()));
-            }
+        if let Some((hash, verified)) = hash.zip(route.verified.get(user.as_str()))
+            && verified.get().map(|known| bool::from(known.ct_eq(&digest))).or_else(|| verify(hash))?
+        {
+            verified.get_or_init(|| digest);
+            return Some(Ok(hash.clone()));
         }
 
-        let _ = self.failures.admit(&limit, *client, Instant::now());
+        if self.wrong_logins.admit(&once, *client, Instant::now()).is_ok() {
+            let _ = self.failures.admit(&limit, *client, Instant::now());
+        }
         Some(Err(ProxyError::PasswordRequired.into()))
     }
 }

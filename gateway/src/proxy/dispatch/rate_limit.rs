@@ -6,7 +6,7 @@
 //! The table is set-associative. A slot holds a keyed 64-bit hash, so clients in one bucket do not share a limit, and nobody can
 //! aim at a bucket. A full bucket forgets the client that is closest to recovery: overflow admits requests, and rejects none.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, RandomState};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, RandomState};
 use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -57,11 +57,11 @@ impl Limit {
         route.spec.rate_limit().map(|(rate, burst)| Self::new(&route.name, rate.interval(), burst))
     }
 
-    /// Allows one request per `interval`, and `burst` requests without a pause.
-    pub(crate) fn new(route: &str, interval: Duration, burst: u32) -> Self {
+    /// Allows one request per `interval`, and `burst` requests without a pause. Each `subject` is counted separately.
+    pub(crate) fn new(subject: impl Hash, interval: Duration, burst: u32) -> Self {
         let interval_ns = nanos(interval);
         Self {
-            id: BuildHasherDefault::<DefaultHasher>::new().hash_one((route, interval, burst)),
+            id: BuildHasherDefault::<DefaultHasher>::new().hash_one((subject, interval, burst)),
             interval_ns,
             tolerance_ns: interval_ns.saturating_mul(burst.saturating_sub(1).into()),
         }

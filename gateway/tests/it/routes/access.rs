@@ -1,5 +1,7 @@
 //! Passwords, allowed networks, maintenance and error pages.
 
+use std::cell::Cell;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures_util::future::join_all;
@@ -49,22 +51,44 @@ fn only_the_current_password_passes_and_nobody_else_sees_it() {
 }
 
 #[test]
-fn wrong_passwords_block_only_their_address() {
+fn guesses_block_only_their_user_at_their_address() {
     run(async {
         let two = behind_proxy().await;
-        two.rig.set_route("*", json!({"passwords": {"ann": HASH}})).await;
-        let from = |address, credentials| format!("X-Forwarded-For: {address}\r\n{}", login(credentials));
+        two.rig.set_route("*", json!({"passwords": {"ann": HASH, "bob": OTHER_HASH}})).await;
+        let status = async |address: &str, credentials: &str| {
+            two.rig.fetch("a/", &format!("X-Forwarded-For: {address}\r\n{}", login(credentials))).await.status
+        };
+        let guesses = Cell::new(0);
+        let guess =
+            async || status("192.0.2.1", &format!("ann:{}", guesses.replace(guesses.get() + 1))).await;
 
-        let wrong = from("192.0.2.1", "ann:wrong");
-        let responses = join_all((0..60).map(|_| two.rig.fetch("a/", &wrong))).await;
-        assert!(responses.iter().filter(|response| response.status == 429).count() >= 30);
-        assert_eq!(two.rig.fetch("a/", &from("192.0.2.2", "ann:sé:same")).await.status, 200);
+        let statuses = join_all((0..60).map(|_| guess())).await;
+        assert!(statuses.iter().filter(|status| **status == 429).count() >= 30);
+        assert_eq!(status("192.0.2.2", "ann:sé:same").await, 200);
+        assert_eq!(status("192.0.2.1", "bob:other").await, 200);
 
         crate::support::eventually("the right password is blocked too", async || {
-            two.rig.fetch("a/", &wrong).await;
-            two.rig.fetch("a/", &from("192.0.2.1", "ann:sé:same")).await.status == 429
+            guess().await;
+            status("192.0.2.1", "ann:sé:same").await == 429
         })
         .await;
+    });
+}
+
+#[test]
+fn a_script_with_an_old_password_locks_nobody_out() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        two.rig.set_route("*", json!({"passwords": {"ann": HASH}})).await;
+
+        for old in ["ann:other", "former:other", "ann:older"].map(login) {
+            let responses = join_all((0..40).map(|_| two.rig.fetch("a/", &old))).await;
+            assert!(responses.iter().all(|response| response.status == 401));
+            assert_eq!(two.rig.fetch("a/", &login("ann:sé:same")).await.status, 200);
+        }
+
+        two.rig.set_route("*", json!({"passwords": {"ann": OTHER_HASH}})).await;
+        assert_eq!(two.rig.fetch("a/", &login("ann:other")).await.status, 200);
     });
 }
 
