@@ -23,6 +23,7 @@ mod versions;
 pub(crate) use nodes::affinity::{NodeKey, Session};
 pub(crate) use nodes::check_history::CheckResult;
 pub(crate) use nodes::check_schedule::{CheckId, DueCheck};
+pub(crate) use nodes::client_response::forbid_shared_caching;
 pub(crate) use nodes::endpoint::{Endpoint, EndpointId, FAILURES_MAX, InFlight};
 pub(crate) use restricted_paths::RestrictedPaths;
 pub(crate) use router::{CacheScope, FeedUpdate, Router};

@@ -154,6 +154,7 @@ impl WorkerRoutes {
             destination.edit_request(received, target, is_withheld, &mut edited);
             edited
         });
+        request.is_privileged |= !request.passwords.is_empty();
         request.logs_in |= destination.logs_in;
         if let Some(unused) = request.set_edited(edited) {
             buffers.return_head(unused.into_buffer());

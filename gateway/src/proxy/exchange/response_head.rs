@@ -3,7 +3,7 @@
 use super::request_context::RequestContext;
 use crate::clock::unix_now;
 use crate::proxy::message::{Request, request_id};
-use crate::routing::{NodeKey, Session, Side, VersionPin};
+use crate::routing::{NodeKey, Session, Side, VersionPin, forbid_shared_caching};
 
 /// Describes the node that has sent a response.
 #[derive(Clone, Copy)]
@@ -31,6 +31,9 @@ pub(super) fn edit(
         request_id::echo(request.received(), text);
         if let Some(destination) = context.destination() {
             destination.edit_response(request.origin.is_https, text);
+        }
+        if request.is_privileged {
+            forbid_shared_caching(text);
         }
         text.extend_from_slice(b"\r\n");
     }

@@ -60,6 +60,8 @@ pub(crate) struct Request {
     pub(crate) logs_in: bool,
     /// The hashes that the client's password has matched, one for each route that asks for it.
     pub(crate) passwords: Vec<PasswordHash>,
+    /// Other clients of the same CDN may be denied the response, so no shared cache may store it.
+    pub(crate) is_privileged: bool,
     pub(crate) path_headers: PathHeaders,
     /// The client waits for an interim response before it sends the body.
     pub(crate) awaits_continue: bool,
@@ -303,6 +305,7 @@ impl<'a> Facts<'a> {
             head,
             unedited: None,
             passwords: Vec::new(),
+            is_privileged: false,
             path_headers: PathHeaders::None,
             origin,
             version,

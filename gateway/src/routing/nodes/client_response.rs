@@ -3,10 +3,12 @@
 //! `Set-Cookie` does not keep a shared cache from storing a response (RFC 9111, section 7.3). `private` does (section 5.2.2),
 //! unless a header that is targeted at the cache takes precedence (RFC 9213).
 
-use crate::head::{fields, push_line, remove_fields};
+use crate::head::{fields, push_line, remove_fields, values};
 
 /// Headers that some caches prefer to `Cache-Control`, besides those that end in `-Cache-Control`.
 const OVERRIDES: [&str; 4] = ["surrogate-control", "x-accel-expires", "edge-control", "expires"];
+/// The directives of `Cache-Control` that tell a browser how long to keep a response.
+const FOR_BROWSERS: [&str; 5] = ["max-age=", "immutable", "no-cache", "must-revalidate", "stale-"];
 
 /// The class of a response's media type.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -148,6 +150,26 @@ impl<'a> ClientResponse<'a> {
             push_line(self.head, b"surrogate-control", &[for_surrogates, b", content=\"ESI/1.0\""].concat());
         }
     }
+}
+
+/// Keeps shared caches from storing a response, whose head lacks the empty line. Browsers keep it as the application says.
+pub(crate) fn forbid_shared_caching(head: &mut Vec<u8>) {
+    let sent = values(head, "cache-control")
+        .flat_map(|value| value.split(|byte| *byte == b','))
+        .map(<[u8]>::trim_ascii);
+    let kept = sent.filter(|directive| {
+        FOR_BROWSERS.iter().any(|start| starts_with(directive, start)) && !directive.contains(&b'"')
+    });
+    let mut directives: Vec<_> = [&b"private"[..]].into_iter().chain(kept).collect();
+
+    // `Expires` is removed, and a browser would then guess a lifetime (RFC 9111, section 4.2.2).
+    let has_lifetime = directives.iter().any(|directive| starts_with(directive, "max-age="));
+    if !has_lifetime && values(head, "expires").next().is_some() {
+        directives.push(b"max-age=0");
+    }
+
+    let directives = directives.join(&b", "[..]);
+    ClientResponse::read(head).replace_caching(&directives, b"no-store");
 }
 
 fn is_cache_header(name: &[u8]) -> bool {

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 
 use super::*;
 use crate::support::RawClient;
+use crate::support::service::full;
 
 /// Of `sé:same` and `other`, by Python's `hashlib`.
 const HASH: &str = "pbkdf2_sha256$1000$salt$Pn5yXmMFtO3D8vyGVm3DniDaFX6UootEP6KCCabhEH8=";
@@ -166,6 +167,41 @@ fn another_spelling_passes_with_the_passwords_of_all_its_routes() {
         ] {
             assert_eq!(rig.fetch(url, &login(credentials)).await.status, status, "{url}");
             assert!(!demo.last_head().concat().to_lowercase().contains("authorization"));
+        }
+    });
+}
+
+#[test]
+fn no_shared_cache_may_store_what_needed_a_password() {
+    run(async {
+        const PUBLIC: &str = "public, max-age=60, s-maxage=600, immutable";
+        let service = Service::answering(|_| async {
+            let response = http::Response::builder().header("cache-control", PUBLIC);
+            response.header("cdn-cache-control", "max-age=600").body(full("")).unwrap()
+        })
+        .await;
+        let rig = TestGateway::with_route(vec![node(service.address, 1)], json!({}), |_| ()).await;
+        let users = json!({"ann": HASH});
+        let with_edits = |edits| json!({"passwords": users, "response_headers": edits});
+
+        for (options, expected) in [
+            (json!({"passwords": users}), "private, max-age=60, immutable"),
+            (with_edits(json!({"remove": ["cache-control"]})), "private"),
+            (with_edits(json!({"set": {"cache-control": "Public,no-store"}})), "private, no-store"),
+            (
+                with_edits(json!({"set": {"cache-control": "private=\"a,b\"", "expires": "0"}})),
+                "private, max-age=0",
+            ),
+            (json!({"allow_from": ["127.0.0.0/8"]}), PUBLIC),
+        ] {
+            rig.set_route("*/files", options).await;
+            let response = rig.fetch("a/files/a", &login("ann:sé:same")).await;
+            assert_eq!(response.header("cache-control"), Some(expected));
+
+            for url in ["a/files/a", "a/Files/a"] {
+                let response = rig.fetch(url, &login("ann:sé:same")).await;
+                assert_eq!(response.header("cdn-cache-control").is_some(), expected == PUBLIC, "{url}");
+            }
         }
     });
 }
