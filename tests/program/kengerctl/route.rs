@@ -226,9 +226,10 @@ async fn restrictions_survive_an_export_that_has_no_password() {
         let (_, _, remarks) = cluster.ctl(&format!("route set {key} files")).await;
         assert_eq!(remarks.contains("stays open"), is_below, "{remarks}");
     }
-    set("--error-page -", "<p>\"Sorry\"\n").await;
+    set("--error-page - --maintenance-allow-from ::1", "<p>\"Sorry\"\n").await;
     let stored = spec(&cluster).await;
     assert_eq!(stored["allow_from"], json!(["192.0.2.0/24", "::1/128", "127.0.0.1/32"]));
+    assert_eq!(stored["maintenance_allow_from"], json!(["::1/128"]));
     assert_eq!(stored["error_page"], "<p>\"Sorry\"\n");
 
     for (input, cause) in [
@@ -244,6 +245,7 @@ async fn restrictions_survive_an_export_that_has_no_password() {
 
     let (_, exported, _) = cluster.ctl("export --kind route").await;
     assert!(exported.contains("pbkdf2_sha256$600000$") && !exported.contains("sesame"), "{exported}");
+    cluster.json("route set shop.test --maintenance-allow-from off").await;
     cluster
         .json("route set shop.test --password-file off --allow-from off --maintenance=off --error-page off")
         .await;

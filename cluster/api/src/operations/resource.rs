@@ -91,30 +91,36 @@ pub(crate) async fn batch(
     Ok(At::new(revision, ResourceBatchResult::new(revision, resources)))
 }
 
-/// A member of release 0.4 would take a resource with later fields for a missing one.
+/// A member of an earlier release would take a resource with later fields for a missing one.
 async fn check_members(api: &Api, writes: &[ResourceWrite]) -> Result<()> {
-    let Some(fields) = writes.iter().find_map(fields_since_v5) else { return Ok(()) };
+    let Some((schema, fields)) = writes.iter().filter_map(later_fields).max() else { return Ok(()) };
 
     api.prepare_read(false).await?;
-    if api.member().supports(Schema::V5).await {
+    if api.member().supports(schema).await {
         return Ok(());
     }
-    let message = format!("a member still runs a release before 0.5; upgrade all members, or omit {fields}");
+    let release = if schema == Schema::V5 { "0.5" } else { "0.6" };
+    let message =
+        format!("a member still runs a release before {release}; upgrade all members, or omit {fields}");
     Err(HttpError::new(ErrorCode::Conflict, message))
 }
 
-fn fields_since_v5(write: &ResourceWrite) -> Option<&'static str> {
+/// Returns the schema that the newest fields of a resource need, and their description.
+fn later_fields(write: &ResourceWrite) -> Option<(Schema, &'static str)> {
     let spec = write.spec.as_ref()?;
     match write.key.kind.as_str() {
         Policy::NAME => {
             let policy = spec.decode::<Policy>().ok()?;
             (policy.rollout.has_veto_fields() || policy.timeouts.hold.is_some())
-                .then_some("the policy's texts, queries and hold timeout")
+                .then_some((Schema::V5, "the policy's texts, queries and hold timeout"))
         }
         Route::NAME => {
             let route = spec.decode::<Route>().ok()?;
+            if route.maintenance_allow_from.is_some() {
+                return Some((Schema::V6, "the route's networks for maintenance"));
+            }
             (route.is_restricted() || route.error_page.is_some())
-                .then_some("the route's passwords, networks, maintenance and error page")
+                .then_some((Schema::V5, "the route's passwords, networks, maintenance and error page"))
         }
         _ => None,
     }

@@ -41,7 +41,16 @@ pub(super) fn require_open<'a>(
     if !routes.clone().filter_map(|route| route.allow_from.as_deref()).all(lists_client) {
         return Err(ProxyError::Forbidden);
     }
-    if routes.any(|route| route.maintenance) { Err(ProxyError::Maintenance) } else { Ok(()) }
+
+    let is_closed = |route: &Route| {
+        route.maintenance && !route.maintenance_allow_from.as_deref().is_some_and(lists_client)
+    };
+    if routes.any(is_closed) { Err(ProxyError::Maintenance) } else { Ok(()) }
+}
+
+/// Returns whether the route serves only some of the clients that may share a cache. Allowed networks may be those of the cache.
+pub(super) fn is_exclusive(route: &Route) -> bool {
+    route.passwords.is_some() || route.maintenance
 }
 
 /// The routes may have changed since the password was checked.

@@ -38,6 +38,8 @@ pub(crate) struct Dispatched {
     pub(crate) destination: Rc<Destination>,
     /// The request needs a password of each of these routes.
     pub(crate) logins: Vec<Arc<NamedRoute>>,
+    /// See [`Request::is_privileged`].
+    pub(crate) is_privileged: bool,
 }
 
 /// The longest pause of a request or its response.

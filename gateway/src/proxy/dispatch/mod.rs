@@ -60,7 +60,11 @@ impl Listener {
         match &self.selector {
             Selector::Fixed(destination) => {
                 matched(destination);
-                Ok(Dispatched { destination: Rc::clone(destination), logins: Vec::new() })
+                Ok(Dispatched {
+                    destination: Rc::clone(destination),
+                    logins: Vec::new(),
+                    is_privileged: false,
+                })
             }
             Selector::Routes(routes) => routes.dispatch(request, self.port, now, matched),
         }

@@ -122,7 +122,11 @@ impl WorkerRoutes {
         require_slash(&resolved.found, request)?;
 
         let logins = resolved.values().map(|(_, route)| route).filter(|route| route.spec.passwords.is_some());
-        Ok(Dispatched { destination: Rc::clone(destination), logins: logins.cloned().collect() })
+        Ok(Dispatched {
+            destination: Rc::clone(destination),
+            logins: logins.cloned().collect(),
+            is_privileged: specs(&resolved).any(access::is_exclusive),
+        })
     }
 
     /// See [`Listener::refresh`](super::Listener::refresh). The request does not count against a rate limit again.
@@ -154,7 +158,8 @@ impl WorkerRoutes {
             destination.edit_request(received, target, is_withheld, &mut edited);
             edited
         });
-        request.is_privileged |= !request.passwords.is_empty();
+        let is_privileged = specs(&resolved).any(access::is_exclusive);
+        request.is_privileged |= is_privileged;
         request.logs_in |= destination.logs_in;
         if let Some(unused) = request.set_edited(edited) {
             buffers.return_head(unused.into_buffer());

@@ -90,7 +90,8 @@ async fn forward(
     if context.client.has_request_ids {
         request_id::assign(&mut request.head, &mut context.client.worker.request_ids.borrow_mut());
     }
-    let Dispatched { mut destination, logins } = context.dispatch(request)?;
+    let Dispatched { mut destination, logins, is_privileged } = context.dispatch(request)?;
+    request.is_privileged = is_privileged;
     for route in &logins {
         Box::pin(context.client.listener.authenticate(request, route)).await?;
         context.timer.record_progress();

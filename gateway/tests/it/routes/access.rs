@@ -207,6 +207,28 @@ fn no_shared_cache_may_store_what_needed_a_password() {
 }
 
 #[test]
+fn listed_networks_see_a_site_during_maintenance_and_no_cache_shows_it_to_others() {
+    run(async {
+        let two = behind_proxy().await;
+        let fetch = async |client: &str| two.rig.fetch("a/", &format!("X-Forwarded-For: {client}\r\n")).await;
+        let mut options = json!({"maintenance_allow_from": ["192.0.2.0/24"]});
+        two.rig.set_route("*", options.clone()).await;
+        let response = fetch("198.51.100.1").await;
+        assert_eq!((response.status, response.header("cache-control")), (200, None));
+
+        options["maintenance"] = json!(true);
+        two.rig.set_route("*", options.clone()).await;
+        assert_eq!(fetch("198.51.100.1").await.status, 503);
+        let response = fetch("192.0.2.1").await;
+        assert_eq!((response.status, response.header("cache-control")), (200, Some("private")));
+
+        options["passwords"] = json!({"ann": HASH});
+        two.rig.set_route("*", options).await;
+        assert_eq!(fetch("192.0.2.1").await.status, 401);
+    });
+}
+
+#[test]
 fn browsers_get_errors_as_html_and_programs_as_json() {
     run(async {
         let rig = TestGateway::routed(Vec::new(), |_| ()).await;

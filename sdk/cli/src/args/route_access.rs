@@ -27,9 +27,12 @@ pub(crate) struct AccessFlags {
     /// Require a login by one of the USER:PASSWORD lines of this file, which are stored as hashes; - for standard input; or off
     #[arg(long, value_name = "FILE")]
     password_file: Option<String>,
-    /// Respond with 503 to all requests
+    /// Respond with 503, except to --maintenance-allow-from
     #[arg(long, switch = parse::boolean)]
     maintenance: Option<bool>,
+    /// Serve clients in these networks during maintenance; or off
+    #[arg(long, value_name = "NETWORK,…", value_parser = or_off(parse::list::<Network>))]
+    maintenance_allow_from: Vec<OrDefault<List<Network>>>,
     /// Show browsers this HTML file for the gateway's own errors, with {{status}} and {{message}} replaced; or off
     #[arg(long, value_name = "FILE")]
     error_page: Option<String>,
@@ -42,20 +45,30 @@ impl AccessFlags {
         let passwords = passwords.map(|text| text.as_deref().map(hash_lines).transpose()).transpose()?;
         let error_page = self.error_page.as_deref().map(read_unless_off).transpose()?;
 
-        let networks: Option<Vec<_>> = self.allow_from.iter().cloned().map(OrDefault::value).collect();
-        if networks.is_none() && self.allow_from.len() > 1 {
-            return Err(Invalid("--allow-from off cannot be combined with networks".to_owned()));
-        }
+        let allowed = networks("--allow-from", &self.allow_from)?;
+        let exempt = networks("--maintenance-allow-from", &self.maintenance_allow_from)?;
 
         Ok(move |route: &mut Route| {
             if !self.allow_from.is_empty() {
-                route.allow_from = networks.as_ref().map(|lists| lists.concat());
+                route.allow_from.clone_from(&allowed);
+            }
+            if !self.maintenance_allow_from.is_empty() {
+                route.maintenance_allow_from.clone_from(&exempt);
             }
             route.passwords = passwords.clone().unwrap_or(route.passwords.take());
             route.error_page = error_page.clone().unwrap_or(route.error_page.take());
             route.maintenance = self.maintenance.unwrap_or(route.maintenance);
         })
     }
+}
+
+/// Joins the values of a repeated flag. Returns `None` for `off`.
+fn networks(flag: &str, values: &[OrDefault<List<Network>>]) -> Result<Option<Vec<Network>>, Invalid> {
+    let lists: Option<Vec<_>> = values.iter().cloned().map(OrDefault::value).collect();
+    if lists.is_none() && values.len() > 1 {
+        return Err(Invalid(format!("{flag} off cannot be combined with networks")));
+    }
+    Ok(lists.map(|lists| lists.concat()))
 }
 
 fn read_unless_off(file: &str) -> Result<Option<String>, Invalid> {

@@ -78,12 +78,15 @@ pub struct Route {
     /// Clients must log in as one of these users, by Basic authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passwords: Option<BTreeMap<UserName, PasswordHash>>,
-    /// All requests get 503.
+    /// Requests get 503.
     #[serde(skip_serializing_if = "Not::not")]
     pub maintenance: bool,
     /// The HTML that browsers get for the gateway's own errors. `{{status}}` and `{{message}}` are replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_page: Option<String>,
+    /// Clients in these networks are served during maintenance. Since release 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub maintenance_allow_from: Option<Vec<Network>>,
 }
 
 /// What happens to the requests of a route.
@@ -141,7 +144,8 @@ impl Route {
             && self.rate.or(other.rate).is_none()
             && (other.allow_from.is_none() || self.allow_from == other.allow_from)
             && (other.passwords.is_none() || self.passwords == other.passwords)
-            && (!other.maintenance || self.maintenance)
+            && (!other.maintenance
+                || (self.maintenance && self.maintenance_allow_from == other.maintenance_allow_from))
     }
 
     /// As [`Route::may_serve`], for a request that passes the restrictions and rate limits of both routes.
@@ -165,6 +169,7 @@ impl Route {
             passwords: _,
             maintenance: _,
             error_page: _,
+            maintenance_allow_from: _,
         } = self;
 
         // Without its prefix, the path could lead above the node's root.
@@ -191,7 +196,11 @@ impl Route {
         ];
 
         let mut options: Vec<_> = scalars.into_iter().flatten().collect();
-        options.extend(self.allow_from.iter().flatten().map(|network| format!("allow-from={network}")));
+        for (flag, networks) in
+            [("allow-from", &self.allow_from), ("maintenance-allow-from", &self.maintenance_allow_from)]
+        {
+            options.extend(networks.iter().flatten().map(|network| format!("{flag}={network}")));
+        }
         options.extend(self.passwords.iter().flatten().map(|(user, _)| format!("password-for={user}")));
         for (side, edits) in [("request", &self.request_headers), ("response", &self.response_headers)] {
             options.extend(edits.set.keys().map(|name| format!("{side}-header={name}")));
@@ -210,6 +219,9 @@ impl Route {
             }
             (None, ..) if self.is_restricted() => {
                 "allow_from, passwords and maintenance do not apply to a redirect; turn them off".to_owned()
+            }
+            (None, ..) if self.maintenance_allow_from.is_some() => {
+                "maintenance_allow_from does not apply to a redirect; turn it off".to_owned()
             }
             _ => return Ok(()),
         };
@@ -235,6 +247,12 @@ impl Route {
     fn validate_sizes(&self) -> Result<(), Invalid> {
         for (field, size, max, unit) in [
             ("allow_from", self.allow_from.as_ref().map(Vec::len), NETWORKS_MAX, "networks"),
+            (
+                "maintenance_allow_from",
+                self.maintenance_allow_from.as_ref().map(Vec::len),
+                NETWORKS_MAX,
+                "networks",
+            ),
             ("passwords", self.passwords.as_ref().map(BTreeMap::len), USERS_MAX, "users"),
             ("error_page", self.error_page.as_ref().map(String::len), ERROR_PAGE_MAX_BYTES, "bytes"),
         ] {
@@ -287,6 +305,7 @@ impl Default for Route {
             passwords: None,
             maintenance: false,
             error_page: None,
+            maintenance_allow_from: None,
         }
     }
 }
