@@ -253,3 +253,26 @@ async fn restrictions_survive_an_export_that_has_no_password() {
     apply(&cluster, "", &exported).await;
     assert_eq!(spec(&cluster).await, stored);
 }
+
+#[tokio::test]
+async fn the_hashes_of_an_htpasswd_file_are_stored_or_named_as_unsupported() {
+    let cluster = Cluster::start(1).await;
+    let set = async |input: &str| {
+        with_input(cluster.command("route set shop.test web --password-file -"), input).await
+    };
+    let bcrypt = "$2y$05$pEHVyG3sJ61vJznQ8haIJeJU.JiXkDyuY8u4.JKsw0nCX9j0u4NjW";
+    let apr1 = "$apr1$1RoL/es2$4KSfpgGSIJ2SmtDN1hl710";
+
+    set(&format!("ann:{bcrypt}\r\nbob:{apr1}:Bob of sales\r\n")).await;
+    assert_eq!(spec(&cluster).await["passwords"], json!({"ann": bcrypt, "bob": apr1}));
+
+    for (hash, exit_code, cause) in [
+        (&bcrypt[..59], 64, "complete hash"),
+        (&bcrypt.replace("$05$", "$15$"), 64, "cost of 4 to 14"),
+        ("$6$salt$key", 64, "only bcrypt and apr1"),
+        ("Vx1LP7Wg3mCCY", 0, "htpasswd -d"),
+    ] {
+        let ran = set(&format!("ann:{hash}")).await;
+        assert!(ran.code == exit_code && ran.err.contains(cause), "{hash}: {}", ran.err);
+    }
+}

@@ -10,7 +10,7 @@ use kenger_types::policy::Policy;
 use kenger_types::resource::{
     Kind, KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Scope, Spec,
 };
-use kenger_types::route::Route;
+use kenger_types::route::{HashScheme, Route};
 use kenger_types::{ErrorCode, Invalid, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -118,6 +118,9 @@ fn later_fields(write: &ResourceWrite) -> Option<(Schema, &'static str)> {
             let route = spec.decode::<Route>().ok()?;
             if route.maintenance_allow_from.is_some() {
                 return Some((Schema::V6, "the route's networks for maintenance"));
+            }
+            if route.passwords.iter().flatten().any(|(_, hash)| hash.scheme() != HashScheme::Pbkdf2) {
+                return Some((Schema::V6, "the route's hashes of htpasswd"));
             }
             (route.is_restricted() || route.error_page.is_some())
                 .then_some((Schema::V5, "the route's passwords, networks, maintenance and error page"))

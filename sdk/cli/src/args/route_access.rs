@@ -6,15 +6,17 @@ use std::path::Path;
 use clap::Args;
 use kenger_tls::password;
 use kenger_types::address::Network;
-use kenger_types::route::{PasswordHash, Route, UserName};
+use kenger_types::route::{HashScheme, PasswordHash, Route, UserName};
 use kenger_types::{Invalid, parse};
 
 use super::values::{List, OrDefault, Switch, or_off};
 use crate::input;
 
 /// Such a hash would silently become the password.
-const HTPASSWD_PREFIXES: [&str; 11] =
-    ["$apr1$", "$1$", "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$y$", "{SHA}", "{SSHA}", "{PLAIN}"];
+const UNSUPPORTED_HASHES: [&str; 10] =
+    ["$1$", "$2$", "$2x$", "$5$", "$6$", "$y$", "$argon2", "{SHA}", "{SSHA}", "{PLAIN}"];
+/// The length of a hash of `htpasswd -d`, which has no prefix.
+const DES_DIGITS: usize = 13;
 
 type Passwords = BTreeMap<UserName, PasswordHash>;
 
@@ -24,7 +26,7 @@ pub(crate) struct AccessFlags {
     /// Respond with 403 to clients outside these networks, such as 192.0.2.0/24,2001:db8::/32; or off
     #[arg(long, value_name = "NETWORK,…", value_parser = or_off(parse::list::<Network>))]
     allow_from: Vec<OrDefault<List<Network>>>,
-    /// Require a login by one of the USER:PASSWORD lines of this file, which are stored as hashes; - for standard input; or off
+    /// Require a login by one of the USER:PASSWORD lines of this file, which are stored as hashes, or by an htpasswd file; - for standard input; or off
     #[arg(long, value_name = "FILE")]
     password_file: Option<String>,
     /// Respond with 503, except to --maintenance-allow-from
@@ -40,9 +42,11 @@ pub(crate) struct AccessFlags {
 
 impl AccessFlags {
     /// Reads the files, and returns a function that applies the flags to a route.
-    pub(crate) fn read(&self) -> Result<impl Fn(&mut Route), Invalid> {
+    pub(crate) fn read(&self, warn: &dyn Fn(&str)) -> Result<impl Fn(&mut Route) + use<'_>, Invalid> {
         let passwords = self.password_file.as_deref().map(read_unless_off).transpose()?;
-        let passwords = passwords.map(|text| text.as_deref().map(hash_lines).transpose()).transpose()?;
+        let passwords = passwords
+            .map(|text| text.as_deref().map(|text| hash_lines(text, warn)).transpose())
+            .transpose()?;
         let error_page = self.error_page.as_deref().map(read_unless_off).transpose()?;
 
         let allowed = networks("--allow-from", &self.allow_from)?;
@@ -75,12 +79,12 @@ fn read_unless_off(file: &str) -> Result<Option<String>, Invalid> {
     (!parse::is_keyword(file, "off")).then(|| input::read(Path::new(file))).transpose()
 }
 
-fn hash_lines(text: &str) -> Result<Passwords, Invalid> {
+fn hash_lines(text: &str, warn: &dyn Fn(&str)) -> Result<Passwords, Invalid> {
     let mut passwords = Passwords::new();
     let lines = text.lines().flat_map(|line| line.split('\r')).map(parse::trim).zip(1..);
     for (line, number) in lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
         let invalid = |problem: String| Invalid(format!("--password-file, line {number}: {problem}"));
-        let (user, hash) = hash_line(line).map_err(|error| invalid(error.0))?;
+        let (user, hash) = hash_line(line, warn).map_err(|error| invalid(error.0))?;
         if passwords.insert(user.clone(), hash).is_some() {
             return Err(invalid(format!("the user {user:?} is listed twice")));
         }
@@ -88,19 +92,30 @@ fn hash_lines(text: &str) -> Result<Passwords, Invalid> {
     Ok(passwords)
 }
 
-fn hash_line(line: &str) -> Result<(UserName, PasswordHash), Invalid> {
+fn hash_line(line: &str, warn: &dyn Fn(&str)) -> Result<(UserName, PasswordHash), Invalid> {
     let (user, password) =
         line.split_once(':').ok_or_else(|| Invalid("expected USER:PASSWORD".to_owned()))?;
     let user = parse::trim(user).parse()?;
     let password = parse::trim(password);
 
-    if HTPASSWD_PREFIXES.iter().any(|prefix| password.starts_with(prefix)) {
+    match HashScheme::of(password) {
+        Some(HashScheme::Pbkdf2) => return Ok((user, password.parse()?)),
+        // nginx allows a comment as the third field.
+        Some(_) => return Ok((user, password.split(':').next().unwrap_or_default().parse()?)),
+        None => {}
+    }
+
+    if UNSUPPORTED_HASHES.iter().any(|prefix| password.starts_with(prefix)) {
         return Err(Invalid(
-            "the hashes of htpasswd are not supported; write the password itself".to_owned(),
+            "of the hashes of htpasswd, only bcrypt and apr1 are supported; run `htpasswd -B`, or write the password itself".to_owned(),
         ));
     }
-    Ok((
-        user,
-        if password.starts_with("pbkdf2_sha256$") { password.parse()? } else { password::hash(password)? },
-    ))
+    if password.len() == DES_DIGITS
+        && password.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./".contains(&byte))
+    {
+        warn(&format!(
+            "the text after {user:?} is taken as the password; if it is a hash of `htpasswd -d`, run `htpasswd -B` instead"
+        ));
+    }
+    Ok((user, password::hash(password)?))
 }

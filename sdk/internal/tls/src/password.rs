@@ -1,4 +1,5 @@
-//! Hashes and verifies the passwords of routes by PBKDF2 (RFC 8018, section 5.2). Both block for a noticeable time.
+//! Hashes the passwords of routes by PBKDF2 (RFC 8018, section 5.2), and verifies them, also against the hashes of `htpasswd`.
+//! Both block for a noticeable time.
 
 use std::num::NonZeroU32;
 
@@ -6,7 +7,7 @@ use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use kenger_types::Invalid;
-use kenger_types::route::PasswordHash;
+use kenger_types::route::{HashScheme, PasswordHash};
 
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
 const PASSWORD_MAX_BYTES: usize = 256;
@@ -32,11 +33,20 @@ pub fn hash(password: &str) -> Result<PasswordHash, Invalid> {
 }
 
 pub fn verify(hash: &PasswordHash, password: &str) -> bool {
+    match hash.scheme() {
+        _ if !is_valid(password) => false,
+        HashScheme::Bcrypt => bcrypt::verify(password, hash.as_str()).unwrap_or(false),
+        HashScheme::Apr1 => crypt3_rs::crypt::apr1::verify(password, hash.as_str()),
+        _ => verify_pbkdf2(hash, password),
+    }
+}
+
+fn verify_pbkdf2(hash: &PasswordHash, password: &str) -> bool {
     let (iterations, salt, key) = hash.parts();
     let matches = |key: Vec<u8>| {
         pbkdf2::verify(PBKDF2_HMAC_SHA256, iterations, salt.as_bytes(), password.as_bytes(), &key).is_ok()
     };
-    is_valid(password) && BASE64.decode(key).is_ok_and(matches)
+    BASE64.decode(key).is_ok_and(matches)
 }
 
 /// RFC 7617, section 2. HMAC would also ignore NUL bytes at the end.
@@ -47,6 +57,21 @@ fn is_valid(password: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Written by Apache's `htpasswd -B` and `-m`.
+    #[test]
+    fn a_hash_of_htpasswd_matches_only_its_password() {
+        for hash in [
+            "$2y$05$pEHVyG3sJ61vJznQ8haIJeJU.JiXkDyuY8u4.JKsw0nCX9j0u4NjW",
+            "$apr1$1RoL/es2$4KSfpgGSIJ2SmtDN1hl710",
+        ] {
+            let matches = |password| verify(&hash.parse().unwrap(), password);
+            assert_eq!(
+                ["sésame", "sesame", "sésame\0", "", hash].map(matches),
+                [true, false, false, false, false]
+            );
+        }
+    }
 
     #[test]
     fn a_new_hash_matches_its_password() {

@@ -34,7 +34,7 @@ mod values;
 pub use headers::{HeaderEdits, HeaderName, HeaderValue};
 pub use host::HostPattern;
 pub use key::{GroupName, RouteKey};
-pub use password::{PasswordHash, UserName};
+pub use password::{HashScheme, PasswordHash, UserName};
 pub use path::RoutePath;
 pub use redirect::RedirectUrl;
 pub use resolver::{Resolution, RouteResolver};

@@ -27,7 +27,7 @@ struct Update {
 pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) -> Result<(), CommandError> {
     let key = args.key.parse()?;
     let name = key.to_string();
-    let edit_access = args.access.read()?;
+    let edit_access = args.access.read(&|warning| output.remark(warning))?;
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
     reject_stray_value(args, &namespaces)?;
 
