@@ -276,3 +276,34 @@ async fn the_hashes_of_an_htpasswd_file_are_stored_or_named_as_unsupported() {
         assert!(ran.code == exit_code && ran.err.contains(cause), "{hash}: {}", ran.err);
     }
 }
+
+#[tokio::test]
+async fn a_more_specific_host_that_escapes_a_restriction_is_named() {
+    let cluster = Cluster::start(1).await;
+    for (arguments, open) in [
+        ("old.staging.test web", None),
+        ("*.staging.test web --maintenance", Some("old.staging.test")),
+        ("a.staging.test web", Some("a.staging.test")),
+        ("*.b.staging.test/api web", Some("*.b.staging.test/api")),
+        ("c.staging.test web --maintenance", None),
+        ("c.staging.test --maintenance=off", Some("c.staging.test")),
+        ("staging.test web", None),
+        ("d.staging.test web --group office", None),
+        ("*.shop.test/admin web --maintenance", None),
+        ("*.shop.test web", None),
+        ("a.shop.test web", Some("a.shop.test/admin")),
+        ("b.shop.test/admin web --maintenance", None),
+        ("b.shop.test web", None),
+    ] {
+        let (_, _, remarks) = cluster.ctl(&format!("route set {arguments}")).await;
+        let named = remarks.split_once(" stays open").and_then(|(start, _)| start.split_whitespace().last());
+        assert_eq!(named, open, "{arguments}");
+    }
+
+    let (_, _, remarks) = cluster.ctl("route set f.staging.test web --allow-from ::1").await;
+    assert!(remarks.contains("f.staging.test lacks --maintenance;"), "{remarks}");
+
+    let ran = apply(&cluster, "--dry-run", "[route.'e.staging.test']\nnamespace = 'web'").await;
+    assert!(ran.err.contains("e.staging.test stays open"), "{}", ran.err);
+    assert_eq!(cluster.json("route explain b.shop.test/Admin").await["guards"], json!(["b.shop.test/admin"]));
+}

@@ -13,6 +13,7 @@ mod literals;
 mod member;
 mod namespace;
 mod node;
+mod open_routes;
 mod policy;
 mod resource;
 pub(crate) mod rollout;

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::{loops, view};
 use crate::args::{HeaderFlags, LimitFlags, OrDefault, RouteSetArgs};
 use crate::command::literals;
-use crate::command::{gateway, retry_on_conflict};
+use crate::command::{gateway, open_routes, retry_on_conflict};
 use crate::error::CommandError;
 use crate::output::Output;
 
@@ -48,8 +48,10 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
         remark_missing_nodes(ns, &namespaces, output);
     }
     literals::warn([(&key, &after)], output);
-    if after.is_restricted() || before.is_none() {
-        remark_open_routes(client, &key, output).await;
+    if after.is_restricted()
+        || before.as_ref().is_none_or(|before| before.namespace.is_none() || before.is_restricted())
+    {
+        open_routes::warn(client, &[(key.clone(), after.clone())].into(), output).await;
     }
 
     let targets = before.into_iter().chain([after]).filter_map(|route| route.namespace).collect();
@@ -177,27 +179,4 @@ fn remark_missing_nodes(ns: &NamespaceName, earlier: &[Namespace], output: Outpu
         Some(_) => return,
     };
     output.remark(&format!("namespace {ns:?} {state}; the route responds with 503 until a node registers"));
-}
-
-/// Routes inherit nothing, so a longer path escapes the restrictions of a shorter one.
-async fn remark_open_routes(client: &Client, key: &RouteKey, output: Output) {
-    let routes = view::specs(client, &key.group, output).await.unwrap_or_default();
-    let Some(route) = routes.get(key) else { return };
-    let pairs = routes.iter().flat_map(|other| [((key, route), other), (other, (key, route))]);
-    for ((outer_key, outer), (inner_key, inner)) in pairs {
-        if outer.is_restricted()
-            && !inner.is_restricted()
-            && inner.namespace.is_some()
-            && is_below(inner_key, outer_key)
-        {
-            output.remark(&format!(
-                "the route {inner_key} stays open to everyone; to restrict it too, give it the flags of {outer_key}"
-            ));
-        }
-    }
-}
-
-fn is_below(inner: &RouteKey, outer: &RouteKey) -> bool {
-    let prefix = format!("{}/", outer.path.as_str().trim_end_matches('/'));
-    !outer.exact && inner.host == outer.host && format!("{}/", inner.path).starts_with(&prefix)
 }
