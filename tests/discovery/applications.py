@@ -4,13 +4,8 @@ An application reads ROLE (provider or caller), HOST, PORT, VERSION and SERVICE 
 registers as SERVICE, responds with its HOST, and deregisters on SIGTERM. A caller makes one call for each `GET /call`.
 """
 
-import fcntl
-import hashlib
-import os
-import shutil
 import signal
 import socket
-import subprocess
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -19,15 +14,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import requests
-from launcher import BIN_DIR, TIMEOUT_SECONDS, environment, eventually, new_host, wait_until
+from builder import build_application
+from launcher import TIMEOUT_SECONDS, environment, eventually, new_host, wait_until
 
 APPS = Path(__file__).with_name("apps")
-BUILDS = BIN_DIR.parent / "discovery-apps"
-BUILD_TIMEOUT_SECONDS = 1_800
 # Dubbo starts several Nacos clients in turn, and the login of each waits for a paused member.
 START_TIMEOUT_SECONDS = 400
-# These halve the CPU time of a start.
-JVM_FLAGS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"]
 SERVICE = "shop"
 CONVERGE_SECONDS = 10
 # A caller has converged after this many good calls in a row.
@@ -35,34 +27,7 @@ CALLS = 30
 
 
 def build(name):
-    """Returns the command of an application. The build is cached in target/ until a source changes."""
-    source = APPS / name
-    directory = BUILDS / name
-    if (source / "pom.xml").exists():
-        copy = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
-        step = ["mvn", "--batch-mode", "--quiet", "compile", copy]
-        classpath = f"{directory}/target/classes:{directory}/target/dependency/*"
-        command = ["java", *JVM_FLAGS, "-cp", classpath, "app.Main"]
-    elif (source / "go.mod").exists():
-        step = [os.environ.get("KENGER_TEST_GO", "go"), "build", "-buildvcs=false", "-o", "app"]
-        command = [directory / "app"]
-    else:
-        step = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier"]
-        command = ["node", directory / "main.js"]
-
-    files = sorted(file for file in source.rglob("*") if file.is_file())
-    stamp = directory / hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()
-    BUILDS.mkdir(exist_ok=True)
-    # One lock for all, because Maven's repository is not safe for concurrent use.
-    with (BUILDS / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not stamp.exists():
-            shutil.rmtree(directory, ignore_errors=True)
-            shutil.copytree(source, directory)
-            variables = {"MAVEN_OPTS": JVM_FLAGS[0], **os.environ, "CGO_ENABLED": "0"}
-            subprocess.run(step, cwd=directory, env=variables, check=True, timeout=BUILD_TIMEOUT_SECONDS)
-            stamp.touch()
-    return command
+    return build_application(APPS / name)
 
 
 @dataclass

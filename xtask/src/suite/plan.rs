@@ -69,6 +69,7 @@ impl Suite {
         self.faults(tier);
         if tier == Tier::All {
             self.discovery();
+            self.check("restrictions before real servers", self.pytest(&["tests/access"]));
         }
         for step in computing {
             self.join(step);
