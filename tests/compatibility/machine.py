@@ -49,17 +49,24 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         self.send_response(200)
         self.end_headers()
-        self.wfile.write(f"{os.getcwd()} {os.environ['GREETING']}".encode())
+        self.wfile.write(f"{os.getcwd()} {os.environ.get(self.path[1:] or 'GREETING')}".encode())
 
 
 ThreadingHTTPServer(("0.0.0.0", int(os.environ["PORT"])), Handler).serve_forever()
 """
 GREETING = 'say "你好"'
+# The value of LD_SDK_KEY, which release 0.5 has written into the units.
+SECRET = """sdk-0123 "/100%" 'a' \\b #密"""
+# Since release 0.5.
+WORKER_FLAGS = [
+    "--env-file=/srv/secrets.env",
+    '--worker=jobs=echo -n "$PWD $LD_SDK_KEY" > /tmp/worker; exec sleep infinity',
+]
 
 GET = """
 import http.client, sys
 connection = http.client.HTTPConnection(sys.argv[1])
-connection.request("GET", "/", headers={"Host": "shop.test"})
+connection.request("GET", "/" + sys.argv[2], headers={"Host": "shop.test"})
 sys.stdout.buffer.write(connection.getresponse().read())
 """
 
@@ -128,8 +135,13 @@ class Machine(Processes):
             raise ChildProcessError(f"{command} exited with {result.returncode}:\n{result.stdout}{result.stderr}")
         return result.stdout
 
-    def get(self, gateway: str) -> str:
-        return self.run(PYTHON, "-c", GET, gateway)
+    def get(self, gateway: str, variable: str = "") -> str:
+        """Returns the application's directory, and its greeting or another variable."""
+        return self.run(PYTHON, "-c", GET, gateway, variable)
+
+    def worker_report(self) -> str:
+        """Returns the directory and the secret of the worker that has started last."""
+        return (self.root / "tmp/worker").read_text()
 
     def start_second(self, *arguments: str) -> None:
         command = ["/opt/bin/kenger", "join", *arguments, "--foreground", f"--dir={SECOND_DIRECTORY}"]
@@ -137,9 +149,9 @@ class Machine(Processes):
         (self.root / "etc/systemd/system" / SECOND).write_text(unit)
         self.run("systemctl", "start", SECOND)
 
-    def deploy(self, version: str) -> str:
+    def deploy(self, version: str, *more_flags: str) -> str:
         flags = [f"--version={version}", f"--dir=/srv/{version}", f"--env=GREETING={GREETING}", "--now"]
-        return self.run("kenger", "deploy", "shop", *flags, "--", PYTHON, "app.py")
+        return self.run("kenger", "deploy", "shop", *flags, *more_flags, "--", PYTHON, "app.py")
 
     def voters(self) -> int:
         status = json.loads(self.run("kenger", "ctl", "cluster", "status", "-o", "json"))
@@ -155,10 +167,14 @@ def populate(machine: Machine) -> None:
     machine.start_second(member, invitation, "--address=127.0.0.3", "--port-base=6000", f"--http={SECOND_HTTP}")
     eventually(machine.voters, 2)
 
+    secrets = machine.root / "srv/secrets.env"
+    secrets.touch(0o600)
+    secrets.write_text(f"LD_SDK_KEY={json.dumps(SECRET, ensure_ascii=False)}\nLD_BIND_NOW=\n")
     for version in ["v1", "v2"]:
         (machine.root / "srv" / version).mkdir(parents=True)
         (machine.root / "srv" / version / "app.py").write_text(APPLICATION)
-        machine.deploy(version)
+        machine.deploy(version, *WORKER_FLAGS)
+    eventually(machine.worker_report, f"/srv/v2 {SECRET}")
     eventually(lambda: machine.get(SECOND_HTTP), f"/srv/v2 {GREETING}")
 
     for unit in [app_unit("v2"), GATEWAY, SECOND, MEMBER]:

@@ -12,9 +12,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import acme
+import consul_kv
 import front_door
 import interface
+import restrictions
 import stored
+import webhook
 from launcher import eventually, fetch, new_host, wait_until
 from member import ENGINES, Member
 from recordings import RELEASES
@@ -50,6 +53,9 @@ def record_cluster(member: Member, output: Path) -> None:
     stored.populate(member)
     tokens = front_door.populate(member, output / "uploaded.pem")
     write_json(output / f"{member.engine}.tokens.json", tokens)
+    consul_kv.populate(member)
+    restrictions.populate(member)
+    webhook.populate(member)
 
     host = new_host()
     member.gateway(stored.NAMESPACE, host, front_door.gateway_flags(host))
@@ -57,6 +63,7 @@ def record_cluster(member: Member, output: Path) -> None:
     wait_until("there is a snapshot", lambda: list(member.data_dir().glob("snapshots/snap-*")))
 
     content = stored.registry_content(member) | front_door.registry_content(member)
+    content |= consul_kv.registry_content(member) | webhook.registry_content(member)
     write_json(output / f"{member.engine}.json", content)
     (output / f"{member.engine}.backup").write_bytes(fetch(member.api, "/api/cluster/backup"))
     if member.engine == ENGINES[0]:
@@ -76,6 +83,7 @@ def record_gateway(member: Member, host: str, output: Path) -> None:
     write_json(output / "gateway.json", content)
     shutil.copyfile(cache, output / "gateway.cache")
     shutil.copyfile(keys, output / "gateway.cache.keys")
+    eventually(lambda: shutil.copyfile(f"{cache}.webhook", output / "gateway.cache.webhook"))
 
 
 def record_machine(kenger: Path, output: Path) -> None:

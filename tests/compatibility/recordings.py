@@ -20,3 +20,8 @@ def recordings(pattern: str) -> pytest.MarkDecorator:
 def extract(recording: Path, directory: Path) -> None:
     with tarfile.open(recording) as archive:
         archive.extractall(directory)
+
+
+def is_since(recording: Path, major: int, minor: int) -> bool:
+    """Returns whether that release or a later one has written the file."""
+    return tuple(map(int, recording.parent.name.split("."))) >= (major, minor)

@@ -236,6 +236,8 @@ def foreign_path(definition: str) -> str:
     crate, *modules, name = definition.split("::")
     if crate in {"core", "alloc", "std"}:
         return f"std::{modules[0]}::{name}"
+    if name == "DeserializeOwned":
+        return "serde::de::DeserializeOwned"
     for module in MODULE_FACADES:
         if definition.startswith(module):
             return f"{module}::{name}"

@@ -16,7 +16,7 @@ DEPARTED_WEIGHT = 7
 
 LISTS = ["upstream/namespace/list", "upstream/node/list", "upstream/rollout/list", "config/list"]
 # Fields that describe a running process instead of stored data.
-VOLATILE_FIELDS = {"last_heartbeat", "now", "healthy", "reason", "verdict"}
+VOLATILE_FIELDS = {"last_heartbeat", "now", "healthy", "reason", "verdict", "coded_verdict"}
 
 
 def populate(member: Member) -> None:

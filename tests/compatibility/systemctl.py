@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Stands in for systemd on a `Machine`: runs a unit's `ExecStart` with its variables, and tracks its readiness."""
+"""Stands in for systemd on a `Machine`: runs a unit's `ExecStart` and its workers, and tracks its readiness."""
 
 from __future__ import annotations
 
@@ -15,11 +15,18 @@ from pathlib import Path
 
 UNITS = Path("/etc/systemd/system")
 STATES = Path("/run/units")
+DIRECTORIES = {"StateDirectory": "/var/lib", "CacheDirectory": "/var/cache", "LogsDirectory": "/var/log"}
+START_WORKER = "-+/bin/systemctl --no-block start "
 
 
 def settings(unit: str, key: str) -> list[str]:
     text = (UNITS / unit).read_text().replace("\\\n", " ").replace("%C", "/var/cache")
     return [line.removeprefix(f"{key}=") for line in text.splitlines() if line.startswith(f"{key}=")]
+
+
+def workers(unit: str) -> list[str]:
+    hooks = settings(unit, "ExecStartPost")
+    return [hook.removeprefix(START_WORKER) for hook in hooks if hook.startswith(START_WORKER)]
 
 
 def state(unit: str) -> str:
@@ -29,7 +36,7 @@ def state(unit: str) -> str:
 
 
 def launch(unit: str) -> subprocess.Popen[bytes]:
-    for key, parent in [("StateDirectory", "/var/lib"), ("CacheDirectory", "/var/cache")]:
+    for key, parent in DIRECTORIES.items():
         for name in settings(unit, key):
             Path(parent, name).mkdir(parents=True, exist_ok=True)
 
@@ -40,13 +47,16 @@ def launch(unit: str) -> subprocess.Popen[bytes]:
 
     (command,) = settings(unit, "ExecStart")
     (directory,) = settings(unit, "WorkingDirectory") or ["/"]
-    return subprocess.Popen(shlex.split(command), cwd=directory, env=variables)
+    words = shlex.split(command.replace("$$", "$").replace("%%", "%"))
+    return subprocess.Popen(words, cwd=directory, env=variables)
 
 
 def supervise(unit: str, notifications: socket.socket) -> None:
     def await_readiness() -> None:
         while b"READY=1" not in notifications.recv(4096):
             pass
+        for worker in workers(unit):
+            subprocess.run([sys.argv[0], "start", worker], check=True)
         (STATES / f"{unit}.ready").touch()
         # A sender would block once the socket's queue is full.
         while notifications.recv(4096):
@@ -56,7 +66,11 @@ def supervise(unit: str, notifications: socket.socket) -> None:
     try:
         process = launch(unit)
         (STATES / f"{unit}.pid").write_text(str(process.pid))
+        if not settings(unit, "Type"):
+            (STATES / f"{unit}.ready").touch()
         process.wait()
+        for worker in workers(unit):
+            stop(worker)
     finally:
         for suffix in ["socket", "ready", "pid"]:
             (STATES / f"{unit}.{suffix}").unlink(missing_ok=True)

@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 from launcher import KENGER, TIMEOUT_SECONDS, environment, eventually
-from recordings import extract, recordings
+from recordings import extract, is_since, recordings
 
-from machine import GATEWAY, GREETING, HTTP, MEMBER, SECOND_HTTP, Machine, app_unit, missing_requirement
+from machine import GATEWAY, GREETING, HTTP, MEMBER, SECOND_HTTP, SECRET, WORKER_FLAGS, Machine, app_unit, missing_requirement
 
 
 @pytest.fixture
@@ -42,8 +42,14 @@ def test_settings_files_are_valid(recording, tmp_path):
 
 
 @recordings("machine.txz")
-def test_upgraded_machines_serve_and_roll_back(machine):
+def test_upgraded_machines_serve_and_roll_back(machine, recording):
     before = settings_and_secrets(machine)
+    worker_flags = WORKER_FLAGS if is_since(recording, 0, 5) else []
+
+    def assert_secret_arrives(directory):
+        if worker_flags:
+            eventually(lambda: machine.get(HTTP, "LD_SDK_KEY"), f"{directory} {SECRET}")
+            eventually(machine.worker_report, f"{directory} {SECRET}")
 
     # As after a reboot with the new program.
     for unit in [MEMBER, GATEWAY, app_unit("v2")]:
@@ -51,13 +57,14 @@ def test_upgraded_machines_serve_and_roll_back(machine):
     machine.start_second()
     for gateway in [HTTP, SECOND_HTTP]:
         eventually(lambda gateway=gateway: machine.get(gateway), f"/srv/v2 {GREETING}")
+    assert_secret_arrives("/srv/v2")
     assert machine.voters() == 2
     assert json.loads(machine.run("kenger", "ctl", "tls", "status", "-o", "json"))["required"]
 
     # Repeated commands recognize the release's work.
     machine.run("kenger", "init")
     assert settings_and_secrets(machine) == before
-    assert "runs already" in machine.deploy("v2")
+    assert "runs already" in machine.deploy("v2", *worker_flags)
 
     # The release's checksums still protect the previous version.
     program = machine.root / "srv/v1/app.py"
@@ -71,8 +78,9 @@ def test_upgraded_machines_serve_and_roll_back(machine):
     machine.run("kenger", "deploy", "shop", "--rollback")
     for gateway in [HTTP, SECOND_HTTP]:
         eventually(lambda gateway=gateway: machine.get(gateway), f"/srv/v1 {GREETING}")
+    assert_secret_arrives("/srv/v1")
 
-    # The command and the variables are read from the release's unit.
+    # The command and the variables are read from the release's unit. A worker would take five seconds more.
     assert "GREETING" in machine.run("kenger", "app", "status", "shop")
-    machine.run("kenger", "deploy", "shop", "--version=v3", "--dir=/srv/v2", "--now")
+    machine.run("kenger", "deploy", "shop", "--version=v3", "--dir=/srv/v2", "--now", "--worker=jobs=")
     eventually(lambda: machine.get(HTTP), f"/srv/v2 {GREETING}")

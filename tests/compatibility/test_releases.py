@@ -8,12 +8,15 @@ from contextlib import closing
 from urllib.parse import urlencode
 
 import acme
+import consul_kv
 import front_door
 import interface
+import restrictions
 import stored
+import webhook
 from launcher import KENGER, ROOT, TIMEOUT_SECONDS, environment, fetch, new_host, request, wait_until
 from member import Member
-from recordings import RELEASES, extract, recordings
+from recordings import RELEASES, extract, is_since, recordings
 
 # Recorded and right values. Clients could not register the first weight again, and truncated the second.
 # The node list shows the stored weights.
@@ -29,7 +32,7 @@ def expected_content(recording):
 
 
 def has_front_door(recording):
-    return recording.with_name("uploaded.pem").exists()
+    return is_since(recording, 0, 4)
 
 
 def member_for(recording, directory):
@@ -47,6 +50,8 @@ def assert_registry_is_whole(member, recording):
     content = stored.registry_content(member)
     if has_front_door(recording):
         content |= front_door.registry_content(member)
+    if is_since(recording, 0, 5):
+        content |= consul_kv.registry_content(member) | webhook.registry_content(member)
     assert_whole(recording, content)
 
 
@@ -65,6 +70,14 @@ def assert_registry_acts(member, recording):
     host = new_host()
     member.gateway(stored.NAMESPACE, host, front_door.gateway_flags(host), token=tokens["edge"])
     assert_gateway_serves(host, expected_content(recording))
+    if not is_since(recording, 0, 5):
+        return
+
+    restrictions.assert_enforced(host)
+    consul_kv.assert_usable(member, expected_content(recording))
+    with webhook.listening_receiver() as messages:
+        member.ctl("webhook", "test")
+    assert "test" in [message["event"] for message in messages]
 
 
 def assert_tokens_apply(member, tokens):
@@ -182,6 +195,11 @@ def test_gateway_starts_from_cache_without_registry(recording, tmp_path):
         path = f"/.well-known/acme-challenge/{cached['token']}"
         with request(f"{host}:{front_door.HTTP_PORT}", "GET", path, headers={"Host": acme.PENDING_HOST}) as challenge:
             assert challenge.read().decode() == cached["response"]
+
+        if is_since(recording, 0, 5):
+            with webhook.listening_receiver() as messages:
+                restrictions.assert_enforced(host)
+                wait_until("the gateway reports the outage", lambda: "registry_unreachable" in json.dumps(messages))
 
 
 def test_interface_only_grows(tmp_path):

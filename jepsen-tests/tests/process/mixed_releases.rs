@@ -57,10 +57,12 @@ async fn a_current_gateway_works_with_old_members() {
 #[tokio::test]
 async fn an_old_gateway_does_not_serve_a_restricted_route() {
     let Some(old) = old_kenger() else { return skip("routes with an earlier release", NO_OLD_BIN) };
-    if command_of(&old).arg("--version").output().unwrap().stdout.starts_with(b"kenger 0.3") {
+    let version = command_of(&old).arg("--version").output().unwrap().stdout;
+    if version.starts_with(b"kenger 0.3") {
         // It has no routes.
         return;
     }
+    let rejection = if version.starts_with(b"kenger 0.4") { "no_route" } else { "address_not_allowed" };
 
     let cluster = Cluster::start(Settings { members: 1, ..Settings::default() }).await;
     let ip = free_ip();
@@ -73,7 +75,7 @@ async fn an_old_gateway_does_not_serve_a_restricted_route() {
 
     for (route, error) in [
         ("* web", "no_nodes"),
-        ("*/admin web --allow-from 192.0.2.1", "no_route"),
+        ("*/admin web --allow-from 192.0.2.1", rejection),
         ("*/admin --allow-from off", "no_nodes"),
     ] {
         assert!(cluster.ctl_command(&format!("route set {route}")).status().unwrap().success());

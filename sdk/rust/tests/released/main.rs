@@ -6,6 +6,8 @@
 mod v0_3;
 #[rustfmt::skip]
 mod v0_4;
+#[rustfmt::skip]
+mod v0_5;
 
 use std::any::TypeId;
 
