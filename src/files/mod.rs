@@ -1,8 +1,9 @@
 //! `kenger files`: a static file server that runs as an ordinary node.
 //!
 //! This file has the command line and the listener. [`site`] chooses the file for a request, a [`mount`] serves it, and its
-//! [`root`] decides what may be opened.
+//! [`root`] decides what may be opened as a [`file`](mod@file).
 
+mod file;
 mod mount;
 mod root;
 mod site;

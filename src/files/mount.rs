@@ -2,26 +2,29 @@
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::header::{
-    CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, LAST_MODIFIED,
-    RANGE,
+    ACCEPT_ENCODING, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_MODIFIED_SINCE,
+    IF_NONE_MATCH, IF_RANGE, LAST_MODIFIED, RANGE,
 };
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Request, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Request, StatusCode};
 use axum::response::Response;
 use kenger_types::log::THROTTLED;
 use kenger_types::route::RoutePath;
 use tower_http::services::ServeDir;
 
-use super::root::Root;
+use super::root::{Lookup, Root};
 
 #[derive(Debug, Clone)]
 pub(super) struct Mount {
     pub(super) path: RoutePath,
     pub(super) root: Root,
     pub(super) is_uploads: bool,
+    /// All of the site's directories of uploads. This directory may contain them, or lie in one.
+    pub(super) site_uploads: Arc<[Root]>,
 }
 
 impl Mount {
@@ -49,7 +52,8 @@ impl Mount {
             _ => {
                 // A build may replace the working directory with a new one.
                 let directory = std::path::absolute(directory).map_err(|error| error.to_string())?;
-                Ok(Self { path: path.parse::<RoutePath>()?, root: Root(directory.into()), is_uploads })
+                let root = Root(directory.into());
+                Ok(Self { path: path.parse::<RoutePath>()?, root, is_uploads, site_uploads: Arc::default() })
             }
         }
     }
@@ -61,8 +65,17 @@ impl Mount {
         request.uri = uri;
 
         loop {
-            let Some(response) = self.call(request.clone()).await? else { return Ok(None) };
+            let lookup = Lookup::new(self.root.clone(), Arc::clone(&self.site_uploads));
+            let response = self.call(request.clone(), lookup.clone()).await;
+            let is_upload = self.is_uploads || lookup.found_upload();
             let headers = &mut request.headers;
+
+            // One user's `a.csv.gz` is no encoding of another user's `a.csv`.
+            if is_upload && headers.remove(ACCEPT_ENCODING).is_some() {
+                continue;
+            }
+
+            let Some(response) = response? else { return Ok(None) };
             let is_outdated = |condition| {
                 let validators = [ETAG, LAST_MODIFIED].map(|name| response.headers().get(name));
                 headers.get(condition).is_some_and(|value| !validators.contains(&Some(value)))
@@ -77,15 +90,15 @@ impl Mount {
             } else if headers.contains_key(RANGE) && is_outdated(IF_RANGE) {
                 // RFC 9110, section 13.1.5. tower-http would continue a download with another version's bytes.
                 headers.remove(RANGE);
-            } else {
-                return Ok(Some(self.complete_headers(response)));
+            } else if !correct_range(headers, &response) {
+                return Ok(Some(complete_headers(response, is_upload)));
             }
         }
     }
 
-    async fn call(&self, request: Parts) -> io::Result<Option<Response>> {
+    async fn call(&self, request: Parts, lookup: Lookup) -> io::Result<Option<Response>> {
         let uri = request.uri.clone();
-        let mut files = ServeDir::with_backend("", self.root.clone())
+        let mut files = ServeDir::with_backend("", lookup)
             .precompressed_br()
             .precompressed_gzip()
             .precompressed_zstd()
@@ -100,18 +113,40 @@ impl Mount {
             }
         }
     }
+}
 
-    fn complete_headers(&self, mut response: Response) -> Response {
-        let headers = response.headers_mut();
-        let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-
-        // HTML and XML, which includes SVG, can run scripts. A sandbox for all types would disable PDF viewers.
-        if self.is_uploads && ["html", "xml", "xsl"].iter().any(|suffix| media_type.ends_with(suffix)) {
-            headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
-        } else if media_type == "text/plain" {
-            // Unlike HTML and CSS, it cannot declare its encoding.
-            headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-        }
-        response
+/// Replaces or removes a range that tower-http has mishandled (RFC 9110, sections 14.1.2 and 14.2). Returns true if it did.
+fn correct_range(request: &mut HeaderMap, response: &Response) -> bool {
+    let size = |value: &HeaderValue| value.to_str().ok()?.rsplit_once('/')?.1.parse::<u64>().ok();
+    let Some(size) = response.headers().get(CONTENT_RANGE).and_then(size) else { return false };
+    if size > 0 && response.status() == StatusCode::PARTIAL_CONTENT {
+        return false;
     }
+
+    let range =
+        request.get(RANGE).and_then(|value| value.to_str().ok()?.strip_prefix("bytes=")?.split_once('-'));
+    match range.filter(|_| size > 0) {
+        Some(("", "0")) => false,
+        Some((first, _)) if first.parse().is_ok_and(|first: u64| first >= size) => false,
+        // A suffix that is longer than the file.
+        Some(("", length)) if length.parse().is_ok_and(|length: u64| length > size) => {
+            request.insert(RANGE, HeaderValue::from_static("bytes=0-")).is_some()
+        }
+        // An empty file, another unit, or a malformed range.
+        _ => request.remove(RANGE).is_some(),
+    }
+}
+
+fn complete_headers(mut response: Response, is_upload: bool) -> Response {
+    let headers = response.headers_mut();
+    let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+
+    // HTML and XML, which includes SVG, can run scripts. A sandbox for all types would disable PDF viewers.
+    if is_upload && ["html", "xml", "xsl"].iter().any(|suffix| media_type.ends_with(suffix)) {
+        headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+    } else if media_type == "text/plain" {
+        // Unlike HTML and CSS, it cannot declare its encoding.
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    }
+    response
 }

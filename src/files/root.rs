@@ -3,14 +3,17 @@
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
 use nix::libc::{ELOOP, ENAMETOOLONG, ENOTDIR, O_PATH};
 use tokio::task::spawn_blocking;
-use tower_http::services::fs::{Backend, TokioBackend, TokioFile};
+use tower_http::services::fs::{Backend, TokioBackend};
+
+use super::file::{ServedFile, ServedMetadata};
 
 /// The only name with a leading dot that is meant to be public (RFC 8615).
 const WELL_KNOWN: &str = ".well-known";
@@ -40,27 +43,65 @@ impl Root {
     }
 }
 
-impl Backend for Root {
-    type File = TokioFile;
-    type Metadata = Metadata;
-    type OpenFuture = BoxFuture<'static, io::Result<TokioFile>>;
-    type MetadataFuture = BoxFuture<'static, io::Result<Metadata>>;
+/// The backend for one request.
+#[derive(Clone)]
+pub(super) struct Lookup {
+    root: Root,
+    uploads: Arc<[Root]>,
+    found_upload: Arc<AtomicBool>,
+}
+
+impl Lookup {
+    pub(super) fn new(root: Root, uploads: Arc<[Root]>) -> Self {
+        Self { root, uploads, found_upload: Arc::default() }
+    }
+
+    /// Returns true if a path has led into or through a directory of uploads.
+    pub(super) fn found_upload(&self) -> bool {
+        self.found_upload.load(Ordering::Relaxed)
+    }
+
+    fn locate(&self, path: &Path) -> io::Result<(File, Metadata)> {
+        let (handle, metadata) = self.root.locate(path)?;
+
+        // Inodes are compared, because a bind mount gives a directory a second canonical path.
+        let uploads: Vec<_> = self.uploads.iter().filter_map(|root| inode(&root.0)).collect();
+        if !uploads.is_empty() {
+            let resolved = fs::read_link(path_of(&handle))?;
+            let passed = path.ancestors().filter_map(|ancestor| inode(self.root.0.join(ancestor)));
+            let is_upload =
+                passed.chain(resolved.ancestors().filter_map(inode)).any(|id| uploads.contains(&id));
+            self.found_upload.fetch_or(is_upload, Ordering::Relaxed);
+        }
+        Ok((handle, metadata))
+    }
+}
+
+impl Backend for Lookup {
+    type File = ServedFile;
+    type Metadata = ServedMetadata;
+    type OpenFuture = BoxFuture<'static, io::Result<ServedFile>>;
+    type MetadataFuture = BoxFuture<'static, io::Result<ServedMetadata>>;
 
     fn open(&self, path: PathBuf) -> Self::OpenFuture {
-        let root = self.clone();
+        let lookup = self.clone();
         Box::pin(async move {
-            let (handle, metadata) = spawn_blocking(move || root.locate(&path)).await??;
+            let (handle, metadata) = spawn_blocking(move || lookup.locate(&path)).await??;
             if metadata.is_dir() {
                 return Err(ErrorKind::NotFound.into());
             }
-            TokioBackend.open(path_of(&handle)).await
+            TokioBackend.open(path_of(&handle)).await.map(ServedFile)
         })
     }
 
     fn metadata(&self, path: PathBuf) -> Self::MetadataFuture {
-        let root = self.clone();
-        Box::pin(async move { Ok(spawn_blocking(move || root.locate(&path)).await??.1) })
+        let lookup = self.clone();
+        Box::pin(async move { Ok(ServedMetadata(spawn_blocking(move || lookup.locate(&path)).await??.1)) })
     }
+}
+
+fn inode(path: impl AsRef<Path>) -> Option<(u64, u64)> {
+    fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
 /// Also true for a path with `..`.

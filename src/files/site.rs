@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 
 use axum::http::header::{ACCEPT, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
 use axum::http::request::Parts;
@@ -36,6 +37,12 @@ impl Site {
             mounts.push(Mount::parse(".")?);
         }
         mounts.sort_by_key(|mount| Reverse(mount.path.as_str().trim_end_matches('/').len()));
+
+        let uploads: Arc<[_]> =
+            mounts.iter().filter(|mount| mount.is_uploads).map(|mount| mount.root.clone()).collect();
+        for mount in &mut mounts {
+            mount.site_uploads = Arc::clone(&uploads);
+        }
 
         let fallback = fallback.map(|file| file.trim_start_matches('/'));
         if let Some(file) = fallback

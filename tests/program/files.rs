@@ -4,6 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::symlink;
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use nix::sys::stat::Mode;
 use tempfile::TempDir;
@@ -196,6 +197,88 @@ async fn assets_of_two_versions_and_later_uploads_are_served_at_their_paths() {
         );
     }
     server.expect("/media/missing", &[], 404, NOT_FOUND).await;
+}
+
+#[tokio::test]
+async fn an_upload_is_sandboxed_and_never_precompressed_on_any_path() {
+    let server = Server::start(
+        "up/x.html,up/x.html.gz,up/x.html.br,up/x.html.zst,up/only.gz,up/sub/index.html,up2/a.html,up2/a.html.gz",
+        ". /again=. /inner=up/sub --uploads /up=$PWD/link",
+    )
+    .await;
+    for (link, target) in [
+        ("link", "up"),
+        ("page.html", "up/x.html"),
+        ("404.html", "up/x.html"),
+        ("up/out.html", "../up2/a.html"),
+    ] {
+        symlink(target, server.directory.path().join(link)).unwrap();
+    }
+    let accept = ["Accept-Encoding: gzip, br, zstd"];
+
+    for (paths, status, file, policy) in [
+        ("/up/x.html //up/x.html /%75p/x.html /up%2Fx.html /./up/x.html //up/x", 200, "up/x.html", "sandbox"),
+        ("/again/up/x.html /link/x.html /page.html", 200, "up/x.html", "sandbox"),
+        ("//up/sub/ /inner/", 200, "up/sub/index.html", "sandbox"),
+        ("//up/out.html", 200, "up2/a.html", "sandbox"),
+        ("/missing //up/only", 404, "up/x.html", "sandbox"),
+        ("/up/only", 404, NOT_FOUND, ""),
+        ("/up/only.gz", 200, "up/only.gz", ""),
+        ("/up2/a.html", 200, "up2/a.html.gz", ""),
+    ] {
+        for path in paths.split(' ') {
+            for response in
+                [server.expect(path, &accept, status, file).await, server.send("HEAD", path, &accept).await]
+            {
+                assert_eq!(response.header("content-security-policy"), policy, "{path}");
+                assert_eq!(response.header("content-length"), file.len().to_string(), "{path}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_a_range_outside_the_file_is_unsatisfiable() {
+    let server = Server::start("abcd", ".").await;
+    fs::write(server.directory.path().join("empty"), "").unwrap();
+
+    for (path, range, status, body, content_range) in [
+        ("/abcd", "bytes=-500", 206, "abcd", "bytes 0-3/4"),
+        ("/abcd", "bytes=-4", 206, "abcd", "bytes 0-3/4"),
+        ("/abcd", "bytes=-1", 206, "d", "bytes 3-3/4"),
+        ("/abcd", "bytes=2-500", 206, "cd", "bytes 2-3/4"),
+        ("/abcd", "bytes=-0", 416, "", "bytes */4"),
+        ("/abcd", "bytes=4-", 416, "", "bytes */4"),
+        ("/abcd", "bytes=-99999999999999999999", 200, "abcd", ""),
+        ("/abcd", "bytes=0-99999999999999999999", 200, "abcd", ""),
+        ("/abcd", "bytes=0-0,-500", 200, "abcd", ""),
+        ("/abcd", "items=0-1", 200, "abcd", ""),
+        ("/empty", "bytes=-500", 200, "", ""),
+        ("/empty", "bytes=0-", 200, "", ""),
+    ] {
+        let response = server.expect(path, &[&format!("Range: {range}")], status, body).await;
+        assert_eq!(response.header("content-range"), content_range, "{range}");
+    }
+}
+
+#[tokio::test]
+async fn a_file_of_any_date_is_served() {
+    // Unlike ext4, tmpfs stores dates after the year 9999.
+    let directory = tempfile::tempdir_in("/dev/shm").unwrap();
+    create(directory.path(), "a");
+    let server = Server::start("unused", directory.path().to_str().unwrap()).await;
+    let year_10000 = UNIX_EPOCH + Duration::from_secs(253_402_300_800);
+    let instant = Duration::from_nanos(1);
+
+    for (date, has_validators) in
+        [(UNIX_EPOCH - instant, false), (UNIX_EPOCH, true), (year_10000 - instant, true), (year_10000, false)]
+    {
+        fs::File::open(directory.path().join("a")).unwrap().set_modified(date).unwrap();
+        let response =
+            server.expect("/a", &["If-Modified-Since: Fri, 01 Jan 2100 00:00:00 GMT"], 200, "a").await;
+        assert_eq!(!response.header("etag").is_empty(), has_validators, "{date:?}");
+        assert_eq!(server.send("HEAD", "/a", &[]).await.status, 200);
+    }
 }
 
 #[tokio::test]
