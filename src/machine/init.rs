@@ -47,6 +47,9 @@ async fn init(command: &InitCommand, setup: &Setup<'_>) -> Result<()> {
             "this machine has joined a cluster; run `kenger join` without arguments to start its services";
         return Err(CommandError::Conflict(message.to_owned()));
     }
+    if layout.is_system() {
+        super::deploy::repair::repair_units().await;
+    }
     let roots = command.acme_directory_ca.as_deref().map(acme_roots).transpose()?;
 
     prepare(setup, command.acme_agree_terms).await?;

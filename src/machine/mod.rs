@@ -2,7 +2,7 @@
 //! `deploy` starts versions as systemd units. The result is ordinary settings files, which the operator may edit.
 //!
 //! Modules use each other in one direction: [`terminal`], [`layout`] ← [`run`], [`systemd`], [`settings_file`], [`network`] ←
-//! [`firewall`], [`foreground`], [`inventory`] ← [`setup`] ← [`init`], [`join`], [`invite`], [`retire`], [`deploy`] ← [`restore`].
+//! [`firewall`], [`foreground`], [`inventory`] ← [`setup`] ← [`deploy`] ← [`init`], [`join`], [`invite`], [`retire`] ← [`restore`].
 
 pub(crate) mod deploy;
 mod firewall;

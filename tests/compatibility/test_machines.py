@@ -5,9 +5,23 @@ import subprocess
 
 import pytest
 from launcher import KENGER, TIMEOUT_SECONDS, environment, eventually
-from recordings import extract, is_since, recordings
+from recordings import RELEASES, extract, is_since, recordings
 
-from machine import GATEWAY, GREETING, HTTP, MEMBER, SECOND_HTTP, SECRET, WORKER_FLAGS, Machine, app_unit, missing_requirement
+from machine import (
+    GATEWAY,
+    GREETING,
+    HTTP,
+    MEMBER,
+    SECOND_HTTP,
+    SECRET,
+    WORKER_FLAGS,
+    Machine,
+    app_unit,
+    missing_requirement,
+)
+
+# No quoting changes it.
+SECRET_START = SECRET.split()[0]
 
 
 @pytest.fixture
@@ -26,6 +40,11 @@ def settings_and_secrets(machine):
     files = [file for directory in directories for file in directory.iterdir()]
     names = {"address", "peer-secret", "member.toml", "gateway.toml"}
     return {file: file.read_text() for file in files if file.name in names or file.suffix == ".token"}
+
+
+def exposing_files(machine):
+    public = [file for file in (machine.root / "etc").rglob("*") if file.is_file() and file.stat().st_mode & 0o044]
+    return [file for file in public if SECRET_START in file.read_text()]
 
 
 @recordings("machine.txz")
@@ -66,6 +85,13 @@ def test_upgraded_machines_serve_and_roll_back(machine, recording):
     assert settings_and_secrets(machine) == before
     assert "runs already" in machine.deploy("v2", *worker_flags)
 
+    if worker_flags:
+        assert exposing_files(machine) == []
+        (machine.root / "tmp/worker").unlink()
+        machine.run("systemctl", "restart", app_unit("v2"))
+        assert_secret_arrives("/srv/v2")
+        assert SECRET_START not in machine.try_run("sh", "-c", "cat /proc/[0-9]*/cmdline").stdout
+
     # The release's checksums still protect the previous version.
     program = machine.root / "srv/v1/app.py"
     code = program.read_text()
@@ -84,3 +110,34 @@ def test_upgraded_machines_serve_and_roll_back(machine, recording):
     assert "GREETING" in machine.run("kenger", "app", "status", "shop")
     machine.run("kenger", "deploy", "shop", "--version=v3", "--dir=/srv/v2", "--now", "--worker=jobs=")
     eventually(lambda: machine.get(HTTP), f"/srv/v2 {GREETING}")
+    assert exposing_files(machine) == []
+
+
+@pytest.mark.parametrize("recording", [RELEASES / "0.5/machine.txz"], ids=["0.5"])
+def test_secrets_move_out_of_all_units_without_the_registry(machine):
+    units = machine.root / "etc/systemd/system"
+    edited = units / app_unit("v1")
+    edited.write_text(f"{edited.read_text()}# the operator's note\n")
+    (units / app_unit("v1:spare")).write_text(edited.read_text())
+    assert len(exposing_files(machine)) == 5
+
+    # A running deployment has the application's lock.
+    postponed = machine.try_run("flock", "/etc/kenger/.deploy of shop.lock", "kenger", "app", "repair")
+    assert (postponed.returncode, len(exposing_files(machine))) == (0, 5)
+
+    warnings = machine.try_run("kenger", "app", "repair").stderr
+    assert "LD_SDK_KEY" in warnings
+    assert SECRET_START not in warnings
+    assert exposing_files(machine) == []
+    assert "the operator's note" in edited.read_text()
+    assert machine.try_run("kenger", "app", "repair").stderr == ""
+
+    worker = app_unit("v1:worker-jobs")
+    machine.run("systemctl", "start", worker)
+    eventually(machine.worker_report, f"/srv/v1 {SECRET}")
+    variables = machine.run("sh", "-c", f"cat /proc/$(cat /run/units/{worker}.pid)/environ").split("\0")
+    assert {variable for variable in variables if "LD_" in variable} == {f"LD_SDK_KEY={SECRET}", "LD_BIND_NOW="}
+
+    # A unit's hooks run as root, with the variables of this file.
+    installed = (machine.root / "etc/kenger/apps/kenger-app-shop@v1.env").read_text()
+    assert not any(line.startswith("LD_") for line in installed.splitlines())

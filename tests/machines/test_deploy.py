@@ -125,7 +125,8 @@ def what_an_application_gets(machine):
     assert (report["variables"]["SECRET"], report["variables"]["RATE"]) == ('a $b `c` "d" \\\nnext', "5%")
     assert report["variables"]["DROP_IN"] == "1"
     assert report["variables"]["LD_BIND_NOW"] == "1"
-    assert "LD_" not in machine.sh("cat /etc/kenger/apps/kenger-app-echo@*.env")
+    machine.sh("! grep ^LD_ /etc/kenger/apps/kenger-app-echo@*.env")
+    assert "LD_BIND_NOW=1" not in machine.sh("cat /etc/systemd/system/kenger-app-echo@*.service")
     assert report["uid"] != 0
     assert report["secrets"] == []
     assert machine.json("node list echo")[0]["metadata"]["version"] == "1.0+a b%$"

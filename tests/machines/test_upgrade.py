@@ -62,6 +62,7 @@ def test_applications_of_the_latest_release(lab, monkeypatch):
 def upgrade(machine):
     before = programs(machine)
     machine.install()
+    assert "LD_BIND_NOW=1" not in machine.sh("cat /etc/systemd/system/kenger-app-*.service")
     eventually("the gateway has handed over", lambda: "has replaced the gateway" in machine.journal())
     eventually("all are healthy", lambda: machine.sh("kenger app list").count(" healthy") == 6)
     assert programs(machine) == before

@@ -4,6 +4,11 @@ use std::path::Path;
 
 use kenger_types::{Invalid, parse};
 
+use crate::machine::layout::{Access, Layout};
+
+/// Precedes the name of a variable that [affects the loader](Variable::affects_loader) until the application's program starts.
+const INERT_PREFIX: &str = "_KENGER_APP_";
+
 /// What a backslash escapes between double quotes, in a user's file and in systemd's.
 const DOTENV_ESCAPES: &[char] = &['n', '"', '\\'];
 const SYSTEMD_ESCAPES: &[char] = &['"', '\\', '`', '$'];
@@ -16,6 +21,7 @@ pub(super) struct Variable {
 
 impl Variable {
     fn new(name: &str, value: String) -> Result<Self, String> {
+        let name = name.trim_start_matches(INERT_PREFIX);
         let is_name = name.starts_with(|char: char| !char.is_ascii_digit())
             && name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_');
         if !is_name {
@@ -48,16 +54,16 @@ impl Variable {
         self.name.starts_with("LD_") || self.name == "GCONV_PATH"
     }
 
-    /// Returns an argument for `env`.
     pub(super) fn assignment(&self) -> String {
         format!("{}={}", self.name, self.value)
     }
 
     /// Returns a line for `EnvironmentFile=`, see `systemd.exec(5)`.
-    pub(super) fn line(&self) -> String {
+    fn line(&self) -> String {
+        let prefix = if self.affects_loader() { INERT_PREFIX } else { "" };
         let escaped =
             self.value.chars().flat_map(|char| [SYSTEMD_ESCAPES.contains(&char).then_some('\\'), Some(char)]);
-        format!("{}=\"{}\"\n", self.name, escaped.flatten().collect::<String>())
+        format!("{prefix}{}=\"{}\"\n", self.name, escaped.flatten().collect::<String>())
     }
 }
 
@@ -67,7 +73,25 @@ pub(super) fn read(path: &Path) -> Result<Vec<Variable>, Invalid> {
     parse_file(path, &text, DOTENV_ESCAPES)
 }
 
-/// Reads a file of [`Variable::line`]s.
+/// Writes the file for `EnvironmentFile=`, which only root can read. Units and command lines are visible to all users.
+pub(super) fn install(path: &Path, variables: &[Variable]) -> crate::machine::Result<()> {
+    Layout::System.write(path, &variables.iter().map(Variable::line).collect::<String>(), Access::Owner)
+}
+
+/// Returns the option with which `env` removes [`INERT_PREFIX`] from the variables that have it. `env` substitutes the values
+/// itself, so they are in no command line.
+pub(super) fn renaming_option(variables: &[Variable]) -> Option<String> {
+    let (removals, assignments): (String, String) = variables
+        .iter()
+        .filter(|variable| variable.affects_loader())
+        .map(|Variable { name, .. }| {
+            (format!(" -u {INERT_PREFIX}{name}"), format!(" {name}=${{{INERT_PREFIX}{name}}}"))
+        })
+        .unzip();
+    (!assignments.is_empty()).then(|| format!("-S{removals}{assignments}"))
+}
+
+/// Reads a file that [`install`] has written.
 pub(super) fn read_installed(path: &Path) -> Result<Vec<Variable>, Invalid> {
     let text =
         std::fs::read_to_string(path).map_err(|error| Invalid(format!("{}: {error}", path.display())))?;
@@ -165,8 +189,8 @@ mod tests {
 
     #[test]
     fn installed_variables_are_read_back_unchanged() {
-        let variables =
-            ["A=old", "B= $x `y` \"z\" \\n \\\r\n# é'", "A="].map(|flag| Variable::from_flag(flag).unwrap());
+        let variables = ["A=old", "LD_B= $x `y` \"z\" \\n \\\r\n# é'", "A="]
+            .map(|flag| Variable::from_flag(flag).unwrap());
         let text: String = variables.iter().map(Variable::line).collect();
         let read = merge(parse_file(Path::new("env"), &text, SYSTEMD_ESCAPES).unwrap());
         assert_eq!(read, [variables[2].clone(), variables[1].clone()]);

@@ -2,6 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::ops::Range;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use super::environment::{self, Variable};
 use super::registry::Registry;
 use super::release::Release;
 use super::template::ENV;
+use super::unit::Unit;
 use crate::machine::layout::failed;
 use crate::machine::{CommandError, Result};
 
@@ -61,17 +63,14 @@ pub(super) fn definition(release: &Release, registry: &Registry) -> Result<Defin
 
     // A user's own `env` is in quotes.
     let command = command.strip_prefix(ENV).unwrap_or(command);
-    let mut command = words(&command.replace("$$", "$")).into_iter().peekable();
-    let mut variables = environment::read_installed(&unit.environment_file())?;
-    while let Some(assignment) = command.next_if(|word| !word.as_bytes().starts_with(b"/")) {
-        variables.push(Variable::from_flag(&assignment.to_string_lossy()).map_err(|_| edited())?);
-    }
+    let mut command =
+        words(&command.replace("$$", "$")).into_iter().skip_while(|word| !word.as_bytes().starts_with(b"/"));
 
     Ok(Definition {
         directory: release.directory.clone(),
         program: command.next().ok_or_else(edited)?.into(),
         arguments: command.collect(),
-        variables: environment::merge(variables),
+        variables: variables(&unit, &text)?,
         search_path: settings("Environment=")
             .find_map(|line| value(&words(line), "PATH="))
             .unwrap_or_default(),
@@ -82,6 +81,24 @@ pub(super) fn definition(release: &Release, registry: &Registry) -> Result<Defin
         lifecycle: release.lifecycle.clone(),
         unit,
     })
+}
+
+/// Returns all variables of a version. `text` is its unit, which may not be repaired yet.
+pub(super) fn variables(unit: &Unit, text: &str) -> Result<Vec<Variable>> {
+    let mut variables = environment::read_installed(&unit.environment_file())?;
+    let exposed = exposed_variables(text).map_or("", |range| &text[range]);
+    for assignment in words(&exposed.replace("$$", "$")).iter().skip(1) {
+        variables.push(Variable::from_flag(&assignment.to_string_lossy())?);
+    }
+    Ok(environment::merge(variables))
+}
+
+/// Finds the `env "NAME=VALUE" …` that precedes the program in a unit of release 0.4 or 0.5. Quotes within a word are escaped,
+/// so no value or argument matches these patterns.
+pub(super) fn exposed_variables(unit: &str) -> Option<Range<usize>> {
+    let start = ["GCONV_PATH=", "LD_"].iter().find_map(|name| unit.find(&format!("{ENV} \"{name}")))?;
+    let last_space = start + unit[start..].lines().next()?.find(" \"/")?;
+    Some(start..last_space + " ".len())
 }
 
 fn value(words: &[OsString], prefix: &str) -> Option<OsString> {

@@ -5,7 +5,7 @@
 //!
 //! Modules use each other in one direction: [`environment`], [`files`], [`lifecycle`], [`names`], [`resolve`] ← [`unit`](mod@unit) ←
 //! [`definition`] ← [`template`], [`release`], [`registry`] ← [`cleanup`], [`installed`], [`machines`], [`startup`] ← [`one_off`],
-//! [`settings`] ← [`deployment`] ← [`follow`], [`rollback`] ← [`app`].
+//! [`repair`], [`settings`] ← [`deployment`] ← [`follow`], [`rollback`] ← [`app`].
 
 pub(crate) mod app;
 mod cleanup;
@@ -21,6 +21,7 @@ mod names;
 mod one_off;
 mod registry;
 mod release;
+pub(super) mod repair;
 mod resolve;
 mod rollback;
 mod settings;
@@ -117,6 +118,7 @@ async fn deploy(command: &DeployCommand) -> Result<()> {
     systemd::require(
         "start the program with `kenger run --port auto --exit-when-lost` under your supervisor",
     )?;
+    repair::repair_units().await;
     let registry = Registry::new(&command.namespace)?;
     let lock = lock(&command.namespace)?;
     let mut stop = StopSignals::listen()?;

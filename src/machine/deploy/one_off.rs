@@ -9,6 +9,7 @@ use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
 
 use super::definition::Definition;
+use super::environment;
 use super::lifecycle::SHELL;
 use super::startup::Failure;
 use super::template::ENV;
@@ -80,7 +81,8 @@ fn systemd_run(definition: &Definition, unit: &Unit, options: &[&str], words: Ve
         command.arg(format!("--property={}", setting.replace("%%", "%")));
     }
     command.args(["--", ENV]);
-    for word in definition.loader_variables().chain(words).map(OsString::into_vec) {
+    let renaming = environment::renaming_option(&definition.variables).map(OsString::from);
+    for word in renaming.into_iter().chain(words).map(OsString::into_vec) {
         let parts: Vec<_> = word.split(|byte| *byte == b'$').collect();
         command.arg(OsString::from_vec(parts.join(b"$$".as_slice())));
     }

@@ -12,7 +12,7 @@ use super::definition::Definition;
 use super::files::Files;
 use super::lifecycle::Lifecycle;
 use super::names;
-use super::unit::Unit;
+use super::unit::{Unit, files_in};
 use crate::machine::layout::{Access, Layout, failed};
 use crate::machine::{Result, systemd};
 
@@ -54,7 +54,13 @@ impl Release {
     }
 
     pub(super) fn load(unit: &Unit) -> Result<Self> {
-        read(&path(unit))
+        read(&path(&unit.stem))
+    }
+
+    /// Returns the release to which the file of a unit or of a companion belongs.
+    pub(super) fn of_unit_file(file: &Path) -> Result<Self> {
+        let stem = file.file_stem().unwrap_or_default().to_string_lossy();
+        read(&path(stem.split(':').next().unwrap_or_default()))
     }
 
     /// Returns the releases of a namespace, the latest first.
@@ -71,7 +77,7 @@ impl Release {
 
     pub(super) fn save(&self) -> Result<()> {
         let json = serde_json::to_string(self).map_err(io::Error::from)?;
-        Layout::System.write(&path(&self.unit()), &json, Access::Owner)
+        Layout::System.write(&path(&self.unit().stem), &json, Access::Owner)
     }
 
     /// Stops the version, and forgets it. Its log and the application's files stay.
@@ -89,9 +95,8 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     fn existing_files(unit: &Unit) -> Vec<(PathBuf, Access)> {
-        let companions = unit.companion("").stem;
-        let units = files_in(systemd::UNIT_DIRECTORY, &companions).chain([unit.file()]);
-        let private = [unit.environment_file(), path(unit)].map(|path| (path, Access::Owner));
+        let units = unit.files().into_iter();
+        let private = [unit.environment_file(), path(&unit.stem)].map(|path| (path, Access::Owner));
         units.map(|path| (path, Access::Everyone)).chain(private).filter(|(path, _)| path.is_file()).collect()
     }
 
@@ -126,15 +131,8 @@ impl Snapshot {
     }
 }
 
-fn files_in(directory: &str, prefix: &str) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries
-        .filter(move |entry| entry.file_name().to_string_lossy().starts_with(prefix))
-        .map(|entry| entry.path())
-}
-
-fn path(unit: &Unit) -> PathBuf {
-    Path::new(DIRECTORY).join(format!("{}.json", unit.stem))
+fn path(unit_stem: &str) -> PathBuf {
+    Path::new(DIRECTORY).join(format!("{unit_stem}.json"))
 }
 
 fn read(path: &Path) -> Result<Release> {

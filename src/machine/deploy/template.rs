@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::definition::Definition;
-use super::environment::Variable;
+use super::environment::{self, Variable};
 use super::lifecycle::SHELL;
 use super::names;
 use super::unit::Unit;
@@ -26,11 +26,7 @@ impl Definition {
     pub(super) async fn install(&self) -> Result<()> {
         systemd::install_defaults()?;
         self.unit.ports().claim(1)?;
-
-        // Variables have a file that only root can read. Those in a unit are visible to all users.
-        let variables = self.variables.iter().filter(|variable| !variable.affects_loader());
-        let variables: String = variables.map(Variable::line).collect();
-        Layout::System.write(&self.unit.environment_file(), &variables, Access::Owner)?;
+        environment::install(&self.unit.environment_file(), &self.variables)?;
 
         for (name, command) in &self.lifecycle.workers {
             self.write(
@@ -137,18 +133,8 @@ RestartSec=1
         )
     }
 
-    /// Returns the arguments for `env` that only the application's own programs get.
-    pub(super) fn loader_variables(&self) -> impl Iterator<Item = OsString> {
-        self.variables
-            .iter()
-            .filter(|variable| variable.affects_loader())
-            .map(|variable| variable.assignment().into())
-    }
-
     fn command_line(&self, command: impl IntoIterator<Item = OsString>) -> String {
-        let env = self.loader_variables().next().map(|_| ENV.to_owned());
-        let words = self.loader_variables().chain(command).map(quote_argument);
-        env.into_iter().chain(words).collect::<Vec<_>>().join(" ")
+        env_command(&self.variables) + &command.into_iter().map(quote_argument).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the settings that all processes of the version share.
@@ -208,4 +194,10 @@ RestrictSUIDSGID=yes
         }
         text
     }
+}
+
+/// Returns what precedes an application's program in a unit, to give it the variables that affect the loader.
+pub(super) fn env_command(variables: &[Variable]) -> String {
+    let option = environment::renaming_option(variables);
+    option.map(|option| format!("{ENV} {} ", quote_argument(option))).unwrap_or_default()
 }

@@ -1,9 +1,9 @@
 //! Starts, stops and inspects the systemd unit of one version, and its *companions*, whose names continue with a colon.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
+use std::{fmt, fs};
 
 use kenger_types::{NamespaceName, ServiceVersion};
 use nix::libc::ENOTCONN;
@@ -89,6 +89,15 @@ impl Unit {
 
     pub(super) fn file(&self) -> PathBuf {
         Path::new(systemd::UNIT_DIRECTORY).join(self.to_string())
+    }
+
+    /// Returns the existing files of the unit and its companions.
+    pub(super) fn files(&self) -> Vec<PathBuf> {
+        let companions = self.companion("").stem;
+        files_in(systemd::UNIT_DIRECTORY, &companions)
+            .chain([self.file()])
+            .filter(|path| path.is_file())
+            .collect()
     }
 
     pub(super) fn environment_file(&self) -> PathBuf {
@@ -184,6 +193,13 @@ impl Unit {
         let _ =
             systemd::systemctl(&["reset-failed", &self.companion("*").to_string(), &self.to_string()]).await;
     }
+}
+
+pub(super) fn files_in(directory: &str, prefix: &str) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .filter(move |entry| entry.file_name().to_string_lossy().starts_with(prefix))
+        .map(|entry| entry.path())
 }
 
 #[cfg(test)]

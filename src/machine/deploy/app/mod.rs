@@ -14,7 +14,7 @@ use clap::Subcommand;
 use kenger_types::NamespaceName;
 
 use super::registry::Registry;
-use super::{installed, one_off, resolve};
+use super::{installed, one_off, repair, resolve};
 use crate::machine::{self, Result, systemd};
 
 #[derive(Subcommand)]
@@ -58,12 +58,16 @@ pub(crate) enum AppCommand {
     /// Stop an application, delete its units and variables, and revoke its token.
     #[command(after_help = "Example: kenger app remove shop")]
     Remove(remove::RemoveCommand),
+    /// Only repair the units of earlier releases, as each command does first. The package runs it.
+    #[command(hide = true)]
+    Repair,
 }
 
 pub(crate) fn run(command: AppCommand) -> ExitCode {
     let mut program_code = None;
     let code = machine::block_on(async {
         systemd::require("use the commands of your own supervisor")?;
+        repair::repair_units().await;
         match command {
             AppCommand::List => status::list().await,
             AppCommand::Status { namespace } => status::show(&namespace).await,
@@ -76,6 +80,7 @@ pub(crate) fn run(command: AppCommand) -> ExitCode {
                 Ok(())
             }
             AppCommand::Remove(command) => remove::remove(&command).await,
+            AppCommand::Repair => Ok(()),
         }
     });
     program_code.unwrap_or(code)
