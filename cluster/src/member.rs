@@ -150,9 +150,15 @@ impl Member {
         Timestamp::from_unix_ms(self.parts().reporter.clock.unix_ms())
     }
 
-    /// Returns immediately if this member has read another clock since its start. Otherwise tries, for up to two seconds.
-    pub async fn learn_cluster_time(&self) {
-        self.parts().reporter.clock.learn().await;
+    /// Returns the time at which a token's lifetime begins. It precedes [`Member::cluster_time`] while the known clocks
+    /// disagree, and the one that would decide is missing.
+    pub fn earliest_cluster_time(&self) -> Timestamp {
+        Timestamp::from_unix_ms(self.parts().reporter.clock.earliest_unix_ms())
+    }
+
+    /// After a start, waits up to two seconds for the other members' clocks. Returns false if all of them are still unknown.
+    pub async fn learn_cluster_time(&self) -> bool {
+        self.parts().reporter.clock.learn().await
     }
 
     /// Returns by how many milliseconds each member's clock is ahead of [`Member::cluster_time`].

@@ -25,6 +25,7 @@ mod scenarios;
 mod settings;
 mod signals;
 mod silent_address;
+mod skewed_start;
 mod static_nodes;
 mod tls;
 mod webhook;

@@ -3,6 +3,9 @@
 //!
 //! Each member reads the others' clocks every second, and advances the readings by its monotonic clock. So a member that is
 //! down or cut off still counts. If the number of clocks is even, the time of the previous round breaks the tie.
+//!
+//! After a start, the time is *settled* once all clocks are known, a majority agrees, or a member with a settled time responds.
+//! Until then there may be two middle clocks. Lifetimes begin by the earlier one and end by the later one, so neither extends them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +24,8 @@ use crate::peer::{PeerAddress, Purpose, Request, Response};
 use crate::raft::StateHandle;
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// The same until the time is settled.
+const UNSETTLED_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// A reading is wrong by at most half of its round trip, so later responses are ignored.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member uses its own clock while that is this close to the median, because it has no error of measurement.
@@ -46,6 +51,11 @@ impl ClusterClock {
         self.readings.borrow().median_ms(self.leader.env.unix_ms(), self.leader.env.now())
     }
 
+    /// As [`Self::unix_ms`], but returns the earlier of two middle clocks.
+    pub(crate) fn earliest_unix_ms(&self) -> u64 {
+        self.readings.borrow().middle_ms(self.leader.env.unix_ms(), self.leader.env.now())[0]
+    }
+
     /// Returns by how many milliseconds each known clock is ahead of the cluster's time, this member's included.
     pub(crate) fn skews_ms(&self) -> BTreeMap<MemberId, i64> {
         let own_ms = self.leader.env.unix_ms();
@@ -58,20 +68,28 @@ impl ClusterClock {
         clocks.map(|(id, clock_ms)| (id, clock_ms.wrapping_sub(median_ms).cast_signed())).collect()
     }
 
-    /// Tries to read another clock, unless this member has done so since its start. Waits at most [`READ_TIMEOUT`].
+    /// Waits at most [`READ_TIMEOUT`] for the time to settle after a start. Returns false if no other clock could be read.
     /// A member that is cut off waits only for its first attempt.
-    pub(crate) async fn learn(&self) {
+    pub(crate) async fn learn(&self) -> bool {
         let mut readings = self.readings.subscribe();
-        let is_known = !readings.borrow().others.is_empty();
-        if is_known || self.others().is_empty() {
-            return;
-        }
+        let is_done = |readings: &Readings| match readings.first_read_at {
+            // A member that stays down must not delay every request.
+            Some(at) => readings.previous.is_some() || self.leader.env.now() >= at + READ_TIMEOUT,
+            None => readings.has_tried && self.leader.observer.leadership().leader.is_none(),
+        };
 
-        let has_tried = readings.borrow().has_tried;
-        if !has_tried || self.leader.observer.leadership().leader.is_some() {
+        if !is_done(&readings.borrow()) && !self.decides_alone() {
             self.wanted.notify_one();
-            let _ = timeout(READ_TIMEOUT, readings.changed()).await;
+            let _ = timeout(READ_TIMEOUT, readings.wait_for(is_done)).await;
         }
+        readings.borrow().first_read_at.is_some() || self.decides_alone()
+    }
+
+    /// The only voter must not depend on a member that has failed to join.
+    fn decides_alone(&self) -> bool {
+        let observer = &self.leader.observer;
+        self.others().is_empty()
+            || observer.metrics().membership_config.membership().voter_ids().eq([observer.id().0])
     }
 
     /// Returns a problem for each clock that causes a warning.
@@ -99,14 +117,17 @@ impl ClusterClock {
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             let others = self.others();
-            join_all(others.iter().map(|other| self.read(other))).await;
+            join_all(others.iter().map(|other| self.read(other, others.len() + 1))).await;
             self.end_round(&others);
 
             let skew_ms = self.skews_ms().remove(&self.leader.observer.id());
             if let Some(warning) = skew_ms.and_then(skew_warning) {
                 tracing::warn!(target: THROTTLED, "{warning}");
             }
-            let _ = timeout(READ_INTERVAL, self.wanted.notified()).await;
+
+            let is_settled = others.is_empty() || self.readings.borrow().previous.is_some();
+            let interval = if is_settled { READ_INTERVAL } else { UNSETTLED_READ_INTERVAL };
+            let _ = timeout(interval, self.wanted.notified()).await;
         }
     }
 
@@ -115,7 +136,7 @@ impl ClusterClock {
         if self.state.load().schema() >= Schema::V5 { self.leader.observer.others() } else { Vec::new() }
     }
 
-    async fn read(&self, other: &PeerAddress) {
+    async fn read(&self, other: &PeerAddress, members: usize) {
         let LeaderCall { env, peers, .. } = &self.leader;
         let sent_at = env.now();
         let response = peers.call(other, Purpose::Client, &Request::Clock, READ_TIMEOUT).await;
@@ -128,6 +149,8 @@ impl ClusterClock {
             self.readings.send_modify(|readings| {
                 readings.others.insert(other.member, Reading { unix_ms: own_ms, at });
                 readings.previous = readings.previous.or(cluster_ms.map(|unix_ms| Reading { unix_ms, at }));
+                readings.first_read_at.get_or_insert(at);
+                readings.settle(members, env.unix_ms(), env.now());
             });
         }
     }
@@ -140,7 +163,8 @@ impl ClusterClock {
         self.readings.send_modify(|readings| {
             readings.has_tried |= !others.is_empty();
             readings.others.retain(|id, _| others.iter().any(|other| other.member == *id));
-            if !readings.others.is_empty() || (leads && self.leader.observer.others().is_empty()) {
+            let is_settled = readings.previous.is_some() && !readings.others.is_empty();
+            if is_settled || (leads && self.leader.observer.others().is_empty()) {
                 readings.previous = Some(reading);
             }
         });
@@ -175,24 +199,43 @@ impl Reading {
 struct Readings {
     /// The last reading of each other member.
     others: BTreeMap<MemberId, Reading>,
-    /// The cluster's time after the previous round. After a start, it comes from the first member that knows it.
+    /// The cluster's time after the previous round. `None` until it is settled.
     previous: Option<Reading>,
+    first_read_at: Option<Instant>,
     /// A round with other members has ended.
     has_tried: bool,
 }
 
 impl Readings {
+    fn clocks_ms(&self, own_ms: u64, now: Instant) -> impl Iterator<Item = u64> {
+        self.others.values().map(move |reading| reading.unix_ms_at(now)).chain([own_ms])
+    }
+
+    /// Settles the time if the missing clocks cannot change it.
+    fn settle(&mut self, members: usize, own_ms: u64, now: Instant) {
+        let unix_ms = self.median_ms(own_ms, now);
+        let agreeing =
+            self.clocks_ms(own_ms, now).filter(|clock_ms| clock_ms.abs_diff(unix_ms) <= TOLERANCE_MS).count();
+        if agreeing > members / 2 || self.others.len() + 1 >= members {
+            self.previous.get_or_insert(Reading { unix_ms, at: now });
+        }
+    }
+
+    /// Of two middle clocks, the later one revives nothing.
     fn median_ms(&self, own_ms: u64, now: Instant) -> u64 {
-        let others = self.others.values().map(|reading| reading.unix_ms_at(now));
-        let mut clocks: Vec<_> = others.chain([own_ms]).collect();
+        self.middle_ms(own_ms, now)[1]
+    }
+
+    /// Returns the earlier and the later middle clock, which are the same once the time is settled.
+    fn middle_ms(&self, own_ms: u64, now: Instant) -> [u64; 2] {
+        let mut clocks: Vec<_> = self.clocks_ms(own_ms, now).collect();
         if clocks.len().is_multiple_of(2) {
             clocks.extend(self.previous.map(|reading| reading.unix_ms_at(now)));
         }
         clocks.sort_unstable();
 
-        // Of two clocks without a history, the later one revives nothing.
-        let median_ms = clocks[clocks.len() / 2];
-        if median_ms.abs_diff(own_ms) <= TOLERANCE_MS { own_ms } else { median_ms }
+        let middle = [clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]];
+        middle.map(|clock_ms| if clock_ms.abs_diff(own_ms) <= TOLERANCE_MS { own_ms } else { clock_ms })
     }
 }
 
@@ -222,7 +265,7 @@ mod tests {
             let readings = Readings {
                 others: (1..).map(MemberId).zip(others.iter().copied().map(reading)).collect(),
                 previous: Some(reading(previous)),
-                has_tried: true,
+                ..Readings::default()
             };
             // The readings are a day old.
             let median_ms = readings.median_ms((own + 1) * DAY_MS, at + Duration::from_millis(DAY_MS));

@@ -108,6 +108,7 @@ impl Authenticator {
     }
 
     pub(crate) async fn by_ticket(&self, ticket: &str) -> Result<Caller, HttpError> {
+        self.require_cluster_time().await?;
         let message = "the login has expired, or is from another cluster; log in again";
         self.by_reference(|_| ticket::open(&self.member, ticket), message).await
     }
@@ -162,10 +163,12 @@ impl Authenticator {
         }
         let (table, hash) = found.ok_or_else(HttpError::unknown_token)?;
 
-        if table.expires(&hash) {
-            self.member.learn_cluster_time().await;
+        // This member's own clock suffices for a stale read, but not to tell a client that its token has expired.
+        let caller = || self.caller(&table, &hash, None).unwrap_or_else(|| Err(HttpError::unknown_token()));
+        if table.expires(&hash) && !self.member.learn_cluster_time().await && caller().is_err() {
+            self.require_cluster_time().await?;
         }
-        self.caller(&table, &hash, None).unwrap_or_else(|| Err(HttpError::unknown_token()))
+        caller()
     }
 
     async fn by_session(&self, secret: &SessionSecret) -> Result<Caller, HttpError> {
@@ -209,6 +212,22 @@ impl Authenticator {
         })?;
         // Boxed, so that this rare path does not enlarge the future of every request.
         Ok(Box::pin(self.member.read_barrier()).await?)
+    }
+
+    /// Fails while this member knows no clock of the others.
+    pub(crate) async fn require_cluster_time(&self) -> Result<(), HttpError> {
+        if self.member.learn_cluster_time().await {
+            return Ok(());
+        }
+
+        self.catch_up().await?;
+        if self.member.learn_cluster_time().await {
+            return Ok(());
+        }
+        Err(HttpError::new(
+            ErrorCode::NotReady,
+            "this member does not know the cluster's time yet; ask another member",
+        ))
     }
 
     /// Fails unless the caller would be authenticated again, with the same rights.

@@ -57,6 +57,11 @@ impl Caller {
         self.origin.address
     }
 
+    /// Returns true if the caller's validity depends on the time.
+    pub(crate) fn expires(&self) -> bool {
+        self.session().is_some() || self.token().is_some_and(|token| token.expires_at.is_some())
+    }
+
     /// Returns the token's name for logs; a dash without a token.
     pub(crate) fn name(&self) -> &str {
         self.token.as_ref().map_or("-", |token| &token.name)

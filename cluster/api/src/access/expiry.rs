@@ -19,23 +19,24 @@ const ROUNDING_MS: u128 = 10;
 
 /// Records expiries while this member leads. Never returns.
 pub(crate) async fn record_expiries(member: Member) {
-    let mut since = (member.cluster_time(), Instant::now());
+    // The cluster's time is unknown at a start, so the first period is counted back from its end.
+    let mut since = (None, Instant::now());
     loop {
         sleep(CHECK_INTERVAL).await;
-        member.learn_cluster_time().await;
-        let now = (member.cluster_time(), Instant::now());
+        let knows_time = member.state().schema() >= Schema::V5 && member.learn_cluster_time().await;
+        let now = (u128::from(member.earliest_cluster_time().unix_ms()), Instant::now());
         let leadership = member.leadership();
         let state = member.state();
 
         // After a failure or an election, the next attempt covers this period, too.
-        if leadership.leader.is_none() {
+        if leadership.leader.is_none() || !knows_time {
             continue;
         }
-        if leadership.is_leader && state.schema() >= Schema::V5 {
+        if leadership.is_leader {
             let elapsed_ms = (now.1 - since.1).as_millis();
+            let start_ms = since.0.unwrap_or(now.0.saturating_sub(elapsed_ms));
             let writes = endings(&state, |expires_at| {
-                let left_ms = expires_at.unix_ms().checked_sub(since.0.unix_ms());
-                left_ms.is_some_and(|left_ms| u128::from(left_ms) <= elapsed_ms + ROUNDING_MS)
+                (start_ms..=start_ms + elapsed_ms + ROUNDING_MS).contains(&expires_at.unix_ms().into())
             });
             if !writes.is_empty()
                 && member.propose(Command::write_resources(writes), Actor::Leader).await.is_err()
@@ -43,7 +44,7 @@ pub(crate) async fn record_expiries(member: Member) {
                 continue;
             }
         }
-        since = now;
+        since = (Some(now.0), now.1);
     }
 }
 

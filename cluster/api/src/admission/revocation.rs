@@ -18,7 +18,9 @@ pub(crate) async fn check_before_write(
     if !api.member().is_ready() {
         let _permit = api.limits().reserve(kind, caller)?;
         Box::pin(api.member().read_barrier()).await?;
-        api.member().learn_cluster_time().await;
+    }
+    if caller.expires() {
+        api.authenticator().require_cluster_time().await?;
     }
     api.authenticator().verify(caller)
 }
@@ -42,6 +44,10 @@ pub(crate) async fn guard_read<T>(
         handler.await?
     };
 
+    // The handler may have waited for the first leader since this member's start.
+    if caller.expires() {
+        api.member().learn_cluster_time().await;
+    }
     if caller.is_revocable() {
         api.authenticator().verify(caller)?;
     }

@@ -52,7 +52,7 @@ async fn read(api: &Api, consistency: Consistency) -> Result<At<Arc<State>>> {
 /// Returns the latest state, unless it ends the caller's token: a revoked admin must not outrun a lagging member.
 async fn current_state(api: &Api, caller: &Caller) -> Result<Arc<State>> {
     api.prepare_read(false).await?;
-    api.member().learn_cluster_time().await;
+    api.authenticator().require_cluster_time().await?;
     api.authenticator().verify(caller)?;
     Ok(api.member().state())
 }

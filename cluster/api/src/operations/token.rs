@@ -78,7 +78,8 @@ impl<'a> Issuer<'a> {
         rights: Rights,
         ttl_seconds: Option<u32>,
     ) -> Result<CreatedToken> {
-        let now = self.api.member().cluster_time();
+        let latest = self.api.member().cluster_time();
+        let now = self.api.member().earliest_cluster_time();
         let name = name.as_str();
 
         let (predecessors, if_revision) = match self.state.resource::<IssuedToken>(name) {
@@ -98,6 +99,12 @@ impl<'a> Issuer<'a> {
         let secret = format!("{SECRET_PREFIX}{}", random_secret(self.api.member()));
         let expires_at =
             ttl_seconds.map(|ttl| Timestamp::from_unix_ms(now.unix_ms() + u64::from(ttl) * 1_000));
+        if expires_at.is_some_and(|at| at < latest) {
+            let message = "the members' clocks differ by more than the token's lifetime; synchronize them, or start the \
+                           members that are down";
+            return Err(HttpError::new(ErrorCode::NotReady, message));
+        }
+
         let token = IssuedToken {
             hash: TokenHash::of(secret.as_bytes()),
             created_at: now,
