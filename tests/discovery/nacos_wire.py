@@ -12,10 +12,11 @@ from v2.nacos.transport.grpcauto.nacos_grpc_service_pb2_grpc import BiRequestStr
 
 
 class Connection:
-    def __init__(self, host, token=ADMIN_TOKEN, client="Nacos-Java-Client:v2.5.1"):
+    def __init__(self, host, token=ADMIN_TOKEN, client="Nacos-Java-Client:v2.5.1", headers=()):
         #: The lists that the member has pushed.
         self.pushes = []
         self._token = token
+        self._headers = headers
         self._channel = grpc.insecure_channel(f"{host}:{API_PORT + 1000}", [("grpc.use_local_subchannel_pool", 1)])
         self._outgoing = queue.Queue()
         self._outgoing.put(self._payload("ConnectionSetupRequest", {"clientVersion": client}))
@@ -30,7 +31,8 @@ class Connection:
         self._channel.close()
 
     def call(self, kind, **fields):
-        response = RequestStub(self._channel).request(self._payload(kind, fields), timeout=TIMEOUT_SECONDS)
+        payload = self._payload(kind, fields)
+        response = RequestStub(self._channel).request(payload, metadata=self._headers, timeout=TIMEOUT_SECONDS)
         return json.loads(response.body.value)
 
     def register(self, service, **instance):

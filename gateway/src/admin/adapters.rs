@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN};
 use http::request::Parts;
+use kenger_net::proxied::is_proxied;
 use kenger_types::address::is_local_host;
 use kenger_types::api::header::API_TOKEN;
 use kenger_types::parse;
@@ -22,11 +23,14 @@ const RETRY_WAIT_MS: u64 = 1_000;
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// A member prefers a token that the request has in its protocol's own place. Web pages get none, because a browser on this
-/// machine would send their requests.
+/// machine would send their requests. Nor do the clients of a proxy on this machine.
 pub(super) fn add_default_token(head: &mut Parts, client: IpAddr, token: &DefaultToken) {
     let has_local_host =
         head.headers.get(HOST).and_then(|host| host.to_str().ok()).is_some_and(is_local_host);
-    let is_local_program = client.is_loopback() && has_local_host && !head.headers.contains_key(ORIGIN);
+    let is_local_program = client.is_loopback()
+        && has_local_host
+        && !head.headers.contains_key(ORIGIN)
+        && !is_proxied(&head.headers);
     if has(head.uri.path()) && is_local_program && !head.headers.contains_key(API_TOKEN) {
         head.headers.entry(AUTHORIZATION).or_insert_with(|| token.authorization.clone());
     }

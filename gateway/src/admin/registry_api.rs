@@ -24,6 +24,7 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use kenger_net::proxied;
 use kenger_sdk::{Client, Endpoint};
 use kenger_types::address::is_local_host;
 use kenger_types::api::{header, path};
@@ -156,6 +157,7 @@ impl RegistryApi {
             ApiError::new(ErrorCode::TooManyRequests, "the gateway is already forwarding too many requests")
         };
         let (mut head, body) = request.into_parts();
+        proxied::mark_default_nginx(head.version, &mut head.headers);
         mark_if_remote(&mut head.headers, from.to_canonical());
         if let Some(token) = &self.default_token {
             adapters::add_default_token(&mut head, from.to_canonical(), token);
@@ -386,7 +388,7 @@ fn member_request(member: &Endpoint, head: &Parts, body: &Bytes) -> http::Result
     *request.headers_mut() = head.headers.clone();
     remove_hop_by_hop(request.headers_mut());
     request.headers_mut().insert(HOST, HeaderValue::from_str(member.authority())?);
-    request.headers_mut().append(VIA, HeaderValue::from_static("1.1 kenger-gateway"));
+    request.headers_mut().append(VIA, HeaderValue::from_static(proxied::ADMIN_API_VIA));
     Ok(request)
 }
 

@@ -52,9 +52,9 @@ impl Caller {
         self.origin.actor(self.token.as_ref().map(|token| token.name.as_str()), self.is_admin())
     }
 
-    /// Returns the remote address of the connection.
+    /// Returns the remote address of the connection, unless that is a proxy's.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
-        self.origin.address
+        self.origin.address.filter(|_| self.origin.is_from_peer)
     }
 
     /// Returns true if the caller's validity depends on the time.

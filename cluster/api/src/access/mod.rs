@@ -24,7 +24,7 @@ pub(crate) use caller::Caller;
 pub(crate) use client::Client;
 pub(crate) use expiry::record_expiries;
 pub(crate) use limits::{RequestKind, RequestLimits};
-pub(crate) use origin::Origin;
+pub(crate) use origin::{Origin, is_from_peer};
 pub(crate) use quota::{Quota, Reservation, is_fair_share};
 pub(crate) use rule::Access;
 pub(crate) use session::SessionSecret;

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use axum::http::{HeaderMap, HeaderValue};
 use kenger_cluster::state::{Actor, ClientActor};
+use kenger_net::proxied::is_proxied;
+use kenger_types::api::header::PLAINTEXT_CLIENT;
 use kenger_types::audit::{REASON_HEADER, Reason};
 
 use crate::error::HttpError;
@@ -12,6 +14,8 @@ use crate::error::HttpError;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Origin {
     pub(super) address: Option<SocketAddr>,
+    /// See [`is_from_peer`].
+    pub(super) is_from_peer: bool,
     operation: Option<&'static str>,
     reason: Option<Reason>,
     /// No network has seen the request in plaintext.
@@ -31,7 +35,8 @@ impl Origin {
         // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let operation = path.trim_start_matches("/api/").trim_start_matches("upstream/");
-        Ok(Self { address: Some(address), operation: Some(operation), reason, is_confidential })
+        let is_from_peer = is_from_peer(headers);
+        Ok(Self { address: Some(address), is_from_peer, operation: Some(operation), reason, is_confidential })
     }
 
     pub(super) fn actor(&self, token_name: Option<&str>, is_admin: bool) -> Actor {
@@ -43,6 +48,11 @@ impl Origin {
             reason: self.reason.as_ref().map(|reason| reason.as_str().to_owned()),
         })
     }
+}
+
+/// Returns true if the client is on the machine that has opened the connection. Only then may that address grant anything.
+pub(crate) fn is_from_peer(headers: &HeaderMap) -> bool {
+    !is_proxied(headers) && !headers.contains_key(PLAINTEXT_CLIENT)
 }
 
 fn decode_reason(value: &HeaderValue) -> Result<Reason, HttpError> {

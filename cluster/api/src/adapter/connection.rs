@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use axum::http::header::{ORIGIN, USER_AGENT};
+use kenger_net::proxied::is_proxied;
 use kenger_types::limits::BODY_MAX_BYTES;
 use kenger_types::{ApiError, ErrorCode, Host, parse};
 
@@ -50,6 +51,7 @@ impl Connection {
             let mut senders =
                 plaintext::relayed_sender(headers).into_iter().chain([self.client.address.ip()]);
             senders.all(|sender| access.networks.iter().any(|network| network.contains(sender)))
+                && !is_proxied(headers)
                 && !is_browser(headers)
         });
         let anonymous = anonymous.map(|access| access.token_name.as_str());

@@ -11,6 +11,7 @@ use axum::response::Response;
 use axum::{Extension, Router, routing};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use kenger_net::proxied;
 use kenger_types::{ApiError, ErrorCode};
 use tokio::time::Instant;
 
@@ -64,11 +65,13 @@ async fn handle(
     adapter: &dyn HttpAdapter,
     request: axum::extract::Request,
 ) -> Result<Response> {
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
+    proxied::mark_default_nginx(head.version, &mut head.headers);
     host::check(head.version, &head.headers)?;
     if api.authenticator().is_open() {
         if client.is_local {
             host::check_is_local(&head.headers)?;
+            host::check_is_direct(&head.headers)?;
         }
         // These protocols accept forms, which any web page can submit to any site.
         if head.headers.contains_key(ORIGIN) {

@@ -1,4 +1,4 @@
-//! Checks the `Host` header.
+//! Checks the `Host` header, and that a member without tokens on loopback serves only its own machine.
 
 use axum::http::header::HOST;
 use axum::http::uri::Authority;
@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, Version};
 use kenger_types::ErrorCode;
 use kenger_types::address::is_local_host;
 
+use crate::access::is_from_peer;
 use crate::error::HttpError;
 
 /// Requires one valid `Host`, as RFC 9112 does. If there are several, a proxy and this member could each use
@@ -36,6 +37,15 @@ pub(crate) fn check_is_local(headers: &HeaderMap) -> Result<(), HttpError> {
         "without tokens, a member on a loopback address accepts only localhost or an IP address as the host, \
          not {host:?}: the request may come from a web page"
     );
+    Err(HttpError::new(ErrorCode::PermissionDenied, message))
+}
+
+/// Rejects the clients of a proxy, which may be anywhere.
+pub(crate) fn check_is_direct(headers: &HeaderMap) -> Result<(), HttpError> {
+    if is_from_peer(headers) {
+        return Ok(());
+    }
+    let message = "without tokens, a member on a loopback address accepts no requests through a proxy; configure a token";
     Err(HttpError::new(ErrorCode::PermissionDenied, message))
 }
 

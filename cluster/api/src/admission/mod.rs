@@ -18,6 +18,7 @@ use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use kenger_net::proxied;
 use kenger_types::ErrorCode;
 use tokio::time::Instant;
 
@@ -97,6 +98,7 @@ async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> R
     let Admission { api, path, access, kind, .. } = admission;
     let client = &request.extensions().get::<Client>().cloned().ok_or_else(HttpError::internal)?;
     let is_open = api.authenticator().is_open();
+    proxied::mark_default_nginx(request.version(), request.headers_mut());
     host::check(request.version(), request.headers())?;
     if is_open && client.is_local {
         host::check_is_local(request.headers())?;
@@ -116,6 +118,9 @@ async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> R
     };
     let is_open_probe = needed.is_none() && *kind == RequestKind::Probe;
     if !is_open_probe {
+        if is_open && client.is_local {
+            host::check_is_direct(request.headers())?;
+        }
         let accepted = caller.as_ref().ok().and_then(Option::as_ref);
         let checked = plaintext::check(api, client, path, request.headers(), accepted);
         if let Some(error) = caller.as_ref().err().or(checked.as_ref().err()) {

@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use axum::http::HeaderMap;
-use axum::http::header::USER_AGENT;
+use axum::http::header::{USER_AGENT, VIA};
+use kenger_net::proxied::{ADMIN_API_VIA, is_proxied};
 use kenger_types::ErrorCode;
 use kenger_types::api::header::PLAINTEXT_CLIENT;
 
@@ -51,7 +52,8 @@ pub(crate) fn check(
     if TlsMode::of(&api.member().state()).required {
         tracing::warn!(target: kenger_types::log::THROTTLED, "rejected a plaintext request of {sender}: TLS is required");
         let message = "this cluster requires TLS: connect to a member with a pinned token, a pin (KENGER_PIN) or \
-                       https://, and replace any token that was sent in plaintext";
+                       https://, and replace any token that was sent in plaintext. A proxy that terminates TLS must \
+                       send X-Forwarded-Proto: https";
         return Err(HttpError::new(ErrorCode::PermissionDenied, message));
     }
     // Fails if an earlier request has set it.
@@ -60,13 +62,28 @@ pub(crate) fn check(
 }
 
 /// Returns the machine that has sent this request over a network in plaintext, to this member or to a gateway.
+/// A proxy stands for its client.
 pub(crate) fn plaintext_sender(client: &Client, path: &str, headers: &HeaderMap) -> Option<IpAddr> {
     let peer = client.address.ip().to_canonical();
     let is_exempt = peer.is_loopback() || (client.is_same_machine && path.starts_with(RECOVERY_PREFIX));
     if !client.security.is_tls && !is_exempt {
         return Some(peer);
     }
-    headers.contains_key(PLAINTEXT_CLIENT).then(|| relayed_sender(headers).unwrap_or(peer))
+    if headers.contains_key(PLAINTEXT_CLIENT) {
+        return Some(relayed_sender(headers).unwrap_or(peer));
+    }
+
+    // The exemption of loopback, here or at a gateway's admin API, does not extend to a proxy's clients.
+    let needs_exemption =
+        !client.security.is_tls || headers.get_all(VIA).iter().any(|via| via == ADMIN_API_VIA);
+    (needs_exemption && is_proxied(headers) && !reports_https(headers)).then_some(peer)
+}
+
+/// Returns true if the proxies say that they have received the request over TLS.
+fn reports_https(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all("x-forwarded-proto").iter();
+    let mut schemes = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).peekable();
+    schemes.peek().is_some() && schemes.all(|scheme| scheme.trim_ascii().eq_ignore_ascii_case(b"https"))
 }
 
 /// Returns the remote client for which a gateway has forwarded this request.

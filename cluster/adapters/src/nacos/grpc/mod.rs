@@ -80,15 +80,16 @@ async fn serve_connection(
 }
 
 async fn call(session: Arc<Session>, request: Request<Incoming>) -> Result<Response<Body>, Status> {
-    match request.uri().path() {
+    let (head, body) = request.into_parts();
+    match head.uri.path() {
         "/Request/request" => {
-            let received = session.connection.receive(Body::new(request.into_body())).await;
+            let received = session.connection.receive(Body::new(body)).await;
             let (body, _memory) = received.map_err(|error| Status::resource_exhausted(error.message))?;
             let payload = wire::decode(body).await?;
-            Ok(wire::unary_response(requests::respond(&session, payload).await?))
+            Ok(wire::unary_response(requests::respond(&session, &head.headers, payload).await?))
         }
         "/BiRequestStream/requestBiStream" => {
-            let pushes = session.open_stream(wire::decode_stream(request.into_body()))?;
+            let pushes = session.open_stream(wire::decode_stream(body))?;
             Ok(wire::stream_response(pushes))
         }
         other => Err(Status::unimplemented(format!("Kenger does not support {other}"))),

@@ -100,7 +100,11 @@ impl Envelope {
     }
 }
 
-pub(super) async fn respond(session: &Session, payload: Payload) -> std::result::Result<Encoded, Status> {
+pub(super) async fn respond(
+    session: &Session,
+    headers: &HeaderMap,
+    payload: Payload,
+) -> std::result::Result<Encoded, Status> {
     session.heard();
     let envelope: Envelope = serde_json::from_slice(&payload.body.value)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -117,7 +121,7 @@ pub(super) async fn respond(session: &Session, payload: Payload) -> std::result:
         ("HealthCheckRequest", true) => Ok(envelope.reply("HealthCheckResponse", json!({}), None)),
         // The Python client takes the error code for a sign of health.
         ("HealthCheckRequest", false) => Err(Status::unavailable("the connection is not registered")),
-        (_, true) => Ok(authenticated(session, &payload, &envelope)
+        (_, true) => Ok(authenticated(session, headers, &payload, &envelope)
             .await
             .inspect_err(|error| session.connection.note_rejection(None, error))
             .unwrap_or_else(|error| envelope.error(kind, &error))),
@@ -127,6 +131,7 @@ pub(super) async fn respond(session: &Session, payload: Payload) -> std::result:
 
 async fn authenticated(
     session: &Session,
+    headers: &HeaderMap,
     Payload { metadata, body }: &Payload,
     envelope: &Envelope,
 ) -> Result<Encoded> {
@@ -134,7 +139,7 @@ async fn authenticated(
     let token =
         in_metadata.map(|(_, token)| token).or_else(|| envelope.headers.as_ref()?.access_token.as_ref());
     let token = token.map(String::as_str).filter(|token| *token != NO_TOKEN);
-    let principal = session.connection.resume(token, &HeaderMap::new(), "nacos").await;
+    let principal = session.connection.resume(token, headers, "nacos").await;
     let principal = principal.map_err(explain_token)?;
     if !session.is_owned_by(&principal)? {
         return Ok(envelope.reconnect());
