@@ -70,7 +70,7 @@ impl ServeError {
             ServeError::Listen { .. } | ServeError::Join(_) => exit::UNAVAILABLE,
             ServeError::OpenFiles { .. } => exit::USAGE,
             ServeError::Start(error) if is_disk_full(&error.to_string()) => exit::DISK_FULL,
-            ServeError::Start(StartError::Raft(_) | StartError::Tls(_))
+            ServeError::Start(StartError::Raft(_) | StartError::Threads(_) | StartError::Tls(_))
             | ServeError::Failed(FatalError::Other(_))
             | ServeError::System(_) => exit::SOFTWARE,
             ServeError::Failed(FatalError::DataDir(_))

@@ -147,6 +147,8 @@ pub enum StartError {
     Store(String),
     #[error("raft: {0}")]
     Raft(String),
+    #[error("cannot start the threads for reads: {0}")]
+    Threads(String),
     #[error(transparent)]
     Tls(#[from] kenger_tls::Error),
 }

@@ -31,6 +31,7 @@ mod peer;
 pub mod problems;
 mod raft;
 mod raft_types;
+pub mod read_pool;
 mod rollout;
 mod secret;
 mod storage;

@@ -35,6 +35,7 @@ use crate::gateways::{Condition, Reader};
 use crate::leader::{Leader, Leadership};
 use crate::outcome::{Committed, HeartbeatOutcome};
 use crate::peer::{self, MemberChange};
+use crate::read_pool::ReadPool;
 use crate::rollout::hold_command;
 use crate::secret::PeerSecret;
 use parts::Parts;
@@ -137,6 +138,10 @@ impl Member {
 
     fn parts(&self) -> &Parts {
         &self.0.parts
+    }
+
+    pub fn read_pool(&self) -> &ReadPool {
+        &self.parts().read_pool
     }
 
     /// Returns this member's wall clock.

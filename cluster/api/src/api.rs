@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::response::Response;
-use kenger_cluster::Member;
 use kenger_cluster::connections::ConnectionLimit;
+use kenger_cluster::read_pool::LOOKUP_MAX_ITEMS;
+use kenger_cluster::{FeedFilter, Member};
 use kenger_types::{ClusterId, ErrorCode, Network};
 use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
@@ -179,6 +180,19 @@ impl Api {
             self.member().read_barrier().await?;
         }
         self.cluster_id().map(|_| ())
+    }
+
+    /// Continues in the read pool unless the namespaces are small. Must directly precede the work on their nodes.
+    pub(crate) async fn admit_lookup(&self, filter: &FeedFilter) {
+        let items = {
+            let state = self.member().state();
+            let namespaces = || filter.namespaces_in(&state).take(LOOKUP_MAX_ITEMS + 1);
+            let nodes = namespaces().flat_map(|namespace| {
+                state.nodes_of(namespace.id).chain(state.expired_nodes_of(namespace.id))
+            });
+            namespaces().count() + nodes.take(LOOKUP_MAX_ITEMS).count()
+        };
+        self.member().read_pool().admit_lookup(items).await;
     }
 
     /// Adds to the response of a stale read how long ago this member heard from a leader.

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::response::Response;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -35,6 +36,7 @@ use crate::access::{Client, record_expiries};
 use crate::adapter::{Connection, HttpAdapter};
 use crate::api::Api;
 use crate::tls::{Protocol, Security};
+use crate::wire::pooled_body::leave_pool_after;
 use crate::{dashboard, routes};
 
 /// A connection is closed if no complete request head arrives within this time, also if it is idle. Longer than
@@ -119,7 +121,7 @@ pub async fn serve_with_adapters(listener: impl Listener, api: Api, adapters: Ve
 
 /// Accepts the connections of an adapter that speaks HTTP/2, with the API's limit and TLS. Returns when the member is
 /// stopping and all connections are closed.
-pub async fn serve_http2<F: Future<Output = ()> + Send>(
+pub async fn serve_http2<F: Future<Output = ()> + Send + 'static>(
     listener: impl Listener,
     api: Api,
     serve: impl FnOnce(BoxStream, Connection) -> F + Clone + Send + 'static,
@@ -129,7 +131,7 @@ pub async fn serve_http2<F: Future<Output = ()> + Send>(
     accept_all(listener, &api, Protocol::Http2, serve).await;
 }
 
-async fn accept_all<F: Future<Output = ()> + Send>(
+async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     mut listener: impl Listener,
     api: &Api,
     protocol: Protocol,
@@ -148,15 +150,18 @@ async fn accept_all<F: Future<Output = ()> + Send>(
         let api = api.clone();
         let aborting = aborting.clone();
         connections.spawn(async move {
-            let connection = async {
-                let Some((stream, security)) = handshake(stream, &api, protocol).await else { return };
-                let activity = Arc::clone(&open.activity);
+            let activity = Arc::clone(&open.activity);
+            let of_handshake = api.clone();
+            let connection = Box::pin(async move {
+                let Some((stream, security)) = handshake(stream, &of_handshake, protocol).await else {
+                    return;
+                };
                 let security = Arc::new(security);
                 serve(stream, Client { address, is_local, is_same_machine, activity, security }).await;
-            };
+            });
             api.metrics().connections().inc();
             tokio::select! {
-                () = connection => {}
+                () = api.member().read_pool().host(connection) => {}
                 () = open.activity.closing() => {}
                 () = aborting.cancelled() => {}
             }
@@ -250,6 +255,7 @@ async fn connection(stream: BoxStream, client: Client, router: Router, api: Api)
         dashboard::as_client_request(&mut request, api.member().cluster_id());
         request
     });
+    let service = service.map_response(|response: Response| response.map(leave_pool_after));
     let service = TowerToHyperService::new(service);
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

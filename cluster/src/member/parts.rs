@@ -25,6 +25,7 @@ use crate::leader::{
 use crate::lease::LeaseKeeper;
 use crate::membership::{AuthorityKeeper, Membership, Obstacles, StatusReporter};
 use crate::peer::{MemberChange, PeerIdentity, Purpose, Request, Response};
+use crate::read_pool::ReadPool;
 use crate::rollout::QueryRunner;
 
 /// A stopping leader waits this long for writes that are under way, before it transfers leadership. They
@@ -49,6 +50,7 @@ pub(super) struct Parts {
     pub(super) leader: LeaderCall,
     pub(super) proposer: Arc<Proposer>,
     pub(super) reader: Reader,
+    pub(super) read_pool: ReadPool,
     pub(super) keeper: LeaseKeeper,
     pub(super) gateways: Arc<GatewayKeeper>,
     pub(super) queries: Arc<QueryRunner>,

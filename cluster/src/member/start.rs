@@ -33,6 +33,7 @@ use crate::membership::{
 };
 use crate::peer::{LocalMember, RunningRaft, Server};
 use crate::raft;
+use crate::read_pool::ReadPool;
 use crate::rollout::{RolloutDriver, RolloutStarter};
 use crate::trust::PUBLIC_SECRET;
 
@@ -47,6 +48,7 @@ pub(super) async fn start(
     env: Env,
     listener: Box<dyn Listener>,
 ) -> Result<Arc<Parts>, StartError> {
+    let read_pool = ReadPool::start(env.workers()).map_err(|error| StartError::Threads(error.to_string()))?;
     config.members.sort();
     check(&config)?;
     let sessions = Arc::new(LeaseSessions::new(env.clone(), config.lease, Arc::new(State::default())));
@@ -98,6 +100,7 @@ pub(super) async fn start(
         AuthorityKeeper::new(first_write.clone(), Arc::clone(&reporter), Arc::clone(&proposer));
     let parts = Arc::new(Parts {
         reader: Reader::start(raft.clone(), leader.clone()),
+        read_pool,
         keeper: LeaseKeeper::start(sessions, Arc::new(cluster)),
         gateways: Arc::new(GatewayKeeper::start(
             leader.clone(),

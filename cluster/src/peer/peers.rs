@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kenger_state::Schema;
 use kenger_types::MemberId;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -37,12 +38,19 @@ pub(crate) struct Peers {
     local: Arc<LocalMember>,
     addresses: Arc<AddressBook>,
     links: Arc<Mutex<Links>>,
+    /// Runs the connections, even one that a task in the read pool has opened.
+    runtime: Handle,
 }
 
 impl Peers {
     /// `configured` is the static member list.
     pub(crate) fn new(local: Arc<LocalMember>, configured: Vec<StaticMember>) -> Self {
-        Self { local, addresses: Arc::new(AddressBook::new(configured)), links: Arc::default() }
+        Self {
+            local,
+            addresses: Arc::new(AddressBook::new(configured)),
+            links: Arc::default(),
+            runtime: Handle::current(),
+        }
     }
 
     pub(crate) fn addresses(&self) -> &AddressBook {
@@ -119,6 +127,7 @@ impl Peers {
             purpose,
             local: Arc::clone(&self.local),
             addresses: Arc::clone(&self.addresses),
+            runtime: self.runtime.clone(),
             state: Mutex::new(State::Down { failures: 0, not_before: None, reason: String::new() }),
         });
         links.insert((to.member, purpose), Arc::clone(&link));
@@ -132,6 +141,7 @@ struct Link {
     purpose: Purpose,
     local: Arc<LocalMember>,
     addresses: Arc<AddressBook>,
+    runtime: Handle,
     state: Mutex<State>,
 }
 
@@ -163,7 +173,7 @@ impl Link {
                     let failures = if let State::Down { failures, .. } = &*state { *failures } else { 0 };
                     let (sender, receiver) = watch::channel(None);
                     *state = State::Connecting(receiver.clone());
-                    tokio::spawn(Arc::clone(self).attempt(failures, sender));
+                    self.runtime.spawn(Arc::clone(self).attempt(failures, sender));
                     receiver
                 }
             }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kenger_cluster::read_pool::DOWNLOADS_MAX;
 use kenger_cluster::turns::{Turn, Turns};
 use kenger_types::ErrorCode;
 
@@ -50,6 +51,7 @@ pub(crate) struct RequestLimits {
     heartbeat_nodes: Arc<Quota>,
     proposals: Turns<Option<TokenHash>>,
     config_writes: Turns<Option<TokenHash>>,
+    backups: Turns<()>,
 }
 
 impl RequestLimits {
@@ -67,6 +69,7 @@ impl RequestLimits {
             heartbeat_nodes: Quota::new(SCOPED_HEARTBEAT_NODES_MAX),
             proposals: Turns::new(SCOPED_PROPOSALS_MAX),
             config_writes: Turns::new(1),
+            backups: Turns::new(DOWNLOADS_MAX),
         }
     }
 
@@ -112,6 +115,11 @@ impl RequestLimits {
     /// Waits for the token's other writes of the configuration.
     pub(crate) async fn config_turn(&self, caller: &Caller) -> Turn {
         self.config_writes.take(caller.token_hash()).await
+    }
+
+    /// Waits while too many backups are being sent. Each occupies a thread of the read pool.
+    pub(crate) async fn backup_turn(&self) -> Turn {
+        self.backups.take(()).await
     }
 
     /// Returns a reservation of no memory, which grows while a body arrives.

@@ -18,8 +18,10 @@ use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use kenger_cluster::read_pool::{self, Lane};
 use kenger_net::proxied;
 use kenger_types::ErrorCode;
+use kenger_types::api::path;
 use tokio::time::Instant;
 
 use crate::access::{Access, Caller, Client, Origin, RequestKind, RequestLimits, SessionSecret};
@@ -30,6 +32,9 @@ use crate::token::Role;
 
 /// Everything below has shorter limits, so a handler that takes longer is stuck.
 const HANDLER_MAX: Duration = Duration::from_secs(30);
+
+/// Reads and polls that begin on the main runtime: lookups, which call [`Api::admit_lookup`], and a write that waits.
+const UNPOOLED_PATHS: [&str; 3] = [path::NODE_LIST, path::SYNC, path::NODE_DRAIN];
 
 /// Responds to an admitted request. Not generic, so that axum's services are compiled once instead of once per endpoint.
 pub(crate) type Serve =
@@ -55,6 +60,12 @@ impl Admission {
         let (path, metrics) = ("an unknown path", api.metrics().unmatched().clone());
         let (access, kind) = (Access::Role(Role::Read), RequestKind::Probe);
         Self { api: api.clone(), path, access, kind, metrics }
+    }
+
+    fn is_pooled(&self) -> bool {
+        let is_read =
+            matches!(self.kind, RequestKind::Read | RequestKind::Poll) || self.access == Access::Metrics;
+        is_read && !UNPOOLED_PATHS.contains(&self.path)
     }
 
     /// Returns a handler that passes admitted requests to `serve`.
@@ -148,6 +159,11 @@ async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> R
         revocation::check_before_write(api, &caller, *kind).await?;
     }
 
+    if admission.is_pooled() {
+        let _in_use = client.activity.in_use();
+        read_pool::enter().await;
+    }
+
     let is_read = request.method().is_safe();
     let serving = serve(api.clone(), caller.clone(), request).map(IntoResponse::into_response);
     let handler = pin!(within_limits(api.limits(), *kind, &caller, client, serving));
@@ -181,6 +197,9 @@ pub(crate) async fn within_limits<T>(
     client: &Client,
     handler: impl Future<Output = T>,
 ) -> Result<T, HttpError> {
+    let is_urgent = matches!(kind, RequestKind::Heartbeat | RequestKind::Write);
+    read_pool::set_lane(if is_urgent { Lane::Urgent } else { Lane::Reader });
+
     let _place = limits.reserve(kind, caller)?;
     let _in_use = client.activity.in_use();
     match kind {

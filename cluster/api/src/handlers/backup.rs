@@ -8,6 +8,7 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::Response;
 use futures_util::StreamExt;
 use kenger_cluster::backup::Backup;
+use kenger_cluster::turns::Turn;
 use kenger_types::ErrorCode;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
@@ -28,9 +29,10 @@ pub(crate) async fn download(
     caller: &Authorized<role::ClusterAdmin>,
     query: ReadQuery,
 ) -> Result<At<File>> {
+    let turn = api.limits().backup_turn().await;
     let At { revision, leader_lag, value } = cluster::backup(api, caller, query).await?;
     let caller = api.authenticator().watch(Caller::clone(caller));
-    Ok(At { revision, leader_lag, value: stream(value, caller).await? })
+    Ok(At { revision, leader_lag, value: stream(value, caller, turn).await? })
 }
 
 pub(crate) struct File {
@@ -53,13 +55,14 @@ impl Reply for File {
 }
 
 /// Writes the backup on a dedicated thread, at the speed of the client, as long as its token is valid.
-async fn stream(backup: Backup, mut caller: CallerWatch) -> Result<File> {
+async fn stream(backup: Backup, mut caller: CallerWatch, turn: Turn) -> Result<File> {
     let measured = tokio::task::spawn_blocking(move || backup.bytes().map(|bytes| (bytes, backup))).await;
     let (bytes, backup) =
         measured.map_err(|error| not_possible(&error))?.map_err(|error| not_possible(&error))?;
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     let mut writer = std::io::BufWriter::with_capacity(BUFFER_BYTES, SyncIoBridge::new(writer));
     tokio::task::spawn_blocking(move || {
+        let _turn = turn;
         if let Err(error) = backup.write_to(&mut writer) {
             tracing::warn!("a backup was not sent completely: {error}");
         }

@@ -32,6 +32,9 @@ pub(crate) async fn poll(
         api.member().note_reader(Reader { revision: pools.revision, ..poller });
     }
 
+    if !is_known {
+        api.admit_lookup(&pools.value.filter).await;
+    }
     Ok(pools.map(|pools| Tagged { etag, pools: (!is_known).then_some(pools) }))
 }
 

@@ -52,9 +52,12 @@ pub(crate) async fn list(
     let requested = query.ns.map(BTreeSet::from);
     let filter = caller.filter(requested.clone())?;
 
+    api.admit_lookup(&filter).await;
     let reading = read_existing(api, requested.as_ref(), query.consistency);
     let (state, last_heard) = with_last_heard(api, &filter, query.consistency, reading).await?;
 
+    // All lookups that have waited for the leader continue at the same moment.
+    api.admit_lookup(&filter).await;
     let member = api.member().clone();
     Ok(state.map(|state| {
         let nodes = select(&state, &filter, query.status, query.version.as_deref());

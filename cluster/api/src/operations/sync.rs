@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_cluster::state::{NamespaceRecord, State};
-use kenger_cluster::{FeedFilter, FeedItem};
+use kenger_cluster::{FeedFilter, FeedItem, read_pool};
 use kenger_types::api::SyncNode;
 use kenger_types::{HealthPath, NamespaceName, Revision, Wait};
 use schemars::JsonSchema;
@@ -98,6 +98,9 @@ fn waiting(query: &SyncQuery) -> Result<Option<(Revision, Duration)>> {
 /// Waits until a change after `since` matches the filter. Returns false after `wait`. Returns true immediately if the
 /// feed does not have `since`.
 pub(crate) async fn changed_since(api: &Api, since: Revision, filter: &FeedFilter, wait: Duration) -> bool {
+    // Each revision wakes all subscriptions.
+    read_pool::enter().await;
+
     let mut subscription = api.member().subscribe(Some(since), filter.clone());
     let changed = async {
         loop {

@@ -2,5 +2,6 @@
 
 pub(crate) mod events;
 pub(crate) mod json;
+pub(crate) mod pooled_body;
 pub(crate) mod query;
 pub(crate) mod response;
