@@ -99,7 +99,7 @@ pub async fn serve(listeners: Listeners, api: Api, enabled: BTreeSet<Adapter>) {
         background.spawn(checks::orphans::run(registry.clone()));
     }
     if let Some(server) = listeners.dns {
-        background.spawn(server.run(registry));
+        background.spawn_on(server.run(registry.clone()), &registry.read_pool().handle());
     }
 
     let grpc = listeners.nacos_grpc.map(|listener| nacos::serve_grpc(listener, api.clone()));

@@ -17,7 +17,7 @@ const ATTEMPTS_MAX: usize = 5;
 pub(super) async fn register(call: &Call<'_>) -> Result<()> {
     let mut registration = definition::read::<ServiceDefinition>(call.body)?.registration(&call.agent)?;
     let id = registration.data.consul.as_ref().map(|origin| origin.id.clone()).unwrap_or_default();
-    let view = call.principal.read(Freshness::Linearizable).await?;
+    let view = call.principal.read_for_write(Freshness::Linearizable).await?;
     let before = call.index.find(&view, &call.principal, &call.agent, &Key::Service(id), Reach::Nobody);
 
     let address = registration.address.clone();
@@ -139,7 +139,7 @@ async fn find(call: &Call<'_>, key: &Key) -> Result<Found> {
 
 async fn find_within(call: &Call<'_>, key: &Key, reach: Reach) -> Result<Found> {
     call.principal.check_may_register()?;
-    let view = call.principal.read(Freshness::Linearizable).await?;
+    let view = call.principal.read_for_write(Freshness::Linearizable).await?;
     call.index.find(&view, &call.principal, &call.agent, key, reach).ok_or_else(|| unknown(key))
 }
 

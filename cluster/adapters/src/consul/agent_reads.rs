@@ -55,7 +55,7 @@ pub(super) async fn health_by_id(call: &Call<'_>, id: &str) -> Result<Response> 
 
 pub(super) async fn health_by_name(call: &Call<'_>, name: &str) -> Result<Response> {
     let view = call.principal.read(Freshness::BestEffort).await?;
-    let ns = in_any_case(call, names::namespace("service", &[name])?);
+    let ns = in_any_case(call, names::namespace("service", &[name])?).await;
     // A name that the token may not read is an error, not an empty list.
     view.namespace(&ns)?;
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::Response;
 use kenger_api::adapter::{Result, View};
+use kenger_cluster::read_pool;
 use kenger_cluster::state::NamespaceRecord;
 use kenger_types::NamespaceName;
 use serde_json::{Map, Value, json};
@@ -104,7 +105,7 @@ async fn of_service<I: IntoIterator<Item = Value>>(
     name: &str,
     render: impl Fn(&Entry<'_>) -> I,
 ) -> Result<Response> {
-    let ns = in_any_case(call, names::namespace("service", &[name])?);
+    let ns = in_any_case(call, names::namespace("service", &[name])?).await;
     let has_tags = |entry: &&Entry<'_>| {
         call.params.all("tag").all(|tag| entry.tags().iter().any(|own| own.eq_ignore_ascii_case(tag)))
     };
@@ -117,8 +118,12 @@ async fn of_service<I: IntoIterator<Item = Value>>(
 }
 
 /// Consul ignores the case of a name. An exact match wins.
-pub(super) fn in_any_case(call: &Call<'_>, ns: NamespaceName) -> NamespaceName {
+pub(super) async fn in_any_case(call: &Call<'_>, ns: NamespaceName) -> NamespaceName {
     let view = call.principal.peek().filter(|view| !matches!(view.namespace(&ns), Ok(Some(_))));
+    if view.is_some() {
+        read_pool::enter().await;
+    }
+
     let mut names = view.iter().flat_map(View::namespaces).map(|namespace| &namespace.name);
     names.find(|name| name.as_str().eq_ignore_ascii_case(ns.as_str())).cloned().unwrap_or(ns)
 }
@@ -130,6 +135,11 @@ async fn blocking(
     render: impl FnOnce(&View) -> Result<Value>,
 ) -> Result<Response> {
     let query = Query::of(call)?;
-    let (index, view) = query.block(query.read().await?, Scope::Nodes(ns)).await?;
+    // A filter multiplies the work for each node.
+    let view = match ns.filter(|_| !call.params.has("filter")) {
+        Some(ns) => query.read_namespace(ns).await?,
+        None => query.read().await?,
+    };
+    let (index, view) = query.block(view, Scope::Nodes(ns)).await?;
     Ok(with_index(http::json(&render(&view)?), index, call.registry))
 }

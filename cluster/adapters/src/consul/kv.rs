@@ -123,8 +123,11 @@ async fn put(call: &Call<'_>, key: &ConfigKey, cas: Option<Revision>) -> Result<
         .map_err(|error| ApiError::new(ErrorCode::PayloadTooLarge, error.to_string()))?;
 
     for _ in 0..ATTEMPTS_MAX {
-        let before =
-            principal.read(Freshness::Linearizable).await?.config(key)?.map(|it| it.description.clone());
+        let before = principal
+            .read_for_write(Freshness::Linearizable)
+            .await?
+            .config(key)?
+            .map(|it| it.description.clone());
         let description = Some(consul_kv::description(flags, before.as_ref()));
         let written = match (before, cas) {
             (None, None | Some(Revision(0))) => {

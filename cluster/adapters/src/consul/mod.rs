@@ -39,7 +39,9 @@ const UNSUPPORTED_PARAMETERS: [&str; 4] = ["node-meta", "peer", "acquire", "rele
 
 pub(crate) struct Consul {
     registry: Registry,
-    index: Index,
+    /// Readers hold its lock while they scan it, so heartbeats and writes have another one.
+    read_index: Index,
+    write_index: Index,
 }
 
 /// An authenticated request.
@@ -65,7 +67,7 @@ impl Call<'_> {
 
 impl Consul {
     pub(crate) fn new(registry: Registry) -> Self {
-        Self { index: Index::new(registry.clone()), registry }
+        Self { read_index: Index::new(registry.clone()), write_index: Index::new(registry.clone()), registry }
     }
 
     async fn serve(&self, request: Request) -> Result<Response> {
@@ -105,7 +107,7 @@ impl Consul {
             body,
             agent: connection.sender(&head.headers)?,
             is_local_agent: is_relayed && !head.headers.contains_key(PLAINTEXT_CLIENT),
-            index: &self.index,
+            index: if head.method == Method::GET { &self.read_index } else { &self.write_index },
             registry: &self.registry,
         };
         if let ("kv", name) = split(path, 1) {

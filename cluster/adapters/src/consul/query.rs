@@ -45,7 +45,18 @@ impl<'a> Query<'a> {
     }
 
     pub(super) async fn read(&self) -> Result<View> {
-        self.principal.read(self.freshness).await
+        match self.known {
+            Some(_) => self.principal.read_for_poll(self.freshness).await,
+            None => self.principal.read(self.freshness).await,
+        }
+    }
+
+    /// As [`Query::read`], if the response depends only on this namespace.
+    pub(super) async fn read_namespace(&self, ns: &NamespaceName) -> Result<View> {
+        match self.known {
+            Some(_) => self.read().await,
+            None => self.principal.read_namespace(ns, self.freshness).await,
+        }
     }
 
     /// Waits for a change after the client's index, if it has one. Without a change, the client gets its own index back.
@@ -82,7 +93,7 @@ impl<'a> Query<'a> {
             Scope::Nodes(ns) => self.principal.wait_for_nodes(ns, since, wait).await?,
             Scope::Keys(prefix) => self.principal.wait_for_keys(prefix, since, wait).await?,
         };
-        let view = self.read().await?;
+        let view = self.principal.read_for_poll(self.freshness).await?;
         Ok((if has_changed { view.revision() } else { since }, view))
     }
 }

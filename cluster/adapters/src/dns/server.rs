@@ -31,7 +31,8 @@ pub struct Config {
 /// The bound sockets of a name server.
 #[derive(Debug)]
 pub struct Server {
-    udp: UdpSocket,
+    /// Registered with the runtime that serves it, so that no other thread handles a query.
+    udp: std::net::UdpSocket,
     tcp: TcpListener,
     zones: Vec<Zone>,
 }
@@ -51,7 +52,7 @@ impl Server {
             io::Result::Ok(socket)
         };
 
-        let udp = UdpSocket::from_std(bind(Type::DGRAM, config.address)?.into())?;
+        let udp = std::net::UdpSocket::from(bind(Type::DGRAM, config.address)?);
         let tcp = bind(Type::STREAM, udp.local_addr()?)?;
         tcp.listen(CONNECTIONS_MAX as i32)?;
         Ok(Self { udp, tcp: TcpListener::from_std(tcp.into())?, zones: config.zones.clone() })
@@ -70,7 +71,12 @@ impl Server {
     }
 }
 
-async fn serve_udp(socket: UdpSocket, mut responder: Responder) {
+async fn serve_udp(socket: std::net::UdpSocket, mut responder: Responder) {
+    let socket = match UdpSocket::from_std(socket) {
+        Ok(socket) => socket,
+        Err(error) => return tracing::error!("cannot serve DNS over UDP: {error}"),
+    };
+
     let mut buffer = vec![0; DATAGRAM_MAX_BYTES.into()];
     loop {
         let Ok((length, client)) = socket.recv_from(&mut buffer).await else {

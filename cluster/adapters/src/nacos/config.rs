@@ -116,7 +116,7 @@ impl ConfigName {
         let description = format.map(|format| format!("{FORMAT_PREFIX}{format}").parse::<Description>());
         let description = description.transpose().map_err(|error| ApiError::invalid("type", error))?;
 
-        let current = self.content(&principal.read(Freshness::Linearizable).await?)?;
+        let current = self.content(&principal.read_for_write(Freshness::Linearizable).await?)?;
         let granted = self.dubbo_grant(principal, current.as_ref(), Some(text));
         let principal = granted.as_ref().unwrap_or(principal);
 
@@ -159,7 +159,7 @@ impl ConfigName {
 
     /// Also succeeds if there is no such entry.
     pub(super) async fn remove(&self, principal: &Principal) -> Result<()> {
-        let current = self.content(&principal.read(Freshness::Linearizable).await?)?;
+        let current = self.content(&principal.read_for_write(Freshness::Linearizable).await?)?;
         let granted = self.dubbo_grant(principal, current.as_ref(), None);
         let if_revision = granted.as_ref().map(|_| current.map_or(Revision(0), |it| it.revision));
         match granted

@@ -78,7 +78,7 @@ async fn serve(Request { head, body, connection }: &Request, path: &str, clock: 
         let principal =
             connection.authenticate(password, &head.headers, "nacos").await.map_err(explain_token)?;
         // A member that has just started cannot issue tickets yet.
-        principal.read(Freshness::Stale).await?;
+        principal.read_for_write(Freshness::Stale).await?;
 
         // Clients log this, and put it into URLs.
         let token = match password.map(str::trim).filter(|password| !password.is_empty()) {
@@ -179,7 +179,7 @@ impl Call<'_> {
     async fn modify(&self) -> Result<()> {
         let definition = self.definition()?;
         let address = definition.address(&self.service()?)?;
-        let view = self.principal.read(Freshness::Linearizable).await?;
+        let view = self.principal.read_for_write(Freshness::Linearizable).await?;
         view.namespace(&address.ns)?;
         let node = view.node(&address).ok_or_else(|| {
             ApiError::new(ErrorCode::NodeNotFound, format!("there is no instance {address}"))
@@ -213,7 +213,7 @@ impl Call<'_> {
         let is_registered = self.principal.heartbeat(vec![address.clone()]).await? == [true];
         let view = self
             .principal
-            .read(if is_registered { Freshness::Stale } else { Freshness::Linearizable })
+            .read_for_write(if is_registered { Freshness::Stale } else { Freshness::Linearizable })
             .await?;
         let node = view.node(&address).or_else(|| view.expired_node(&address));
         let mut code = BEAT_OK;
@@ -239,7 +239,7 @@ impl Call<'_> {
 
     async fn instances(&self, clock: &Clock) -> Result<Response> {
         let service = self.service()?;
-        let view = self.principal.read(Freshness::BestEffort).await?;
+        let view = service.read(&self.principal).await?;
         let selection = Selection {
             clusters: self.text("clusters").to_owned(),
             healthy_only: self.params.boolean("healthyOnly")?.unwrap_or(false),
@@ -373,7 +373,7 @@ impl Call<'_> {
 
         let mut checked = None;
         loop {
-            let view = self.principal.read(Freshness::BestEffort).await?;
+            let view = self.principal.read_for_poll(Freshness::BestEffort).await?;
             let changed = config::changed(&view, &listened)?;
             let revision = view.revision();
             drop(view);

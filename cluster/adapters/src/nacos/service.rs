@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kenger_api::adapter::{Result, View};
+use kenger_api::adapter::{Freshness, Principal, Result, View};
 use kenger_cluster::state::NodeRecord;
 use kenger_types::{Host, NamespaceName, Port};
 use serde::Serialize;
@@ -92,6 +92,15 @@ impl Service {
 
     pub(super) fn grouped_name(&self) -> String {
         format!("{}{GROUP_SEPARATOR}{}", self.group, self.name)
+    }
+
+    /// Returns the state for [`Service::info`]. A Dubbo interface also depends on the namespaces of its applications.
+    pub(super) async fn read(&self, principal: &Principal) -> Result<View> {
+        if self.name.starts_with(dubbo::PROVIDERS_PREFIX) {
+            principal.read(Freshness::BestEffort).await
+        } else {
+            principal.read_namespace(&self.ns, Freshness::BestEffort).await
+        }
     }
 
     /// Returns the instances that clients may use or wait for. As in Nacos, disabled ones are omitted.

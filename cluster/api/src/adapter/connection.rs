@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use axum::http::header::{ORIGIN, USER_AGENT};
+use kenger_cluster::read_pool;
 use kenger_net::proxied::is_proxied;
 use kenger_types::limits::BODY_MAX_BYTES;
 use kenger_types::{ApiError, ErrorCode, Host, parse};
@@ -15,6 +16,9 @@ use crate::access::{Caller, Client, Origin, Reservation, ticket};
 use crate::admission::{body, plaintext, rejection};
 use crate::api::Api;
 use crate::error::HttpError;
+
+/// A larger body is parsed in the read pool. It may list thousands of keys to watch, and is no heartbeat.
+const UNPOOLED_BODY_MAX_BYTES: usize = 64 << 10;
 
 #[derive(Clone)]
 pub struct Connection {
@@ -124,6 +128,9 @@ impl Connection {
     pub async fn receive(&self, body: Body) -> Result<(Bytes, BodyMemory)> {
         let mut reservation = self.api.limits().reserve_adapter_body();
         let bytes = body::read_in_time(body, BODY_MAX_BYTES, &mut reservation).await?;
+        if bytes.len() > UNPOOLED_BODY_MAX_BYTES {
+            read_pool::enter().await;
+        }
         Ok((bytes.into(), BodyMemory { _reservation: reservation }))
     }
 

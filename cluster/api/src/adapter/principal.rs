@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use kenger_cluster::FeedFilter;
 use kenger_cluster::connections::InUse;
 use kenger_cluster::state::{Declared, NodeRecord};
+use kenger_cluster::{FeedFilter, read_pool};
 use kenger_types::api::{
     ConfigAdd, ConfigDelete, ConfigUpdate, HeartbeatBatchItem, NodeAddress, NodeDeregister, NodeRegister,
 };
@@ -47,7 +47,39 @@ pub struct StreamPermit {
 
 /// Reads.
 impl Principal {
+    /// Continues in the read pool, where the caller may do any amount of work with the view.
     pub async fn read(&self, freshness: Freshness) -> Result<View> {
+        self.pooled_view(RequestKind::Read, freshness).await
+    }
+
+    /// As [`Principal::read`], for a long poll. One change may wake more of them than the limit of reads allows.
+    pub async fn read_for_poll(&self, freshness: Freshness) -> Result<View> {
+        self.pooled_view(RequestKind::Poll, freshness).await
+    }
+
+    /// As [`Principal::read`], for a caller that uses only one namespace. A small one does not need the read pool.
+    pub async fn read_namespace(&self, ns: &NamespaceName, freshness: Freshness) -> Result<View> {
+        let _in_use = self.client.activity.in_use();
+        let view = self.view(RequestKind::Read, freshness).await?;
+        self.api.admit_lookup(&FeedFilter::namespaces([ns.clone()])).await;
+        Ok(view)
+    }
+
+    /// For the single nodes or keys that a write, a heartbeat or a login needs. It counts as a heartbeat, so other reads
+    /// can neither delay it nor use up its limit.
+    pub async fn read_for_write(&self, freshness: Freshness) -> Result<View> {
+        let view = self.view(RequestKind::Heartbeat, freshness).await?;
+        self.api.authenticator().verify(&self.caller)?;
+        Ok(view)
+    }
+
+    async fn pooled_view(&self, kind: RequestKind, freshness: Freshness) -> Result<View> {
+        let _in_use = self.client.activity.in_use();
+        read_pool::enter().await;
+        self.view(kind, freshness).await
+    }
+
+    async fn view(&self, kind: RequestKind, freshness: Freshness) -> Result<View> {
         let Self { api, caller, .. } = self;
         let read = async |_: &Authorized<role::Read>| {
             let barrier = match freshness {
@@ -66,7 +98,7 @@ impl Principal {
             }
             Ok(View::new(api.member().state(), Some(caller.clone())))
         };
-        self.run(RequestKind::Read, read).await
+        self.run(kind, read).await
     }
 
     /// Returns the member's own state to look up single nodes. It counts against no limit, so that reads cannot crowd out heartbeats.
@@ -115,6 +147,7 @@ impl Principal {
     }
 
     pub async fn gateways(&self) -> Result<Vec<WithDiagnostics<Gateway>>> {
+        read_pool::enter().await;
         let query = gateway::ListQuery { refresh: false };
         self.run(RequestKind::Read, async |caller| gateway::list(&self.api, caller, query).await).await
     }

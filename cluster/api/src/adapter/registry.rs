@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use kenger_cluster::read_pool::ReadPool;
 use kenger_cluster::state::{Actor, AddressClaim, Command, Declared, NodeRecord, NodeSpec, Schema};
 use kenger_cluster::{FeedFilter, Subscription};
 use kenger_types::api::NodeAddress;
@@ -39,6 +40,10 @@ impl Registry {
 
     pub fn subscribe(&self, after: Revision, filter: FeedFilter) -> Subscription {
         self.0.member().subscribe(Some(after), filter)
+    }
+
+    pub fn read_pool(&self) -> &ReadPool {
+        self.0.member().read_pool()
     }
 
     pub fn leader(&self) -> Option<MemberAddress> {

@@ -13,14 +13,16 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use hyper::body::Incoming;
+use hyper::rt::Executor;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use kenger_api::Api;
 use kenger_api::adapter::{Connection, Registry};
 use kenger_cluster::env::BoxStream;
 use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
@@ -36,11 +38,30 @@ const HEADERS_MAX_BYTES: u32 = 16 << 10;
 /// Unread request data of one connection.
 const WINDOW_BYTES: u32 = 64 << 10;
 
+/// Lets each call enter the read pool alone. The connection stays outside, because it carries the client's signs of life.
+#[derive(Clone)]
+struct Hosting(Registry);
+
+impl Hosting {
+    fn spawn<F: Future<Output: Send> + Send + 'static>(&self, task: F) -> JoinHandle<F::Output> {
+        let registry = self.0.clone();
+        let task = Box::pin(task);
+        tokio::spawn(async move { registry.read_pool().host(task).await })
+    }
+}
+
+impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Hosting {
+    fn execute(&self, task: F) {
+        self.spawn(task);
+    }
+}
+
 /// Serves until the member is stopping.
 pub(crate) async fn serve(listener: TcpListener, api: Api) {
     let registry = Registry::new(api.clone());
     let subscribers = Arc::new(Subscribers::new(registry.clone()));
-    let _pushing = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&subscribers).follow(registry.clone())));
+    let pushing = Arc::clone(&subscribers).follow(registry.clone());
+    let _pushing = AbortOnDropHandle::new(registry.read_pool().handle().spawn(pushing));
 
     let serve = move |stream, connection| serve_connection(stream, connection, registry, subscribers);
     kenger_api::serve_http2(listener, api, serve).await;
@@ -52,20 +73,21 @@ async fn serve_connection(
     registry: Registry,
     subscribers: Arc<Subscribers>,
 ) {
+    let executor = Hosting(registry.clone());
     let session = Arc::new(Session::new(connection, registry, subscribers));
     let of_calls = Arc::clone(&session);
     let service = service_fn(move |request| {
         let session = Arc::clone(&of_calls);
         async move { Ok::<_, Infallible>(call(session, request).await.unwrap_or_else(Status::into_http)) }
     });
-    let serving = http2::Builder::new(TokioExecutor::new())
+    let serving = http2::Builder::new(executor.clone())
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADERS_MAX_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .initial_stream_window_size(WINDOW_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     // In this task, each push and acknowledgement would also poll every reason to close the connection.
-    let serving = AbortOnDropHandle::new(tokio::spawn(serving));
+    let serving = AbortOnDropHandle::new(executor.spawn(serving));
 
     // Closing the connection abruptly is what makes every client move to another member.
     let has_left = tokio::select! {

@@ -264,10 +264,11 @@ impl Call<'_> {
     }
 
     async fn query(&self, request: &NamingRequest) -> Result<Value> {
-        let view = self.principal.read(Freshness::BestEffort).await?;
+        let service = request.service()?;
+        let view = service.read(&self.principal).await?;
         let selection = self.session.selection(&request.clusters, request.healthy_only);
         let now_ms = self.session.subscribers.clock.now_ms().await;
-        Ok(json!({"serviceInfo": request.service()?.info(&view, &selection, now_ms)?}))
+        Ok(json!({"serviceInfo": service.info(&view, &selection, now_ms)?}))
     }
 
     async fn list(&self, request: &NamingRequest) -> Result<Value> {
