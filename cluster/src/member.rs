@@ -285,14 +285,14 @@ impl Member {
     }
 
     /// Returns when the leader last received a heartbeat of each node, in milliseconds since 1970. Nodes
-    /// without a heartbeat since this leader was elected are absent.
+    /// without a heartbeat since this leader was elected are absent. Nodes outside the filter may be present.
     ///
     /// # Errors
     /// No leader answered.
-    pub async fn last_heard(&self, filter: &FeedFilter) -> Result<HashMap<NodeId, u64>, ReadError> {
+    pub async fn last_heard(&self, filter: &FeedFilter) -> Result<Arc<HashMap<NodeId, u64>>, ReadError> {
         let Parts { leader, keeper, reader, .. } = self.parts();
         match leader.leader()? {
-            Leader::This => keeper.last_heard(filter),
+            Leader::This => keeper.last_heard(filter).map(Arc::new),
             Leader::Other(_) => reader.last_heard(filter.selected().cloned().collect()).await,
         }
     }

@@ -21,7 +21,7 @@ use super::known::{SILENT_AFTER, milliseconds};
 use super::message::{Answer, Condition, Key, KnownReader, Question, Reader};
 use super::table::{GATEWAYS_MAX, GatewayTable, REJECTED_MAX};
 use crate::error::ReadError;
-use crate::leader::{LeadTerm, Leader, LeaderCall};
+use crate::leader::{LeadTerm, Leader, LeaderCall, Rounds};
 use crate::peer::{PeerAddress, Purpose, Request, Response};
 use crate::raft::StateHandle;
 use crate::turns::Turns;
@@ -64,9 +64,12 @@ const LIVENESS_PROBE_WAIT: Duration = Duration::from_millis(750);
 /// Longest wait for the followers to forget a gateway. Shorter than [`ANSWER_TIMEOUT`].
 const FORGET_SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 
+type GatewayList = Arc<Vec<WithDiagnostics<Gateway>>>;
+
 /// Knows the gateways on the leader, and asks the leader on other members. Dropping it ends its tasks.
 pub(crate) struct GatewayKeeper {
     shared: Arc<Shared>,
+    lists: Rounds<(), GatewayList>,
     _tasks: JoinSet<()>,
 }
 
@@ -119,7 +122,10 @@ impl GatewayKeeper {
         tasks.spawn(Arc::clone(&shared).share_while_leading(lead));
         tasks.spawn(Arc::clone(&shared).send_notes());
         tasks.spawn(Arc::clone(&shared).fetch_list());
-        Self { shared, _tasks: tasks }
+
+        let of_lists = Arc::clone(&shared);
+        let lists = Rounds::start(move |_| Arc::clone(&of_lists).list());
+        Self { shared, lists, _tasks: tasks }
     }
 
     /// Returns false after the start, until this member knows the gateways and could replace the leader. Otherwise the cluster would
@@ -141,17 +147,7 @@ impl GatewayKeeper {
     /// # Errors
     /// There is no leader.
     pub(crate) async fn list(&self) -> Result<Vec<WithDiagnostics<Gateway>>, ReadError> {
-        let (mut gateways, mut after) = (Vec::new(), None);
-        loop {
-            let Answer::Gateways(part, last) = self.shared.ask(&Question::List(after)).await? else {
-                return Err(unexpected());
-            };
-            gateways.extend(part);
-            if last.is_none() {
-                return Ok(gateways);
-            }
-            after = last;
-        }
+        self.lists.next(()).await.map(Arc::unwrap_or_clone)
     }
 
     /// Makes the leader ask all gateways for reports, and waits for them for a moment.
@@ -292,6 +288,20 @@ impl GatewayKeeper {
 }
 
 impl Shared {
+    async fn list(self: Arc<Self>) -> Result<GatewayList, ReadError> {
+        let (mut gateways, mut after) = (Vec::new(), None);
+        loop {
+            let Answer::Gateways(part, last) = self.ask(&Question::List(after)).await? else {
+                return Err(unexpected());
+            };
+            gateways.extend(part);
+            if last.is_none() {
+                return Ok(Arc::new(gateways));
+            }
+            after = last;
+        }
+    }
+
     /// Answers a question on the leader.
     async fn ask(&self, question: &Question) -> Result<Answer, ReadError> {
         self.leader.until_answered(|leader| self.ask_once(leader, question)).await

@@ -28,4 +28,5 @@ pub(crate) use leadership::{LeadTerm, Leader, LeadershipChanges};
 pub(crate) use observer::Observer;
 pub(crate) use proposer::Proposer;
 pub(crate) use reader::Reader;
+pub(crate) use rounds::Rounds;
 pub(crate) use transfer::{responsive_voters, transfer_leadership};

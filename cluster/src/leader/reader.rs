@@ -1,7 +1,8 @@
 //! Makes reads linearizable (Raft's ReadIndex): asks the leader which log index a read must include, and
 //! waits until that index is applied here. Also asks for the times of heartbeats, which are not replicated.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
@@ -17,8 +18,11 @@ use crate::error::ReadError;
 use crate::peer::{PeerAddress, Purpose, Request, Response};
 use crate::raft::Raft;
 
+/// If the readers of a round name more namespaces, it asks about all.
+const ROUND_MAX_NAMESPACES: usize = 4_096;
+
 /// The last heartbeat of each node, in milliseconds since 1970.
-type LastHeard = HashMap<NodeId, u64>;
+type LastHeard = Arc<HashMap<NodeId, u64>>;
 
 /// Makes reads linearizable.
 pub(crate) struct Reader {
@@ -38,15 +42,15 @@ impl Reader {
         let commit_timeout = leader.timing.commit_timeout;
         let here = {
             let (raft, limit) = (raft.clone(), leader.timing.election_timeout_max);
-            Rounds::start(move |()| index_here(raft.clone(), limit))
+            Rounds::start(move |_| index_here(raft.clone(), limit))
         };
         let anywhere = {
             let here = here.clone();
             let leader = leader.clone();
-            Rounds::start(move |()| index_anywhere(leader.clone(), here.clone()))
+            Rounds::start(move |_| index_anywhere(leader.clone(), here.clone()))
         };
         let heard_timeout = leader.timing.election_timeout_max;
-        let heard = Rounds::start(move |namespaces| last_heard(leader.clone(), namespaces));
+        let heard = Rounds::start(move |queries| last_heard(leader.clone(), union(queries)));
         Self { raft, commit_timeout, here, anywhere, heard, heard_timeout }
     }
 
@@ -125,9 +129,18 @@ async fn index_of(call: &LeaderCall, leader: &PeerAddress) -> Result<u64, ReadEr
     call.ask(leader, Purpose::Client, &Request::ReadIndex, limit, answer).await
 }
 
+/// An empty list means all namespaces.
+fn union(queries: Vec<Vec<NamespaceName>>) -> Vec<NamespaceName> {
+    if queries.iter().any(Vec::is_empty) || queries.iter().map(Vec::len).sum::<usize>() > ROUND_MAX_NAMESPACES
+    {
+        return Vec::new();
+    }
+    queries.into_iter().flatten().collect::<BTreeSet<_>>().into_iter().collect()
+}
+
 async fn last_heard(call: LeaderCall, namespaces: Vec<NamespaceName>) -> Result<LastHeard, ReadError> {
     // A member that was elected a moment ago has heard no node yet.
-    let Leader::Other(leader) = call.leader()? else { return Ok(LastHeard::new()) };
+    let Leader::Other(leader) = call.leader()? else { return Ok(LastHeard::default()) };
     let extract = |response| match response {
         Response::LastHeard(heard) => Ok(heard),
         other => Err(other),
@@ -135,5 +148,5 @@ async fn last_heard(call: LeaderCall, namespaces: Vec<NamespaceName>) -> Result<
 
     let limit = call.timing.election_timeout_max;
     let heard = call.ask(&leader, Purpose::Lease, &Request::LastHeard(namespaces), limit, extract).await?;
-    Ok(heard.into_iter().collect())
+    Ok(Arc::new(heard.into_iter().collect()))
 }

@@ -1,11 +1,8 @@
-//! Lets concurrent readers share a request to the leader.
+//! Lets concurrent readers share a request to the leader or the disk.
 //!
 //! Readers that come during a round wait for the next one. They cannot join the round that has begun, because a write
 //! or a heartbeat may have been acknowledged since.
 
-use std::collections::BTreeMap;
-
-use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::ReadError;
@@ -15,14 +12,14 @@ const READS_WAITING_MAX: usize = 16_384;
 
 type Waiter<T> = oneshot::Sender<Result<T, ReadError>>;
 
-/// A round asks each distinct query `Q` once. The task ends with the last clone.
+/// A round makes one request for the queries `Q` of all its readers. The task ends with the last clone.
 #[derive(Clone)]
-pub(super) struct Rounds<Q, T> {
+pub(crate) struct Rounds<Q, T> {
     waiters: mpsc::Sender<(Q, Waiter<T>)>,
 }
 
-impl<Q: Ord + Send + 'static, T: Clone + Send + 'static> Rounds<Q, T> {
-    pub(super) fn start<F>(ask: impl Fn(Q) -> F + Send + Sync + 'static) -> Self
+impl<Q: Send + 'static, T: Clone + Send + 'static> Rounds<Q, T> {
+    pub(crate) fn start<F>(ask: impl Fn(Vec<Q>) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<T, ReadError>> + Send,
     {
@@ -30,18 +27,18 @@ impl<Q: Ord + Send + 'static, T: Clone + Send + 'static> Rounds<Q, T> {
         tokio::spawn(async move {
             let mut batch = Vec::new();
             while queue.recv_many(&mut batch, READS_WAITING_MAX).await > 0 {
-                let mut by_query = BTreeMap::<Q, Vec<_>>::new();
-                for (query, waiter) in batch.drain(..).filter(|(_, waiter)| !waiter.is_closed()) {
-                    by_query.entry(query).or_default().push(waiter);
+                let (queries, waiters): (Vec<_>, Vec<_>) =
+                    batch.drain(..).filter(|(_, waiter)| !waiter.is_closed()).unzip();
+                if !waiters.is_empty() {
+                    share(ask(queries), waiters).await;
                 }
-                join_all(by_query.into_iter().map(|(query, waiters)| share(ask(query), waiters))).await;
             }
         });
         Self { waiters }
     }
 
     /// Returns the result of the next round that begins.
-    pub(super) async fn next(&self, query: Q) -> Result<T, ReadError> {
+    pub(crate) async fn next(&self, query: Q) -> Result<T, ReadError> {
         let (waiter, result) = oneshot::channel();
         self.waiters.try_send((query, waiter)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ReadError::TooMany(READS_WAITING_MAX),
@@ -72,7 +69,7 @@ mod tests {
         let (begun, go) = (Arc::new(AtomicU64::new(0)), Arc::new(Notify::new()));
         let rounds = {
             let (begun, go) = (Arc::clone(&begun), Arc::clone(&go));
-            Rounds::start(move |()| {
+            Rounds::start(move |_| {
                 let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
                 let go = Arc::clone(&go);
                 async move {
@@ -110,12 +107,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_readers_with_the_same_query_share_a_result() {
-        let asked = AtomicU64::new(0);
-        let rounds =
-            Rounds::start(move |query| std::future::ready(Ok((query, asked.fetch_add(1, Ordering::SeqCst)))));
+    async fn distinct_queries_share_one_request() {
+        let rounds = Rounds::start(|queries| std::future::ready(Ok(queries)));
 
-        let results = tokio::try_join!(rounds.next("a"), rounds.next("b"), rounds.next("a"));
-        assert_eq!(results.unwrap(), (("a", 0), ("b", 1), ("a", 0)));
+        let results = tokio::try_join!(rounds.next("a"), rounds.next("b"));
+        assert_eq!(results.unwrap(), (vec!["a", "b"], vec!["a", "b"]));
     }
 }

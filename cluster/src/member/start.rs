@@ -95,6 +95,10 @@ pub(super) async fn start(
         authorities: Arc::clone(&replica.authorities),
         clock: Arc::new(ClusterClock::new(leader.clone(), replica.state.clone())),
         disk: ArcSwapOption::default(),
+        directory_bytes: StatusReporter::measure_directory(
+            env.disk_io().clone(),
+            identity.directory().to_owned(),
+        ),
     });
     let authority_keeper =
         AuthorityKeeper::new(first_write.clone(), Arc::clone(&reporter), Arc::clone(&proposer));

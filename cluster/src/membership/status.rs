@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use super::clock::{ClusterClock, skew_warning};
 use super::digest::OwnDigest;
 use super::obstacle::Obstacles;
 use crate::config::StaticMember;
-use crate::env::Disk;
-use crate::leader::LeaderCall;
+use crate::env::{Disk, DiskIo};
+use crate::leader::{LeaderCall, Rounds};
 use crate::peer::{LocalIdentity, MemberReport, PeerAddress, Purpose, Request, Response, StateDifference};
 use crate::raft::StateHandle;
 use crate::raft_types::{MemberNode, Metrics};
@@ -45,9 +45,19 @@ pub(crate) struct StatusReporter {
     pub(crate) clock: Arc<ClusterClock>,
     /// The last measurement.
     pub(crate) disk: ArcSwapOption<DiskStatus>,
+    pub(crate) directory_bytes: Rounds<(), u64>,
 }
 
 impl StatusReporter {
+    /// Measures the data directory on one thread, however many clients ask for the status.
+    pub(crate) fn measure_directory(disk_io: DiskIo, directory: PathBuf) -> Rounds<(), u64> {
+        Rounds::start(move |_| {
+            let disk_io = disk_io.clone();
+            let directory = directory.clone();
+            async move { Ok(disk_io.run(move |disk| bytes_in(disk, &directory)).await.unwrap_or_default()) }
+        })
+    }
+
     /// Reports the status of this member.
     pub(crate) async fn report(&self) -> MemberReport {
         let disk_bytes = self.disk_bytes().await;
@@ -55,9 +65,7 @@ impl StatusReporter {
     }
 
     async fn disk_bytes(&self) -> u64 {
-        let directory = self.identity.directory().to_owned();
-        let counted = self.leader.env.disk_io().run(move |disk| bytes_in(disk, &directory)).await;
-        counted.unwrap_or_default()
+        self.directory_bytes.next(()).await.unwrap_or_default()
     }
 
     fn report_at(&self, metrics: &Metrics, disk_bytes: u64) -> MemberReport {

@@ -68,7 +68,7 @@ impl Registry {
         let member = self.leads().then(|| self.0.member())?;
         let since_ms = member.wall_clock().unix_ms().saturating_sub(age_ms);
         let heard = member.last_heard(&FeedFilter::all()).await.ok()?;
-        Some(heard.into_iter().filter(|(_, at_ms)| *at_ms >= since_ms).map(|(id, _)| id).collect())
+        Some(heard.iter().filter(|(_, at_ms)| **at_ms >= since_ms).map(|(id, _)| *id).collect())
     }
 
     pub fn stopping(&self) -> &CancellationToken {

@@ -109,10 +109,10 @@ async fn with_last_heard<T>(
     filter: &FeedFilter,
     consistency: Consistency,
     reading: impl Future<Output = Result<T>>,
-) -> Result<(T, HashMap<NodeId, u64>)> {
+) -> Result<(T, Arc<HashMap<NodeId, u64>>)> {
     // A stale read must not wait for a leader if there is none.
     if consistency.is_stale() && api.member().leadership().leader.is_none() {
-        return Ok((reading.await?, HashMap::new()));
+        return Ok((reading.await?, Arc::default()));
     }
 
     let ask = || api.member().last_heard(filter);
