@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
+use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::request::Parts;
@@ -28,6 +29,10 @@ impl Params {
 
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(key, _)| key == name)
+    }
+
+    pub(crate) fn except(&self, names: &[&str]) -> Vec<&(String, String)> {
+        self.0.iter().filter(|(name, _)| !names.contains(&name.as_str())).collect()
     }
 
     /// Returns the values that are not empty.
@@ -90,7 +95,11 @@ pub(crate) fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T> {
 }
 
 pub(crate) fn json(value: &Value) -> Response {
-    ([(CONTENT_TYPE, "application/json")], value.to_string()).into_response()
+    rendered_json(value.to_string().into())
+}
+
+pub(crate) fn rendered_json(body: Bytes) -> Response {
+    ([(CONTENT_TYPE, "application/json")], body).into_response()
 }
 
 pub(crate) fn text(text: impl Into<String>) -> Response {

@@ -16,6 +16,7 @@ use crate::error::HttpError;
 use crate::figures::LatestFigures;
 use crate::metrics::{Metrics, WebhookMetrics};
 use crate::registration::RegistrationLimits;
+use crate::renderings::Renderings;
 use crate::tls::{CertificateFiles, Tls};
 use crate::token::Token;
 use crate::wire::response;
@@ -82,6 +83,7 @@ struct Shared {
     stopping: CancellationToken,
     authenticator: Arc<Authenticator>,
     latest_figures: LatestFigures,
+    renderings: Renderings,
     /// Before, the state may be empty or far behind. Only tracked for adapters.
     has_been_ready: AtomicBool,
 }
@@ -107,6 +109,7 @@ impl Api {
             stopping,
             authenticator,
             latest_figures,
+            renderings: Renderings::default(),
             has_been_ready: AtomicBool::new(false),
         }))
     }
@@ -159,6 +162,10 @@ impl Api {
     /// Returns the figures that the web page shows.
     pub(crate) fn latest_figures(&self) -> &LatestFigures {
         &self.0.latest_figures
+    }
+
+    pub(crate) fn renderings(&self) -> &Renderings {
+        &self.0.renderings
     }
 
     pub(crate) fn has_been_ready(&self) -> bool {

@@ -6,7 +6,8 @@
 //! [`adapter`] offers the same operations to the protocols of other registries.
 //!
 //! Modules import each other in one direction: `token`, `fold`, `figures`, `tls` ← `error` ← `access`, `wire` ← `registration`,
-//! `restore`, `metrics` ← `api` ← `problems` ← `admission`, `operations` ← `adapter`, `endpoint` ← `handlers`, `dashboard` ← `routes` ← `server`.
+//! `renderings`, `restore`, `metrics` ← `api` ← `problems` ← `admission`, `operations` ← `adapter`, `endpoint` ←
+//! `handlers`, `dashboard` ← `routes` ← `server`.
 
 mod access;
 pub mod adapter;
@@ -22,6 +23,7 @@ mod metrics;
 mod operations;
 mod problems;
 mod registration;
+mod renderings;
 pub mod restore;
 mod routes;
 mod server;

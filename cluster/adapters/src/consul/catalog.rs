@@ -112,7 +112,7 @@ async fn of_service<I: IntoIterator<Item = Value>>(
     blocking(call, Some(&ns), |view| {
         let entries =
             view.namespace(&ns)?.map(|namespace| entries(call, view, namespace)).unwrap_or_default();
-        call.filter.select(entries.iter().filter(has_tags).flat_map(render))
+        call.filter.select(entries.iter().filter(has_tags).flat_map(&render))
     })
     .await
 }
@@ -132,7 +132,7 @@ pub(super) async fn in_any_case(call: &Call<'_>, ns: NamespaceName) -> Namespace
 async fn blocking(
     call: &Call<'_>,
     ns: Option<&NamespaceName>,
-    render: impl FnOnce(&View) -> Result<Value>,
+    render: impl Fn(&View) -> Result<Value>,
 ) -> Result<Response> {
     let query = Query::of(call)?;
     // A filter multiplies the work for each node.
@@ -140,6 +140,7 @@ async fn blocking(
         Some(ns) => query.read_namespace(ns).await?,
         None => query.read().await?,
     };
-    let (index, view) = query.block(view, Scope::Nodes(ns)).await?;
-    Ok(with_index(http::json(&render(&view)?), index, call.registry))
+    let render = |view: &View| Ok(render(view)?.to_string());
+    let (index, body) = query.block_and_render(call, view, Scope::Nodes(ns), render).await?;
+    Ok(with_index(http::rendered_json(body), index, call.registry))
 }

@@ -77,22 +77,29 @@ async fn list(call: &Call<'_>, prefix: &ConfigKey) -> Result<Response> {
     let view = query.read().await?;
     // As in Consul, any key wakes a query for an empty prefix. Spring watches its prefixes in turn, and most are empty.
     let watched = if view.configs(prefix)?.is_empty() { PREFIX } else { prefix.as_str() };
-    let (index, view) = query.block(view, Scope::Keys(watched)).await?;
+    let render = |view: &View| render_list(call, view, prefix);
+    let (index, body) = query.block_and_render(call, view, Scope::Keys(watched), render).await?;
 
+    let response =
+        if body.is_empty() { StatusCode::NOT_FOUND.into_response() } else { http::rendered_json(body) };
+    Ok(with_index(response, index, call.registry))
+}
+
+/// Returns an empty text if nothing is found.
+fn render_list(call: &Call<'_>, view: &View, prefix: &ConfigKey) -> Result<String> {
     let records = view.configs(prefix)?;
     let only_keys = call.params.has("keys");
-    let response = if records.is_empty() && !(only_keys && prefix.as_str() == PREFIX) {
-        StatusCode::NOT_FOUND.into_response()
+    Ok(if records.is_empty() && !(only_keys && prefix.as_str() == PREFIX) {
+        String::new()
     } else if only_keys {
         // Consul also accepts the misspelling.
         let separator = call.params.get("separator").or_else(|| call.params.get("seperator"));
         let mut names: Vec<_> = records.iter().map(|record| folder(&record.key, prefix, separator)).collect();
         names.dedup();
-        http::json(&names.into())
+        Value::from(names).to_string()
     } else {
-        http::json(&records.into_iter().map(pair).collect())
-    };
-    Ok(with_index(response, index, call.registry))
+        records.into_iter().map(pair).collect::<Value>().to_string()
+    })
 }
 
 /// Returns Consul's name of a key, up to the first separator after the prefix.

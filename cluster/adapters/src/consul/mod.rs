@@ -48,6 +48,7 @@ pub(crate) struct Consul {
 struct Call<'a> {
     principal: Principal,
     filter: Filter,
+    path: &'a str,
     params: Params,
     body: &'a [u8],
     /// The machine that has sent it.
@@ -103,6 +104,7 @@ impl Consul {
         let call = Call {
             principal,
             filter: Filter::parse(params.get("filter").unwrap_or_default())?,
+            path,
             params,
             body,
             agent: connection.sender(&head.headers)?,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::http::HeaderValue;
 use axum::response::Response;
 use kenger_api::adapter::{Freshness, Principal, Registry, Result, View};
@@ -14,9 +15,11 @@ use super::definition::duration;
 /// Consul's default and limit for `wait`.
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 const WAIT_MAX: Duration = Duration::from_secs(600);
+/// The parameters that do not affect how a state is rendered.
+const CONTROL_PARAMETERS: [&str; 5] = ["index", "wait", "stale", "consistent", "token"];
 
 /// The changes that wake a query.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub(super) enum Scope<'a> {
     /// Of one namespace, or of all.
     Nodes(Option<&'a NamespaceName>),
@@ -65,6 +68,20 @@ impl<'a> Query<'a> {
             Some(known) => self.after(known, view, scope).await,
             None => Ok((view.revision(), view)),
         }
+    }
+
+    /// As [`Query::block`], and shares the body with equal queries. It must not depend on the client's machine.
+    pub(super) async fn block_and_render(
+        &self,
+        call: &Call<'_>,
+        view: View,
+        scope: Scope<'_>,
+        render: impl Fn(&View) -> Result<String>,
+    ) -> Result<(Revision, Bytes)> {
+        let (index, view) = self.block(view, scope).await?;
+        let query = format!("consul {:?}", (call.path, scope, call.params.except(&CONTROL_PARAMETERS)));
+        let rendering = self.principal.render_once(view, query, render).await?;
+        Ok((if Some(index) == self.known { index } else { rendering.revision }, rendering.body))
     }
 
     /// Waits while the state has nothing new for the client.

@@ -19,5 +19,6 @@ pub use registry::Registry;
 pub use view::View;
 
 pub use crate::fold::{Candidate, FoldedWeights};
+pub use crate::renderings::Rendering;
 
 pub type Result<T> = std::result::Result<T, kenger_types::ApiError>;

@@ -12,7 +12,7 @@ use kenger_types::cluster::MemberAddress;
 use kenger_types::gateway::{Gateway, WithDiagnostics};
 use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceName, Revision};
 
-use super::{Result, View};
+use super::{Rendering, Result, View};
 use crate::access::{Caller, Client, RequestKind, Reservation, ticket};
 use crate::admission::{revocation, within_limits};
 use crate::api::Api;
@@ -99,6 +99,29 @@ impl Principal {
             Ok(View::new(api.member().state(), Some(caller.clone())))
         };
         self.run(kind, read).await
+    }
+
+    /// Renders `view` or a later state, once for all callers that have the same `query` and may read the same. `query` must
+    /// name everything else that the body depends on.
+    pub async fn render_once(
+        &self,
+        view: View,
+        query: String,
+        render: impl Fn(&View) -> Result<String>,
+    ) -> Result<Rendering> {
+        let Self { api, client, caller } = self;
+        let render = |view: &View| Ok(Rendering { revision: view.revision(), body: render(view)?.into() });
+        // A small lookup is not worth an entry.
+        if !read_pool::is_entered() {
+            return render(&view);
+        }
+
+        let _in_use = client.activity.in_use();
+        let latest = || render(&View::new(api.member().state(), Some(caller.clone())));
+        let rendering = api.renderings().get(caller, query, view.revision(), latest).await?;
+        // The later state may have ended the token.
+        api.authenticator().verify(caller)?;
+        Ok(rendering)
     }
 
     /// Returns the member's own state to look up single nodes. It counts against no limit, so that reads cannot crowd out heartbeats.

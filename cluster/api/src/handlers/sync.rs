@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::iter::once;
 
-use axum::body::Bytes;
+use axum::body::{Body, Bytes};
 use axum::http::HeaderValue;
 use axum::http::header::{ETAG, IF_NONE_MATCH};
 use axum::response::Response;
@@ -11,12 +11,13 @@ use kenger_cluster::Reader;
 use kenger_types::api::SyncNode;
 use kenger_types::{ErrorCode, HealthPath, NamespaceName, SyncEnvelope};
 
-use crate::access::reader;
+use crate::access::{Caller, reader};
 use crate::api::Api;
 use crate::endpoint::{Description, Http, Reply};
 use crate::error::{self, HttpError};
 use crate::operations::sync::{self, Pool, Pools, SyncQuery};
 use crate::operations::{At, Authorized, Result, role};
+use crate::renderings::Rendering;
 use crate::wire::response;
 
 pub(crate) async fn poll(
@@ -24,6 +25,7 @@ pub(crate) async fn poll(
     caller: &Authorized<role::Read>,
     request: Http<SyncQuery>,
 ) -> Result<At<Tagged>> {
+    let is_long_poll = request.input.wait.is_some();
     let pools = sync::pools(api, caller, request.input).await?;
     let etag = etag(api, &pools.value)?;
     let is_known = request.headers.get_all(IF_NONE_MATCH).iter().any(|value| matches(value, &etag));
@@ -32,23 +34,34 @@ pub(crate) async fn poll(
         api.member().note_reader(Reader { revision: pools.revision, ..poller });
     }
 
-    if !is_known {
-        api.admit_lookup(&pools.value.filter).await;
+    let body = if is_known { None } else { Some(body(api, caller, &pools.value, is_long_poll).await?) };
+    Ok(pools.map(|_| Tagged { etag, body }))
+}
+
+/// Long polls for one or all namespaces share a body. Others rarely could, and streaming takes less memory.
+async fn body(api: &Api, caller: &Caller, pools: &Pools, is_long_poll: bool) -> Result<Body> {
+    api.admit_lookup(&pools.filter).await;
+    if !is_long_poll || pools.filter.selected().count() > 1 {
+        return Ok(response::body(rendered(pools)));
     }
-    Ok(pools.map(|pools| Tagged { etag, pools: (!is_known).then_some(pools) }))
+
+    let revision = pools.state.revision();
+    let query = format!("sync {:?} {:?}", etag(api, pools)?, pools.filter);
+    let render = || Ok(Rendering { revision, body: rendered(pools).collect::<Vec<_>>().concat().into() });
+    api.renderings().get(caller, query, revision, render).await.map(|rendering| rendering.body.into())
 }
 
 pub(crate) struct Tagged {
     etag: HeaderValue,
-    /// `None` if the client has them already.
-    pools: Option<Pools>,
+    /// `None` if the client has it already.
+    body: Option<Body>,
 }
 
 impl Reply for Tagged {
     fn render(self) -> Response {
-        let Some(pools) = self.pools else { return error::not_modified(self.etag) };
+        let Some(body) = self.body else { return error::not_modified(self.etag) };
 
-        let mut response = response::json(response::body(rendered(&pools)));
+        let mut response = response::json(body);
         response.headers_mut().insert(ETAG, self.etag);
         response
     }
