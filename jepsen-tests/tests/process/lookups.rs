@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jepsen_tests::harness::{
-    Cluster, Cut, LinkFault, Network, Proxies, Reply, Settings, eventually, eventually_some,
+    Cluster, Cut, LinkFault, Network, Proxies, Reply, Settings, eventually, eventually_some, http_client,
 };
 use kenger_types::{ErrorCode, Metadata, Timestamp};
 use tokio::time::sleep;
@@ -16,6 +16,8 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const OUTAGE: Duration = Duration::from_millis(500);
 /// Two reports of one heartbeat differ by less. The leader computes each from its age.
 const ROUNDING_MS: u64 = 200;
+/// Less than any timeout for the leader.
+const PROMPT: Duration = Duration::from_millis(800);
 
 fn settings() -> Settings {
     Settings {
@@ -26,17 +28,46 @@ fn settings() -> Settings {
 }
 
 #[tokio::test]
-async fn a_stale_lookup_of_an_unknown_namespace_does_not_wait_for_a_paused_leader() {
-    let mut cluster = Cluster::start(settings()).await;
+async fn a_stale_read_does_not_wait_for_a_paused_leader() {
+    let mut cluster = Cluster::start(Settings { adapters: Some("consul"), ..settings() }).await;
     let leader = cluster.wait_for_leader().await;
     let follower = cluster.api(leader % 3 + 1);
+    follower.register(&node_address("127.0.0.1"), Metadata::default()).await.acknowledged();
     // Connects it to the leader. A handshake would time out before the client does.
     follower.nodes().await.unwrap();
+    let client = http_client().timeout(PROMPT).build().unwrap();
+    let token = cluster.settings().token.clone();
+    let get = |path: &str| client.get(format!("{}{path}", follower.url)).bearer_auth(&token).send();
+    // Adapters serve nothing until the member has caught up once.
+    eventually("the adapter responds", ELECTION_TIMEOUT, async || get("/v1/catalog/services").await.is_ok())
+        .await;
     cluster.pause(leader);
 
     let reply: Reply = follower.get("/api/upstream/node/list?ns=unknown&consistency=stale").await;
 
     assert_eq!(reply.code(), Some(ErrorCode::NamespaceNotFound), "{reply:?}");
+
+    let mut waited = Vec::new();
+    for path in [
+        "/api/upstream/node/list?consistency=stale",
+        "/api/upstream/node/list?ns=web&consistency=stale",
+        "/api/upstream/sync?consistency=stale",
+        "/api/upstream/watch?consistency=stale",
+        "/api/config/list?consistency=stale",
+        "/api/cluster/backup?consistency=stale",
+        "/v1/kv/?keys&stale",
+        "/v1/health/service/web?stale",
+        "/v1/agent/services?stale",
+        "/v1/agent/checks?stale",
+        "/v1/agent/health/service/name/web?stale",
+    ] {
+        let is_prompt = async || get(path).await.is_ok_and(|response| response.status() == 200);
+        // A busy machine may delay one attempt.
+        if !is_prompt().await && !is_prompt().await {
+            waited.push(path);
+        }
+    }
+    assert!(waited.is_empty(), "{waited:?}");
 }
 
 #[tokio::test]

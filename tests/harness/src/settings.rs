@@ -27,6 +27,8 @@ pub struct Settings {
     pub snapshot_keep_entries: u64,
     /// The number of revisions from which a subscriber can resume.
     pub feed_ring: u64,
+    /// `--adapters`
+    pub adapters: Option<&'static str>,
     /// An admin token.
     pub token: String,
     pub peer_secret: String,
@@ -60,6 +62,7 @@ impl Default for Settings {
             snapshot_after_entries: 20_000,
             snapshot_keep_entries: 5_000,
             feed_ring: 8_192,
+            adapters: None,
             token: "token-of-the-tests".to_owned(),
             // 64 hexadecimal digits are a raw key, which spares each start the key stretching.
             peer_secret: "0123456789abcdef".repeat(4),
@@ -77,7 +80,7 @@ impl Default for Settings {
 impl Settings {
     pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
         let ms = |time: Duration| format!("{}ms", time.as_millis());
-        vec![
+        let mut flags = vec![
             ("--store", self.store.to_owned()),
             ("--node-ttl", ms(self.node_ttl)),
             ("--node-delete-after", ms(self.node_delete_after)),
@@ -87,6 +90,8 @@ impl Settings {
             ("--snapshot-after-entries", self.snapshot_after_entries.to_string()),
             ("--snapshot-keep-entries", self.snapshot_keep_entries.to_string()),
             ("--feed-ring", self.feed_ring.to_string()),
-        ]
+        ];
+        flags.extend(self.adapters.map(|adapters| ("--adapters", adapters.to_owned())));
+        flags
     }
 }

@@ -48,13 +48,13 @@ pub(super) async fn service(call: &Call<'_>, id: &str) -> Result<Response> {
 }
 
 pub(super) async fn health_by_id(call: &Call<'_>, id: &str) -> Result<Response> {
-    let view = call.principal.read(Freshness::BestEffort).await?;
+    let view = call.principal.read(freshness(call)).await?;
     let entry = find(call, &view, id)?;
     Ok(health_response(call, &entry.checks(), &health(&entry)))
 }
 
 pub(super) async fn health_by_name(call: &Call<'_>, name: &str) -> Result<Response> {
-    let view = call.principal.read(Freshness::BestEffort).await?;
+    let view = call.principal.read(freshness(call)).await?;
     let ns = in_any_case(call, names::namespace("service", &[name])?).await;
     // A name that the token may not read is an error, not an empty list.
     view.namespace(&ns)?;
@@ -63,6 +63,10 @@ pub(super) async fn health_by_name(call: &Call<'_>, name: &str) -> Result<Respon
     entries.retain(|entry| is_listed(call, entry));
     let checks: Vec<_> = entries.iter().flat_map(Entry::checks).collect();
     Ok(health_response(call, &checks, &entries.iter().map(health).collect()))
+}
+
+fn freshness(call: &Call<'_>) -> Freshness {
+    if call.params.has("stale") { Freshness::Stale } else { Freshness::BestEffort }
 }
 
 fn health(entry: &Entry<'_>) -> Value {
@@ -93,7 +97,7 @@ async fn by_id<I: IntoIterator<Item = Value>>(
     id_field: &str,
     render: impl Fn(&Entry<'_>) -> I,
 ) -> Result<Response> {
-    let view = call.principal.read(Freshness::BestEffort).await?;
+    let view = call.principal.read(freshness(call)).await?;
     let own = call.is_local_agent.then(|| call.index.namespaces_of(&call.agent));
 
     let mut items = Map::new();

@@ -136,6 +136,14 @@ pub(crate) async fn backup(
 
     let after = Some(format!("download of revision {revision}"));
     let event = AuditEvent { kind: "backup".to_owned(), name: String::new(), before: None, after };
-    api.member().record_event(event, Retention::Backup, caller.actor()).await;
+    let member = api.member().clone();
+    let actor = caller.actor();
+    let recording = async move { member.record_event(event, Retention::Backup, actor).await };
+    if query.consistency.is_stale() {
+        // A stale read must not wait for the leader.
+        tokio::spawn(recording);
+    } else {
+        recording.await;
+    }
     Ok(At { revision, leader_lag, value: backup })
 }

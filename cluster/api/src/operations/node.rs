@@ -110,8 +110,8 @@ async fn with_last_heard<T>(
     consistency: Consistency,
     reading: impl Future<Output = Result<T>>,
 ) -> Result<(T, Arc<HashMap<NodeId, u64>>)> {
-    // A stale read must not wait for a leader if there is none.
-    if consistency.is_stale() && api.member().leadership().leader.is_none() {
+    // A stale read must not wait for another member, which may hang.
+    if consistency.is_stale() && !api.member().leadership().is_leader {
         return Ok((reading.await?, Arc::default()));
     }
 
