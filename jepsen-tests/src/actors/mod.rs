@@ -8,6 +8,7 @@ mod clients;
 mod monitor;
 mod probe;
 mod recorder;
+mod storm;
 mod testbed;
 mod watcher;
 
@@ -16,5 +17,6 @@ pub use clients::Clients;
 pub use monitor::{monitor, read_state};
 pub use probe::probe_writes;
 pub use recorder::{Counts, Recorder, member_process};
+pub use storm::Storm;
 pub use testbed::{Setup, Testbed};
 pub(crate) use watcher::feed_item;

@@ -13,8 +13,8 @@ use kenger_types::feed::{Change, ChangeEvent, NodeCause};
 
 use super::finding::{Checker, Finding, FindingBuilder, Problem};
 use crate::history::{
-    Action, Event, FeedRevision, Outcome, ParsedHistory, Stream, StreamEvent, TEMPORARY_WATCHERS_FROM,
-    value_of,
+    Action, Event, FeedRevision, Outcome, ParsedHistory, READ_STORM, Stream, StreamEvent,
+    TEMPORARY_WATCHERS_FROM, value_of,
 };
 
 pub(super) struct Feed;
@@ -49,11 +49,17 @@ impl Checker for Feed {
         if !history.streams.is_empty() {
             finding.applies();
         }
+        let changes_config = history.run.nemeses.iter().any(|name| name == READ_STORM);
         let (mut cluster, related) = (None, related_clusters(history));
         let mut cursors: HashMap<u32, u64> = HashMap::new();
         for stream in &history.streams {
-            let mut reader =
-                Reader { stream, revisions: &history.revisions, cursor: stream.after, finding: &mut finding };
+            let mut reader = Reader {
+                stream,
+                changes_config,
+                revisions: &history.revisions,
+                cursor: stream.after,
+                finding: &mut finding,
+            };
             reader.check_resume(cursors.get(&stream.watcher).copied());
             for (place, event) in stream.events.iter().enumerate() {
                 reader.check_cluster(event, &mut cluster, &related);
@@ -87,6 +93,8 @@ struct Reader<'a> {
     revisions: &'a BTreeMap<u64, FeedRevision>,
     /// The watcher has received everything up to this revision.
     cursor: Option<u64>,
+    /// The run changes the configuration, which causes empty events (invariant 17).
+    changes_config: bool,
     finding: &'a mut FindingBuilder,
 }
 
@@ -178,7 +186,7 @@ impl Reader<'_> {
             let what = "the first event is a change, which does not name the cluster";
             self.invalid("wrong_first_event", event, what);
         }
-        if change.changes.is_empty() {
+        if change.changes.is_empty() && !self.changes_config {
             self.invalid("empty_change", event, &format!("revision {revision} has no changes"));
         }
         match self.cursor {

@@ -1,13 +1,15 @@
-//! Checks that the cluster keeps working *during* the faults `high-rtt` and `slow-fsync`, which are normal conditions
-//! on some machines.
+//! Checks that the cluster keeps working *during* the faults `high-rtt`, `slow-fsync` and `read-storm`, which are normal
+//! conditions on some machines.
 //!
-//! Uses faults, operations and the leaders that members report. Judges only faults that no other nemesis disturbed, and
-//! never answers *unknown*. Release 0.3 fails it under both faults.
+//! Uses faults, operations, the feed and the leaders that members report. Judges only faults that no other nemesis disturbed,
+//! and never answers *unknown*. Release 0.3 fails it under the first two faults, and release 0.5 under the third.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Checker, Finding, FindingBuilder, Problem, ms};
-use crate::history::{Action, FaultSpan, HIGH_RTT, Micros, Outcome, ParsedHistory, SLOW_FSYNC};
+use crate::history::{
+    Action, Cause, FaultSpan, HIGH_RTT, Micros, Outcome, ParsedHistory, READ_STORM, SLOW_FSYNC, node_changes,
+};
 
 /// Maximum time from the loss of the leader to the next one.
 const ELECTION_MAX: Micros = 10_000_000;
@@ -19,6 +21,8 @@ const SPURIOUS_ELECTIONS_MAX: usize = 1;
 const SPAN_MIN: Micros = 8_000_000;
 /// Minimum number of seconds with requests of one kind, to judge them.
 const SECONDS_MIN: usize = 6;
+/// A node with this many failed heartbeats within its TTL has not stopped sending them.
+const FAILED_HEARTBEATS_MIN: usize = 3;
 const SECOND: Micros = 1_000_000;
 
 pub(super) struct Tolerance;
@@ -29,7 +33,7 @@ impl Checker for Tolerance {
     }
 
     fn rules(&self) -> &'static [&'static str] {
-        &["no_leader", "unstable_leader", "requests_failed"]
+        &["no_leader", "unstable_leader", "requests_failed", "false_expiry"]
     }
 
     fn check(&self, history: &ParsedHistory<'_>) -> Finding {
@@ -38,12 +42,18 @@ impl Checker for Tolerance {
         for span in history.fault_spans.iter().filter(|span| can_be_judged(history, span)) {
             match span.fault.name.as_str() {
                 HIGH_RTT => {
-                    check_stability(history, span, 0, &mut finding);
+                    check_stability(history, span, SPURIOUS_ELECTIONS_MAX, &mut finding);
                     check_requests(history, span, &mut finding);
                 }
                 SLOW_FSYNC => {
-                    check_stability(history, span, 1, &mut finding);
+                    check_stability(history, span, 1 + SPURIOUS_ELECTIONS_MAX, &mut finding);
                     election_times.extend(check_election(history, span, &mut finding));
+                }
+                READ_STORM => {
+                    // Its election timeout allows for stalls of the machine.
+                    check_stability(history, span, 0, &mut finding);
+                    check_expiries(history, span, &mut finding);
+                    check_requests(history, span, &mut finding);
                 }
                 _ => continue,
             }
@@ -82,12 +92,12 @@ fn new_leaders(history: &ParsedHistory<'_>, span: &FaultSpan<'_>) -> Vec<(usize,
 fn check_stability(
     history: &ParsedHistory<'_>,
     span: &FaultSpan<'_>,
-    expected_elections: usize,
+    elections_max: usize,
     finding: &mut FindingBuilder,
 ) {
     let leaders = new_leaders(history, span);
     let terms: BTreeSet<_> = leaders.iter().map(|(.., term)| term).collect();
-    if terms.len() > expected_elections + SPURIOUS_ELECTIONS_MAX {
+    if terms.len() > elections_max {
         let what = format!("{} leaders were elected during {}", terms.len(), span.fault.name);
         let records = leaders.iter().map(|(index, ..)| *index);
         finding.invalid(Problem::new("unstable_leader", what).at(span.fault.at).shown_by(records));
@@ -110,6 +120,29 @@ fn check_election(
         );
     }
     took
+}
+
+/// The checker `heartbeats` protects only nodes whose heartbeats were acknowledged.
+fn check_expiries(history: &ParsedHistory<'_>, span: &FaultSpan<'_>, finding: &mut FindingBuilder) {
+    for (key, changes) in node_changes(history) {
+        let expiries = changes
+            .iter()
+            .filter(|change| change.cause == Cause::Lease && change.node.is_some_and(|node| !node.is_online));
+        for expiry in expiries {
+            let since = expiry.seen.saturating_sub(history.run.timers.node_ttl).max(span.fault.at);
+            let failed = history.operations.iter().filter(|(_, operation)| {
+                operation.key == key
+                    && operation.action == Action::Heartbeat
+                    && (since..expiry.seen.min(span.until)).contains(&operation.called)
+                    && !matches!(operation.outcome, Outcome::Done(_) | Outcome::Rejected(_))
+            });
+            if failed.count() >= FAILED_HEARTBEATS_MIN {
+                let what =
+                    format!("{key} went offline while its heartbeats failed during {}", span.fault.name);
+                finding.invalid(Problem::new("false_expiry", what).at(expiry.seen).shown_by([expiry.index]));
+            }
+        }
+    }
 }
 
 /// Counts seconds instead of requests, because clients retry quickly while requests fail.

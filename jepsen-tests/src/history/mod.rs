@@ -18,7 +18,8 @@ pub use operation::{Action, Answer, Key, Micros, Observed, Operation, Outcome, v
 pub use parsed::{Event, FaultSpan, FeedRevision, ParsedHistory, Stream, StreamEvent};
 pub use record::{
     Fault, FeedItem, FeedRecord, HIGH_RTT, LeaderRecord, MONOTONIC_JUMP, PROBE_NAMESPACE, Phase,
-    ProcessEvent, ProcessRecord, Proxied, Record, SLOW_FSYNC, StateRecord, TEMPORARY_WATCHERS_FROM,
+    ProcessEvent, ProcessRecord, Proxied, READ_STORM, Record, SLOW_FSYNC, StateRecord,
+    TEMPORARY_WATCHERS_FROM,
 };
 pub use replica::Replica;
 pub use run::{Floor, Run, Timers};

@@ -22,6 +22,9 @@ pub const HIGH_RTT: &str = "high-rtt";
 /// The name of the fault that slows down all disks and kills the leader.
 pub const SLOW_FSYNC: &str = "slow-fsync";
 
+/// The name of the fault that overloads the leader with reads. It also changes the configuration.
+pub const READ_STORM: &str = "read-storm";
+
 /// One line of a stored history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "snake_case")]

@@ -54,14 +54,11 @@ impl Replica {
             .or_else(revisions)
     }
 
-    /// Applies the changes of the next revision. Fails if the event is not the next one, is empty, or
+    /// Applies the changes of the next revision. Fails if the event is not the next one, or
     /// removes or needs something that does not exist.
     pub fn apply(&mut self, event: ChangeEvent) -> Result<(), String> {
         if event.revision.0 != self.revision + 1 {
             return Err(format!("revision {} came after {}", event.revision, self.revision));
-        }
-        if event.changes.is_empty() {
-            return Err(format!("revision {} changes nothing", event.revision));
         }
         self.revision = event.revision.0;
         for change in event.changes {

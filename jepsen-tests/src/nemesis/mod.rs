@@ -14,6 +14,7 @@ mod mix;
 mod network;
 mod new_cluster;
 mod pause;
+mod read_storm;
 mod rolling_restart;
 mod slow_watcher;
 mod upgrade;
@@ -30,11 +31,12 @@ use mix::Mix;
 use network::{CutServices, HighRtt, Partition, Shape, SlowLinks};
 use new_cluster::{NewCluster, Way};
 use pause::{Length, Pause};
+use read_storm::ReadStorm;
 use rolling_restart::RollingRestart;
 use slow_watcher::SlowWatcher;
 use upgrade::Upgrade;
 
-use crate::history::{HIGH_RTT, SLOW_FSYNC};
+use crate::history::{HIGH_RTT, READ_STORM, SLOW_FSYNC};
 
 /// The nemesis that needs an older `kenger`. Random runs leave it out.
 pub const UPGRADE: &str = "upgrade";
@@ -44,12 +46,14 @@ pub fn all() -> Vec<Entry> {
     let mut all = single();
     let about = "upgrade the members one after another; see `cargo xtask upgrade`";
     all.push(Entry { name: UPGRADE, about, create: Upgrade::boxed });
+    let about = "overload the leader with blocking queries, lists, snapshots and backups";
+    all.push(Entry { name: READ_STORM, about, create: ReadStorm::boxed });
     let about = "two random faults of this list at a time";
     all.push(Entry { name: "mix", about, create: || Mix::boxed(single()) });
     all
 }
 
-/// Returns all nemeses except `mix`.
+/// Returns the nemeses that `mix` chooses from.
 #[rustfmt::skip]
 fn single() -> Vec<Entry> {
     let entry = |name, about, create| Entry { name, about, create };

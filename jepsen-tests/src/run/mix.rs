@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::plan::{Backend, MEMBERS, Plan, Store};
+use crate::history::READ_STORM;
 use crate::{nemesis, workload};
 
 /// Workloads, nemeses, members, seconds, preferred network, store.
@@ -34,6 +35,7 @@ const SHORT: &[Entry] = &[
     // Few writes: replication also renews the leader's lease, and would hide lost Raft heartbeats.
     ("heartbeat", "high-rtt", 3, 13, Backend::Proxy, Store::Sled),
     ("register", "slow-fsync", 3, 15, Backend::Netns, Store::Sled),
+    ("heartbeat", "read-storm", 3, 30, Backend::Netns, Store::Sled),
 ];
 
 /// Returns the runs of the short mix, with their places in the list as seeds. The caller sets their
@@ -58,7 +60,8 @@ pub fn short_mix() -> Vec<Plan> {
 pub fn random_plan(rng: &mut fastrand::Rng) -> Plan {
     let workloads: Vec<_> = workload::all().iter().map(|entry| entry.name.to_owned()).collect();
     let nemeses = nemesis::all().into_iter().map(|entry| entry.name.to_owned());
-    let nemeses: Vec<_> = nemeses.filter(|name| name != nemesis::UPGRADE).collect();
+    // A storm delays the feed and the harness's own reads, which other workloads and faults rely on.
+    let nemeses: Vec<_> = nemeses.filter(|name| name != nemesis::UPGRADE && name != READ_STORM).collect();
     let choose = |rng: &mut fastrand::Rng, mut names: Vec<String>, max: usize| {
         rng.shuffle(&mut names);
         names.truncate(rng.usize(1..=max));

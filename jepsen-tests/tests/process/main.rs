@@ -10,6 +10,7 @@ mod lookups;
 mod mixed_releases;
 mod paused_members;
 mod python;
+mod read_storms;
 mod releases;
 mod upgrade;
 

@@ -46,6 +46,7 @@ const ALL: &[&str] = &[
     "kenger::program dev::lua::the_lua_module_of_the_original_system_",
     "kenger::program monitoring::prometheus_has_data_",
     // They compute for long, and mostly measure.
+    "jepsen-tests::process read_storms::heartbeats_",
     "kenger-judge::rollouts goals::a_good_version_",
     "kenger-judge::rollouts goals::users_with_",
     "kenger-sim cluster::tests::latency::",
