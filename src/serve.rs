@@ -17,6 +17,7 @@ use kenger_api::token::Token;
 use kenger_api::{Api, ApiConfig};
 use kenger_cluster::{Env, FatalError, Member, MemberConfig, PeerSecret, StartError};
 use nix::libc::{EDQUOT, ENOSPC};
+use nix::sys::socket::{self, Backlog};
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::signal::unix::Signal;
@@ -357,7 +358,11 @@ impl Reload {
 
 async fn listen(setting: &'static str, address: &str) -> Result<TcpListener, ServeError> {
     let failed = |error| ServeError::Listen { setting, address: address.to_owned(), error };
-    TcpListener::bind(address).await.map_err(failed)
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+
+    // Reconnecting readers overflow the default of 128, and a heartbeat's dropped SYN is retried only after a second.
+    socket::listen(&listener, Backlog::MAXCONN).map_err(|error| failed(error.into()))?;
+    Ok(listener)
 }
 
 fn local_address(listener: &TcpListener) -> Result<SocketAddr, ServeError> {
