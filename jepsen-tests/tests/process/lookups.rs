@@ -5,7 +5,7 @@ use std::time::Duration;
 use jepsen_tests::harness::{
     Cluster, Cut, LinkFault, Network, Proxies, Reply, Settings, eventually, eventually_some, http_client,
 };
-use kenger_types::{ErrorCode, Metadata, Timestamp};
+use kenger_types::{ErrorCode, Metadata, Node, Timestamp};
 use tokio::time::sleep;
 
 use crate::node_address;
@@ -83,6 +83,12 @@ async fn a_lookup_that_waited_for_the_leader_has_the_time_of_the_last_heartbeat(
     eventually("a heartbeat is later than the registration", ELECTION_TIMEOUT, async || {
         leader.heartbeat(&address).await.acknowledged();
         leader.nodes().await.is_some_and(|nodes| nodes[0].last_heartbeat > Some(later))
+    })
+    .await;
+
+    eventually("a stale lookup has that heartbeat", ELECTION_TIMEOUT, async || {
+        let reply: Reply<Vec<Node>> = follower.get("/api/upstream/node/list?consistency=stale").await;
+        reply.acknowledged().iter().any(|node| node.last_heartbeat > Some(registered.created_at))
     })
     .await;
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use kenger_cluster::state::{
@@ -21,6 +22,7 @@ use kenger_types::{
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tokio::time::timeout;
 
 use super::versions::Versions;
 use super::{At, Authorized, Consistency, List, Namespaces, Result, gateway, propose, read, role};
@@ -31,6 +33,10 @@ use crate::error::HttpError;
 type NodeView = Extended<Node, NodeExtension>;
 
 const STATIC_WITH_TTL: &str = "must not be set for a static node, which never expires";
+/// A stale read does without the times of heartbeats unless the leader reports them this quickly.
+const STALE_HEARD_TIMEOUT: Duration = Duration::from_millis(50);
+/// It does not even ask a leader that has been silent for this long.
+const STALE_LEADER_LAG_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct ListQuery {
@@ -110,14 +116,19 @@ async fn with_last_heard<T>(
     consistency: Consistency,
     reading: impl Future<Output = Result<T>>,
 ) -> Result<(T, Arc<HashMap<NodeId, u64>>)> {
-    // A stale read must not wait for another member, which may hang.
-    if consistency.is_stale() && !api.member().leadership().is_leader {
-        return Ok((reading.await?, Arc::default()));
+    let ask = || api.member().last_heard(filter);
+    if consistency.is_stale() {
+        let state = reading.await?;
+        if api.member().leadership().lag <= STALE_LEADER_LAG_MAX
+            && let Ok(Ok(heard)) = timeout(STALE_HEARD_TIMEOUT, ask()).await
+        {
+            return Ok((state, heard));
+        }
+        return Ok((state, Arc::default()));
     }
 
-    let ask = || api.member().last_heard(filter);
     let (state, mut heard) = tokio::try_join!(reading, ask().map(Ok))?;
-    if heard.is_err() && !consistency.is_stale() {
+    if heard.is_err() {
         // The read may have waited for an election.
         heard = ask().await;
     }
