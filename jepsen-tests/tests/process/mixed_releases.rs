@@ -87,6 +87,33 @@ async fn an_old_gateway_does_not_serve_a_restricted_route() {
     }
 }
 
+#[tokio::test]
+async fn new_options_of_routes_wait_for_the_last_member() {
+    let Some(old) = old_kenger() else { return skip("routes with earlier members", NO_OLD_BIN) };
+    let mut cluster = Cluster::start(Settings { program: Some(old), ..Settings::default() }).await;
+    let users = cluster.directory().join("htpasswd");
+    std::fs::write(&users, format!("ann:$apr1$salt${}", "a".repeat(22))).unwrap();
+    let options = ["--maintenance-allow-from=::1".to_owned(), format!("--password-file={}", users.display())];
+    let set = |cluster: &Cluster, option: &str| {
+        let line = format!("route set * web {option} --endpoints={}", cluster.api_address(1));
+        cluster.ctl_command(&line).output().unwrap()
+    };
+
+    cluster.restart_with(1, &kenger()).await;
+    for option in &options {
+        let is_rejected =
+            async || String::from_utf8_lossy(&set(&cluster, option).stderr).contains("before 0.6");
+        eventually("the option is rejected", TIMEOUT, is_rejected).await;
+    }
+
+    for id in [2, 3] {
+        cluster.restart_with(id, &kenger()).await;
+    }
+    for option in &options {
+        eventually("the option is accepted", TIMEOUT, async || set(&cluster, option).status.success()).await;
+    }
+}
+
 /// Registers a node through each member.
 async fn register_everywhere(cluster: &Cluster) {
     let node = node_address(NODE_HOST);
