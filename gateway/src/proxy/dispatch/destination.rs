@@ -28,6 +28,10 @@ pub(crate) struct Destination {
     pub(crate) route: Option<Arc<NamedRoute>>,
     /// The route is exact and strips its path, and no prefix route does the same for the paths below it.
     pub(crate) strips_exact_path: bool,
+    /// The route has a restriction or a rate limit. Like the next two fields, it saves most requests from reading the spec.
+    pub(super) is_guard: bool,
+    edits_requests: bool,
+    edits_responses: bool,
     pub(super) limit: Option<Limit>,
     /// The route adds credentials that authenticate the connection to the node.
     pub(super) logs_in: bool,
@@ -40,6 +44,12 @@ pub(crate) struct Dispatched {
     pub(crate) logins: Vec<Arc<NamedRoute>>,
     /// See [`Request::is_privileged`].
     pub(crate) is_privileged: bool,
+}
+
+impl Dispatched {
+    pub(super) fn open(destination: &Rc<Destination>) -> Self {
+        Self { destination: Rc::clone(destination), logins: Vec::new(), is_privileged: false }
+    }
 }
 
 /// The longest pause of a request or its response.
@@ -62,6 +72,9 @@ impl Destination {
             timeout: ResponseTimeout::Inherit,
             route: None,
             strips_exact_path: false,
+            is_guard: false,
+            edits_requests: false,
+            edits_responses: false,
             limit: None,
             logs_in: false,
         }
@@ -82,6 +95,9 @@ impl Destination {
             },
             route: Some(Arc::clone(route)),
             strips_exact_path,
+            is_guard: spec.is_restricted() || spec.rate.is_some(),
+            edits_requests: spec.strip_prefix || !spec.request_headers.is_empty(),
+            edits_responses: !spec.response_headers.is_empty(),
             limit: Limit::of_route(route),
             logs_in: spec
                 .request_headers
@@ -92,12 +108,8 @@ impl Destination {
 
     /// Returns whether nodes get another head than the gateway has read.
     pub(crate) fn edits(&self, request: &Request) -> bool {
-        self.route.as_ref().is_some_and(|route| {
-            route.spec.strip_prefix
-                || !route.spec.request_headers.is_empty()
-                || !request.passwords.is_empty()
-                || request.path_headers != PathHeaders::None
-        })
+        let may_withhold = !request.passwords.is_empty() || request.path_headers != PathHeaders::None;
+        self.edits_requests || (may_withhold && self.route.is_some())
     }
 
     /// Returns what the route removes from the paths of requests. Only an exact path keeps its final slash.
@@ -160,7 +172,7 @@ impl Destination {
     }
 
     fn response_edits(&self) -> Option<&HeaderEdits> {
-        self.route.as_ref().map(|route| &route.spec.response_headers).filter(|edits| !edits.is_empty())
+        self.route.as_ref().filter(|_| self.edits_responses).map(|route| &route.spec.response_headers)
     }
 }
 

@@ -60,11 +60,7 @@ impl Listener {
         match &self.selector {
             Selector::Fixed(destination) => {
                 matched(destination);
-                Ok(Dispatched {
-                    destination: Rc::clone(destination),
-                    logins: Vec::new(),
-                    is_privileged: false,
-                })
+                Ok(Dispatched::open(destination))
             }
             Selector::Routes(routes) => routes.dispatch(request, self.port, now, matched),
         }

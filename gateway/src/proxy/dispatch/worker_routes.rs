@@ -109,24 +109,39 @@ impl WorkerRoutes {
         let (resolved, destination) = loaded.find(request.host(), target)?;
         matched(destination);
         self.require_https(&resolved, request, port)?;
-        access::require_open(specs(&resolved), request)?;
+
+        let mut dispatched = Dispatched::open(destination);
+        if destination.is_guard || !resolved.guards.is_empty() {
+            self.admit(&resolved, request, now, &mut dispatched)?;
+        }
+        require_namespace(&resolved.found)?;
+        require_slash(&resolved.found, request)?;
+        Ok(dispatched)
+    }
+
+    /// Applies networks, maintenance and rate limits, and records which passwords are needed. Most requests skip it.
+    #[inline(never)]
+    fn admit(
+        &self,
+        resolved: &Resolved<'_, '_>,
+        request: &Request,
+        now: Instant,
+        dispatched: &mut Dispatched,
+    ) -> Result<(), LocalResponse> {
+        access::require_open(specs(resolved), request)?;
 
         let guard_limits = resolved.guards.iter().filter_map(|(_, (_, route))| Limit::of_route(route));
-        for limit in guard_limits.chain(destination.limit) {
+        for limit in guard_limits.chain(dispatched.destination.limit) {
             self.shared
                 .limiter
                 .admit(&limit, request.origin.address, now)
                 .map_err(LocalResponse::rate_limited)?;
         }
-        require_namespace(&resolved.found)?;
-        require_slash(&resolved.found, request)?;
 
         let logins = resolved.values().map(|(_, route)| route).filter(|route| route.spec.passwords.is_some());
-        Ok(Dispatched {
-            destination: Rc::clone(destination),
-            logins: logins.cloned().collect(),
-            is_privileged: specs(&resolved).any(access::is_exclusive),
-        })
+        dispatched.logins.extend(logins.cloned());
+        dispatched.is_privileged = specs(resolved).any(access::is_exclusive);
+        Ok(())
     }
 
     /// See [`Listener::refresh`](super::Listener::refresh). The request does not count against a rate limit again.

@@ -38,6 +38,13 @@ pub(crate) enum PathHeaders {
 
 #[inline]
 pub(crate) fn changes_path(name: &[u8], value: &[u8]) -> bool {
+    // Most names begin with other letters.
+    matches!(name.first().map(u8::to_ascii_lowercase), Some(b'f' | b'p' | b's' | b'x'))
+        && is_listed(name, value)
+}
+
+#[inline(never)]
+fn is_listed(name: &[u8], value: &[u8]) -> bool {
     // WSGI, CGI and PHP do not tell these separators apart.
     let fold = |byte: &u8| if matches!(byte, b'_' | b'.') { b'-' } else { byte.to_ascii_lowercase() };
     let is_name = |known: &&str| known.len() == name.len() && name.iter().map(fold).eq(known.bytes());
@@ -50,4 +57,18 @@ fn shifts_path(value: &[u8]) -> bool {
     let mut elements = value.split(|byte| *byte == b',');
     elements.any(|element| element.trim_ascii().is_empty())
         || value.iter().any(|byte| b"/\\?#".contains(byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_listed_header_is_found_in_the_spelling_of_cgi() {
+        for name in PATHS.iter().chain(&ORIGINS) {
+            let spelled = name.to_uppercase().replace('-', "_");
+            assert!(changes_path(spelled.as_bytes(), b"/x"), "{name}");
+            assert_eq!(changes_path(spelled.as_bytes(), b"a, b"), PATHS.contains(name), "{name}");
+        }
+    }
 }
