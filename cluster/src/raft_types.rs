@@ -1,24 +1,20 @@
 //! The types that openraft is instantiated with. They are below `raft`, because `storage` stores them and
 //! `peer` sends them.
 
-mod runtime;
-
 use std::fmt;
 
 use kenger_state::{Applied, Output, Proposal, Rejection};
 use kenger_types::{Incarnation, Revision};
 use openraft::AsyncRuntime;
+use openraft::impls::TokioRuntime;
 use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::vote::RaftTerm;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use runtime::RPC_TIMEOUT;
-use runtime::RpcRuntime;
-
 /// Raft runs on tokio, and takes its randomness from the seed of [`seeded`], so that a simulation can repeat
 /// a run.
-pub(crate) type Runtime = DeterministicRng<RpcRuntime>;
+pub(crate) type Runtime = DeterministicRng<TokioRuntime>;
 
 /// Runs `start` with a seed for the randomness of Raft. Tasks that it spawns inherit the seed. A Raft node
 /// that is created elsewhere panics when it needs its first random number.

@@ -11,8 +11,7 @@ use crate::workspace::target;
 /// the commit's own crates apart from the work tree's, and `--touch` makes those of another commit stale.
 ///
 /// Dependencies are shared only if their profile and features are equal. So the commit gets the work tree's `dev` profile, and
-/// its `kenger-features` and lock file unless that would change the version of a dependency. `base2histogram` has no checksum
-/// there, because it is patched.
+/// its `kenger-features` and lock file unless that would change the version of a dependency.
 const BUILD: &str = r#"
     commit=$(git rev-parse --verify --short "$2^{commit}")
     old=$1/old/$commit
@@ -22,7 +21,7 @@ const BUILD: &str = r#"
         section='/^\[/ { is_dev = /^\[profile\.dev/ }'
         { git show "$commit:Cargo.toml" | awk "$section !is_dev"; awk "$section is_dev" Cargo.toml; } > "$old/source/Cargo.toml"
         locked=--locked
-        if ! sed '/^name = "base2histogram"/,/^$/d' "$old/source/Cargo.lock" | grep '^checksum' | grep -qvxFf Cargo.lock; then
+        if ! grep '^checksum' "$old/source/Cargo.lock" | grep -qvxFf Cargo.lock; then
             locked=
             cp Cargo.lock "$old/source"
             ln -s "$PWD" "$old/current"

@@ -21,6 +21,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Transfers leadership to `to`, or to the voter with the longest log, and waits until this member no longer leads.
 /// Returns false if no other member took over in time. Does nothing on a follower or in a cluster with one voter.
+///
+/// The caller must have called `Observer::step_down`.
 pub(crate) async fn transfer_leadership(
     raft: &Raft,
     leader: &LeaderCall,
@@ -42,13 +44,18 @@ pub(crate) async fn transfer_leadership(
             continue;
         }
         tracing::info!(to = candidate, "transferring leadership");
-        observer.resign(LeadTerm(seen.current_term.0));
         let sync_allowance = elections.pause_for_transfer();
         if raft.trigger().transfer_leader(candidate).await.is_err() {
             return false;
         }
+        // After a transfer that has timed out, Raft elects this member again. So each attempt can have another term.
+        let Ok(term) = raft.with_raft_state(|state| state.vote_ref().leader_id.term).await else {
+            return false;
+        };
+        observer.resign(LeadTerm(term.0));
+
         let stepped_down = async {
-            while metrics.borrow_and_update().state == ServerState::Leader {
+            while matches!(metrics.borrow_and_update().state, ServerState::Leader | ServerState::Candidate) {
                 if metrics.changed().await.is_err() {
                     return;
                 }

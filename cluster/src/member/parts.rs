@@ -191,7 +191,7 @@ impl Parts {
         }
         let _ = timeout(timing.commit_timeout, self.proposer.drained()).await;
         self.hub.close();
-        if !matches!(timeout(CLOSE_TIMEOUT, raft.shutdown()).await, Ok(Ok(()))) {
+        if !matches!(timeout(CLOSE_TIMEOUT, raft.try_shutdown()).await, Ok(Ok(()))) {
             tracing::warn!("Raft did not end cleanly");
         }
         self.stop.cancel();

@@ -15,9 +15,7 @@ use crate::error::StartError;
 use crate::fatal::FirstFatalError;
 use crate::membership::FoundingGuard;
 use crate::peer::{IDENTITY_FILE, LocalIdentity, LocalMember, Peers, STARTS_FILE, Starts, Transport};
-use crate::raft::{
-    self, ElectionGate, HeartbeatResponder, Machine, MachineStats, PeerNetwork, Raft, StateHandle,
-};
+use crate::raft::{self, ElectionGate, Machine, MachineStats, PeerNetwork, Raft, StateHandle};
 use crate::storage::{self, Opened};
 use crate::trust::Authorities;
 
@@ -32,7 +30,6 @@ pub(super) struct Replica {
     pub(super) peers: Peers,
     pub(super) raft: Raft,
     pub(super) elections: Arc<ElectionGate>,
-    pub(super) heartbeats: Arc<HeartbeatResponder>,
     pub(super) state: StateHandle,
     pub(super) machine_stats: Arc<MachineStats>,
 }
@@ -99,24 +96,11 @@ impl Replica {
         let peers = Peers::new(Arc::clone(&local), config.members.clone());
         let elections =
             Arc::new(ElectionGate::new(env.clone(), config.id, &config.timing, store.log_store.clone()));
-        let network = PeerNetwork::new(env.clone(), peers.clone(), Arc::clone(&elections));
+        let network = PeerNetwork::new(env.clone(), peers.clone(), Arc::clone(&elections), state.clone());
         let me = (config.id, local.identity.incarnation());
         let raft = raft::start(env, me, raft_config, network, store.log_store.clone(), machine).await?;
         compare_incarnation(&raft, &local.identity);
-        let heartbeats = Arc::new(HeartbeatResponder::new(env.clone(), raft.clone()));
-        Ok(Self {
-            local,
-            authorities,
-            seed,
-            founding,
-            store,
-            peers,
-            raft,
-            elections,
-            heartbeats,
-            state,
-            machine_stats,
-        })
+        Ok(Self { local, authorities, seed, founding, store, peers, raft, elections, state, machine_stats })
     }
 }
 

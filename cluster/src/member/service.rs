@@ -6,14 +6,15 @@ use std::sync::Arc;
 use kenger_types::MemberId;
 use kenger_types::log::THROTTLED;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 
 use super::incoming_snapshot::IncomingSnapshot;
 use super::parts::Parts;
 use crate::config::{StaticMember, format_members};
 use crate::feed::FeedFilter;
 use crate::membership::fill_in_bound_api;
-use crate::peer::{BoxAnswer, PeerIdentity, ProbeAnswer, Purpose, Request, Response, Service};
+use crate::peer::{BoxAnswer, PeerIdentity, ProbeAnswer, Purpose, Request, Response, Service, VoteRequest};
+use crate::raft::APPEND_TIMEOUT;
 use crate::raft_types::TypeConfig;
 
 /// One connection of another member.
@@ -133,16 +134,17 @@ impl Parts {
         ProbeAnswer { incarnation, cluster, initialized, members: self.config.members.clone() }
     }
 
-    async fn vote(&self, request: VoteRequest<TypeConfig>) -> Response {
-        if !request.leadership_transfer {
+    async fn vote(&self, request: VoteRequest) -> Response {
+        let request = request.for_voter(self.replica.store.log_store.position().vote);
+        if request.leadership_transfer_from.is_none() {
             self.replica.elections.wait_for_earlier_lease().await;
         }
         or_refused(self.replica.raft.vote(request).await, Response::Vote)
     }
 
-    async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Response {
+    async fn pre_vote(&self, request: VoteRequest) -> Response {
         // Checked after Raft, where the request may have been queued behind a vote. A pre-vote changes no state.
-        let response = or_refused(self.replica.raft.pre_vote(request).await, Response::Vote);
+        let response = or_refused(self.replica.raft.pre_vote(request.for_voter(None)).await, Response::Vote);
         or_refused(self.replica.elections.check_pre_vote(), |()| response)
     }
 
@@ -155,19 +157,19 @@ impl Parts {
         // Recorded before Raft answers, because it syncs the entries first, which may take long.
         self.contact.arrived(&vote, at);
 
-        let response = if purpose == Purpose::Control && append.entries.is_empty() {
-            self.replica.heartbeats.respond(append).await
-        } else {
-            self.replica.raft.append_entries(append).await
+        let result = match self.replica.raft.append_entries(append).await {
+            Ok(result) => result,
+            Err(error) => return Response::Refused(error.to_string()),
         };
-        match response {
-            Ok(response) => {
-                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                    self.contact.accepted(vote, at);
-                }
-                Response::Append(response)
-            }
-            Err(error) => Response::Refused(error.to_string()),
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
+            self.contact.accepted(vote, at);
         }
+
+        // Raft acknowledges heartbeats without the disk, but a member whose disk hangs must not count towards a quorum.
+        let is_heartbeat = purpose == Purpose::Control && result.is_ok();
+        if is_heartbeat && self.replica.store.log_store.stalled_for(at) > APPEND_TIMEOUT {
+            return Response::Refused("the member's disk hangs".to_owned());
+        }
+        Response::Append(result.into())
     }
 }

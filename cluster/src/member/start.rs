@@ -332,7 +332,7 @@ async fn watch_for_failure(parts: Arc<Parts>) {
         biased;
         () = parts.stop.cancelled() => {}
         reason = parts.replica.store.fatal.wait() => parts.fatal.report(&format!("store: {reason}")),
-        reason = raft::why_ended(parts.replica.raft.metrics()) => {
+        reason = raft::why_ended(parts.replica.raft.metrics(), parts.stopping()) => {
             if let Some(reason) = reason {
                 parts.fatal.report(&reason);
             }

@@ -322,6 +322,10 @@ impl Membership {
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_),
             )))) => Err(MembershipError::Unknown("another change is not committed yet".to_owned())),
+            // This leader has just been elected. Nothing was changed, and the caller retries.
+            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::UncommittedLeaderLog(_),
+            )))) => Err(MembershipError::NotLeader(None)),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
                 Err(refused(error.to_string()))
             }

@@ -9,14 +9,13 @@ use kenger_state::{
 use kenger_types::cluster::{DiskStatus, MemberProgress, MemberRole, MemberStep, StateDigest};
 use kenger_types::{ClusterId, Incarnation, MemberId, NodeId, NodeStatus, Revision};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    self, AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, VoteResponse,
 };
 
 use super::message::{
     MemberChange, MemberReport, ProbeAnswer, Request, Response, SnapshotChunk, SnapshotHead, StateDifference,
 };
-use super::{handshake, introduction, join, starts};
+use super::{AppendResponse, VoteRequest, handshake, introduction, join, starts};
 use crate::codec::Kind;
 use crate::codec::golden::{
     Sample, address, assert_complete, commands, entry, log_id, snapshot_meta, vote, write_resources,
@@ -24,7 +23,7 @@ use crate::codec::golden::{
 use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
 use crate::outcome::{Committed, HeartbeatOutcome};
-use crate::raft_types::TypeConfig;
+use crate::raft_types::{LogId, TypeConfig, Vote};
 use crate::trust::{SealState, TrustReport};
 
 pub(crate) fn samples() -> Vec<Sample> {
@@ -34,6 +33,8 @@ pub(crate) fn samples() -> Vec<Sample> {
     let requests = requests
         .into_iter()
         .map(|it| Sample::new(&format!("request {}", it.name()), Kind::PeerRequest, &(300_u64, it)));
+    let transfer = Request::Vote(vote_request(None, Some(vote(7, 2))));
+    let requests = requests.chain([Sample::new("transfer vote", Kind::PeerRequest, &(300_u64, transfer))]);
     let responses = responses.into_iter().map(|it| (format!("response {}", it.name()), it));
     let responses =
         responses.chain(outcomes()).map(|(name, it)| Sample::new(&name, Kind::PeerResponse, &(300_u64, it)));
@@ -56,8 +57,8 @@ fn requests() -> Vec<Request> {
     vec![
         Request::Probe(vec![member.clone()]),
         Request::Append(append),
-        Request::Vote(VoteRequest::new(vote(8, 1), Some(log_id(7, 2, 1_000)))),
-        Request::PreVote(VoteRequest::new(vote(8, 1), None)),
+        Request::Vote(vote_request(Some(log_id(7, 2, 1_000)), None)),
+        Request::PreVote(vote_request(None, None)),
         Request::TransferLeader(TransferLeaderRequest::new(vote(7, 2), 3, Some(log_id(7, 2, 1_000)))),
         Request::SnapshotBegin(head),
         Request::SnapshotChunk(SnapshotChunk { offset: 1 << 20, bytes: Bytes::from_static(b"piece") }),
@@ -74,6 +75,13 @@ fn requests() -> Vec<Request> {
         Request::TlsReport,
         Request::Clock,
     ]
+}
+
+fn vote_request(last_log_id: Option<LogId>, leadership_transfer_from: Option<Vote>) -> VoteRequest {
+    VoteRequest::new(
+        &raft::VoteRequest { vote: vote(8, 1), last_log_id, leadership_transfer_from },
+        Schema::NEWEST,
+    )
 }
 
 fn report() -> MemberReport {
@@ -108,7 +116,7 @@ fn responses() -> Vec<Response> {
     vec![
         Response::Refused("why".to_owned()),
         Response::Probe(probe),
-        Response::Append(AppendEntriesResponse::HigherVote(vote(8, 1))),
+        Response::Append(AppendResponse::HigherVote(vote(8, 1))),
         Response::Vote(VoteResponse::new(vote(8, 1), Some(log_id(7, 2, 1_000)), true)),
         Response::TransferLeader(Err(TransferLeaderError::VoteChanged {
             expected: vote(7, 2),

@@ -7,12 +7,12 @@ use kenger_types::cluster::{DiskStatus, MemberProgress, MemberRole, StateDigest}
 use kenger_types::{ClusterId, Incarnation, MemberId, NamespaceName, NodeId, Revision};
 use openraft::alias::{SnapshotMetaOf, VoteOf};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::handshake::Purpose;
+use super::raft_message::{AppendResponse, VoteRequest};
 use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
 use crate::outcome::{Committed, HeartbeatOutcome};
@@ -29,9 +29,9 @@ pub(crate) enum Request {
     /// Raft: brings entries, or a heartbeat of the leader.
     Append(AppendEntriesRequest<TypeConfig>),
     /// Raft: asks for a vote.
-    Vote(VoteRequest<TypeConfig>),
+    Vote(VoteRequest),
     /// Raft: asks for a vote without counting it, to test whether an election can succeed.
-    PreVote(VoteRequest<TypeConfig>),
+    PreVote(VoteRequest),
     /// Raft: transfers leadership to the receiver.
     TransferLeader(TransferLeaderRequest<TypeConfig>),
     /// Begins a snapshot. An unfinished one on this connection is discarded.
@@ -146,7 +146,7 @@ pub(crate) enum Response {
     /// To [`Request::Probe`].
     Probe(ProbeAnswer),
     /// To [`Request::Append`].
-    Append(AppendEntriesResponse<TypeConfig>),
+    Append(AppendResponse),
     /// To [`Request::Vote`] and [`Request::PreVote`].
     Vote(VoteResponse<TypeConfig>),
     /// To [`Request::TransferLeader`].

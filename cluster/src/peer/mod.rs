@@ -8,7 +8,7 @@
 //! requests, and the other answers them in any order. An error shows whether the request can have been acted
 //! on ([`CallError::nothing_happened`]).
 //!
-//! Modules import each other in one direction: `frame`, `identity`, `plaintext` ← `handshake`, `starts` ← `gate`,
+//! Modules import each other in one direction: `frame`, `identity`, `plaintext`, `raft_message` ← `handshake`, `starts` ← `gate`,
 //! `message`, `introduction` ← `transport` ← `connection`, `local`, `addresses`, `join` ← `peers` (calls other
 //! members), `server` (answers them).
 //!
@@ -28,6 +28,7 @@ mod local;
 mod message;
 mod peers;
 mod plaintext;
+mod raft_message;
 mod server;
 mod starts;
 #[cfg(test)]
@@ -35,7 +36,7 @@ pub(crate) mod tests;
 mod transport;
 
 #[cfg(test)]
-pub(crate) use golden::samples;
+pub(crate) use {golden::samples, raft_message::AppendResponse};
 
 pub(crate) use connection::{CallError, PendingAnswer};
 pub(crate) use handshake::{Denial, End, Hello, Purpose};
@@ -48,6 +49,7 @@ pub(crate) use message::{
     MemberReport, ProbeAnswer, Request, Response, SnapshotChunk, SnapshotHead, StateDifference,
 };
 pub(crate) use peers::Peers;
+pub(crate) use raft_message::VoteRequest;
 pub(crate) use server::{Admission, BoxAnswer, BoxDecision, Server, Service};
 pub(crate) use starts::{Refusal, RunningRaft, STARTS_FILE, Starts};
 pub(crate) use transport::Transport;

@@ -33,26 +33,22 @@ pub(crate) fn config(timing: &Timing, compaction: &Compaction) -> Result<Arc<Con
         enable_elect: false,
         // A member that was cut off must not depose a working leader when it returns.
         enable_pre_vote: Some(true),
-        // A restarted leader must be elected again. The committed log id on disk may be old, so the leader
-        // could otherwise answer reads without its latest acknowledged writes.
+        // A restarted leader would ask for votes without a pre-vote, and so depose its successor.
         enable_leader_restore: Some(false),
-        // A leader without a quorum stops its heartbeats for this long, so that members which still receive
-        // them can elect another leader. This is the longest silence before an election.
+        // A leader without a quorum sends nothing for this long, so that members which still hear
+        // it can elect another leader. This is the longest silence before an election.
         quorum_loss_probe_interval: Some(2 * millis(election.lease)),
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(compaction.snapshot_after_entries),
         max_in_snapshot_log_to_keep: compaction.keep_entries,
-        // A member that is further behind gets a snapshot. With a lower threshold, the snapshot could be
-        // older than the first entry in the log.
-        replication_lag_threshold: compaction.snapshot_after_entries.saturating_add(compaction.keep_entries),
         max_payload_entries: PAYLOAD_MAX_ENTRIES,
         max_append_entries: Some(APPEND_BATCH_ENTRIES),
-        api_batch_capacity: APPEND_BATCH_ENTRIES,
+        api_batch_capacity: Some(APPEND_BATCH_ENTRIES),
         // A member that has lost acknowledged entries, because an old copy of its directory was put back,
         // gets them again. Without this setting, each leader panics in a debug build, and has wrong progress
         // of the member in others.
         allow_log_reversion: Some(true),
-        backoff: REPLICATION_BACKOFF.to_owned(),
+        backoff: Some(REPLICATION_BACKOFF.to_owned()),
         ..Config::default()
     };
     config

@@ -29,8 +29,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(6);
 pub(crate) struct ElectionGate {
     env: Env,
     log: LogStore,
-    /// End of the leader lease that this member may have granted just before its restart. openraft keeps leases only
-    /// in memory, but the leader relies on them (invariant 13).
+    /// End of the leader lease that this member may have granted just before its restart. The leader relies on it
+    /// (invariant 13). openraft restores it only if the vote's `committed` flag was stored, which a crash can lose.
     earlier_lease_end: Instant,
     /// Until then, the target of a leadership transfer may still be syncing.
     transfer_end: Mutex<Instant>,

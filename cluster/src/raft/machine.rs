@@ -44,6 +44,7 @@ pub(crate) trait ApplySink: Send + Sync {
 
 /// The state after the last applied entry, for readers. Clones are handles to the same state.
 #[derive(Debug, Clone)]
+#[cfg_attr(test, derive(Default))]
 pub(crate) struct StateHandle {
     published: Arc<ArcSwap<State>>,
 }

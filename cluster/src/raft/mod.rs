@@ -13,7 +13,6 @@ mod start;
 
 pub(crate) use config::config;
 pub(crate) use election::ElectionGate;
-pub(crate) use heartbeat::HeartbeatResponder;
 pub(crate) use machine::{ApplySink, Machine, MachineStats, Raft, StateHandle};
-pub(crate) use network::PeerNetwork;
+pub(crate) use network::{APPEND_TIMEOUT, PeerNetwork};
 pub(crate) use start::{begin_with, start, why_ended};

@@ -13,24 +13,29 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    self, AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteResponse,
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::election::ElectionGate;
+use super::machine::StateHandle;
 use crate::env::Env;
 use crate::peer::{
     CallError, PeerAddress, Peers, PendingAnswer, Purpose, Request, Response, SnapshotChunk, SnapshotHead,
+    VoteRequest,
 };
-use crate::raft_types::{LogId, MemberNode, RPC_TIMEOUT, TypeConfig};
+use crate::raft_types::{LogId, MemberNode, TypeConfig};
 use crate::storage::SnapshotFile;
 
 /// Most appends to one member without an answer.
 const APPENDS_IN_FLIGHT_MAX: usize = 32;
 
 /// A member may take this long to answer an append, because it syncs the entries first.
-pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout of a vote request or a leadership transfer, with its retries. It covers a new connection and several slow fsyncs.
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of retries of a vote request whose connection failed.
 const VOTE_RETRIES_MAX: usize = 3;
@@ -48,11 +53,12 @@ pub(crate) struct PeerNetwork {
     env: Env,
     peers: Peers,
     elections: Arc<ElectionGate>,
+    state: StateHandle,
 }
 
 impl PeerNetwork {
-    pub(crate) fn new(env: Env, peers: Peers, elections: Arc<ElectionGate>) -> Self {
-        Self { env, peers, elections }
+    pub(crate) fn new(env: Env, peers: Peers, elections: Arc<ElectionGate>, state: StateHandle) -> Self {
+        Self { env, peers, elections, state }
     }
 
     fn peer(&self, target: u64, node: &MemberNode, appends_over: Purpose) -> RaftPeer {
@@ -60,6 +66,7 @@ impl PeerNetwork {
             env: self.env.clone(),
             peers: self.peers.clone(),
             elections: Arc::clone(&self.elections),
+            state: self.state.clone(),
             address: PeerAddress::of(target, node),
             appends_over,
         }
@@ -79,11 +86,12 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
 }
 
 /// Sends Raft's requests to one member. Except for snapshots, it ignores the timeouts that openraft suggests, which are
-/// too short for slow links and disks (`raft_types/runtime.rs`).
+/// too short for slow links and disks. openraft accepts a late response, and never cancels a request.
 pub(crate) struct RaftPeer {
     env: Env,
     peers: Peers,
     elections: Arc<ElectionGate>,
+    state: StateHandle,
     address: PeerAddress,
     /// The connection for appends. Heartbeats are appends without entries, and have their own.
     appends_over: Purpose,
@@ -105,7 +113,7 @@ impl RaftPeer {
     async fn submit(&self, request: Append, in_flight: &mut VecDeque<Submitted>) -> Result<(), CallError> {
         let mut rest = vec![request];
         while let Some(append) = rest.pop() {
-            let range = (append.prev_log_id, last_log_id(&append));
+            let range = (append.prev_log_id, append.last_log_id());
             let request = Request::Append(append);
             match self.peers.send(&self.address, self.appends_over, &request).await {
                 Ok(answer) => in_flight.push_back(Submitted {
@@ -168,22 +176,20 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         &mut self,
         append: Append,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let request = Request::Append(append);
-        match self.call(self.appends_over, request, APPEND_TIMEOUT).await? {
-            Response::Append(response) => Ok(response),
-            other => Err(mismatch("append", &other).into()),
-        }
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
+        let prev = append.prev_log_id;
+        let last = append.last_log_id();
+        let response = self.call(self.appends_over, Request::Append(append), APPEND_TIMEOUT).await?;
+        Ok(matching(response, prev, last)?)
     }
 
     /// Sends appends without waiting for the answers to earlier ones. The connection keeps their order, and
-    /// the other member passes them to Raft in that order. Leaves out some answers, see
-    /// [`Appends::would_answer_next`].
+    /// the other member passes them to Raft in that order.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
@@ -197,27 +203,30 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
     /// idempotent, and retrying it saves the fsyncs of another election.
     async fn vote(
         &mut self,
-        vote: VoteRequest<TypeConfig>,
+        vote: raft::VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let request = Request::Vote(vote);
-        let mut retries = 0;
-        loop {
-            match self.ask_for_vote(&request).await {
-                Err(CallError::Lost(_) | CallError::NotSent(_)) if retries < VOTE_RETRIES_MAX => retries += 1,
-                result => return Ok(result?),
+        let request = Request::Vote(VoteRequest::new(&vote, self.state.load().schema()));
+        within_rpc_timeout(async {
+            for _ in 0..VOTE_RETRIES_MAX {
+                match self.ask_for_vote(&request).await {
+                    Err(CallError::Lost(_) | CallError::NotSent(_)) => sleep(VOTE_RETRY_PAUSE).await,
+                    result => return result,
+                }
             }
-            sleep(VOTE_RETRY_PAUSE).await;
-        }
+            self.ask_for_vote(&request).await
+        })
+        .await
     }
 
     async fn pre_vote(
         &mut self,
-        vote: VoteRequest<TypeConfig>,
+        vote: raft::VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         self.elections.check_pre_vote().map_err(|reason| CallError::NotSent(reason.to_owned()))?;
-        Ok(self.ask_for_vote(&Request::PreVote(vote)).await?)
+        let request = Request::PreVote(VoteRequest::new(&vote, self.state.load().schema()));
+        Ok(self.ask_for_vote(&request).await?)
     }
 
     async fn full_snapshot(
@@ -234,21 +243,28 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
     }
 
     /// The target waits one election timeout for its log to be synced, which is too short for a slow disk. So the request
-    /// is retried, until openraft drops this future after [`RPC_TIMEOUT`].
+    /// is retried.
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let request = Request::TransferLeader(request);
-        loop {
-            match self.peers.call(&self.address, Purpose::Control, &request, RPC_TIMEOUT).await? {
-                Response::TransferLeader(Err(TransferLeaderError::LogNotFlushed { .. })) => {}
-                Response::TransferLeader(response) => return Ok(response),
-                other => return Err(mismatch("transfer leader", &other).into()),
+        within_rpc_timeout(async {
+            loop {
+                match self.peers.call(&self.address, Purpose::Control, &request, RPC_TIMEOUT).await? {
+                    Response::TransferLeader(Err(TransferLeaderError::LogNotFlushed { .. })) => {}
+                    Response::TransferLeader(response) => return Ok(response),
+                    other => return Err(mismatch("transfer leader", &other)),
+                }
             }
-        }
+        })
+        .await
     }
+}
+
+async fn within_rpc_timeout<T>(attempts: impl Future<Output = Result<T, CallError>>) -> Result<T, RpcError> {
+    Ok(timeout(RPC_TIMEOUT, attempts).await.map_err(|_| CallError::TimedOut(RPC_TIMEOUT))??)
 }
 
 async fn read_chunk(env: &Env, file: SnapshotFile, offset: u64) -> Result<Bytes, CallError> {
@@ -282,7 +298,7 @@ struct Appends<'s, S> {
 
 impl<S: Stream<Item = Append> + Unpin> Appends<'_, S> {
     /// Returns the next answer, and the stream if it continues.
-    async fn next(mut self) -> Option<(Result<StreamAppendResult<TypeConfig>, RpcError>, Option<Self>)> {
+    async fn next(mut self) -> Option<(Result<AppendResult<TypeConfig>, RpcError>, Option<Self>)> {
         loop {
             let next = self.input.as_mut().filter(|_| self.in_flight.len() < APPENDS_IN_FLIGHT_MAX);
             let step = match (next, self.in_flight.front_mut()) {
@@ -306,29 +322,11 @@ impl<S: Stream<Item = Append> + Unpin> Appends<'_, S> {
                     let (prev, last) = self.in_flight.pop_front()?.range;
                     let result =
                         answer.and_then(|response| matching(response, prev, last)).map_err(RpcError::from);
-                    if let Ok(Ok(matching)) = &result
-                        && self.would_answer_next(matching)
-                    {
-                        continue;
-                    }
                     let continues = matches!(&result, Ok(Ok(_)));
                     return Some((result, continues.then_some(self)));
                 }
             }
         }
-    }
-}
-
-impl<S> Appends<'_, S> {
-    /// Returns true if openraft would also count `matching` as the answer to the next append under way.
-    ///
-    /// openraft dates a quorum's acknowledgement by log position. An append without entries, which only
-    /// reports a new committed index, ends at the same position as the append before it. The answer to the
-    /// first one would then look like an answer to the second, which was sent later. A leader that was cut
-    /// off would take old answers for new ones, and serve reads and acknowledge heartbeats. So only the
-    /// answer to the last append at a position is passed on.
-    fn would_answer_next(&self, matching: &Option<LogId>) -> bool {
-        self.in_flight.front().is_some_and(|next| next.range.1 <= *matching)
     }
 }
 
@@ -350,18 +348,10 @@ fn matching(
     response: Response,
     prev: Option<LogId>,
     last: Option<LogId>,
-) -> Result<StreamAppendResult<TypeConfig>, CallError> {
-    match response {
-        Response::Append(AppendEntriesResponse::Conflict) if prev.is_none() => {
-            Err(CallError::Refused("a conflict before the first entry, which is impossible".to_owned()))
-        }
-        Response::Append(response) => Ok(response.into_stream_result(prev, last)),
-        other => Err(mismatch("append", &other)),
-    }
-}
-
-fn last_log_id(append: &Append) -> Option<LogId> {
-    append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id)
+) -> Result<AppendResult<TypeConfig>, CallError> {
+    let Response::Append(response) = response else { return Err(mismatch("append", &response)) };
+    let result = response.into_result(prev, last);
+    result.ok_or_else(|| CallError::Refused("a conflict before the first entry".to_owned()))
 }
 
 /// Splits an append in two. `None` if it has a single entry.
@@ -372,7 +362,7 @@ fn halves(mut append: Append) -> Option<(Append, Append)> {
     }
     let second = Append {
         vote: append.vote,
-        prev_log_id: last_log_id(&append),
+        prev_log_id: append.last_log_id(),
         entries,
         leader_commit: append.leader_commit,
     };

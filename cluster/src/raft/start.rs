@@ -7,10 +7,11 @@ use kenger_state::State;
 use kenger_types::{Incarnation, MemberId};
 use openraft::alias::{StoredMembershipOf, WatchReceiverOf};
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::Fatal;
+use openraft::errors::{Fatal, RaftError};
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::vote::RaftVote;
-use openraft::{Membership, Snapshot};
+use openraft::{ConfigError, Membership, Snapshot};
+use tokio_util::sync::CancellationToken;
 
 use super::heartbeat;
 use super::machine::{Machine, Raft};
@@ -37,7 +38,7 @@ pub(crate) async fn start(
         raft.is_initialized().await?;
         tokio::spawn(elect_only_if_named(raft.clone(), id, incarnation));
         tokio::spawn(heartbeat::refresh_queued(raft.clone()));
-        Ok::<Raft, Fatal<TypeConfig>>(raft)
+        Ok::<Raft, RaftError<TypeConfig, ConfigError>>(raft)
     });
     starting.await.map_err(|error| StartError::Raft(error.to_string()))
 }
@@ -48,13 +49,18 @@ pub(crate) async fn start(
 /// elect itself and divide the cluster.
 async fn elect_only_if_named(raft: Raft, id: MemberId, incarnation: Incarnation) {
     let mut metrics = raft.server_metrics();
+    let mut may_elect = false;
     loop {
         let named = {
             let metrics = metrics.borrow_and_update();
             let node = metrics.membership_config.membership().get_node(&id.0);
             node.map(|node| node.incarnation)
         };
-        raft.runtime_config().elect(named == Some(incarnation));
+        // These metrics change with each append, and each call wakes Raft's task.
+        if may_elect != (named == Some(incarnation)) {
+            may_elect = !may_elect;
+            raft.runtime_config().elect(may_elect);
+        }
         if metrics.changed().await.is_err() {
             return;
         }
@@ -85,13 +91,17 @@ pub(crate) async fn begin_with(
     installed.await.map(drop).map_err(|error| StartError::Raft(error.to_string()))
 }
 
-/// Waits until Raft has ended, and returns the reason. `None` if this member has stopped it.
-pub(crate) async fn why_ended(mut metrics: WatchReceiverOf<TypeConfig, Metrics>) -> Option<String> {
+/// Waits until Raft has ended, and returns the reason. `None` if this member is `stopping` and has stopped it.
+pub(crate) async fn why_ended(
+    mut metrics: WatchReceiverOf<TypeConfig, Metrics>,
+    stopping: &CancellationToken,
+) -> Option<String> {
     loop {
         let state = metrics.borrow_and_update().running_state.clone();
         match state {
             Ok(()) => {}
-            Err(Fatal::Stopped) => return None,
+            Err(Fatal::Stopped) if stopping.is_cancelled() => return None,
+            Err(Fatal::Stopped) => return Some("Raft: its state machine has panicked".to_owned()),
             Err(fatal) => return Some(format!("Raft: {fatal}")),
         }
         if metrics.changed().await.is_err() {
@@ -111,7 +121,8 @@ mod tests {
     async fn raft_has_failed_if_it_ends_without_being_stopped() {
         let (sender, receiver) = TypeConfig::watch_channel(Metrics::new_initial(1));
         drop(sender);
-        let why = why_ended(receiver).await;
+        let stopping = CancellationToken::new();
+        let why = why_ended(receiver, &stopping).await;
         assert!(why.is_some_and(|why| why.contains("panicked")));
 
         let (sender, receiver) = TypeConfig::watch_channel(Metrics::new_initial(1));
@@ -120,6 +131,9 @@ mod tests {
             true
         });
         drop(sender);
-        assert_eq!(why_ended(receiver).await, None);
+        // openraft reports the loss of its state machine like a requested stop.
+        assert!(why_ended(receiver.clone(), &stopping).await.is_some());
+        stopping.cancel();
+        assert_eq!(why_ended(receiver, &stopping).await, None);
     }
 }

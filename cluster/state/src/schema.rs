@@ -21,7 +21,8 @@ pub enum Schema {
     V4,
     /// Release 0.5: the reasons of rollouts have codes, and namespaces cannot crowd each other out.
     V5,
-    /// Release 0.6: routes have hashes of `htpasswd`, and networks that pass during maintenance.
+    /// Release 0.6: routes have hashes of `htpasswd`, and networks that pass during maintenance. A leadership transfer
+    /// names its leader.
     V6,
 }
 

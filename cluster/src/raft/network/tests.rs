@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::config::Timing;
 use crate::peer::tests::{SECRET, caller, serve};
-use crate::peer::{Admission, BoxAnswer, BoxDecision, Hello, Service};
+use crate::peer::{Admission, AppendResponse, BoxAnswer, BoxDecision, Hello, Service};
 use crate::raft_types::Term;
 
 const LEADER: LeaderId<Term, u64> = LeaderId { term: Term(3), node_id: 1 };
@@ -57,7 +57,7 @@ impl Service for Follower {
             if let Some(left) = answers_from {
                 left.subscribe().wait_for(|left| *left == 0).await.unwrap();
             }
-            Response::Append(AppendEntriesResponse::Success)
+            Response::Append(AppendResponse::Success)
         })
     }
 }
@@ -87,6 +87,7 @@ async fn answers(follower: &Follower, appends: Vec<Append>) -> Vec<Option<LogId>
         env: Env::system(),
         peers: side.peers.clone(),
         elections,
+        state: StateHandle::default(),
         address,
         appends_over: Purpose::Log,
     };
@@ -106,14 +107,12 @@ fn append(after: u64, entries: Vec<EntryOf<TypeConfig>>, commit: u64) -> Append 
     }
 }
 
-/// openraft would count the answer to the first append also for the second one, which was sent later. A
-/// leader that was cut off and gets old answers late would believe that it still leads.
 #[tokio::test]
-async fn of_several_appends_that_end_at_one_entry_raft_gets_only_the_last_answer() {
+async fn appends_are_sent_before_earlier_ones_have_a_response() {
     let follower = Follower::answering_from(3);
     let appends =
         vec![append(10, vec![entry(11)], 9), append(11, Vec::new(), 11), append(11, vec![entry(12)], 11)];
-    assert_eq!(answers(&follower, appends).await, [Some(log_id(11)), Some(log_id(12))]);
+    assert_eq!(answers(&follower, appends).await, [11, 11, 12].map(|index| Some(log_id(index))));
     assert_eq!(follower.seen.lock().unwrap().len(), 3);
 }
 
@@ -130,7 +129,7 @@ async fn an_append_larger_than_a_frame_is_sent_in_consecutive_parts() {
     for (part, answer) in parts.iter().zip(&answers) {
         assert_eq!(part.prev_log_id, before, "a part does not follow the last one");
         assert_eq!((part.vote.leader_id(), part.leader_commit), (&LEADER, Some(log_id(9))));
-        before = last_log_id(part);
+        before = part.last_log_id();
         assert_eq!(*answer, before, "the answer to a part");
     }
     assert_eq!(answers.len(), parts.len());

@@ -36,6 +36,8 @@ pub(crate) enum VoteSync {
 pub(crate) struct LogStore {
     log: SharedLog,
     vote_sync: Arc<Mutex<VoteSync>>,
+    /// The number of the sync that entries were last seen waiting for, and when that was first seen.
+    awaited_sync: Arc<Mutex<Option<(u64, Instant)>>>,
     writer: Writer,
     stats: Arc<StorageStats>,
     fatal: FatalStoreError,
@@ -55,7 +57,7 @@ impl LogStore {
         }
         let in_snapshot = snapshot.as_ref().and_then(SnapshotPointer::last_log_id);
         let log = SharedLog::new(Log { tail, purged, vote, committed, in_snapshot });
-        Self { log, vote_sync: Arc::default(), writer, stats, fatal }
+        Self { log, vote_sync: Arc::default(), awaited_sync: Arc::default(), writer, stats, fatal }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Log) -> T) -> T {
@@ -76,6 +78,16 @@ impl LogStore {
     /// Returns the duration of the last sync of any kind, or zero before the first.
     pub(crate) fn last_sync_time(&self) -> Duration {
         self.stats.last_sync_time()
+    }
+
+    /// Returns how long entries have been waiting for the current sync, counted from the first call that saw them wait.
+    pub(crate) fn stalled_for(&self, now: Instant) -> Duration {
+        let current = self.writer.has_unsynced_entries().then(|| self.stats.syncs());
+        let mut awaited = self.awaited_sync.lock().unwrap_or_else(PoisonError::into_inner);
+        if awaited.map(|(sync, _)| sync) != current {
+            *awaited = current.map(|sync| (sync, now));
+        }
+        awaited.map_or(Duration::ZERO, |(_, since)| now.saturating_duration_since(since))
     }
 
     /// Returns the position of the data directory. Only synced entries count.

@@ -43,6 +43,27 @@ async fn one_sync_acknowledges_all_waiting_appends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_sync_that_does_not_end_is_a_stall() {
+    let disk = MemoryDisk::default();
+    let directory = temp_dir();
+    let mut log = Engine::Memory(disk.clone()).open(directory.path()).unwrap().log_store;
+    let began = tokio::time::Instant::now();
+    let at = |seconds| began + Duration::from_secs(seconds);
+    assert_eq!([at(0), at(9)].map(|now| log.stalled_for(now).as_secs()), [0, 0], "idle");
+
+    for (index, start) in [(0, 10), (1, 20)] {
+        disk.pause_syncs();
+        let (flushed, durable) = callback();
+        log.append(vec![padding(1, index, 10)], flushed).await.unwrap();
+        assert_eq!([at(start), at(start + 6)].map(|now| log.stalled_for(now).as_secs()), [0, 6]);
+        disk.resume_syncs();
+        durable.await.unwrap().unwrap();
+    }
+    assert_eq!(log.stalled_for(at(30)), Duration::ZERO);
+    log.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_write_is_acknowledged_after_a_failed_sync() {
     let disk = MemoryDisk::default();
     let directory = temp_dir();

@@ -86,6 +86,11 @@ impl Writer {
         permit.map_err(|_| self.fatal.or_closed())
     }
 
+    /// Returns true if appended entries wait for their sync.
+    pub(super) fn has_unsynced_entries(&self) -> bool {
+        self.queue_bytes.available_permits() < QUEUE_MAX_BYTES / BYTES_PER_PERMIT
+    }
+
     /// Appends encoded entries, and calls `flushed` when they are durable.
     pub(super) fn append(
         &self,
