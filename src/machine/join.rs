@@ -38,6 +38,11 @@ pub(crate) fn run(command: &JoinCommand) -> ExitCode {
 async fn join(command: &JoinCommand, setup: &Setup<'_>) -> Result<()> {
     let layout = setup.layout;
     if let (Some(member), Some(invitation)) = (&command.member, &command.invitation) {
+        if member.is_proxy() {
+            let message =
+                format!("{member} is a proxy; a machine joins at the address that `kenger invite` prints");
+            return Err(CommandError::Usage(message));
+        }
         enroll(setup, member, invitation, command.address).await?;
     }
     let Some(context) = layout.context()? else {

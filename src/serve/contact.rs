@@ -131,7 +131,7 @@ impl Contact {
     /// Tries TLS, then the scheme of the endpoint: an API has no certificate before the cluster has a CA.
     async fn ask_for_hint(&self, endpoint: &Endpoint) -> reqwest::Result<Response> {
         let ask = |base: String| self.http.get(base + path::TLS_JOIN).send();
-        match ask(format!("https://{}", endpoint.authority())).await {
+        match ask(format!("https://{}{}", endpoint.authority(), endpoint.path_prefix())).await {
             Err(_) => ask(endpoint.to_string()).await,
             response => response,
         }

@@ -320,13 +320,13 @@ fn is_idempotent_write(head: &Parts, body: &[u8]) -> bool {
 
 impl Forwarding<'_> {
     /// Sends the request to a member, and follows its redirects to the leader. Many clients would lose their token on the
-    /// way.
+    /// way. A redirect that comes through a proxy is not followed, because it would bypass the proxy.
     async fn follow(&mut self, member: &Endpoint) -> Result<MemberResponse, String> {
         let mut member = member.clone();
         for _ in 0..REDIRECTS_MAX {
             let (response, connection) = self.send(&member).await.map_err(|failure| failure.to_string())?;
             let leader = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
-            match leader.and_then(Endpoint::from_location) {
+            match leader.and_then(Endpoint::from_location).filter(|_| !member.is_proxy()) {
                 Some(leader) if response.status() == StatusCode::TEMPORARY_REDIRECT => member = leader,
                 _ => return Ok((response, connection)),
             }
@@ -383,8 +383,8 @@ impl Forwarding<'_> {
 fn member_request(member: &Endpoint, head: &Parts, body: &Bytes) -> http::Result<Request<Full<Bytes>>> {
     let mut request = Request::new(Full::new(body.clone()));
     *request.method_mut() = head.method.clone();
-    *request.uri_mut() =
-        head.uri.path_and_query().map(ToString::to_string).unwrap_or_default().parse().unwrap_or_default();
+    let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+    *request.uri_mut() = format!("{}{target}", member.path_prefix()).parse()?;
     *request.headers_mut() = head.headers.clone();
     remove_hop_by_hop(request.headers_mut());
     request.headers_mut().insert(HOST, HeaderValue::from_str(member.authority())?);

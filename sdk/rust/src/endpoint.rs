@@ -8,14 +8,19 @@ use std::sync::Arc;
 
 use kenger_types::{Invalid, Reason, parse};
 
+const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
+const PREFIX_MAX_BYTES: usize = 256;
 
 /// The address of a member's API: `http://HOST:PORT` or `https://HOST[:PORT]`, with an IPv6 address in brackets.
 /// Parsing also accepts `HOST:PORT`.
+///
+/// With a path prefix, as in `https://example.com/registry`, it is a proxy that removes the prefix. A client that has only such
+/// endpoints never connects to a member's own address.
 #[derive(Clone)]
 pub struct Endpoint {
-    /// `HOST:PORT`, with an IPv6 address in brackets.
-    authority: Arc<str>,
+    /// `HOST:PORT`, with an IPv6 address in brackets, and then the path prefix.
+    address: Arc<str>,
     is_https: bool,
     /// The member's reason, only inside [`Error::Refused`](crate::Error::Refused). That variant and its `ApiError` are released
     /// as exhaustive, so this is its only place for more data. Comparisons ignore it.
@@ -24,7 +29,7 @@ pub struct Endpoint {
 
 impl PartialEq for Endpoint {
     fn eq(&self, other: &Self) -> bool {
-        self.authority == other.authority && self.is_https == other.is_https
+        self.address == other.address && self.is_https == other.is_https
     }
 }
 
@@ -32,14 +37,24 @@ impl Eq for Endpoint {}
 
 impl Hash for Endpoint {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.authority, self.is_https).hash(state);
+        (&self.address, self.is_https).hash(state);
     }
 }
 
 impl Endpoint {
     /// `HOST:PORT`, with an IPv6 address in brackets.
     pub fn authority(&self) -> &str {
-        &self.authority
+        self.address.split_once('/').map_or(&self.address, |(authority, _)| authority)
+    }
+
+    /// Returns what precedes the path of each request, such as `/registry`. It is empty or has no trailing slash.
+    pub fn path_prefix(&self) -> &str {
+        &self.address[self.authority().len()..]
+    }
+
+    /// Returns true if there is a [path prefix](Endpoint::path_prefix).
+    pub fn is_proxy(&self) -> bool {
+        !self.path_prefix().is_empty()
     }
 
     /// Returns true if the scheme is `https`. A client with a pin or a CA file uses TLS with either scheme.
@@ -48,9 +63,9 @@ impl Endpoint {
     }
 
     pub(crate) fn is_loopback(&self) -> bool {
-        self.authority.starts_with("localhost:")
+        self.address.starts_with("localhost:")
             || self
-                .authority
+                .authority()
                 .parse()
                 .is_ok_and(|address: SocketAddr| address.ip().to_canonical().is_loopback())
     }
@@ -92,19 +107,39 @@ impl FromStr for Endpoint {
             Some(_) => return Err(invalid("the scheme must be http or https")),
         };
 
-        let mut address = rest.strip_suffix('/').unwrap_or(rest).to_owned();
-        if is_https && (address.ends_with(']') || !address.contains(':')) {
-            address = format!("{address}:{HTTPS_PORT}");
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let prefix = path.trim_end_matches('/');
+        check_prefix(prefix).map_err(|why| invalid(&why))?;
+
+        // `http://HOST` is more likely a member whose port was forgotten than a proxy.
+        let has_default_port = is_https || (text.contains("://") && !prefix.is_empty());
+        let mut authority = authority.to_owned();
+        if has_default_port && (authority.ends_with(']') || !authority.contains(':')) {
+            authority = format!("{authority}:{}", if is_https { HTTPS_PORT } else { HTTP_PORT });
         }
-        let (host, port) = parse::host_port(&address).map_err(|Invalid(why)| invalid(&why))?;
-        Ok(Self { authority: host.authority(port).into(), is_https, refusal: None })
+        let (host, port) = parse::host_port(&authority).map_err(|Invalid(why)| invalid(&why))?;
+        Ok(Self { address: (host.authority(port) + prefix).into(), is_https, refusal: None })
     }
+}
+
+/// Accepts the unreserved characters and escapes of RFC 3986, section 2. Others may separate endpoints in a list, or begin a query.
+fn check_prefix(prefix: &str) -> Result<(), String> {
+    if let Some(wrong) = prefix.chars().find(|c| !c.is_ascii_alphanumeric() && !"/-._~%".contains(*c)) {
+        return Err(format!("the path prefix must not contain {wrong:?}"));
+    }
+    if prefix.split('/').skip(1).any(|segment| matches!(segment, "" | "." | "..")) {
+        return Err("the path prefix must not have an empty, `.` or `..` segment".to_owned());
+    }
+    if prefix.len() > PREFIX_MAX_BYTES {
+        return Err(format!("the path prefix has more than {PREFIX_MAX_BYTES} bytes"));
+    }
+    Ok(())
 }
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_https { "https" } else { "http" };
-        write!(f, "{scheme}://{}", self.authority)
+        write!(f, "{scheme}://{}", self.address)
     }
 }
 
@@ -128,6 +163,21 @@ mod tests {
     }
 
     #[test]
+    fn a_path_prefix_precedes_each_path() {
+        for (text, authority, url) in [
+            ("https://a/registry", "a:443", "https://a:443/registry/healthz"),
+            ("http://a/Registry/", "a:80", "http://a:80/Registry/healthz"),
+            ("https://[::1]/ops/v1.0//", "[::1]:443", "https://[::1]:443/ops/v1.0/healthz"),
+            ("a:8080/my%20registry", "a:8080", "http://a:8080/my%20registry/healthz"),
+        ] {
+            let endpoint: Endpoint = text.parse().unwrap();
+            assert_eq!((endpoint.authority(), &*endpoint.url("/healthz")), (authority, url));
+            assert_eq!(endpoint.to_string().parse(), Ok(endpoint));
+        }
+        assert_ne!("a:1/one".parse::<Endpoint>(), "a:1/two".parse());
+    }
+
+    #[test]
     fn invalid_endpoints_are_refused_with_a_reason() {
         for (text, why) in [
             ("", "port is missing"),
@@ -139,7 +189,13 @@ mod tests {
             ("127.0.0.1:70000", "port"),
             ("user:secret@127.0.0.1:5000", "brackets"),
             ("u@127.0.0.1:5000", "neither"),
-            ("http://127.0.0.1:5000/base", "port"),
+            ("http://127.0.0.1", "port is missing"),
+            ("127.0.0.1/5000", "port is missing"),
+            ("http://a:1/registry?ns=a", "must not contain '?'"),
+            ("http://a:1/#token=a", "must not contain '#'"),
+            ("http://a:1/a/../b", "segment"),
+            ("http://a:1//b", "segment"),
+            (&format!("http://a:1/{}", "a".repeat(256)), "256 bytes"),
             ("http://:5000", "empty"),
         ] {
             let Invalid(message) = text.parse::<Endpoint>().unwrap_err();

@@ -54,7 +54,14 @@ impl Registry {
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {
-        self.client.endpoints().iter().map(|endpoint| endpoint.authority().to_owned()).collect()
+        let endpoints = self.client.endpoints().iter();
+        endpoints
+            .map(
+                |endpoint| {
+                    if endpoint.is_proxy() { endpoint.to_string() } else { endpoint.authority().to_owned() }
+                },
+            )
+            .collect()
     }
 
     pub(super) async fn read(&self) -> Result<Option<Namespace>> {

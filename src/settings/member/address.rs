@@ -34,7 +34,16 @@ fn reachable(text: &str) -> Result<String, String> {
 
 /// Also accepts the URL that clients use.
 fn reachable_api(text: &str) -> Result<String, String> {
-    if text.contains("://") { reachable(text.parse::<Endpoint>()?.authority()) } else { reachable(text) }
+    if !text.contains("://") {
+        return reachable(text);
+    }
+    let endpoint: Endpoint = text.parse()?;
+    if endpoint.is_proxy() {
+        return Err(format!(
+            "{text:?}: a member's own address has no path; give the proxy's URL to the clients"
+        ));
+    }
+    reachable(endpoint.authority())
 }
 
 /// Validates the port of an address. The host keeps its spelling, which the stored membership has.

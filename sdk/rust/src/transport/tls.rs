@@ -142,7 +142,7 @@ fn system_roots() -> Result<RootCertStore, Invalid> {
 #[derive(Debug, Error)]
 #[error(
     "the server's CA does not match the pin {0}: it belongs to another cluster, or that CA was retired; \
-     `kenger pin` on a member prints the current pin"
+     `kenger pin` on a member prints the current pin. For a proxy that terminates TLS, give its CA with --ca-file"
 )]
 struct WrongPin(Pin);
 

@@ -3,7 +3,7 @@
 //! Attempts come in rounds. A round tries the leader, if it is known and wanted, and then each endpoint once,
 //! starting with the endpoint that worked last. If a member named the leader but connections to it fail (the
 //! leader has just died, or only members can reach its address), the round tries all endpoints again and
-//! accepts the feed of any member.
+//! accepts the feed of any member. Behind a proxy, the leader's address counts as unreachable without a try.
 
 use std::collections::VecDeque;
 
@@ -74,12 +74,13 @@ impl Attempts {
             .unwrap_or(0)
     }
 
-    /// Returns a separate round that accepts only the leader's feed and leaves out the endpoint `silent`.
+    /// Returns a separate round that accepts only the leader's feed and leaves out the endpoint `silent`, unless
+    /// that is a proxy, which may choose another member.
     pub(super) fn leader_only(&self, endpoints: Vec<Endpoint>, silent: Option<&Endpoint>) -> Self {
         let mut attempts = Self { preferred: self.preferred_among(&endpoints), ..Self::new(endpoints, true) };
         attempts.leader.clone_from(&self.leader);
         attempts.begin_round();
-        attempts.queue.retain(|attempt| Some(&attempt.endpoint) != silent);
+        attempts.queue.retain(|attempt| Some(&attempt.endpoint) != silent || attempt.endpoint.is_proxy());
         // Prevents the second pass, which accepts any member.
         attempts.any_member = true;
         attempts
@@ -110,6 +111,11 @@ impl Attempts {
 
     /// Handles a redirect to the leader. Returns false after too many redirects in one round.
     pub(super) fn redirected(&mut self, leader: Endpoint) -> bool {
+        if self.is_behind_proxy() {
+            self.unreachable = Some(leader);
+            return true;
+        }
+
         let leader = self.with_scheme(leader);
         self.leader = Some(leader.clone());
         if self.unreachable.as_ref() == Some(&leader) {
@@ -140,7 +146,12 @@ impl Attempts {
 
     /// Remembers the leader that a member reported, if its address is valid.
     pub(super) fn set_leader(&mut self, leader: Option<&MemberAddress>) {
+        let leader = leader.filter(|_| !self.is_behind_proxy());
         self.leader = leader.and_then(|leader| leader.api.parse().ok()).map(|api| self.with_scheme(api));
+    }
+
+    fn is_behind_proxy(&self) -> bool {
+        self.endpoints.iter().all(Endpoint::is_proxy)
     }
 
     /// Gives an address that a member has named the client's scheme, so that it equals a configured endpoint.
@@ -239,6 +250,18 @@ mod tests {
         assert_eq!(rest(&mut attempts), "1 2 3");
         attempts.begin_round();
         assert_eq!(rest(&mut attempts), "3! 1! 2!", "the next round prefers the leader again");
+    }
+
+    #[test]
+    fn behind_a_proxy_the_address_of_the_leader_is_never_tried() {
+        let proxy: Endpoint = "127.0.0.1:1/registry".parse().unwrap();
+        let mut attempts = Attempts::new(vec![proxy.clone()], true);
+        attempts.next();
+        assert!(attempts.redirected(endpoint(3)));
+        assert_eq!(rest(&mut attempts), "1");
+
+        attempts.set_leader(Some(&address(3)));
+        assert_eq!(rest(&mut attempts.leader_only(vec![proxy.clone()], Some(&proxy))), "1!");
     }
 
     #[test]

@@ -26,6 +26,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
 #[derive(Clone)]
 pub(crate) struct RequestBuilder {
     host: HeaderValue,
+    path_prefix: String,
     authorization: Option<HeaderValue>,
 }
 
@@ -33,7 +34,11 @@ impl RequestBuilder {
     pub(crate) fn new(client: &Client, endpoint: &Endpoint) -> Result<Self, CommandError> {
         let host = HeaderValue::from_str(endpoint.authority())
             .map_err(|error| CommandError::Usage(error.to_string()))?;
-        Ok(Self { host, authorization: client.authorization() })
+        Ok(Self {
+            host,
+            path_prefix: endpoint.path_prefix().to_owned(),
+            authorization: client.authorization(),
+        })
     }
 
     /// Prepares a POST request with a JSON body.
@@ -43,12 +48,13 @@ impl RequestBuilder {
         body: &impl Serialize,
     ) -> Result<PreparedRequest, CommandError> {
         let body = serde_json::to_vec(body).map_err(|error| CommandError::Other(error.to_string()))?;
-        let request = Request::post(path).header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let request = Request::post(self.path_prefix.clone() + path)
+            .header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         self.finish(request, Bytes::from(body))
     }
 
     pub(crate) fn get(&self, target: &str) -> Result<PreparedRequest, CommandError> {
-        self.finish(Request::get(target), Bytes::new())
+        self.finish(Request::get(self.path_prefix.clone() + target), Bytes::new())
     }
 
     fn finish(&self, request: Builder, body: Bytes) -> Result<PreparedRequest, CommandError> {
@@ -66,7 +72,8 @@ pub(crate) fn plain(
     path: &str,
     body: Option<String>,
 ) -> Result<PreparedRequest, CommandError> {
-    let request = Request::builder().uri(path).header(HOST, endpoint.authority());
+    let request =
+        Request::builder().uri(endpoint.path_prefix().to_owned() + path).header(HOST, endpoint.authority());
     let request = match body {
         None => request.body(Bytes::new()),
         Some(body) => {

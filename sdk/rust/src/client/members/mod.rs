@@ -25,6 +25,10 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// Gives the client the members in the file, and refreshes both until its last clone is dropped.
 pub(super) fn follow(client: &Client, path: PathBuf) -> Result<(), Error> {
+    if client.endpoints().iter().all(Endpoint::is_proxy) {
+        tracing::info!("not learning the members' addresses, because the registry is behind a proxy");
+        return Ok(());
+    }
     let runtime = Handle::try_current().map_err(|_| {
         Error::Config("a client with a members file must be built in a Tokio runtime".to_owned())
     })?;
