@@ -17,7 +17,7 @@ use kenger_outbound::Prometheus;
 use kenger_state::audit::{AuditEvent, Retention};
 use kenger_state::{Actor, Command, NodeRecord, Schema, State};
 use kenger_types::api::{NodeAddress, RolloutDetails, RolloutNow};
-use kenger_types::cluster::{ClusterStatus, MemberAddress, MemberProgress, MemberStep};
+use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberAddress, MemberProgress, MemberStep};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
 use kenger_types::problem::{Problem, Subject};
 use kenger_types::{
@@ -458,15 +458,15 @@ impl Member {
     }
 
     /// Returns the status of the cluster. Asks the other members for theirs.
-    pub async fn cluster_status(&self) -> ClusterStatus {
-        let mut status = self.cluster_status_without_clocks().await;
-        self.parts().reporter.add_clock_warnings(&mut status.members);
+    pub async fn cluster_status(&self) -> Extended<ClusterStatus, ClusterDetails> {
+        let mut status = self.parts().reporter.cluster().await;
+        self.parts().reporter.add_clock_warnings(&mut status.inner.members);
         status
     }
 
     /// As [`Member::cluster_status`], without the warnings that [`Member::clock_problems`] has with a code.
     pub async fn cluster_status_without_clocks(&self) -> ClusterStatus {
-        self.parts().reporter.cluster().await
+        self.parts().reporter.cluster().await.inner
     }
 
     /// Returns a problem for each member whose clock differs too much from [`Member::cluster_time`].

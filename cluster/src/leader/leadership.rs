@@ -1,9 +1,11 @@
 //! Describes who leads, and notifies of changes.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kenger_types::cluster::MemberAddress;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::peer::PeerAddress;
 
@@ -35,11 +37,17 @@ pub(crate) enum Leader {
 pub(crate) struct LeadershipChanges {
     leadership: watch::Sender<Leadership>,
     lead: watch::Sender<Option<LeadTerm>>,
+    /// The last term in which this member has led, and its start.
+    elected: Mutex<Option<(LeadTerm, Instant)>>,
 }
 
 impl LeadershipChanges {
     pub(crate) fn new(first: Leadership) -> Self {
-        Self { leadership: watch::Sender::new(first), lead: watch::Sender::new(None) }
+        Self {
+            leadership: watch::Sender::new(first),
+            lead: watch::Sender::new(None),
+            elected: Mutex::default(),
+        }
     }
 
     /// Notifies when another member leads, or none.
@@ -52,8 +60,18 @@ impl LeadershipChanges {
         self.lead.subscribe()
     }
 
+    /// Returns for how long this member has led in `term`, if it was elected in that term.
+    pub(crate) fn led_for(&self, term: LeadTerm) -> Option<Duration> {
+        let (elected, at) = (*self.elected.lock().unwrap_or_else(PoisonError::into_inner))?;
+        (elected == term).then(|| at.elapsed())
+    }
+
     pub(super) fn update(&self, leadership: Leadership, lead: Option<LeadTerm>) {
-        self.lead.send_if_modified(|known| std::mem::replace(known, lead) != lead);
+        let is_other_lead = self.lead.send_if_modified(|known| std::mem::replace(known, lead) != lead);
+        if let Some(term) = lead.filter(|term| is_other_lead && self.led_for(*term).is_none()) {
+            *self.elected.lock().unwrap_or_else(PoisonError::into_inner) = Some((term, Instant::now()));
+        }
+
         let mut is_other_leader = false;
         self.leadership.send_if_modified(|known| {
             is_other_leader = known.leader != leadership.leader;

@@ -54,7 +54,7 @@ impl Admission for PeerAdmission {
         Box::pin(async move {
             match request {
                 JoinRequest::Describe => {
-                    let status = self.0.reporter.cluster().await;
+                    let status = self.0.reporter.cluster().await.inner;
                     let plaintext = &self.0.replica.local.transport.plaintext;
                     JoinResponse::Described(ClusterOutline::new(status, plaintext.expects_old_peers()))
                 }

@@ -85,6 +85,7 @@ pub(super) async fn start(
     let obstacles = Arc::new(Obstacles::new(env.clone(), Arc::clone(identity)));
     let reporter = Arc::new(StatusReporter {
         leader: leader.clone(),
+        changes: Arc::clone(&changes),
         identity: Arc::clone(identity),
         state: replica.state.clone(),
         started: env.now(),

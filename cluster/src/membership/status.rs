@@ -9,8 +9,8 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use futures_util::future::join_all;
 use kenger_state::Schema;
-use kenger_types::cluster::{ClusterStatus, DiskStatus, MemberRole, MemberStatus};
-use kenger_types::{MemberId, Revision};
+use kenger_types::cluster::{ClusterDetails, ClusterStatus, DiskStatus, MemberRole, MemberStatus};
+use kenger_types::{Extended, MemberId, Revision};
 use openraft::ServerState;
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ use super::digest::OwnDigest;
 use super::obstacle::Obstacles;
 use crate::config::StaticMember;
 use crate::env::{Disk, DiskIo};
-use crate::leader::{LeaderCall, Rounds};
+use crate::leader::{LeadTerm, LeaderCall, LeadershipChanges, Rounds};
 use crate::peer::{LocalIdentity, MemberReport, PeerAddress, Purpose, Request, Response, StateDifference};
 use crate::raft::StateHandle;
 use crate::raft_types::{MemberNode, Metrics};
@@ -32,6 +32,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Reports the status of members.
 pub(crate) struct StatusReporter {
     pub(crate) leader: LeaderCall,
+    pub(crate) changes: Arc<LeadershipChanges>,
     pub(crate) identity: Arc<LocalIdentity>,
     pub(crate) state: StateHandle,
     pub(crate) started: Instant,
@@ -69,6 +70,8 @@ impl StatusReporter {
     }
 
     fn report_at(&self, metrics: &Metrics, disk_bytes: u64) -> MemberReport {
+        let schema = self.state.load().schema();
+        let led_for = self.changes.led_for(LeadTerm(metrics.current_term.0));
         MemberReport {
             role: self.role_of(metrics),
             term: metrics.current_term.0,
@@ -80,8 +83,9 @@ impl StatusReporter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             digest: self.digest.last(),
             // A member of release 0.1 would close the connection.
-            disk: self.disk.load().as_deref().copied().filter(|_| self.state.load().schema() >= Schema::V2),
+            disk: self.disk.load().as_deref().copied().filter(|_| schema >= Schema::V2),
             trust: self.authorities.report(),
+            leader_seconds: led_for.filter(|_| schema >= Schema::V6).map(|time| time.as_secs()),
         }
     }
 
@@ -118,7 +122,7 @@ impl StatusReporter {
     }
 
     /// Reports the status of all members. Those without an answer in time are `Unreachable`.
-    pub(crate) async fn cluster(&self) -> ClusterStatus {
+    pub(crate) async fn cluster(&self) -> Extended<ClusterStatus, ClusterDetails> {
         let listed = self.listed(&self.leader.observer.metrics());
         let disk_bytes = self.disk_bytes().await;
         let mut reports = join_all(listed.iter().map(|(id, listed)| self.ask(*id, listed))).await;
@@ -128,14 +132,18 @@ impl StatusReporter {
         if let Some(own) = listed.keys().position(|id| *id == self.identity.member()) {
             reports[own] = Ok(self.report_at(&metrics, disk_bytes));
         }
-        let leader_applied = listed
+        let leader_report = listed
             .keys()
             .zip(&reports)
             .filter(|(id, report)| {
                 metrics.current_leader == Some(id.0)
                     && report.as_ref().is_ok_and(|report| report.role == MemberRole::Leader)
             })
-            .find_map(|(_, report)| report.as_ref().ok().map(|report| report.applied_index));
+            .find_map(|(_, report)| report.as_ref().ok());
+        let leader_applied = leader_report.map(|report| report.applied_index);
+        let mut details = ClusterDetails::default();
+        details.leader_seconds = leader_report.and_then(|report| report.leader_seconds);
+
         let trust: Vec<_> = reports.iter().map(|report| report.as_ref().ok()?.trust).collect();
         let mut members: Vec<_> = listed
             .into_iter()
@@ -146,7 +154,7 @@ impl StatusReporter {
         if let Some(own) = members.iter_mut().find(|member| member.id == self.identity.member()) {
             own.problem = self.obstacles.instructions();
         }
-        ClusterStatus {
+        let status = ClusterStatus {
             cluster_id: self.identity.cluster(),
             member_id: self.identity.member(),
             leader_id: self.leader.observer.leadership_of(&metrics).leader.map(|leader| leader.id),
@@ -154,7 +162,8 @@ impl StatusReporter {
             revision: self.revision(),
             replaces: self.state.load().replaced_clusters().to_vec(),
             members,
-        }
+        };
+        Extended { inner: status, extension: details }
     }
 
     fn add_warnings(&self, members: &mut [MemberStatus], trust: &[Option<TrustReport>]) {

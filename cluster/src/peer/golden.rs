@@ -97,6 +97,7 @@ fn report() -> MemberReport {
         digest: None,
         disk: None,
         trust: None,
+        leader_seconds: None,
     }
 }
 
@@ -215,7 +216,9 @@ fn outcomes() -> Vec<(String, Response)> {
     let with_digest = MemberReport { digest: Some(digest), disk: Some(disk), ..report() };
     let secret = kenger_tls::SecretKeys::derive(super::tests::SECRET).id();
     let trust = Some(TrustReport { secret, has_previous_secret: true, seal: SealState::Locked });
+    let of_leader = MemberReport { leader_seconds: Some(300), ..report() };
     [
+        named("status of a leader", vec![Response::Status(Box::new(of_leader))]),
         named("status with digest", vec![Response::Status(Box::new(with_digest))]),
         named("status with trust", vec![Response::Status(Box::new(MemberReport { trust, ..report() }))]),
         named("output", outputs.map(Response::Proposed).collect()),

@@ -303,4 +303,7 @@ pub(crate) struct MemberReport {
     pub(crate) disk: Option<DiskStatus>,
     #[serde(with = "since::v4")]
     pub(crate) trust: Option<TrustReport>,
+    /// For how long the member has led.
+    #[serde(with = "since::v6")]
+    pub(crate) leader_seconds: Option<u64>,
 }

@@ -153,7 +153,7 @@ async fn a_change_is_refused_if_no_majority_would_answer_after_it() {
 async fn are_at(by: &Member, addresses: &[&str]) {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let members = by.cluster_status().await.members;
+        let members = by.cluster_status().await.inner.members;
         let found: Vec<_> = members.iter().map(|member| member.peer.as_str()).collect();
         if found == addresses {
             return;

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_cluster::state::Actor;
-use kenger_cluster::{FeedFilter, HeartbeatOutcome, ProposeError, StoreKind};
+use kenger_cluster::{FeedFilter, HeartbeatOutcome, Member, MemberChange, ProposeError, StoreKind};
+use kenger_testkit::Poller;
 use kenger_types::Metadata;
 use kenger_types::cluster::MemberRole;
 
 use crate::harness::{
-    Cluster, address, barrier, eventually, ports, propose_until_committed, register,
-    register_until_committed, register_with,
+    Cluster, PATIENCE, address, barrier, change_members, eventually, ports, propose_until_committed,
+    register, register_until_committed, register_with,
 };
 
 async fn test_writes_and_reads_on_every_member(size: u64, store: StoreKind) {
@@ -182,6 +183,33 @@ async fn each_member_reports_the_status_of_all_members() {
     let stopped = status.members.iter().find(|member| member.id.0 == gone).unwrap();
     assert_eq!(stopped.role, MemberRole::Unreachable);
     assert_eq!(stopped.term, None);
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_follower_knows_how_long_the_leader_has_led() {
+    let mut cluster = Cluster::steady().await;
+    let leader = cluster.agreed().await;
+    let follower = 1 + leader % 3;
+    let led_for = async |member: &Member| member.cluster_status().await.extension.leader_seconds;
+    let poller = || Poller::new(PATIENCE);
+    poller().until("it has led for a while", async || led_for(cluster.member(leader)).await >= Some(2)).await;
+
+    cluster.stop(follower).await;
+    let member = cluster.start(follower).await.unwrap();
+    let mut seconds = None;
+    poller()
+        .until("the leader reports", async || {
+            seconds = led_for(&member).await;
+            seconds.is_some()
+        })
+        .await;
+    assert!(seconds >= Some(2), "{seconds:?}");
+
+    let transfer_began = tokio::time::Instant::now();
+    change_members(&member, &MemberChange::TransferLeadership(None)).await;
+    cluster.agreed().await;
+    assert!(led_for(&member).await <= Some(transfer_began.elapsed().as_secs()));
     cluster.stop_all().await;
 }
 

@@ -102,7 +102,9 @@ async fn reads_follow_the_contract() {
                     serde_json::to_value(client.namespaces(Consistency::Linearizable).await.unwrap().data)
                 }
                 "node_list" => serde_json::to_value(client.nodes(&NodeQuery::default()).await.unwrap().data),
-                "cluster_status" => serde_json::to_value(client.cluster_status().await.unwrap().data),
+                "cluster_status" => serde_json::to_value(
+                    client.cluster_details_of(&client.endpoints()[0]).await.unwrap().data,
+                ),
                 _ => match client.sync(&SyncQuery::default()).await.unwrap() {
                     SyncAnswer::Nodes { nodes, .. } => serde_json::to_value(nodes.data),
                     SyncAnswer::NotModified => panic!("not asked for"),

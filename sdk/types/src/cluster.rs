@@ -84,7 +84,7 @@ pub struct ClusterStatus {
     pub member_id: MemberId,
     /// The leader, if the member knows one.
     pub leader_id: Option<MemberId>,
-    /// The present Raft term.
+    /// The present Raft term. Each election adds a random number, so it does not count elections.
     pub term: u64,
     /// The revision that the answering member has applied.
     pub revision: Revision,
@@ -93,6 +93,15 @@ pub struct ClusterStatus {
     pub replaces: Vec<ClusterId>,
     /// All members, sorted by id.
     pub members: Vec<MemberStatus>,
+}
+
+/// The fields that `cluster/status` has gained since release 0.6.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ClusterDetails {
+    /// For how long the leader has led, by its own report. Absent without one, and until all members are upgraded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_seconds: Option<u64>,
 }
 
 impl ClusterStatus {

@@ -13,7 +13,7 @@ use kenger_types::api::{
     NodeDeregister, NodeDrain, NodeRegister, NodeUpdate, NodeWeight, RolloutDetails, RolloutPromote,
     RolloutRequest, RolloutSelect, SplitClear, SplitSet, path,
 };
-use kenger_types::cluster::{ClusterReplaces, ClusterStatus};
+use kenger_types::cluster::{ClusterDetails, ClusterReplaces, ClusterStatus};
 use kenger_types::config::ConfigEntry;
 use kenger_types::error::ErrorDetails;
 use kenger_types::feed::{BookmarkEvent, ChangeEvent, EventName, LeaderEvent, NodeCause, SnapshotEvent};
@@ -161,7 +161,10 @@ fn gateway_bodies_follow_the_contract() {
 #[test]
 fn sync_and_cluster_bodies_follow_the_contract() {
     check::<NoBody, SyncEnvelope>("sync", path::SYNC);
-    check::<NoBody, Envelope<ClusterStatus>>("cluster_status", path::CLUSTER_STATUS);
+    check::<NoBody, Envelope<Extended<ClusterStatus, ClusterDetails>>>(
+        "cluster_status",
+        path::CLUSTER_STATUS,
+    );
     check::<ClusterReplaces, Envelope<Vec<ClusterId>>>("cluster_replaces", path::CLUSTER_REPLACES);
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kenger_sdk::{Answer, Client, Consistency, Error};
-use kenger_types::cluster::{ClusterStatus, MemberStatus};
+use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberStatus};
 use kenger_types::problem::{ProblemList, Subject};
 use kenger_types::{Extended, MemberId};
 use tokio::time::{Instant, timeout_at};
@@ -17,6 +17,8 @@ use crate::output::{Output, Table, age, bytes};
 
 /// The time that other members have to name a leader after the first one could not.
 const BETTER_WITHIN: Duration = Duration::from_secs(1);
+
+type Status = Extended<ClusterStatus, ClusterDetails>;
 
 pub(super) async fn run(
     client: &Client,
@@ -43,8 +45,8 @@ pub(super) async fn run(
 
 /// Asks all members at once, because some may hang. Prefers a member that knows the leader: one without a cluster, or behind
 /// a cut cable, knows less than the others.
-async fn best_status(client: &Client) -> Result<Answer<ClusterStatus>, Error> {
-    let ask = |endpoint| client.cluster_status_of(endpoint);
+async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
+    let ask = |endpoint| client.cluster_details_of(endpoint);
     let mut answers: FuturesUnordered<_> = client.endpoints().iter().map(ask).collect();
     let (mut best, mut deadline, mut refused, mut failures) = (None, None, None, Vec::new());
     loop {
@@ -85,12 +87,15 @@ fn problems_text(list: &ProblemList) -> String {
     listed.map(|problem| format!("\nproblem: {problem}\n")).collect()
 }
 
-fn text(status: &ClusterStatus, wide: bool) -> String {
+fn text(status: &Status, wide: bool) -> String {
     let cluster = status.cluster_id.map_or_else(|| "none yet".to_owned(), |id| id.to_string());
     let leader = match status.leader_id {
         None => "none".to_owned(),
         Some(id) if status.is_silent(id) => format!("member {id}, which does not respond"),
-        Some(id) => format!("member {id}"),
+        Some(id) => match status.extension.leader_seconds {
+            Some(seconds) => format!("member {id}, for {}", age(seconds)),
+            None => format!("member {id}"),
+        },
     };
     let reachable = status.members.iter().filter(|member| member.is_reachable()).count();
     let replaces = match status.replaces.as_slice() {
@@ -101,7 +106,8 @@ fn text(status: &ClusterStatus, wide: bool) -> String {
         }
     };
     let text = format!(
-        "cluster   {cluster}\n{replaces}leader    {leader}\nterm      {}\nrevision  {}\n{}members   {reachable} of {} reachable\n\n",
+        "cluster   {cluster}\n{replaces}leader    {leader}\nterm      {} (each election adds a random number)\n\
+         revision  {}\n{}members   {reachable} of {} reachable\n\n",
         status.term,
         status.revision,
         checksum(status),

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use kenger_types::api::path;
 use kenger_types::cluster::{
-    ClusterReplaces, ClusterStatus, Health, MemberAdd, MemberAddress, MemberProgress, MemberReplace,
-    MemberSelect, TransferLeader,
+    ClusterDetails, ClusterReplaces, ClusterStatus, Health, MemberAdd, MemberAddress, MemberProgress,
+    MemberReplace, MemberSelect, TransferLeader,
 };
 use kenger_types::problem::ProblemList;
-use kenger_types::{ClusterId, MemberId};
+use kenger_types::{ClusterId, Extended, MemberId};
 use serde::Serialize;
 
 use super::call::{Call, Repeat, decode};
@@ -32,6 +32,18 @@ impl Client {
     /// # Errors
     /// See [`Error`]. Only this member is asked.
     pub async fn cluster_status_of(&self, endpoint: &Endpoint) -> Result<Answer<ClusterStatus>, Error> {
+        let raw = self.send_to(endpoint, &Call::get(path::CLUSTER_STATUS)).await?;
+        decode(endpoint.clone(), &raw)
+    }
+
+    /// As [`Client::cluster_status_of`], with the fields that the status has gained since release 0.6.
+    ///
+    /// # Errors
+    /// See [`Error`]. Only this member is asked.
+    pub async fn cluster_details_of(
+        &self,
+        endpoint: &Endpoint,
+    ) -> Result<Answer<Extended<ClusterStatus, ClusterDetails>>, Error> {
         let raw = self.send_to(endpoint, &Call::get(path::CLUSTER_STATUS)).await?;
         decode(endpoint.clone(), &raw)
     }
