@@ -72,7 +72,8 @@ fn of_upload(Upload { name, certificate, has_key }: Upload, now: Timestamp) -> C
         status.state = CertificateState::Failing;
         status.detail = Some(LOST_KEY.to_owned());
     } else if status.state != CertificateState::Valid {
-        status.detail = Some("replace it with `kengerctl cert add`, or delete it".to_owned());
+        status.detail =
+            Some("it was uploaded; replace it with `kengerctl cert add`, or delete it".to_owned());
     }
     status.certificate = Some(certificate);
     status

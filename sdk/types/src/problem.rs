@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 use crate::cluster::{ClusterStatus, MemberStatus, Outage};
-use crate::reason::{self, Reason};
+use crate::reason::{self, Reason, code};
 
 pub(crate) mod paths {
     /// `GET`: a [`ProblemList`](super::ProblemList).
@@ -76,8 +76,11 @@ pub enum Subject {
 pub type ProblemKey = (Subject, String, String);
 
 impl Problem {
-    /// Describes a problem.
-    pub fn new(subject: Subject, name: impl fmt::Display, reason: Reason, remedy: Reason) -> Self {
+    /// Describes a problem. If the reason quotes an error whose advice repeats the remedy, that advice is dropped.
+    pub fn new(subject: Subject, name: impl fmt::Display, mut reason: Reason, remedy: Reason) -> Self {
+        if let Some(advice) = repeated_advice(&reason, &remedy) {
+            reason.drop_ending(&advice);
+        }
         Self { subject, name: name.to_string(), reason, remedy, since: None }
     }
 
@@ -85,6 +88,15 @@ impl Problem {
     pub fn key(&self) -> ProblemKey {
         (self.subject, self.name.clone(), self.reason.code().to_owned())
     }
+}
+
+/// Returns the reason's last clause if it names a command of the remedy, or if both advise a new token.
+fn repeated_advice(reason: &Reason, remedy: &Reason) -> Option<String> {
+    let clause = &reason.text()[reason.text().rfind("; ")?..];
+    let mut commands = remedy.text().split('`').skip(1).step_by(2);
+    let names_command = commands.any(|command| clause.contains(&format!("`{command}`")));
+    let is_ended_token = reason.has(code::token_expired) || reason.has(code::token_revoked);
+    (names_command || is_ended_token).then(|| clause.to_owned())
 }
 
 /// The text, and the remedy indented in a second line.
@@ -206,6 +218,42 @@ mod tests {
         ] {
             let found = problems(leader, &third);
             assert_eq!(Vec::from_iter(found.iter().map(|it| it.reason.code())).join(" "), expected);
+        }
+    }
+
+    #[test]
+    fn the_remedy_for_a_lost_disk_is_stated_once() {
+        let cause = "it has another directory; if the old one is lost, run `kengerctl member replace 3`";
+        let third = json!({"role": "unreachable", "problem": cause});
+        // Without a leader, the remedy is another one.
+        for leader in [Some(1), None] {
+            let problem = problems(leader, &third).pop().unwrap();
+            for text in [problem.to_string(), problem.reason.chinese() + &problem.remedy.chinese()] {
+                assert_eq!(text.matches("member replace 3").count(), 1, "{text}");
+                assert!(text.contains("it has another directory"), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_advice_that_repeats_the_remedy_is_dropped() {
+        let keys = "denied; use `kengerctl token create NAME --role gateway --keys`";
+        let account = "no account; run `kengerctl acme enable` again";
+        let revoked = reason::token_revoked("ci", "noon");
+        for (reason, remedy, ending) in [
+            (reason::token_expired("ci", "noon"), reason::replace_token("ci"), "at noon"),
+            (reason::token_rejected("::1", revoked), reason::replace_client_token(), "at noon"),
+            (reason::gateway_lacks_keys("edge", 1_u8, keys), reason::grant_keys(), "denied"),
+            (
+                reason::certificate_missing("a", "private; use `kengerctl cert add`"),
+                reason::provide_certificate(),
+                "private",
+            ),
+            (reason::certificate_not_issued("a", account), reason::retry_order("a"), account),
+            (reason::no_quorum(1_u8, 1_u8, 3_u8, "2, 3"), reason::restore_quorum(), "from 2, 3"),
+        ] {
+            let problem = Problem::new(Subject::Other, "", reason, remedy);
+            assert!(problem.reason.text().ends_with(ending), "{problem}");
         }
     }
 

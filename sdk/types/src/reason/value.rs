@@ -66,6 +66,18 @@ impl Reason {
         self.code == code || self.inner().any(|inner| inner.has(code))
     }
 
+    /// Removes the last clause of the text, also from the arguments that end with it.
+    pub(crate) fn drop_ending(&mut self, ending: &str) {
+        let strip = |text: &mut String| text.truncate(text.strip_suffix(ending).unwrap_or(text).len());
+        strip(&mut self.text);
+        for argument in self.args.values_mut() {
+            match argument {
+                Argument::Text(text) => strip(text),
+                Argument::Reason(reason) => reason.drop_ending(ending),
+            }
+        }
+    }
+
     fn inner(&self) -> impl Iterator<Item = &Reason> {
         self.args.values().filter_map(|argument| match argument {
             Argument::Reason(reason) => Some(reason),
