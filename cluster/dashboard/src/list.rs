@@ -10,21 +10,16 @@ use crate::model::List;
 pub(crate) struct Column {
     title: &'static str,
     class: Option<&'static str>,
-    hint: Option<&'static str>,
 }
 
 impl Column {
     pub(crate) fn new(title: &'static str) -> Self {
-        Self { title, class: None, hint: None }
+        Self { title, class: None }
     }
 
     /// `n` aligns a column to the right, and `minor` hides it on a phone. Its cells need the same classes.
     pub(crate) fn class(self, class: &'static str) -> Self {
         Self { class: Some(class), ..self }
-    }
-
-    pub(crate) fn hint(self, hint: &'static str) -> Self {
-        Self { hint: Some(hint), ..self }
     }
 
     /// Returns the column with the buttons of a row.
@@ -38,7 +33,7 @@ pub(crate) fn table(columns: impl IntoIterator<Item = Column>, rows: impl Iterat
     let mut rows = rows.peekable();
     html! { @if rows.peek().is_some() { div.wide { table {
         thead { tr { @for column in columns {
-            th scope="col" class=[column.class] title=[column.hint] { (column.title) }
+            th scope="col" class=[column.class] { (column.title) }
         } } }
         tbody { @for row in rows { (row) } }
     } } } }

@@ -160,7 +160,10 @@ fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollou
                         p.quiet { (progress(language, rollout, now)) }
                     }
                 }
-                (figures_table(language, service, figures, rollout, evidence))
+                div {
+                    (figures_table(language, service, figures, rollout, evidence))
+                    p.quiet { (figures_caption(language, now.is_some())) }
+                }
             }
             @if let Some(now) = now { (details(language, &rollout.reason, &now.extension)) }
             p.quiet {
@@ -239,8 +242,7 @@ fn figures_table(
     let Rollout { from, to, share, .. } = rollout;
     let columns = [
         Column::new(language.of("Version", "版本")),
-        Column::new(language.of("Share", "比例")).class("n"),
-        Column::new(language.of("Requests", "请求数")).class("n").hint(language.of("In this step", "本阶段")),
+        Column::new(language.of("Requests", "请求数")).class("n"),
         Column::new(language.of("Failed", "失败")).class("n"),
         Column::new("4xx").class("n"),
     ];
@@ -250,8 +252,12 @@ fn figures_table(
             let Tally { requests, failed, refused } = tally;
             let failed = traffic::percent(failed, requests);
             html! { tr {
-                td { i.(versions.color(version.as_str())) {} (version_text(version.as_str())) }
-                td.n { (share.to_string()) } td.n { (requests) }
+                td {
+                    i.(versions.color(version.as_str())) {} (version_text(version.as_str()))
+                    // After the end, weights and later splits decide.
+                    @if rollout.state.is_active() { " " small { (say!(language, "has {share}", "占 {share}")) } }
+                }
+                td.n { (requests) }
                 @if requests == 0 { td.n { (UNKNOWN) } td.n { (UNKNOWN) } } @else {
                     td.n.(failure_class(failed)) { (percent(failed)) }
                     td.n { (percent(traffic::percent(refused, requests))) }
@@ -260,6 +266,19 @@ fn figures_table(
         },
     );
     list::table(columns, rows.into_iter())
+}
+
+fn figures_caption(language: Language, is_current: bool) -> String {
+    let step = if is_current {
+        language.of("this step", "本阶段")
+    } else {
+        language.of("the last judged step", "最后评判的阶段")
+    };
+    say!(
+        language,
+        "Client requests begun in {step}. A verdict counts finished ones, and may include earlier ones.",
+        "在{step}开始的客户端请求。结论只统计已完成的请求，且可能包含更早的请求。"
+    )
 }
 
 /// Shows the verdict and the options. The verdict quotes paths from clients, so it must stay text.
@@ -305,6 +324,20 @@ mod tests {
         let preview = crate::namespace_action(&viewer, &figures, &service, &[], &Policy::default(), &fields);
         let html = preview.unwrap().part.html.replace("&quot;", "'");
         assert!(html.contains("{'ns':'web','paths':['GET /&lt;old&gt;'],'rollout':5}"), "{html}");
+    }
+
+    #[test]
+    fn only_an_active_rollout_claims_shares() {
+        for state in
+            [RolloutState::Running, RolloutState::RolledBack, RolloutState::Aborted, RolloutState::Done]
+        {
+            let rollout = example_rollout(state);
+            let service = example_service(Some(rollout.clone()));
+            let html =
+                figures_table(Language::English, &service, &Figures::default(), &rollout, &rollout.evidence)
+                    .0;
+            assert_eq!(html.contains(&rollout.share.rest().to_string()), state.is_active(), "{html}");
+        }
     }
 
     #[test]

@@ -83,9 +83,18 @@ async fn missing_versions(
 /// Shows the stats of the current step, or those of the last decision.
 fn stats(services: &[Service]) -> String {
     const TITLES: [&str; 6] = ["NAMESPACE", "VERSION", ">SHARE", ">REQUESTS", ">FAILED", ">REFUSED"];
-    // One namespace needs no column.
-    let hidden = usize::from(services.len() == 1);
-    let mut table = Table::new(&TITLES[hidden..]);
+    // The rollouts of a release have the same state.
+    let is_active =
+        services.iter().flat_map(|service| &service.rollouts).any(|rollout| rollout.state.is_active());
+    let is_current = is_active && services.iter().all(|service| service.now.is_some());
+    let is_shown = |title: &&str| match *title {
+        "NAMESPACE" => services.len() > 1,
+        // After the end, weights and later splits decide.
+        ">SHARE" => is_active,
+        _ => true,
+    };
+
+    let mut table = Table::new(&Vec::from_iter(TITLES.into_iter().filter(is_shown)));
     let mut verdicts = String::new();
     for service in services {
         let Some(rollout) = service.rollouts.first() else { continue };
@@ -101,17 +110,23 @@ fn stats(services: &[Service]) -> String {
                 format!("{:.2}%", percent(*failed, *requests)),
                 format!("{:.2}%", percent(*refused, *requests)),
             ];
-            table.row(cells.into_iter().skip(hidden));
+            table.row(TITLES.iter().zip(cells).filter(|(title, _)| is_shown(title)).map(|(_, cell)| cell));
         }
 
-        let about = if hidden == 1 { String::new() } else { format!(" on {}", service.ns) };
+        let about = if services.len() == 1 { String::new() } else { format!(" on {}", service.ns) };
         if let Some(verdict) = verdict(rollout, &service.extension) {
             let _ = writeln!(verdicts, "verdict{about}: {verdict}");
         }
         verdicts += &path_lines(&format!("changed{about}"), &service.extension.changed_paths);
         verdicts += &path_lines(&format!("accepted{about}"), &service.extension.options.accepted);
     }
-    if verdicts.is_empty() { table.render() } else { table.render() + "\n" + &verdicts }
+
+    let step = if is_current { "this step" } else { "the last judged step" };
+    let table = format!(
+        "{}(client requests begun in {step}; a verdict counts finished ones, and may include earlier ones)\n",
+        table.render()
+    );
+    if verdicts.is_empty() { table } else { table + "\n" + &verdicts }
 }
 
 pub(super) async fn list(
@@ -142,7 +157,7 @@ pub(super) async fn list(
                 from.label().to_owned(),
                 to.label().to_owned(),
                 state.to_string(),
-                share.to_string(),
+                if state.is_active() { share.to_string() } else { "-".to_owned() },
                 since(*started_at, now),
                 by.clone(),
                 verdict.unwrap_or(reason).clone(),
