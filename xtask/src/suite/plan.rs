@@ -35,14 +35,14 @@ impl Suite {
     pub(super) fn run_tier(&mut self, options: &Options) {
         let tier = options.tier();
         if tier == Tier::Unit || !options.filters.is_empty() {
-            let build = rust_tests::build_command(&self.root, tier).map_err(Outcome::Failed);
+            let build = Ok(rust_tests::build_command(tier));
             if self.check("build", build) {
                 self.step("tests", |suite| suite.filtered_tests(options));
             }
             return;
         }
 
-        let build = rust_tests::build_command(&self.root, tier).map_err(Outcome::Failed);
+        let build = Ok(rust_tests::build_command(tier));
         let build = self.background("build", Schedule::Normal, build);
         self.text_checks();
         self.step("system packages", |_| machine::install_tools(machine::TOOLS).into());

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Stands in for a test program. It lists one test and one ignored helper, and runs the name of a test as a script.
+# Stands in for a test program. It lists an ignored test and a quick one, and runs the name of a test as a script.
 case "$*" in
---list*--ignored) echo "helper: test" ;;
---list*) printf 'helper: test\nreal: test\n' ;;
+--list*--ignored) echo "slow: test" ;;
+--list*) printf 'slow: test\nquick: test\n' ;;
 *) eval "$2" ;;
 esac

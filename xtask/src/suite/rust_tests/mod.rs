@@ -17,7 +17,7 @@ use super::Tier;
 
 /// Returns the tests of a tier, except those that have a dedicated step.
 pub(super) fn of_tier(tests: &[Test], tier: Tier) -> impl Iterator<Item = &Test> {
-    tests.iter().filter(move |test| tiers::tier(&test.id) <= tier && !tiers::has_own_step(&test.id))
+    tests.iter().filter(move |test| tiers::tier(test) <= tier && !tiers::has_own_step(&test.id))
 }
 
 /// Returns the tests whose id starts with `prefix`.

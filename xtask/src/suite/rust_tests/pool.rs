@@ -33,7 +33,7 @@ pub(in crate::suite) fn run(mut tests: Vec<&Test>, environment: &Environment) ->
     }
 
     // The slow tiers start first, so that the run does not end with one long test alone.
-    tests.sort_by_key(|test| Reverse(tiers::tier(&test.id)));
+    tests.sort_by_key(|test| Reverse(tiers::tier(test)));
     let queue = Mutex::new(tests.into_iter());
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
 
@@ -54,12 +54,12 @@ pub(in crate::suite) fn run(mut tests: Vec<&Test>, environment: &Environment) ->
 
 fn run_one<'a>(test: &'a Test, environment: &Environment) -> Finished<'a> {
     let mut command = Command::new(&test.program);
-    command.args(["--exact", &test.name, "--nocapture"]).current_dir(&test.directory);
+    command.args(["--exact", &test.name, "--nocapture", "--include-ignored"]).current_dir(&test.directory);
     command.envs(environment).env("CARGO_MANIFEST_DIR", &test.directory);
 
     let started = now();
     let buffer = Arc::new(Mutex::new(Vec::new()));
-    let timeout = if tiers::tier(&test.id) == Tier::All { SLOW_TEST_TIMEOUT } else { TEST_TIMEOUT };
+    let timeout = if tiers::tier(test) == Tier::All { SLOW_TEST_TIMEOUT } else { TEST_TIMEOUT };
     let ended = process::run_into(&mut command, timeout, &Output::Memory(Arc::clone(&buffer)));
     let output = String::from_utf8_lossy(&buffer.lock().unwrap_or_else(PoisonError::into_inner)).into_owned();
 
@@ -102,13 +102,15 @@ mod tests {
     fn run_scripts(scripts: &[&str]) -> Done {
         let program = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/suite/rust_tests/fake_test.sh");
         let tests = tests_of("fake ", &program, &std::env::temp_dir()).unwrap();
-        let [listed] = &tests[..] else { panic!("only one test is not ignored: {tests:?}") };
+        let [slow, listed] = &tests[..] else { panic!("{tests:?}") };
+        assert!(listed.is_quick && !slow.is_quick);
 
         let test = |script: &&str| Test {
             id: "fake".to_owned(),
             name: (*script).to_owned(),
             program: listed.program.clone(),
             directory: listed.directory.clone(),
+            is_quick: true,
         };
         let tests: Vec<Test> = scripts.iter().map(test).collect();
         run(tests.iter().collect(), &Environment::from([("GIVEN", "yes".into())]))

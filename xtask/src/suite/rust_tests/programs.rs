@@ -18,6 +18,8 @@ pub(in crate::suite) struct Test {
     pub(super) program: PathBuf,
     /// The directory of the package.
     pub(super) directory: PathBuf,
+    /// Plain `cargo test` runs it: it has no `#[ignore]`, and its program no `test = false`.
+    pub(super) is_quick: bool,
 }
 
 /// Returns cargo's arguments that select the packages of a tier.
@@ -27,27 +29,17 @@ pub(in crate::suite) fn packages(tier: Tier) -> &'static [&'static str] {
 }
 
 /// Returns the command that builds the tests of a tier, and the programs that they start.
-pub(in crate::suite) fn build_command(root: &Path, tier: Tier) -> Result<Command, String> {
-    if tier > Tier::Unit {
-        return Ok(cargo(&[&["build", "--bins", "--tests"], packages(tier)].concat()));
-    }
-
-    let mut command = cargo(&[&["test", "--no-run", "--lib", "--bins"], packages(tier)].concat());
-    for package in workspace_packages(root)? {
-        let targets = package["targets"].as_array().into_iter().flatten();
-        for target in targets.filter(|target| target["kind"][0] == "test") {
-            if tiers::tier(&program_id(&package, target)) == Tier::Unit {
-                command.args(["--test", text(&target["name"])]);
-            }
-        }
-    }
-    Ok(command)
+pub(in crate::suite) fn build_command(tier: Tier) -> Command {
+    // `--benches` selects the slow test programs: cargo cannot combine `--tests` with `--test NAME`.
+    let targets: &[&str] =
+        if tier == Tier::Unit { &["--tests"] } else { &["--bins", "--tests", "--benches"] };
+    cargo(&[&["build"], targets, packages(tier)].concat())
 }
 
 /// Returns the tests of all programs that [`build_command`] has built.
 pub(in crate::suite) fn list(root: &Path, tier: Tier) -> Result<Vec<Test>, String> {
     let packages = workspace_packages(root)?;
-    let messages = run(build_command(root, tier)?.arg("--message-format=json").current_dir(root))?;
+    let messages = run(build_command(tier).arg("--message-format=json").current_dir(root))?;
 
     let mut tests = Vec::new();
     for message in messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
@@ -56,31 +48,37 @@ pub(in crate::suite) fn list(root: &Path, tier: Tier) -> Result<Vec<Test>, Strin
             && message["profile"]["test"] == true
         {
             let directory = Path::new(text(&package["manifest_path"])).parent().unwrap_or(root);
-            tests.extend(tests_of(&program_id(package, &message["target"]), Path::new(program), directory)?);
+            for mut test in tests_of(&program_id(package, &message["target"]), Path::new(program), directory)?
+            {
+                test.is_quick &= message["target"]["test"] == true;
+                tests.push(test);
+            }
         }
     }
 
+    tests.retain(|test| test.id != tiers::HELPER);
     if tier > Tier::Unit {
-        tiers::check_prefixes(&tests.iter().map(|test| test.id.as_str()).collect::<Vec<_>>())?;
+        let slow = tests.iter().filter(|test| !test.is_quick);
+        tiers::check_prefixes(&slow.map(|test| test.id.as_str()).collect::<Vec<_>>())?;
     }
     tests.sort_by(|a, b| a.id.cmp(&b.id));
     Ok(tests)
 }
 
-/// Returns the tests of a program. Those with `#[ignore]` are helpers that other tests start.
+/// Returns the tests of a program.
 pub(super) fn tests_of(program_id: &str, program: &Path, directory: &Path) -> Result<Vec<Test>, String> {
     let listed = |flags: &[&str]| run(Command::new(program).args(["--list", "--format=terse"]).args(flags));
     let all = listed(&[])?;
     let ignored = listed(&["--ignored"])?;
 
-    let lines = all.lines().filter(|line| !ignored.lines().any(|ignored| ignored == *line));
     let test = |name: &str| Test {
         id: format!("{program_id}{name}"),
         name: name.to_owned(),
         program: program.to_owned(),
         directory: directory.to_owned(),
+        is_quick: !ignored.lines().any(|line| line.strip_suffix(": test") == Some(name)),
     };
-    Ok(lines.filter_map(|line| line.strip_suffix(": test")).map(test).collect())
+    Ok(all.lines().filter_map(|line| line.strip_suffix(": test")).map(test).collect())
 }
 
 /// Returns the start of the ids of a program's tests.

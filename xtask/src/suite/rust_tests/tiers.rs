@@ -1,5 +1,7 @@
-//! Assigns the Rust tests to tiers, by the start of their ids. A test that is not listed here is a unit test.
+//! Assigns the Rust tests to tiers. The unit tier has those that `cargo test --workspace` runs. The others are in the standard
+//! tier, unless the start of their id is listed here.
 
+use super::Test;
 use crate::suite::Tier;
 
 /// Tests that need the container image.
@@ -13,28 +15,8 @@ pub(in crate::suite) const JOINING_PLAINTEXT: &str =
     "jepsen-tests::process mixed_releases::a_current_member_joins";
 const OWN_STEP: &[&str] = &[CONTAINERS, UPGRADE, MIXED_RELEASES, JOINING_PLAINTEXT];
 
-const STANDARD: &[&str] = &[
-    // They start clusters or other programs.
-    "jepsen-tests::process ",
-    "jepsen-tests::runner ",
-    "kenger-api::api ",
-    "kenger-cluster::cluster ",
-    "kenger-gateway::it ",
-    "kenger-harness::faults ",
-    "kenger-mutant::release ",
-    "kenger::program ",
-    // They mount file systems, which needs root.
-    "kenger-cluster storage::tests::disk_full::",
-    "kenger-cluster storage::tests::power_cut::",
-    // They compute for seconds.
-    "jepsen-tests::check ",
-    "kenger-cluster storage::tests::flipped_bits::",
-    "kenger-cluster storage::tests::kill::",
-    "kenger-cluster storage::tests::random::",
-    "kenger-judge::rollouts goals::",
-    "kenger-sim cluster::tests::",
-    "kenger-state::properties ",
-];
+/// No test, but a process that other tests start.
+pub(super) const HELPER: &str = "kenger-cluster storage::tests::child::child";
 
 const ALL: &[&str] = &[
     // Further real applications, foreign clients and tools. The standard tier has Django, FastAPI and Node in `front_door`.
@@ -92,13 +74,13 @@ const ALL: &[&str] = &[
     "kenger::program webhook::problems::the_webhook_of_the_settings_",
 ];
 
-pub(super) fn tier(id: &str) -> Tier {
-    if has_own_step(id) || is_listed(ALL, id) {
-        Tier::All
-    } else if is_listed(STANDARD, id) {
-        Tier::Standard
-    } else {
+pub(super) fn tier(test: &Test) -> Tier {
+    if test.is_quick {
         Tier::Unit
+    } else if has_own_step(&test.id) || is_listed(ALL, &test.id) {
+        Tier::All
+    } else {
+        Tier::Standard
     }
 }
 
@@ -110,11 +92,11 @@ fn is_listed(prefixes: &[&str], id: &str) -> bool {
     prefixes.iter().any(|prefix| id.starts_with(prefix))
 }
 
-/// Fails if an entry matches no test, so that a renamed test does not change its tier unnoticed.
+/// Fails if an entry matches none of the slow tests `ids`, so that a renamed test does not change its tier unnoticed.
 pub(super) fn check_prefixes(ids: &[&str]) -> Result<(), String> {
-    let mut prefixes = [OWN_STEP, STANDARD, ALL].into_iter().flatten();
+    let mut prefixes = [OWN_STEP, ALL].into_iter().flatten();
     match prefixes.find(|prefix| !ids.iter().any(|id| id.starts_with(**prefix))) {
-        Some(prefix) => Err(format!("no test starts with {prefix:?}; correct the entry in {}", file!())),
+        Some(prefix) => Err(format!("no slow test starts with {prefix:?}; correct the entry in {}", file!())),
         None => Ok(()),
     }
 }
@@ -124,15 +106,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_test_belongs_to_the_highest_tier_that_lists_it() {
-        assert_eq!(tier("kenger settings::parses"), Tier::Unit);
-        assert_eq!(tier("jepsen-tests::process encryption::any"), Tier::Standard);
-        assert_eq!(tier("jepsen-tests::process upgrade::any"), Tier::All);
+    fn a_slow_test_is_in_the_standard_tier_unless_it_is_listed() {
+        let tier_of = |id: &str, is_quick| {
+            tier(&Test {
+                id: id.into(),
+                name: "any".into(),
+                program: "".into(),
+                directory: "".into(),
+                is_quick,
+            })
+        };
+        assert_eq!(tier_of("kenger settings::any", true), Tier::Unit);
+        assert_eq!(tier_of("jepsen-tests::process encryption::any", false), Tier::Standard);
+        assert_eq!(tier_of("jepsen-tests::process upgrade::any", false), Tier::All);
     }
 
     #[test]
     fn an_entry_without_a_test_is_an_error() {
-        let ids = [OWN_STEP, STANDARD, ALL].concat();
+        let ids = [OWN_STEP, ALL].concat();
         assert_eq!(check_prefixes(&ids), Ok(()));
         assert!(check_prefixes(&ids[1..]).unwrap_err().contains(CONTAINERS));
     }

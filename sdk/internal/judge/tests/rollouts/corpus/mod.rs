@@ -122,6 +122,7 @@ fn run_all(kind: &str) -> Vec<Run> {
 }
 
 #[test]
+#[ignore = "slow; see `cargo xtask test`"]
 fn good_releases_finish() {
     let runs = run_all("good");
     assert!(100 * count(&runs, |run| run.state == RolledBack) <= runs.len());
@@ -129,6 +130,7 @@ fn good_releases_finish() {
 }
 
 #[test]
+#[ignore = "slow; see `cargo xtask test`"]
 fn no_broken_release_is_promoted() {
     assert_eq!(count(&run_all("broken"), |run| run.state == Done), 0);
 }
