@@ -1,4 +1,4 @@
-# Runs the README's test command for each change, and all tests nightly. See CONTRIBUTING.md, "Tests".
+# Runs the README's test command for each change, and all tests and the security advisories nightly. See CONTRIBUTING.md, "Tests".
 name: test
 
 on:
@@ -52,3 +52,19 @@ jobs:
           else
             .ci/run
           fi
+
+  # Not for each change: a new advisory would fail a commit that has nothing to do with it. deny.toml has the exceptions.
+  advisories:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          rust-version: "1.95"
+          arguments: --locked --workspace
+          command: check advisories
