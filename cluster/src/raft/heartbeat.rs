@@ -18,12 +18,14 @@
 //!
 //! Durability is not involved: openraft never advances a follower's log position because of a heartbeat.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use tokio::time::sleep;
 
 use super::machine::Raft;
+use crate::config::Timing;
 
 /// How often the timestamp of a queued heartbeat is refreshed per heartbeat interval.
 const REFRESHES_PER_INTERVAL: u32 = 5;
@@ -47,4 +49,15 @@ pub(super) async fn refresh_queued(raft: Raft) {
         }
         sleep(threshold.saturating_sub(age).max(pause_min)).await;
     }
+}
+
+/// Returns the round-trip times after which the queued heartbeat is dropped in favor of the next one.
+///
+/// Above half a lease, the lease lapses before each response, and openraft does not refresh the queued heartbeat meanwhile.
+/// Each one would be older than the last, until no response renews the lease. After an even longer round trip, openraft may
+/// send no next heartbeat, and the queued one is the leader's last chance.
+pub(super) fn outdating_round_trips(timing: &Timing) -> Range<Duration> {
+    let lease = timing.leader_lease();
+    let queued_max = timing.heartbeat_interval + timing.heartbeat_interval / REFRESHES_PER_INTERVAL;
+    lease / 2..lease.saturating_sub(queued_max)
 }

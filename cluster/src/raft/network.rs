@@ -11,7 +11,7 @@ use openraft::RaftNetworkFactory;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkV2};
+use openraft::network::{RPCOption, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
     self, AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteResponse,
@@ -19,7 +19,9 @@ use openraft::raft::{
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::election::ElectionGate;
+use super::heartbeat::outdating_round_trips;
 use super::machine::StateHandle;
+use crate::config::Timing;
 use crate::env::Env;
 use crate::peer::{
     CallError, PeerAddress, Peers, PendingAnswer, Purpose, Request, Response, SnapshotChunk, SnapshotHead,
@@ -51,24 +53,33 @@ const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct PeerNetwork {
     env: Env,
+    timing: Timing,
     peers: Peers,
     elections: Arc<ElectionGate>,
     state: StateHandle,
 }
 
 impl PeerNetwork {
-    pub(crate) fn new(env: Env, peers: Peers, elections: Arc<ElectionGate>, state: StateHandle) -> Self {
-        Self { env, peers, elections, state }
+    pub(crate) fn new(
+        env: Env,
+        timing: Timing,
+        peers: Peers,
+        elections: Arc<ElectionGate>,
+        state: StateHandle,
+    ) -> Self {
+        Self { env, timing, peers, elections, state }
     }
 
     fn peer(&self, target: u64, node: &MemberNode, appends_over: Purpose) -> RaftPeer {
         RaftPeer {
             env: self.env.clone(),
+            timing: self.timing,
             peers: self.peers.clone(),
             elections: Arc::clone(&self.elections),
             state: self.state.clone(),
             address: PeerAddress::of(target, node),
             appends_over,
+            drops_next_heartbeat: false,
         }
     }
 }
@@ -89,12 +100,15 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
 /// too short for slow links and disks. openraft accepts a late response, and never cancels a request.
 pub(crate) struct RaftPeer {
     env: Env,
+    timing: Timing,
     peers: Peers,
     elections: Arc<ElectionGate>,
     state: StateHandle,
     address: PeerAddress,
     /// The connection for appends. Heartbeats are appends without entries, and have their own.
     appends_over: Purpose,
+    /// See [`outdating_round_trips`].
+    drops_next_heartbeat: bool,
 }
 
 impl RaftPeer {
@@ -172,14 +186,21 @@ impl RaftPeer {
 impl RaftNetworkV2<TypeConfig> for RaftPeer {
     type SnapshotData = SnapshotFile;
 
+    /// Sends a heartbeat. Entries are sent by [`Self::stream_append`].
     async fn append_entries(
         &mut self,
         append: Append,
         _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
+        if std::mem::take(&mut self.drops_next_heartbeat) {
+            return Err(CallError::NotSent("the heartbeat is outdated".to_owned()).into());
+        }
+
+        let sent_at = self.env.now();
         let prev = append.prev_log_id;
         let last = append.last_log_id();
         let response = self.call(self.appends_over, Request::Append(append), APPEND_TIMEOUT).await?;
+        self.drops_next_heartbeat = outdating_round_trips(&self.timing).contains(&sent_at.elapsed());
         Ok(matching(response, prev, last)?)
     }
 
@@ -188,11 +209,15 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
+        if self.appends_over == Purpose::Control {
+            return stream_append_sequential(self, input, option);
+        }
+
         let appends = Appends { peer: self, input: Some(input), in_flight: VecDeque::new() };
         let results = stream::unfold(Some(appends), |appends| async move { appends?.next().await });
         let results: BoxStream<'s, _> = Box::pin(results);

@@ -13,7 +13,6 @@ use openraft::vote::RaftVote;
 use tokio::sync::watch;
 
 use super::*;
-use crate::config::Timing;
 use crate::peer::tests::{SECRET, caller, serve};
 use crate::peer::{Admission, AppendResponse, BoxAnswer, BoxDecision, Hello, Service};
 use crate::raft_types::Term;
@@ -85,11 +84,13 @@ async fn answers(follower: &Follower, appends: Vec<Append>) -> Vec<Option<LogId>
         Arc::new(ElectionGate::new(Env::system(), MemberId(1), &Timing::default(), side.log.clone()));
     let mut peer = RaftPeer {
         env: Env::system(),
+        timing: Timing::default(),
         peers: side.peers.clone(),
         elections,
         state: StateHandle::default(),
         address,
         appends_over: Purpose::Log,
+        drops_next_heartbeat: false,
     };
     let option = RPCOption::new(Duration::from_secs(20));
     let answers = peer.stream_append(stream::iter(appends), option).await.unwrap();

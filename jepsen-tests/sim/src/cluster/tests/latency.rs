@@ -161,7 +161,10 @@ fn requests_succeed_although_the_lease_is_shorter_than_two_round_trips() {
     simulate(3, async |cluster| {
         set_rtt(cluster, 300);
         assert_elected("first start", &cluster.members(), LIMIT).await;
-        assert_stable(&cluster.members()).await;
+        for rtt_ms in [300, 260, 360] {
+            set_rtt(cluster, rtt_ms);
+            assert_stable(&cluster.members()).await;
+        }
     });
 }
 
