@@ -19,6 +19,10 @@ const CARGO: &str = r#"#!/bin/sh
 mkdir -p target/debug && ln -f "$KENGER_TEST_PROGRAM" target/debug/kenger && exec target/debug/kenger "$@"
 "#;
 
+/// Has no network in the test, which uses a Python that has the packages.
+const INSTALLATION: &str =
+    "python3 -m venv target/venv && target/venv/bin/pip install ./sdk/python flask\ntarget/venv/bin/python";
+
 /// Returns the shell blocks of a text, without indentation and comments.
 fn shell_blocks(text: &str) -> Vec<String> {
     let mut blocks = Vec::new();
@@ -52,7 +56,9 @@ impl<'a> Terminals<'a> {
     fn run(&self, block: &str) -> Output {
         let mut command = Command::new("nsenter");
         command.args(["--net", "--target", &self.first.id().to_string()]);
-        command.args(["bash", "-e", "-o", "pipefail", "-c", block]).current_dir(self.clone);
+        command
+            .args(["bash", "-e", "-o", "pipefail", "-O", "expand_aliases", "-c", block])
+            .current_dir(self.clone);
         command.output().unwrap()
     }
 }
@@ -69,7 +75,7 @@ impl Drop for Terminals<'_> {
 fn the_quick_start_works_in_a_fresh_clone() {
     let blocks = shell_blocks(ENGLISH);
     assert_eq!(blocks, shell_blocks(CHINESE), "both languages have the same commands");
-    let [start, test, requests, server, tasks @ .., containers] = &blocks[..] else { panic!("{blocks:?}") };
+    let [start, test, containers, tasks @ .., server] = &blocks[..] else { panic!("{blocks:?}") };
     assert_eq!(test, "cargo xtask test");
     // `tests/machines` follows that page.
     assert_eq!(*server, shell_blocks(include_str!("../../../docs/getting-started.md"))[0]);
@@ -81,27 +87,37 @@ fn the_quick_start_works_in_a_fresh_clone() {
     if !probe.is_ok_and(|probe| probe.status.success()) {
         return skip("readme", "it takes bash, curl and the right to make a network namespace");
     }
+    let python = match kenger_testkit::python() {
+        Ok(python) => {
+            format!("PYTHONPATH={}/sdk/python/src {} -B", env!("CARGO_MANIFEST_DIR"), python.display())
+        }
+        Err(reason) => return skip("readme", &reason),
+    };
+
     // On the file system of the program, so that a hard link to it is possible.
     let clone = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let cargo = clone.path().join("bin/cargo");
     fs::create_dir(cargo.parent().unwrap()).unwrap();
     fs::write(&cargo, CARGO).unwrap();
     fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755)).unwrap();
+    let (service, _) = ENGLISH.split_once("```python\n").unwrap().1.split_once("```").unwrap();
+    fs::write(clone.path().join("hello.py"), service).unwrap();
 
     let (terminals, shown) = Terminals::open(clone.path(), start);
-    wait_until("the system is up", || shown.text().contains("Ctrl-C stops everything"));
-    let output = terminals.run(&format!("{requests}\n{}", tasks.join("\n")));
+    wait_until("the system is up", || shown.text().contains("kill -9"));
+    let kill_leader = shown.text().lines().find(|line| line.contains("kill -9")).unwrap().to_owned();
+    let script = tasks.join("\n").replace(INSTALLATION, &python).replace("kill -9 PID", &kill_leader);
+    let output = terminals.run(&format!("trap 'kill $(jobs -p) || true; wait' EXIT\n{script}"));
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");
-    for expected in [
-        " v1\n",
-        " v2\n",
-        "rolled back to v1",
-        "has weight 90",
-        "3 of 3 reachable",
-        "registered in",
-        r#""route":"shop.localhost""#,
-    ] {
+    for expected in
+        [" hello\n", " v1\n", " v2\n", "2 of 3 reachable", "rolled back to v1", "VERSION  REQUESTS"]
+    {
         assert!(out.contains(expected), "{expected:?} is not in:\n{out}\n{err}");
     }
+    assert!(out.lines().any(|line| line.starts_with("leader") && line.contains(", for ")), "{out}");
+
+    let counts = out.lines().filter_map(|line| line.trim().split_once(' '));
+    let served = counts.filter(|(_, body)| ["hello", "v1", "v2"].contains(body));
+    assert_eq!(served.map(|(count, _)| count.parse::<u32>().unwrap()).sum::<u32>(), 1_400, "{out}");
 }
