@@ -60,6 +60,8 @@ class FakeRegistry:
     hangs: bool = False
     #: With a context, the port also accepts TLS.
     tls: ssl.SSLContext | None = None
+    #: The path under which a proxy serves this registry. Other paths are not found.
+    prefix: str = ""
     #: The scheme and the Authorization header of each request.
     authorizations: list[tuple[str, str | None]] = field(default_factory=list)
 
@@ -133,7 +135,9 @@ def fake_registry(port: int = 0) -> Iterator[FakeRegistry]:
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"] or 0)) or "{}")
             scheme = "https" if isinstance(self.request, ssl.SSLSocket) else "http"
             registry.authorizations.append((scheme, self.headers["Authorization"]))
-            if self.headers["Authorization"] == f"Bearer {TOKEN}" or self.path == "/api/tls/ca":
+            if registry.prefix and not self.path.startswith(f"{registry.prefix}/api/"):
+                status, answer = 404, b"Not Found"
+            elif self.headers["Authorization"] == f"Bearer {TOKEN}" or self.path.endswith("/api/tls/ca"):
                 status, answer = registry.answer(self.path, body)
             else:
                 status, answer = error(401, "unauthenticated")

@@ -105,6 +105,13 @@ def test_a_pinned_token_sends_its_secret_over_tls(member: FakeRegistry, ours: Au
     assert tokens(member) == [("https", TOKEN)] * 2
 
 
+@pytest.mark.parametrize("prefix", ["/registry", "/api/registry/"])
+def test_the_pinned_ca_is_downloaded_under_the_path_prefix(member: FakeRegistry, ours: Authority, prefix: str) -> None:
+    member.prefix = prefix.rstrip("/")
+    write(KengerClient(f"127.0.0.1:{member.port}{prefix}", ours.token))
+    assert member.paths() == ["ca", "add"]
+
+
 @pytest.mark.parametrize("setting", ["pin", "pin_file", "ca_file"])
 def test_a_setting_replaces_the_pin_of_the_token(
     member: FakeRegistry, ours: Authority, other: Authority, monkeypatch: pytest.MonkeyPatch, setting: str

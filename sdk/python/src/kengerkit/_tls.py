@@ -43,8 +43,10 @@ class TlsAdapter(BaseAdapter):
 
     def send(self, request: requests.PreparedRequest, *_: Any, **options: Any) -> requests.Response:
         member = _member(request)
+        # The path under which a proxy serves the registry.
+        prefix = urlsplit(request.url or "").path.rpartition("/api/")[0]
         rejection = None
-        for pool in self._candidates(member, options):
+        for pool in self._candidates(member, prefix, options):
             try:
                 response = pool.send(request, **options)
             except TrustError as error:
@@ -65,7 +67,7 @@ class TlsAdapter(BaseAdapter):
         for pool in list(self._verified.values()):
             pool.close()
 
-    def _candidates(self, member: str, options: dict[str, Any]) -> Iterator["_Pool"]:
+    def _candidates(self, member: str, prefix: str, options: dict[str, Any]) -> Iterator["_Pool"]:
         if verified := self._verified.get(member):
             yield verified
 
@@ -76,7 +78,7 @@ class TlsAdapter(BaseAdapter):
             yield _Pool(context, urlsplit(f"//{member}").hostname, "the CA file")
 
         if self.trust.pins:
-            offered = _download_cas(member, _server_name(self.trust.pins[0]), options)
+            offered = _download_cas(member + prefix, _server_name(self.trust.pins[0]), options)
             for pin in self.trust.pins:
                 if pin in offered:
                     context = _context(offered[pin])
