@@ -18,7 +18,6 @@ from conftest import LIMIT, TOKEN, FakeRegistry, error, fake_registry
 from launcher import wait_until
 
 from kengerkit import AuthenticationError, KengerClient, ServiceRegistry
-from kengerkit._keepalive import KeepAlive
 from kengerkit._processes import Processes, _folder
 
 Start = Callable[..., ServiceRegistry]
@@ -148,7 +147,7 @@ def test_the_token_is_in_no_log(registry: FakeRegistry, start: Start, caplog: py
 def test_a_service_ends_by_draining_then_deregistering(registry: FakeRegistry, start: Start) -> None:
     earlier_threads = set(threading.enumerate())
     service = start(registry.url, drain_timeout=5)
-    (keep_alive,) = (thread for thread in set(threading.enumerate()) - earlier_threads if isinstance(thread, KeepAlive))
+    (keep_alive,) = (thread for thread in set(threading.enumerate()) - earlier_threads if thread.name == "kengerkit")
     registry.is_drained = False
 
     def finish_requests() -> None:

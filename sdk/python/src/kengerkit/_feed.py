@@ -32,7 +32,7 @@ class Feed:
         self._revision: Optional[int] = None
         self._response: Optional[requests.Response] = None
 
-    def read(self, receive: Callable[[str, Json], bool]) -> None:
+    def read(self, receive: Callable[[str, Json], bool], timeout: Optional[float] = None) -> None:
         """Reads one stream until `receive` returns False. Raises why it ended otherwise.
 
         `receive` gets each snapshot, change and bookmark once, with its name.
@@ -43,7 +43,7 @@ class Feed:
         if self._revision is not None:
             headers["Last-Event-ID"] = str(self._revision)
 
-        with self._http.stream(self._path, self._params, headers, IDLE_TIMEOUT) as self._response:
+        with self._http.stream(self._path, self._params, headers, timeout or IDLE_TIMEOUT) as self._response:
             try:
                 for index, (name, event) in enumerate(parse_events(self._response.iter_content(None))):
                     if self._advance(name, event, is_first=index == 0) and not receive(name, event):

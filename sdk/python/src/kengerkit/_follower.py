@@ -2,13 +2,16 @@
 
 import contextlib
 import logging
+import math
 import os
 import random
+import sys
 import threading
 import time
 from collections.abc import Iterator
 from typing import Any, Callable, Generic, Optional, TypeVar
 
+from . import _servers
 from ._feed import Feed, Json
 
 log = logging.getLogger("kengerkit")
@@ -20,6 +23,10 @@ BACKOFF_MIN = 0.05
 BACKOFF_MAX = 1.0
 #: After a stream that lasted this many seconds, the wait starts at the minimum again.
 STEADY_AFTER = 5.0
+#: Without a thread, a read of the state fetches a snapshot if the last attempt is this many seconds old.
+POLL_INTERVAL = 1.0
+#: Seconds that such a read waits for a member, and that a new worker waits for the current state.
+POLL_TIMEOUT = 2.0
 
 _running: set["Follower[Any]"] = set()
 
@@ -39,17 +46,29 @@ class Follower(Generic[State]):
         on_change: Callable[[Optional[State], State], None],
     ) -> None:
         self.subject = subject
-        self.state: Optional[State] = None
+        self._state: Optional[State] = None
         self.error: Optional[Exception] = None
         self.is_closed = False
         self._feed = feed
         self._apply = apply
         self._on_change = on_change
         self._wakers: set[Callable[[], None]] = set()
+        self._next_poll = math.inf
+
+    @property
+    def state(self) -> Optional[State]:
+        if time.monotonic() >= self._next_poll and not self.is_closed:
+            self._poll()
+        return self._state
 
     def start(self) -> None:
         _running.add(self)
-        threading.Thread(target=self._run, name="kengerkit-watch", daemon=True).start()
+        _servers.continue_in_workers(_resume_all)
+        _servers.check_options(registers=False)
+        if _servers.forbids_threads():
+            self._poll()
+        else:
+            self._start_thread()
 
     def close(self) -> None:
         """The thread ends at its next event or failure."""
@@ -70,16 +89,44 @@ class Follower(Generic[State]):
         self._feed.detach()
         if self.is_closed:
             _running.discard(self)
+        elif _servers.forbids_threads():
+            self._next_poll = 0
         else:
-            self.start()
+            self._start_thread()
 
-    def _run(self) -> None:
+    def resume_in_worker(self, deadline: float) -> None:
+        """Replaces polling with a thread, and waits for it: the master's state may be as old as the server."""
+        if self._next_poll != math.inf and not self.is_closed:
+            self._feed.detach()
+            woken = threading.Event()
+            with self.waking(woken.set):
+                self._start_thread()
+                woken.wait(max(deadline - time.monotonic(), 0))
+
+    def _start_thread(self) -> None:
+        self._next_poll = math.inf
+        threading.Thread(target=self._run, args=(os.getpid(),), name="kengerkit-watch", daemon=True).start()
+
+    def _poll(self) -> None:
+        # The callback may read the state.
+        self._next_poll = sys.maxsize
+        self._feed.detach()
+        try:
+            self._feed.read(lambda name, event: self._receive(name, event) and name != "snapshot", POLL_TIMEOUT)
+        except Exception as error:
+            self.error = error
+        self._next_poll = time.monotonic() + POLL_INTERVAL
+
+    def _run(self, pid: int) -> None:
         backoff = BACKOFF_MIN
         while not self.is_closed:
             started = time.monotonic()
             try:
                 self._feed.read(self._receive)
             except Exception as error:
+                # A greenlet survives a fork.
+                if os.getpid() != pid:
+                    return
                 level = logging.DEBUG if self.error or self.is_closed else logging.WARNING
                 log.log(level, "the watch of %s is reconnecting and keeps its last state: %s", self.subject, error)
                 was_steady = self.error is None and time.monotonic() - started >= STEADY_AFTER
@@ -96,7 +143,7 @@ class Follower(Generic[State]):
 
         previous = self.state
         if name != "bookmark":
-            self.state = self._apply(None if name == "snapshot" else previous, event)
+            self._state = self._apply(None if name == "snapshot" else previous, event)
         if self.error:
             log.info("the watch of %s is connected again", self.subject)
             self.error = None
@@ -118,6 +165,12 @@ def _restart_all() -> None:
     """Restarting at the first use instead would give an idle worker an outdated state for its first request."""
     for follower in _running.copy():
         follower.restart_after_fork()
+
+
+def _resume_all() -> None:
+    deadline = time.monotonic() + POLL_TIMEOUT
+    for follower in _running.copy():
+        follower.resume_in_worker(deadline)
 
 
 if hasattr(os, "register_at_fork"):

@@ -5,10 +5,12 @@ One thread sends all these requests in order, so that no heartbeat or registrati
 
 import contextlib
 import logging
+import os
 import queue
 import random
 import threading
 import time
+from contextvars import Context, ContextVar
 from typing import Callable, Optional, Protocol
 
 import requests
@@ -16,7 +18,8 @@ import requests
 from . import _signals
 from ._node import Node, is_temporary
 from ._ownership import Ownership
-from ._processes import Processes, State, is_gunicorn_worker
+from ._processes import Processes, State
+from ._servers import is_gunicorn_worker, is_worker
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError
 
 log = logging.getLogger("kengerkit")
@@ -43,6 +46,9 @@ END_MARGIN = 2.0
 #: Seconds that `stop` waits for the deregistration, after the time to drain.
 DEREGISTER_TIMEOUT = 5.0
 
+#: The caller of the current hook. A master calls hooks in its main thread.
+caller: ContextVar[Optional["KeepAlive"]] = ContextVar("kengerkit", default=None)
+
 
 class Hooks(Protocol):
     """The methods of `ServiceRegistry` that subclasses override. They report their errors in `KeepAlive.hook_error`."""
@@ -54,7 +60,7 @@ class Hooks(Protocol):
     def deregister(self) -> bool: ...
 
 
-class KeepAlive(threading.Thread):
+class KeepAlive:
     """Keeps `node` registered from `begin` to `stop`. `address` names it in logs. Times are in seconds."""
 
     def __init__(
@@ -67,7 +73,10 @@ class KeepAlive(threading.Thread):
         drain_timeout: float,
         deregisters: bool,
     ) -> None:
-        super().__init__(name="kengerkit", daemon=True)
+        # A subclass that is older than gevent's monkey patch could not be joined.
+        self._thread = threading.Thread(target=self._run, name="kengerkit", daemon=True)
+        self._context = Context()
+        self._context.run(caller.set, self)
         self.hooks = hooks
         self.hook_error: Optional[Exception] = None
         self._node = node
@@ -89,6 +98,12 @@ class KeepAlive(threading.Thread):
         self._stops: queue.SimpleQueue[bool] = queue.SimpleQueue()
         self._first_result: queue.SimpleQueue[Optional[Exception]] = queue.SimpleQueue()
 
+    def start(self) -> None:
+        self._thread.start()
+
+    def is_alive(self) -> bool:
+        return self._thread.is_alive()
+
     def begin(self) -> None:
         """Starts the thread and waits for the first result. Raises the error if the registry refuses the node.
 
@@ -104,12 +119,28 @@ class KeepAlive(threading.Thread):
             self.stop(exits=False)
             raise error
 
+    def register_for_workers(self) -> None:
+        """As `begin`, but makes one attempt without the thread, unless the service is already running."""
+        try:
+            if not self._processes.others():
+                self._call(self.hooks.register)
+            self._node.is_registered = True
+        except Exception as error:
+            if not is_temporary(error):
+                raise
+
+    def admits_worker(self) -> bool:
+        """Called in a fork. A worker that cannot see its master's thread in the table would compete with it."""
+        return self._thread.ident is None or self._processes.has_joined()
+
     def stop(self, exits: bool) -> None:
         """Ends the registration and waits for that. `exits` says that this process does not serve any more."""
         self._stops.put(exits)
+        if self._thread.ident is None:
+            self._finish(exits)
         # A hook may stop the registration from this thread.
-        if not self._is_abandoned and threading.current_thread() is not self:
-            self.join(self._drain_timeout + DEREGISTER_TIMEOUT)
+        elif not self._is_abandoned and caller.get() is not self:
+            self._thread.join(self._drain_timeout + DEREGISTER_TIMEOUT)
 
     def request_stop(self) -> None:
         self._stops.put(False)
@@ -117,7 +148,8 @@ class KeepAlive(threading.Thread):
     def abandon(self) -> None:
         self._is_abandoned = True
 
-    def run(self) -> None:
+    def _run(self) -> None:
+        pid = os.getpid()
         exits = None
         wait = self._step()
         self._first_result.put(self._last_error)
@@ -125,6 +157,9 @@ class KeepAlive(threading.Thread):
             try:
                 exits = self._stops.get(timeout=wait)
             except queue.Empty:
+                # A greenlet survives a fork.
+                if os.getpid() != pid:
+                    return
                 wait = self._step()
         self._is_ending = True
         # If the members hang, the program still gets its signal before `docker stop` kills it.
@@ -133,12 +168,15 @@ class KeepAlive(threading.Thread):
         with contextlib.suppress(RuntimeError):
             # No thread can be started while the interpreter ends, and then there is no signal to send.
             limit.start()
+        self._finish(exits)
+        limit.cancel()
+
+    def _finish(self, exits: bool) -> None:
         try:
             self._end(exits)
         except Exception as error:
             log.warning("%s was not deregistered: %s", self._address, error)
         finally:
-            limit.cancel()
             self._ownership.close()
             self._processes.change(State.LEFT)
             _signals.release(self)
@@ -153,7 +191,7 @@ class KeepAlive(threading.Thread):
         try:
             if self._node.is_withdrawn:
                 # Sends nothing, but an override may decide to register again.
-                self.hooks.heartbeat()
+                self._context.run(self.hooks.heartbeat)
                 return self._wait_max
             was_first, self._is_first = self._is_first, not self._is_bystander() and self._processes.is_first()
             if not self._is_first:
@@ -184,7 +222,7 @@ class KeepAlive(threading.Thread):
             self._ownership.check_owner()
         elif self._may_yield() and self._ownership.yield_to_listener(self._processes.other_pids()):
             self._processes.change(State.LEFT)
-        elif self._may_be_bystander and not self._processes.others():
+        elif self._may_be_bystander and not (is_worker() or self._processes.others()):
             self._ownership.look_for_owner()
         self._may_be_bystander = False
         return self._ownership.is_bystander
@@ -197,7 +235,7 @@ class KeepAlive(threading.Thread):
     def _call(self, hook: Callable[[], Optional[bool]]) -> None:
         """Raises the reason if the hook fails. An override that returns nothing fails only if its request did."""
         self.hook_error = None
-        succeeded = hook()
+        succeeded = self._context.run(hook)
         if succeeded is False or (self.hook_error and not succeeded):
             raise self.hook_error or KengerKitError("an overridden method of ServiceRegistry returned False")
 
@@ -227,8 +265,8 @@ class KeepAlive(threading.Thread):
         if self._ownership.has_other_owner():
             log.info("%s stays registered, because another process serves it", self._address)
             return
-        if exits and is_gunicorn_worker():
-            # gunicorn starts another worker now, whose registration ends the mark. If it does not, the node expires.
+        if exits and is_worker():
+            # The server starts another worker, whose registration ends the mark. If it does not, the node expires.
             self._node.drain(0)
             return
         deadline = time.monotonic() + self._drain_timeout

@@ -10,11 +10,12 @@ import hashlib
 import json
 import logging
 import os
-import signal
 import sys
 import tempfile
 from pathlib import Path
 from typing import Callable, Optional, TypeVar
+
+from ._servers import is_gunicorn_worker
 
 try:
     import fcntl
@@ -64,6 +65,9 @@ class Processes:
 
         return self._update(join)
 
+    def has_joined(self) -> bool:
+        return self._pid in self._update(dict)
+
     def change(self, state: State) -> None:
         """Changes the state of this process, if it has joined."""
 
@@ -88,9 +92,10 @@ class Processes:
 
     def is_being_replaced(self) -> bool:
         """Returns whether gunicorn has started a worker that does not serve yet, as it does for a reload."""
-        if not is_gunicorn_worker():
+        known = set(self._update(dict))
+        if not is_gunicorn_worker() or os.getppid() in known:
             return False
-        new = _children(os.getppid()) - self._update(lambda table: set(table))
+        new = _children(os.getppid()) - known
         workers = [
             pid for pid in new if _start_time(pid) is not None and _command_line(pid) == _command_line(self._pid)
         ]
@@ -123,11 +128,6 @@ class Processes:
                 log.warning("workers cannot share one registration now, each one has its own: %s", error)
             self._is_shared = False
             return change({})
-
-
-def is_gunicorn_worker() -> bool:
-    """The master handles SIGHUP, its workers do not."""
-    return "gunicorn.arbiter" in sys.modules and signal.getsignal(signal.SIGHUP) is signal.SIG_DFL
 
 
 def _folder() -> Path:

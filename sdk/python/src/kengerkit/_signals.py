@@ -7,6 +7,7 @@ handler and event loop get it. If the signal is repeated meanwhile, the program 
 """
 
 import contextlib
+import functools
 import os
 import signal
 import sys
@@ -15,6 +16,7 @@ import time
 from types import FrameType
 from typing import Any, Optional, Protocol
 
+from . import _servers, _uwsgi
 from ._wakeup import Relay
 
 HANDLED = (signal.SIGTERM, signal.SIGINT)
@@ -47,10 +49,10 @@ _held: dict[int, float] = {}
 
 def hold_for(registration: Registration) -> bool:
     """Lets signals wait for the end of this registration. Returns False outside of the main thread."""
-    if threading.current_thread() is not threading.main_thread():
+    if not _is_main_thread():
         return False
     _registrations.append(registration)
-    if signal.signal is not _signal:
+    if signal.signal is not _signal and not _uwsgi.module():
         signal.signal = _signal  # type: ignore[assignment]
         signal.getsignal = _getsignal  # type: ignore[assignment]
         for signum in HANDLED:
@@ -59,6 +61,7 @@ def hold_for(registration: Registration) -> bool:
         if sys.platform != "win32":
             signal.set_wakeup_fd = _relay_wakeup_fd
             _reinstall_wakeup_fd()
+    _intercept_other_stops(os.getpid())
     return True
 
 
@@ -81,7 +84,7 @@ def restore() -> None:
 
     Outside of the main thread, this is impossible, and signals still pass through this module.
     """
-    if _registrations or threading.current_thread() is not threading.main_thread():
+    if _registrations or not _is_main_thread():
         return
     signal.signal, signal.getsignal = _set_handler, _get_handler
     signal.set_wakeup_fd = _set_wakeup_fd
@@ -91,6 +94,11 @@ def restore() -> None:
         if _get_handler(signum) is _handle:
             _set_handler(signum, handler)
     _handlers.clear()
+
+
+def _is_main_thread() -> bool:
+    """Under eventlet, only the kernel's id tells."""
+    return threading.current_thread() is threading.main_thread() or threading.get_native_id() == os.getpid()
 
 
 def _signal(signum: int, handler: Any) -> Any:
@@ -137,22 +145,52 @@ def _install(signum: int, handler: Any) -> None:
         _set_handler(signum, handler)
 
 
-def _handle(signum: int, frame: Optional[FrameType]) -> None:
+@functools.cache
+def _intercept_other_stops(_pid: int) -> None:
+    """Covers the servers that are stopped without `signal.signal`, once in each process."""
+    if (event := _servers.hypercorn_shutdown_event()) is not None:
+        is_set = event.is_set
+        event.is_set = lambda: is_set() and not _request_stops()
+    elif sys.platform != "win32" and (_uwsgi.module() or "uvloop" in sys.modules):
+        # Python can be built without ctypes.
+        with contextlib.suppress(ImportError):
+            from ._trap import intercept
+
+            intercept(HANDLED, _is_bypassed, _holds)
+
+
+def _is_bypassed(signum: int) -> bool:
+    return bool(_registrations and (_uwsgi.module() or _get_handler(signum) not in (_handle, signal.SIG_IGN)))
+
+
+def _request_stops() -> bool:
+    """Returns whether any registration has yet to end."""
+    for registration in _registrations.copy():
+        registration.request_stop()
+    return bool(_registrations)
+
+
+def _holds(signum: int) -> bool:
+    """Takes a signal, and returns False if the program must get it now."""
     # In a forked process, the threads of its parent are not alive.
     running = [registration for registration in _registrations if registration.is_alive()]
     if running and not _held:
         _held[signum] = time.monotonic()
-        for registration in running:
-            registration.request_stop()
         # If the last registration has just ended, it did not see the signal.
-        if _registrations or _held.pop(signum, None) is None:
-            return
+        if _request_stops() or _held.pop(signum, None) is None:
+            return True
     elif running and time.monotonic() - max(_held.values(), default=0.0) < REPETITION:
         # Ctrl-C reaches a whole group of processes, and its supervisor may send SIGTERM as well.
-        return
+        return True
     for registration in running:
         registration.abandon()
     _held.clear()
+    return False
+
+
+def _handle(signum: int, frame: Optional[FrameType]) -> None:
+    if _holds(signum):
+        return
     handler = _handlers[signum]
     if callable(handler):
         if _relay is not None:

@@ -3,14 +3,16 @@
 import asyncio
 import contextlib
 import inspect
+import math
 import threading
+import time
 import weakref
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
 from typing import Any, Callable, Generic, Optional, TypeVar
 
 from ._feed import Feed, Json
-from ._follower import Follower, State
+from ._follower import POLL_INTERVAL, Follower, State
 from .exceptions import KengerKitError, ServerError, TrustError
 from .http import NOTHING_DONE
 
@@ -130,10 +132,12 @@ class Watch(Generic[State, Update]):
         return follower.is_closed or follower.state is not seen or (seen is None and _is_rejection(follower.error))
 
     def _wait_for(self, is_true: Callable[[], bool], timeout: Optional[float]) -> None:
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
         woken = threading.Event()
         with self._follower.waking(lambda: woken.set() if is_true() else None):
-            if not is_true():
-                woken.wait(timeout)
+            # A follower without a thread advances only when its state is read.
+            while not (woken.is_set() or is_true()) and (left := deadline - time.monotonic()) > 0:
+                woken.wait(min(left, POLL_INTERVAL))
 
     async def _wait_for_async(self, is_true: Callable[[], bool], timeout: Optional[float]) -> None:
         loop = asyncio.get_running_loop()

@@ -5,13 +5,12 @@ import contextlib
 import logging
 import os
 import socket
-import threading
 from collections.abc import Mapping
 from typing import Any, Callable, Optional
 from urllib.parse import urlsplit
 
-from . import _settings, _signals
-from ._keepalive import KeepAlive
+from . import _servers, _settings, _signals, _uwsgi
+from ._keepalive import KeepAlive, caller
 from ._node import Node
 from ._processes import Processes
 from .client import KengerClient
@@ -114,16 +113,28 @@ class ServiceRegistry:
                 self.register()
             return
 
+        _servers.continue_in_workers(self._resume)
+        self._start(KeepAlive.register_for_workers if _servers.forbids_threads() else KeepAlive.begin)
+
+    def _resume(self) -> None:
+        """Starts in a new worker. If its master sends the heartbeats, the worker only holds its signals."""
+        is_mule = _uwsgi.module() and not _uwsgi.is_worker()
+        if self._keepalive is not None and self._keepalive.admits_worker() and not is_mule:
+            self._start(KeepAlive.start)
+
+    def _start(self, begin: Callable[[KeepAlive], None]) -> None:
         address = f"{self.namespace}/{self.host}:{self.port}"
         # The same address can be registered in several clusters.
         processes = Processes(f"{address} {self._client._http.members}")
         keepalive = KeepAlive(
             self, self._node, processes, address, self.heartbeat_interval, self.drain_timeout, self.auto_deregister
         )
-        if self.auto_deregister and not _signals.hold_for(keepalive):
+        # A signal would wait for ever for a thread that does not run.
+        has_thread = _servers.check_options(registers=True) and not _servers.forbids_threads()
+        if self.auto_deregister and has_thread and not _signals.hold_for(keepalive):
             log.info("SIGTERM does not wait for %s: it was not started in the main thread", address)
         try:
-            keepalive.begin()
+            begin(keepalive)
         except Exception as error:
             _signals.restore()
             what = "cannot register" if isinstance(error, TrustError) else "the registry refuses"
@@ -171,9 +182,9 @@ class ServiceRegistry:
 
     @property
     def is_running(self) -> bool:
-        """True while this process sends heartbeats, or its parent does that for a forked process."""
+        """True while this process sends heartbeats, or its parent or its workers do that for it."""
         is_parent = self._pid != os.getpid() and self._pid == os.getppid()
-        return self._keepalive is not None and (is_parent or self._keepalive.is_alive())
+        return self._keepalive is not None and (is_parent or self._keepalive.is_alive() or _servers.forbids_threads())
 
     @property
     def is_registered(self) -> bool:
@@ -205,8 +216,8 @@ class ServiceRegistry:
 
     def _calling_keepalive(self) -> Optional[KeepAlive]:
         """Returns the background thread if it is the caller. It logs and retries failures itself."""
-        thread = threading.current_thread()
-        return thread if isinstance(thread, KeepAlive) and thread.hooks is self else None
+        keepalive = caller.get()
+        return keepalive if keepalive and keepalive.hooks is self else None
 
     def _succeeds(self, done: str, call: Callable[[], object]) -> bool:
         try:
