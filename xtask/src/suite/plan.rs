@@ -81,6 +81,7 @@ impl Suite {
                 "releases of real sites",
                 self.pytest(&["--numprocesses=4", "--dist=worksteal", "tests/releases"]),
             );
+            self.python_servers();
             self.discovery_applications();
             self.upgrades(&tests);
             self.packages_and_containers(options, &tests);

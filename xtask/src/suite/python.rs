@@ -6,9 +6,13 @@ use std::process::Command;
 use kenger_testkit::{TEST_PYTHON, run};
 
 use super::{Done, Outcome, Suite, machine};
+use crate::packages::{self, INSTALL_LIMIT};
+use crate::process;
 use crate::workspace::find_program;
 
 const SDK: &str = "sdk/python";
+const SERVER_REQUIREMENTS: &str = "xtask/python-requirements-servers.txt";
+const HAS_HEADERS: &str = "import os, sysconfig; os.stat(sysconfig.get_path('include') + '/Python.h')";
 /// The summary repeats short tracebacks, the reasons of skipped tests, and durations.
 const PYTEST: &[&str] = &["pytest", "-p", "no:cacheprovider", "--tb=short", "-rfEs", "--durations=10"];
 
@@ -69,6 +73,42 @@ impl Suite {
 
         let original = self.python().map(|python| pytest(&python, &sdk, &["tests/test_behaviour.py"]));
         self.check("original python package", original);
+    }
+
+    /// Tests the SDK under uWSGI, gunicorn, Hypercorn and other servers.
+    pub(super) fn python_servers(&mut self) {
+        let servers = self.target.join("suite/python-servers");
+        if !self.step("python servers", |suite| suite.install_servers(&servers).into()) {
+            return;
+        }
+
+        let sdk = self.root.join(SDK);
+        let command = self.python().map(|python| {
+            let mut command =
+                pytest(&python, &sdk, &["--numprocesses=4", "--dist=worksteal", "tests/matrix"]);
+            command.env("PYTHONPATH", format!("{}:{}", sdk.join("src").display(), servers.display()));
+            command.env("KENGER_TEST_UWSGI", servers.join("bin/uwsgi"));
+            command.env("KENGER_BIN", self.target.join("debug/kenger"));
+            command
+        });
+        self.check("python sdk under real servers", command);
+    }
+
+    fn install_servers(&self, directory: &Path) -> Result<(), Outcome> {
+        let python = self.python()?;
+        if run(Command::new(&python).args(["-c", HAS_HEADERS])).is_err() {
+            if !packages::can_install() {
+                return Err(Outcome::Skipped(
+                    "install by hand (needs root): python3-dev (for uWSGI)".to_owned(),
+                ));
+            }
+            packages::install(std::iter::once("python3-dev")).map_err(Outcome::Failed)?;
+        }
+
+        let pip = ["pip", "install", "--upgrade", "--no-compile", "--quiet", "--disable-pip-version-check"];
+        let mut command = module(&python, &self.root, &pip);
+        command.args(["--requirement", SERVER_REQUIREMENTS, "--target"]).arg(directory);
+        process::run(&mut command, INSTALL_LIMIT).result.map_err(Outcome::Failed)
     }
 
     /// Returns the Python with the pinned packages.
