@@ -215,6 +215,9 @@ enum Task {
     Dev(dev::DevArgs),
     /// Show and change a cluster. `kengerctl` does the same.
     Ctl(Box<kengerctl::Cli>),
+    /// Run a one-shot service of docker-compose.yml.
+    #[command(subcommand, hide = true)]
+    Compose(machine::compose::OneShot),
     /// Run the small web service of the demo.
     #[command(hide = true)]
     DemoService(Box<dev::demo_service::DemoServiceArgs>),
@@ -293,6 +296,7 @@ fn run(cli: Cli) -> ExitCode {
         Task::Doctor(command) => doctor::run(&command),
         Task::Pin(arguments) => pin::run(&arguments),
         Task::Dev(args) => dev::run(&args),
+        Task::Compose(command) => machine::compose::run(command),
         Task::DemoService(args) => dev::demo_service::run(*args),
         Task::Healthcheck(args) => dev::healthcheck::run(&args),
         Task::ManPages { directory } => man_pages::run(definition(), &directory),

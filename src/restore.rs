@@ -131,10 +131,7 @@ fn check_secret(secret: &Path, state: &State) -> Result<(), Problem> {
         return Err(Problem::Refused("--secret must be the path of an existing, regular file".to_owned()));
     }
 
-    let flags = [("peer_secret_file", &*path), ("data_dir", "/nonexistent"), ("insecure_no_auth", "true")];
-    let loaded = Arguments::<settings::Member>::from_flags(&flags).load();
-    let config = loaded.map_err(|mistakes| Problem::Refused(mistakes.to_string()))?.config.member;
-    match inheritance(&Env::system(), &config, state)? {
+    match machine::secret::inheritance(secret, state).map_err(Problem::Refused)? {
         Inheritance::Replaced => Err(Problem::Refused(format!(
             "{path} is not the peer secret of this backup; nothing was changed. If the secret is lost, run `kenger \
              init`, and then restore without --secret"

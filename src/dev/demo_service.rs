@@ -55,7 +55,7 @@ pub(crate) struct DemoServiceArgs {
     #[arg(long, default_value = "demo")]
     namespace: NamespaceName,
     /// The URLs of the members, separated by commas
-    #[arg(long, required = true)]
+    #[arg(long, required = true, env = "KENGER_ENDPOINTS")]
     registry: Vec<String>,
     #[command(flatten)]
     credentials: CredentialArgs,

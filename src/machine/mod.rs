@@ -1,9 +1,11 @@
 //! What Kenger does on a server: `kenger run` keeps a program registered, `init`, `invite` and `join` set the machine up, and
 //! `deploy` starts versions as systemd units. The result is ordinary settings files, which the operator may edit.
 //!
-//! Modules use each other in one direction: [`terminal`], [`layout`] ← [`run`], [`systemd`], [`settings_file`], [`network`] ←
+//! Modules use each other in one direction: [`terminal`], [`layout`], [`secret`] ← [`run`], [`systemd`], [`settings_file`], [`network`] ←
 //! [`firewall`], [`foreground`], [`inventory`] ← [`setup`] ← [`deploy`] ← [`init`], [`join`], [`invite`], [`retire`] ← [`restore`].
+//! [`compose`] sets up the volumes of `docker-compose.yml`, and no other module uses it.
 
+pub(crate) mod compose;
 pub(crate) mod deploy;
 mod firewall;
 mod foreground;
@@ -16,6 +18,7 @@ mod network;
 pub(crate) mod restore;
 pub(crate) mod retire;
 pub(crate) mod run;
+pub(crate) mod secret;
 mod settings_file;
 mod setup;
 mod systemd;

@@ -17,7 +17,7 @@ use super::layout::{Access, Layout, Service, failed};
 use super::network::{self, CLOSED, Ports};
 use super::settings_file::SettingsFile;
 use super::terminal::say;
-use super::{CommandError, Result, eventually, firewall, systemd};
+use super::{CommandError, Result, eventually, firewall, secret, systemd};
 use crate::dev::healthcheck::is_healthy;
 
 /// The time in which a started service must become ready.
@@ -183,9 +183,7 @@ impl Setup<'_> {
             // An operator may have put a saved secret there, with any owner and mode.
             let secret = match path.exists() {
                 true => kenger_types::parse::read_text(&path)?,
-                false => {
-                    format!("{:032x}{:032x}\n", Env::system().random_u128(), Env::system().random_u128())
-                }
+                false => format!("{}\n", secret::generate()),
             };
             layout.write(&path, &secret, Access::Service(Service::Member))?;
         }

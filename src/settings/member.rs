@@ -28,6 +28,7 @@ use address::MemberTable;
 pub(crate) use discovery::Discovery;
 use kenger_cluster::outbound::Prometheus;
 use kenger_cluster::webhook::Webhook;
+pub(crate) use secret::PEER_SECRET_BYTES;
 use secret::Secrets;
 
 /// A follower asks to lead after it missed at least this many heartbeats of the leader.

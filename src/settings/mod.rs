@@ -23,7 +23,7 @@ mod run;
 pub(crate) use arguments::Arguments;
 pub(crate) use gateway::{Gateway, GatewayConfig};
 pub(crate) use log::{LogConfig, LogFormat};
-pub(crate) use member::{Discovery, Member, ServeConfig};
+pub(crate) use member::{Discovery, Member, PEER_SECRET_BYTES, ServeConfig};
 pub(crate) use program::Loaded;
 pub(crate) use reader::setting::Setting;
 pub(crate) use run::{AUTO_PORTS, PortChoice, Run, RunConfig, read_host};

@@ -10,7 +10,7 @@ use kenger_types::parse::{decode, read_bytes};
 
 use crate::settings::reader::{Reader, non_empty};
 
-const PEER_SECRET_BYTES: RangeInclusive<usize> = 16..=4_096;
+pub(crate) const PEER_SECRET_BYTES: RangeInclusive<usize> = 16..=4_096;
 
 pub(super) struct Secrets {
     current: Given,
