@@ -105,6 +105,7 @@ Examples:
   kenger run --ns web --port 8080 -- gunicorn --bind 0.0.0.0:8080 app:app
   kenger run --ns web --port 8080 --health-path /healthz --version 1.4.2 -- ./server
   kenger run --ns web --port auto --version 1.4.3 --exit-when-lost -- gunicorn app:app
+  kenger run --sidecar --ns web --host web-v1 --port 80 --version v1
 
 Exit codes: 64 invalid settings · 126 the program cannot be executed · 127 the program does not
 exist · 128 + N signal N ended the program · otherwise that of the program

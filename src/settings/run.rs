@@ -52,6 +52,8 @@ pub(crate) struct RunConfig {
     /// The exit code once the version has lost a rollout. `None` keeps the program running.
     pub(crate) exit_when_lost: Option<u8>,
     pub(crate) notifies: bool,
+    /// There is no program. The server at the host and the port may be on another machine.
+    pub(crate) is_sidecar: bool,
 }
 
 #[derive(Debug)]
@@ -157,6 +159,7 @@ impl Program for Run {
             .help("Kill a program that has served, once its health check gets no response for this long")
             .optional("TIME", |text| duration(text, &TIMEOUTS))
             .unwrap_or_default();
+        let is_sidecar = sidecar(r, port.as_ref(), exit_when_lost.is_some());
 
         if host.is_some() && host_file.is_some() {
             r.wrong("host_file", "host is given, too: remove one of them");
@@ -185,6 +188,7 @@ impl Program for Run {
             hang_timeout,
             exit_when_lost,
             notifies,
+            is_sidecar,
         })
     }
 }
@@ -223,6 +227,29 @@ fn supervision(r: &mut Reader) -> (Option<u8>, bool) {
         .help("Tell systemd when the program is healthy, for Type=notify. The program gets no NOTIFY_SOCKET")
         .switch(false);
     (exits.then_some(code), notifies)
+}
+
+/// Returns whether this is a sidecar, and rejects the settings that need a program.
+fn sidecar(r: &mut Reader, port: Option<&PortChoice>, exits_when_lost: bool) -> bool {
+    let help = "Start no program, and register the server at host and port while it is healthy";
+    if !r.setting("sidecar").help(help).switch(false) {
+        return false;
+    }
+
+    let is_set = |key| r.source(key) != Source::Default;
+    let cannot_stop = "a sidecar cannot stop its server; remove this setting";
+    let rules = [
+        ("host", !is_set("host") && !is_set("host_file"), "a sidecar needs the server's host"),
+        ("port", matches!(port, Some(PortChoice::Free(_))), "a sidecar needs the server's port number"),
+        ("drain_max", is_set("drain_max"), "a sidecar cannot see its server's connections; use drain"),
+        ("exit_when_lost", exits_when_lost, cannot_stop),
+        ("lost_exit_code", is_set("lost_exit_code"), cannot_stop),
+        ("hang_timeout", is_set("hang_timeout"), cannot_stop),
+    ];
+    for (key, _, problem) in rules.into_iter().filter(|(_, is_broken, _)| *is_broken) {
+        r.wrong(key, problem);
+    }
+    true
 }
 
 /// Returns the members' addresses and the credentials for them.

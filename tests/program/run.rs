@@ -3,6 +3,7 @@
 mod process_tree;
 mod readiness;
 mod releases;
+mod sidecar;
 
 use std::ffi::OsString;
 use std::io::Write;

@@ -27,6 +27,7 @@ impl HealthCheck {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct HealthCheckSource {
     /// Overrides the namespace's path.
     path: Option<HealthPath>,

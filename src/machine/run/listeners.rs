@@ -24,6 +24,11 @@ impl OtherListeners {
         Self { port, sockets }
     }
 
+    /// For a sidecar, whose server may listen already.
+    pub(super) fn none(port: Port) -> Self {
+        Self { port, sockets: HashSet::new() }
+    }
+
     /// Returns whether these are the only sockets that listen on the port. False if that cannot be determined.
     pub(super) fn are_alone(&self) -> bool {
         if self.sockets.is_empty() {

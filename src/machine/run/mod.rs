@@ -3,6 +3,7 @@
 //! [`service`] keeps the node registered while the program serves, which [`probe`] and [`listeners`] find out, at an
 //! [`address`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
 //! stops the rest of its process [`tree`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
+//! A sidecar runs only the [`service`], for a server that something else starts and stops.
 
 pub(crate) mod address;
 mod health_check;
@@ -28,8 +29,9 @@ use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::process::SAME_REQUEST;
-use crate::settings::{self, Arguments, Loaded, RunConfig};
+use super::terminal::remark;
+use crate::process::{self, SAME_REQUEST};
+use crate::settings::{self, Arguments, Loaded, PortChoice, RunConfig};
 use crate::{exit, logging, notify};
 use port::ProgramPort;
 use program::Program;
@@ -38,12 +40,13 @@ use signals::Signals;
 use standing::Standing;
 
 #[derive(Args)]
-#[command(override_usage = "kenger run [OPTIONS] -- PROGRAM [ARGUMENT]...")]
+#[command(override_usage = "kenger run [OPTIONS] -- PROGRAM [ARGUMENT]...
+       kenger run [OPTIONS] --sidecar --host HOST --port PORT")]
 pub(crate) struct RunCommand {
     #[command(flatten)]
     settings: Arguments<settings::Run>,
     /// The program and its arguments
-    #[arg(value_name = "PROGRAM", trailing_var_arg = true, required_unless_present = "check", hide = true)]
+    #[arg(value_name = "PROGRAM", trailing_var_arg = true, hide = true)]
     program: Vec<OsString>,
 }
 
@@ -54,6 +57,17 @@ pub(crate) fn run(command: &RunCommand) -> ExitCode {
         Ok(_) => return exit::USAGE.into(),
         Err(code) => return code,
     };
+    if config.is_sidecar != command.program.is_empty() {
+        remark(match config.is_sidecar {
+            true => "kenger run: --sidecar starts no program; remove one of them",
+            false => "kenger run: PROGRAM is missing; name it after `--`, or use --sidecar",
+        });
+        return exit::USAGE.into();
+    }
+    if config.is_sidecar {
+        return process::run(&log, &warnings, |control| run_sidecar(config, control.stop)).into();
+    }
+
     logging::start(&log);
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     // One thread is enough, and `child::end_with_parent` needs the main thread.
@@ -76,6 +90,16 @@ pub(crate) fn run(command: &RunCommand) -> ExitCode {
     // Does not wait for the lookup of a host name.
     runtime.shutdown_background();
     code.into()
+}
+
+async fn run_sidecar(config: RunConfig, stop: CancellationToken) -> u8 {
+    let client = client(&config).inspect_err(|error| tracing::error!("{error}"));
+    let (Ok(client), PortChoice::Fixed(port)) = (client, &config.port) else { return exit::USAGE };
+
+    let mut service = Service::new(&config, client, *port);
+    Box::pin(service.keep_registered(stop)).await;
+    service.drain_unhealthy().await;
+    exit::OK
 }
 
 async fn run_program(command: &[OsString], config: RunConfig, registered_ports: &[u16]) -> u8 {
@@ -159,7 +183,7 @@ async fn supervise(
     let drain = CancellationToken::new();
     let server_exited = CancellationToken::new();
     let mut registration = pin!(async {
-        server_exited.run_until_cancelled(service.keep_registered(drain.clone())).await;
+        server_exited.run_until_cancelled(Box::pin(service.keep_registered(drain.clone()))).await;
         // Does nothing if the node was drained.
         service.deregister().await;
     });

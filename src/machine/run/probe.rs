@@ -28,12 +28,14 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Time from one look at the port of a running program to the next.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// A sidecar checks its server at this interval, and sends no heartbeats after this many failures in a row.
+const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const SIDECAR_FAILURES_MAX: u32 = 3;
 
-/// Waits until the program passes its health check at one of the `hosts`, and returns how. `report` gets the
+/// Waits until the program passes its health check at one of the `candidates`, and returns how. `report` gets the
 /// problem of a program that takes long, and the addresses that were tried.
 pub(super) async fn until_serving(
-    hosts: &[Host],
-    port: Port,
+    candidates: impl AsyncFn() -> Vec<Probe>,
     source: &mut HealthCheckSource,
     others: &OtherListeners,
     readiness: &Readiness,
@@ -45,7 +47,7 @@ pub(super) async fn until_serving(
     let mut reported = None;
     loop {
         // Each time, because a name may not resolve yet at boot.
-        let candidates = &Probe::candidates(hosts, port).await;
+        let candidates = &candidates().await;
         let found = match source.get().await {
             Ok(check) => find_serving(candidates, &check, others).await,
             Err(problem) => {
@@ -81,11 +83,29 @@ pub(super) async fn until_serving(
     }
 }
 
+/// Waits until a sidecar's server fails its health checks, and returns the problem. A registry outage is no failure.
+pub(super) async fn until_unhealthy(host: &Host, port: Port, mut source: HealthCheckSource) -> String {
+    let mut failures = 0;
+    loop {
+        sleep(SIDECAR_CHECK_INTERVAL).await;
+        let check = source.get().await.unwrap_or_else(|_| source.last_known());
+        match find_serving(&Probe::remote(host, port).await, &check, &OtherListeners::none(port)).await {
+            Ok(_) => failures = 0,
+            Err(problem) if failures + 1 == SIDECAR_FAILURES_MAX => return problem,
+            Err(_) => failures += 1,
+        }
+    }
+}
+
 pub(super) async fn find_serving<'a>(
     candidates: &'a [Probe],
     check: &HealthCheck,
     others: &OtherListeners,
 ) -> Result<&'a Probe, String> {
+    if candidates.is_empty() {
+        return Err("the server's host name does not resolve".to_owned());
+    }
+
     // The preferred candidate is checked last, so that it also wins if the program becomes ready between two checks.
     let mut serving = None;
     let mut problems = Vec::new();
@@ -99,11 +119,18 @@ pub(super) async fn find_serving<'a>(
     serving.ok_or_else(|| problems.join("; "))
 }
 
+async fn resolve(host: &Host, port: Port) -> impl Iterator<Item = SocketAddr> {
+    let resolved = timeout(LOOKUP_TIMEOUT, lookup_host((host.as_str(), port.get()))).await;
+    resolved.ok().and_then(Result::ok).into_iter().flatten()
+}
+
 #[derive(Clone)]
 pub(super) struct Probe {
     /// The host to register if this probe succeeds.
     pub(super) host: Host,
     address: SocketAddr,
+    /// Whether `Host` has the name instead of the address, as in the gateways' checks.
+    sends_name: bool,
 }
 
 impl Probe {
@@ -113,8 +140,7 @@ impl Probe {
         let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, port.get()));
         let mut candidates = Vec::new();
         for host in hosts {
-            let resolved = timeout(LOOKUP_TIMEOUT, lookup_host((host.as_str(), port.get()))).await;
-            let resolved = resolved.ok().and_then(Result::ok).into_iter().flatten();
+            let resolved = resolve(host, port).await;
             let mut own: Vec<_> =
                 resolved.filter(|address| UdpSocket::bind((address.ip(), 0)).is_ok()).collect();
 
@@ -122,9 +148,16 @@ impl Probe {
             if own.is_empty() || (is_name && !own.contains(&loopback)) {
                 own.push(loopback);
             }
-            candidates.extend(own.into_iter().map(|address| Self { host: host.clone(), address }));
+            let probe = |address| Self { host: host.clone(), address, sends_name: false };
+            candidates.extend(own.into_iter().map(probe));
         }
         candidates
+    }
+
+    /// Returns the current addresses of a sidecar's server. A container that is recreated may get another one.
+    pub(super) async fn remote(host: &Host, port: Port) -> Vec<Self> {
+        let sends_name = host.address().is_none();
+        resolve(host, port).await.map(|address| Self { host: host.clone(), address, sends_name }).collect()
     }
 
     /// Returns whether a socket that listens on this address gets the probe's connections.
@@ -164,6 +197,8 @@ impl Probe {
         let mut request = client.get(format!("http://{}{}", self.address, check.path));
         if let Some(host) = &check.policy.host {
             request = request.header(HOST, host.as_str());
+        } else if self.sends_name {
+            request = request.header(HOST, format!("{}:{}", self.host, self.address.port()));
         }
         request.send().await
     }

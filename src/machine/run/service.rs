@@ -1,4 +1,4 @@
-//! The registration of the program.
+//! The registration of the program, or of a sidecar's server.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -6,8 +6,8 @@ use std::slice;
 use std::time::Duration;
 
 use kenger_sdk::{Client, Error, KeepOptions, Registration, RegistrationStatus};
-use kenger_types::api::{NodeAddress, NodeDeregister};
-use kenger_types::{ErrorCode, Host, Port};
+use kenger_types::api::{NodeAddress, NodeDeregister, NodeDrain};
+use kenger_types::{ErrorCode, Host, Port, Wait};
 use nix::sys::signal::{Signal, kill};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -48,7 +48,7 @@ pub(super) struct Service<'a> {
 impl<'a> Service<'a> {
     /// Must be called before the program is started.
     pub(super) fn new(config: &'a RunConfig, client: Client, port: Port) -> Self {
-        let others = OtherListeners::find(port);
+        let others = if config.is_sidecar { OtherListeners::none(port) } else { OtherListeners::find(port) };
         let readiness = Readiness::new(config.notifies);
         Self {
             client,
@@ -158,7 +158,7 @@ impl<'a> Service<'a> {
             let passed_check = check.last_known();
             let moved_to = tokio::select! {
                 never = self.kill_when_hung(&probe, &passed_check) => match never {},
-                () = probe.until_refused() => None,
+                () = self.until_down(&probe, check.clone()) => None,
                 moved_to = self.until_moved(&probe.host, &mut check) => Some(moved_to),
                 never = self.complete_registration(status, &address, moved_from) => match never {},
             };
@@ -170,13 +170,25 @@ impl<'a> Service<'a> {
             // A supervisor such as nodemon may be restarting the program. Only the heartbeats end, and the node stays:
             // gateways notice a refused connection at once, and use the node again when it answers. To deregister it would
             // lose a weight of 0 that an operator has set. If the program does not come back, the node expires.
-            tracing::warn!("the program refuses connections: no heartbeats until it serves again");
             self.registration = None;
+            let mut moved_check = check.clone();
             probe = tokio::select! {
                 never = self.kill_when_hung(&probe, &passed_check) => match never {},
                 probe = self.until_serving(slice::from_ref(&probe.host), &mut check) => probe,
+                probe = self.until_moved(&probe.host, &mut moved_check), if self.config.is_sidecar => probe,
             };
         }
+    }
+
+    /// A sidecar has no process to watch, and a container that is gone refuses no connections. So it repeats the health check.
+    async fn until_down(&self, probe: &Probe, check: HealthCheckSource) {
+        let problem = if self.config.is_sidecar {
+            probe::until_unhealthy(&probe.host, self.port, check).await
+        } else {
+            probe.until_refused().await;
+            "the program refuses connections".to_owned()
+        };
+        tracing::warn!("{problem}: no heartbeats until it serves again");
     }
 
     async fn until_serving(&self, hosts: &[Host], check: &mut HealthCheckSource) -> Probe {
@@ -185,7 +197,11 @@ impl<'a> Service<'a> {
             tracing::warn!("waiting to register: {problem}{hint}");
             self.readiness.waiting(&format!("{problem}{hint}"));
         };
-        probe::until_serving(hosts, self.port, check, &self.others, &self.readiness, report).await
+        let candidates = async || match hosts {
+            [host] if self.config.is_sidecar => Probe::remote(host, self.port).await,
+            _ => Probe::candidates(hosts, self.port).await,
+        };
+        probe::until_serving(candidates, check, &self.others, &self.readiness, report).await
     }
 
     /// Says where the program should listen, unless it does.
@@ -319,6 +335,17 @@ impl<'a> Service<'a> {
         if tokio::time::timeout(DEREGISTER_TIMEOUT, deregister).await.is_err() {
             tracing::warn!("could not deregister within {DEREGISTER_TIMEOUT:?}");
         }
+    }
+
+    /// Drains and deregisters a sidecar's node that has no heartbeats. An unhealthy server may still have requests in flight.
+    pub(super) async fn drain_unhealthy(&self) {
+        let Some(probe) = &self.registered else { return };
+        let wait = Some(Wait::at_most(self.config.drain));
+        let node = NodeDrain::new(self.config.namespace.clone(), probe.host.clone(), self.port, wait);
+
+        // If these fail, the node expires.
+        let _ = tokio::time::timeout(self.config.drain, self.client.drain(&node)).await;
+        let _ = tokio::time::timeout(DEREGISTER_TIMEOUT, self.remove_node(probe)).await;
     }
 
     async fn remove_node(&self, probe: &Probe) {

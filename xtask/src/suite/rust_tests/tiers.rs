@@ -67,6 +67,7 @@ const ALL: &[&str] = &[
     "kenger::program hostile_clients::unfinished_heartbeats_",
     "kenger::program kengerctl::resources::changes_that_exceed_",
     "kenger::program run::readiness::after_a_minute_",
+    "kenger::program run::sidecar::a_server_",
     "kenger::program scenarios::",
     "kenger::program webhook::problems::a_gateway_reports_",
     "kenger::program webhook::problems::a_gateway_with_a_revoked_",
