@@ -15,6 +15,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lines of each container's log that a failed test prints.
 const LOG_LINES: &str = "40";
 
+pub(crate) const MAIN_FILE: &str = "docker-compose.yml";
 pub(crate) const MEMBERS: [Member; 3] = [Member(1), Member(2), Member(3)];
 
 /// A member, by its id.
@@ -36,10 +37,12 @@ impl Member {
 pub(crate) struct Project {
     name: String,
     image: String,
-    /// Ports on loopback: three members, the gateway, its admin API.
-    ports: [u16; 5],
+    /// Ports on loopback: three members, the gateway, its admin API, and its routes.
+    ports: [u16; 6],
     /// `KENGER_TOKEN` and `KENGER_PEER_SECRET`. Empty counts as unset.
     secrets: [&'static str; 2],
+    /// Compose files, relative to the repository. Naming them leaves a developer's override file out.
+    files: Vec<String>,
     client: reqwest::Client,
 }
 
@@ -47,12 +50,27 @@ impl Project {
     pub(crate) fn new(image: &str, test: &str) -> Self {
         let client = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build().unwrap();
         let name = format!("kenger-test-{test}-{}", std::process::id());
-        Self { name, image: image.to_owned(), ports: free_ports(), secrets: ["", ""], client }
+        let files = vec![MAIN_FILE.to_owned()];
+        Self { name, files, image: image.to_owned(), ports: free_ports(), secrets: ["", ""], client }
     }
 
     /// Sets the variables for the following commands.
     pub(crate) fn set_secrets(&mut self, token: &'static str, peer_secret: &'static str) {
         self.secrets = [token, peer_secret];
+    }
+
+    /// Sets the files for the following commands.
+    pub(crate) fn set_files(&mut self, files: &[&str]) {
+        self.files = files.iter().map(ToString::to_string).collect();
+    }
+
+    pub(crate) fn remove_volume(&self, volume: &str) {
+        docker(&["volume", "rm", &format!("{}_{volume}", self.name)]);
+    }
+
+    /// Runs a shell command in a service's container, and returns its output.
+    pub(crate) fn exec(&self, service: &str, command: &str) -> String {
+        self.compose(&["exec", "-T", service, "sh", "-ec", command]).trim().to_owned()
     }
 
     /// Starts all services of the compose file, and waits until they serve.
@@ -90,6 +108,7 @@ impl Project {
         }
         command.env("KENGER_IMAGE", &self.image);
         command.envs(["KENGER_TOKEN", "KENGER_PEER_SECRET"].into_iter().zip(self.secrets));
+        command.args(self.files.iter().map(|file| format!("--file={file}"))).arg("--project-directory=.");
         command.args(["--project-name", &self.name]).args(arguments).current_dir(root);
         command.output().expect("a Compose tool is installed")
     }
@@ -140,6 +159,14 @@ impl Project {
 
     pub(crate) async fn wait_until_all_is_well(&self) {
         self.wait_until_members_are_ready(&MEMBERS).await;
+        self.wait_until_the_demo_serves().await;
+    }
+
+    /// Waits until both versions have registered, because the gateway alone could serve from its cache.
+    pub(crate) async fn wait_until_the_demo_serves(&self) {
+        let both = "for v in v1 v2; do kenger healthcheck --url http://demo-$v:7000/ready; done";
+        let check = async || self.run_compose(&["exec", "-T", "gateway", "sh", "-ec", both]).status.success();
+        Poller::new(WELL_TIMEOUT).every_ms(POLL_INTERVAL_MS).until("the demo has registered", check).await;
         self.wait_for(&self.gateway_url()).await;
     }
 
@@ -149,7 +176,7 @@ impl Project {
         }
     }
 
-    async fn wait_for(&self, url: &str) {
+    pub(crate) async fn wait_for(&self, url: &str) {
         let is_ok = async || self.client.get(url).send().await.is_ok_and(|answer| answer.status() == 200);
         let poller = Poller::new(WELL_TIMEOUT).every_ms(POLL_INTERVAL_MS);
         poller.until(&format!("{url} responds with 200"), is_ok).await;
@@ -181,7 +208,7 @@ impl Drop for Project {
     }
 }
 
-fn docker(arguments: &[&str]) -> String {
+pub(crate) fn docker(arguments: &[&str]) -> String {
     let output = Command::new("docker").args(arguments).output().expect("docker is installed");
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "docker {}: {text}", arguments.join(" "));
@@ -189,10 +216,10 @@ fn docker(arguments: &[&str]) -> String {
 }
 
 /// Returns free ports above the kernel's ephemeral range, where nobody takes one while the containers are down.
-fn free_ports() -> [u16; 5] {
-    const BLOCKS: u16 = 900;
+pub(crate) fn free_ports() -> [u16; 6] {
+    const BLOCKS: u16 = 750;
     let first = u16::try_from(std::process::id() % u32::from(BLOCKS)).unwrap();
     let mut blocks =
-        (first..first + BLOCKS).map(|block| [0, 1, 2, 3, 4].map(|at| 61_000 + block % BLOCKS * 5 + at));
+        (first..first + BLOCKS).map(|block| [0, 1, 2, 3, 4, 5].map(|at| 61_000 + block % BLOCKS * 6 + at));
     blocks.find(|ports| ports.iter().all(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())).unwrap()
 }

@@ -11,7 +11,9 @@
 
 mod compose;
 mod ledger;
+mod lost_members;
 mod secrets;
+mod sidecar;
 mod traffic;
 
 use compose::{MEMBERS, Project};

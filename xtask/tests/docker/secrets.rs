@@ -1,6 +1,8 @@
 //! Tests the secrets of `docker-compose.yml`: generated, given, and the public defaults of its earlier versions.
 
-use crate::compose::{MEMBERS, Project};
+use std::process::Command;
+
+use crate::compose::{MAIN_FILE, MEMBERS, Project, docker};
 use crate::image;
 use crate::ledger::Ledger;
 
@@ -79,9 +81,10 @@ async fn secrets_are_generated_once_and_given_ones_replace_them() {
 #[tokio::test]
 async fn volumes_with_the_public_defaults_keep_data_pin_and_token() {
     let Some(image) = image() else { return };
-    let project = Project::new(&image, "upgraded");
-    let earlier = ["--file=xtask/tests/docker/public-defaults.yml", "--project-directory=."];
-    project.compose(&[&earlier[..], &["up", "--detach"]].concat());
+    let mut project = Project::new(&image, "upgraded");
+    project.set_files(&["xtask/tests/docker/public-defaults.yml"]);
+    project.compose(&["up", "--detach"]);
+    project.set_files(&[MAIN_FILE]);
     project.wait_until_members_are_ready(&MEMBERS).await;
     let mut ledger = Ledger::new(&project, PUBLIC_TOKEN);
     ledger.write(5, &MEMBERS).await;
@@ -95,7 +98,36 @@ async fn volumes_with_the_public_defaults_keep_data_pin_and_token() {
     assert_eq!(peer_secret(&project).len(), 64);
 
     // Once it has had its own secrets, the data never gets the public ones again.
-    project.compose(&["run", "--rm", "-T", "--entrypoint=sh", "secrets", "-c", "rm /secrets/member/*"]);
+    project.compose(&["run", "--rm", "-T", "--entrypoint=sh", "secrets", "-c", "rm /secrets/*/*"]);
     project.compose(&["run", "--rm", "-T", "secrets"]);
     assert_eq!(project.token().len(), 64);
+}
+
+#[tokio::test]
+async fn the_file_of_release_0_5_runs_this_image_and_shares_its_volumes() {
+    let Some(image) = image() else { return };
+    let released = Command::new("git").args(["show", "db042189:docker-compose.yml"]).output().unwrap();
+    if !released.status.success() {
+        return kenger_testkit::skip("docker: the file of release 0.5", "this clone lacks its commit");
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, released.stdout).unwrap();
+    let released = file.path().to_str().unwrap();
+
+    let mut project = Project::new(&image, "released");
+    let mut seen = Vec::new();
+    for file in [released, MAIN_FILE, released] {
+        project.set_files(&[file]);
+        project.up().await;
+        assert_eq!(admin_status(&project, PUBLIC_TOKEN).await, 403);
+        seen.push([project.token(), peer_secret(&project), pin(&project)]);
+    }
+    assert!(seen.iter().all(|secrets| *secrets == seen[0]), "{seen:?}");
+}
+
+#[test]
+fn no_secret_is_lost_and_only_old_data_gets_the_public_defaults() {
+    let Some(image) = image() else { return };
+    let script = include_str!("secrets.sh");
+    docker(&["run", "--rm", "--network=none", "--tmpfs=/members", "--entrypoint=sh", &image, "-exc", script]);
 }
