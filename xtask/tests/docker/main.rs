@@ -10,6 +10,7 @@
 )]
 
 mod compose;
+mod compose_tutorial;
 mod ledger;
 mod lost_members;
 mod secrets;
