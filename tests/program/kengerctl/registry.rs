@@ -190,10 +190,14 @@ async fn the_status_reports_why_a_member_is_unreachable() {
     std::fs::remove_dir_all(cluster.data_dir(away)).unwrap();
     cluster.start_member(away);
     let advice = format!("`kengerctl member replace {away}`");
-    eventually("the cause has the advice", async || {
+    eventually("the cause is named, and the remedy once", async || {
         let status =
             cluster.json(&format!("cluster status --endpoints {}", cluster.api_address(other))).await;
-        status["problems"].as_array().unwrap().iter().any(|it| it["text"].as_str().unwrap().contains(&advice))
+        status["problems"].as_array().unwrap().iter().any(|problem| {
+            let text = problem["text"].as_str().unwrap();
+            let remedy = problem["remedy"].to_string();
+            text.contains("another data directory") && !text.contains(&advice) && remedy.contains(&advice)
+        })
     })
     .await;
     // The member has no cluster id, but its cluster exists: advice for the first start of a cluster is wrong
