@@ -3,54 +3,19 @@
 //! Two tests run every second. One looks for evidence that the canary is worse, and rolls it back. The other looks for evidence
 //! that it works, and lets it advance. With neither, the rollout holds, so a blind spot never promotes.
 //!
-//! Each module uses only those above it:
-//!
-//! | modules | job |
-//! |---|---|
-//! | `cohort`, `meter` | a gateway counts one outcome per request, by cohort of clients and by path pattern |
-//! | `rate`, `signal` | statistics, and the ways in which a canary can be worse |
-//! | `burst`, `ledger`, `legacy` | the sums of all gateways' reports |
-//! | `relevance` | what can count against the canary on a path, given what the stable version did there |
-//! | `observation`, `comparison`, `population`, `path` | which requests are compared with which |
-//! | `rollback`, `trend`, `promotion` | the two tests, and patience with a canary that is getting faster |
-//! | `verdict`, `breadth`, `analysis` | the rollback test for all signals and paths, which a gateway also runs alone |
-//! | `gap`, `dead_path`, `coverage` | paths that the canary has not yet served as the stable version does |
-//! | `progress`, `decision`, `pace`, `restarts`, `watch` | the leader's decision, with time, health and capacity |
+//! The work has three stages, each of which uses only the earlier ones: `measure`, `compare` and `decide`.
 //!
 //! `tests/rollouts` drives all of it with simulated traffic, and `tests/corpus` has the releases that it must judge correctly.
 
-mod analysis;
-mod breadth;
-mod burst;
-mod cohort;
-mod comparison;
-mod coverage;
-mod dead_path;
-mod decision;
-mod gap;
-mod ledger;
-mod legacy;
-mod meter;
-mod observation;
-mod pace;
-mod path;
-mod population;
-mod progress;
-mod promotion;
-mod rate;
-mod relevance;
-mod restarts;
-mod rollback;
-mod signal;
-mod trend;
-mod verdict;
-mod watch;
+mod compare;
+mod decide;
+mod measure;
 
-pub use analysis::Analysis;
-pub use decision::{Decision, Finding, decide};
-pub use meter::{Attempt, Client, History, Meter};
-pub use observation::{Observation, OnlineNode, StepReports, VersionNodes};
-pub use watch::{Assessment, DEAD_SECONDS, Watch};
+pub use compare::analysis::Analysis;
+pub use decide::decision::{Decision, Finding, decide};
+pub use decide::watch::{Assessment, DEAD_SECONDS, Watch};
+pub use measure::meter::{Attempt, Client, History, Meter};
+pub use measure::observation::{Observation, OnlineNode, StepReports, VersionNodes};
 
 /// One of the two versions in a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

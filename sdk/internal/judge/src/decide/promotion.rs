@@ -8,14 +8,14 @@ use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
 use kenger_types::rollout_plan::{AUTO_CHECKS_MIN, STEP_SUCCESSES_MIN};
 
 use crate::Arm;
-use crate::cohort::INDEPENDENT;
-use crate::comparison::Comparison;
-use crate::ledger::{Account, Arms, Ledger};
-use crate::observation::Observation;
-use crate::population::Populations;
-use crate::rate::Rate;
-use crate::relevance::{Relevance, relevant};
-use crate::signal::{Outcomes, Signal, ended, latency_quantile, requests, settled, successes};
+use crate::compare::comparison::Comparison;
+use crate::compare::population::Populations;
+use crate::compare::relevance::{Relevance, relevant};
+use crate::measure::cohort::INDEPENDENT;
+use crate::measure::ledger::{Account, Arms, Ledger};
+use crate::measure::observation::Observation;
+use crate::measure::rate::Rate;
+use crate::measure::signal::{Outcomes, Signal, ended, latency_quantile, requests, settled, successes};
 
 /// What a step must show.
 #[derive(Debug, Clone, Copy)]

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use kenger_types::outcome::{Counter, Outcome};
 use kenger_types::reason::{self, Reason};
 
-use crate::ledger::{Arms, Ledger};
-use crate::meter::OTHER_PATHS;
-use crate::signal::{settled, successes};
-use crate::verdict;
+use crate::compare::verdict;
+use crate::measure::ledger::{Arms, Ledger};
+use crate::measure::meter::OTHER_PATHS;
+use crate::measure::signal::{settled, successes};
 
 /// The paths that the canary has served, and those that only the stable version has. Writes come first, because no check can stand
 /// in for them.

@@ -21,7 +21,7 @@ pub use self::history::History;
 use self::paths::{PathEntry, PathTable};
 use self::pattern::Pattern;
 use crate::Arm;
-use crate::cohort::{self, COHORTS, INDEPENDENT};
+use crate::measure::cohort::{self, COHORTS, INDEPENDENT};
 
 /// Further workers share their counters. A shard takes 60 kB per step.
 const SHARDS_MAX: usize = 8;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use kenger_types::outcome::Counter;
 
+use super::gap::{Gap, GapKind, OVERDUE_BOUND_MIN};
+use super::trend::WARM_UPS_MIN;
+use super::verdict::Subject;
 use crate::Arm;
-use crate::gap::{Gap, GapKind, OVERDUE_BOUND_MIN};
-use crate::ledger::{Account, Ledger};
-use crate::signal::{Signal, successes};
-use crate::trend::WARM_UPS_MIN;
-use crate::verdict::Subject;
+use crate::measure::ledger::{Account, Ledger};
+use crate::measure::signal::{Signal, successes};
 
 /// Bad requests must come in this many separate seconds, and the last one this long after the first.
 const BAD_SECONDS_MIN: u32 = 5;

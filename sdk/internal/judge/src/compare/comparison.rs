@@ -3,9 +3,9 @@
 use kenger_types::outcome::Counter;
 
 use crate::Arm;
-use crate::ledger::Account;
-use crate::rate::Rate;
-use crate::signal::{Signal, successes};
+use crate::measure::ledger::Account;
+use crate::measure::rate::Rate;
+use crate::measure::signal::{Signal, successes};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Comparison {

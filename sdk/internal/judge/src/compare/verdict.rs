@@ -7,11 +7,11 @@ use kenger_types::reason::{self, Reason, legacy};
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::step_report::OutcomeDetail;
 
-use crate::ledger::{Account, Arms, Ledger};
-use crate::population::Population;
-use crate::rate::Rate;
-use crate::relevance::relevant;
-use crate::signal::{Signal, requests};
+use super::population::Population;
+use super::relevance::relevant;
+use crate::measure::ledger::{Account, Arms, Ledger};
+use crate::measure::rate::Rate;
+use crate::measure::signal::{Signal, requests};
 use crate::{Arm, add_example};
 
 /// Maximum length of a string from a gateway's report in a verdict, in characters.

@@ -3,13 +3,13 @@
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Rollout;
 
-use crate::analysis::Analysis;
-use crate::ledger::Arms;
-use crate::observation::Observation;
-use crate::population::Population;
-use crate::promotion::Lack;
-use crate::signal::{Outcomes, Signal, requests, settled, successes};
-use crate::verdict::{self, Subject};
+use super::promotion::Lack;
+use crate::compare::analysis::Analysis;
+use crate::compare::population::Population;
+use crate::compare::verdict::{self, Subject};
+use crate::measure::ledger::Arms;
+use crate::measure::observation::Observation;
+use crate::measure::signal::{Outcomes, Signal, requests, settled, successes};
 
 /// Returns the reason for a hold, and a verdict with numbers.
 pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) -> (Reason, Reason) {

@@ -8,11 +8,11 @@ use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS, Outcome};
 use kenger_types::step_report::{OutcomeDetail, PathCounts, StepReport};
 use kenger_types::{ProcessId, Share};
 
+use super::burst::BurstDetector;
+use super::cohort::{COHORTS, INDEPENDENT};
+use super::rate::Rate;
+use super::signal::{Signal, requests, settled};
 use crate::Arm;
-use crate::burst::BurstDetector;
-use crate::cohort::{COHORTS, INDEPENDENT};
-use crate::rate::Rate;
-use crate::signal::{Signal, requests, settled};
 
 /// Maximum number of gateway processes in one rollout whose reports are kept after they have ended.
 const PROCESSES_MAX: usize = 2_000;

@@ -10,14 +10,14 @@ use kenger_types::rollout::RolloutState;
 use kenger_types::step_report::{StepReport, VersionHealth};
 use kenger_types::{ProcessId, Revision, Share, rollout_plan};
 
-use crate::analysis::Analysis;
-use crate::cohort::INDEPENDENT;
-use crate::decision::Finding;
-use crate::observation::{Observation, VersionNodes};
-use crate::pace::{GRACE_SECONDS, Pace, hold};
-use crate::promotion;
-use crate::restarts::Restarts;
-use crate::verdict::reported;
+use super::decision::Finding;
+use super::pace::{GRACE_SECONDS, Pace, hold};
+use super::promotion;
+use super::restarts::Restarts;
+use crate::compare::analysis::Analysis;
+use crate::compare::verdict::reported;
+use crate::measure::cohort::INDEPENDENT;
+use crate::measure::observation::{Observation, VersionNodes};
 
 /// A version without a healthy node is given up after this time, which is enough for a restart.
 pub const DEAD_SECONDS: u32 = 20;

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::outcome::Outcome;
 
+use super::relevance::relevant;
+use super::verdict::Subject;
 use crate::Arm;
-use crate::ledger::{Account, Ledger};
-use crate::relevance::relevant;
-use crate::signal::{Signal, requests, successes};
-use crate::verdict::Subject;
+use crate::measure::ledger::{Account, Ledger};
+use crate::measure::signal::{Signal, requests, successes};
 
-/// A path has changed from this [surprise](crate::rate::Rate::surprise) on, a chance of 1 in 20.
+/// A path has changed from this [surprise](crate::measure::rate::Rate::surprise) on, a chance of 1 in 20.
 const CHANGE_SURPRISE: f64 = 3.0;
 /// So many paths are few, unless the service has hardly any others.
 const FEW_PATHS: usize = 2;

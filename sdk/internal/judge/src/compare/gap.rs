@@ -4,15 +4,16 @@
 use kenger_types::outcome::{Counter, Counts, Outcome};
 use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
 
-use crate::cohort::INDEPENDENT;
-use crate::ledger::{Account, Arms, Ledger};
-use crate::meter::OTHER_PATHS;
-use crate::population::Populations;
-use crate::rate::Rate;
-use crate::relevance::{EQUAL_SHARE, FORM_REDIRECTS_MIN, relevant};
-use crate::signal::{Outcomes, Signal, ended, latency_quantile, requests, settled, successes};
-use crate::verdict::Subject;
-use crate::{Arm, EXAMPLES_MAX, path};
+use super::path;
+use super::population::Populations;
+use super::relevance::{EQUAL_SHARE, FORM_REDIRECTS_MIN, relevant};
+use super::verdict::Subject;
+use crate::measure::cohort::INDEPENDENT;
+use crate::measure::ledger::{Account, Arms, Ledger};
+use crate::measure::meter::OTHER_PATHS;
+use crate::measure::rate::Rate;
+use crate::measure::signal::{Outcomes, Signal, ended, latency_quantile, requests, settled, successes};
+use crate::{Arm, EXAMPLES_MAX};
 
 /// A path holds the rollout if the stable version would respond like the canary with less than this chance.
 const UNLIKELY: f64 = 0.1;

@@ -8,20 +8,21 @@ use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::step_report::StepReport;
 use kenger_types::{ProcessId, Reason, Revision, Share};
 
+use super::breadth::few_paths;
+use super::comparison::Comparison;
+use super::dead_path::DeadPaths;
+use super::gap::{self, Gap};
+use super::path;
+use super::population::{Population, Populations};
+use super::relevance::relevant;
+use super::rollback::{Standing, Suspicion};
+use super::trend::Trend;
+use super::verdict::{self, Subject};
 use crate::Arm;
-use crate::breadth::few_paths;
-use crate::comparison::Comparison;
-use crate::dead_path::DeadPaths;
-use crate::gap::{self, Gap};
-use crate::ledger::{Ledger, OUTAGE_FRACTION};
-use crate::path;
-use crate::population::{Population, Populations};
-use crate::rate::Rate;
-use crate::relevance::relevant;
-use crate::rollback::{Standing, Suspicion};
-use crate::signal::{Outcomes, Signal, TOLERATED_DIFFERENCE};
-use crate::trend::Trend;
-use crate::verdict::{self, Subject};
+use crate::measure::ledger::{Ledger, OUTAGE_FRACTION};
+use crate::measure::observation::is_current;
+use crate::measure::rate::Rate;
+use crate::measure::signal::{Outcomes, Signal, TOLERATED_DIFFERENCE};
 
 /// A step waits for the end of a warm-up up to this long if the canary looks slow. A longer warm-up turns latency off.
 const WARM_UP_WAIT_MAX_SECONDS: u32 = 600;
@@ -301,8 +302,4 @@ impl Analysis {
         })?;
         Some(verdict::with_allowance(self.describe(subject, signal), signal))
     }
-}
-
-pub(crate) fn is_current(report: &StepReport, rollout: &Rollout) -> bool {
-    (report.rollout, report.step) == (rollout.id, rollout.step)
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS};
 
-use crate::signal::timed;
+use crate::measure::signal::timed;
 
 /// A trend is judged from this many times the warm-up on, over at most that many, and over at most [`SECONDS_MAX`].
 pub(crate) const WARM_UPS_MIN: u32 = 3;

@@ -14,9 +14,9 @@ use std::f64::consts::LN_10;
 
 use kenger_mutant::{self as mutant, Mutant};
 
-use crate::comparison::Comparison;
-use crate::rate::Rate;
-use crate::signal::{FLOOR, Signal};
+use super::comparison::Comparison;
+use crate::measure::rate::Rate;
+use crate::measure::signal::{FLOOR, Signal};
 
 /// The concurrent score that rolls back.
 pub(crate) const CONCURRENT_LIMIT: f64 = 4.0;

@@ -3,12 +3,12 @@
 //! A sticky client that fails on any version would condemn a good canary if it is on that side, and hide a bad one if it is
 //! on the other. So it is compared only with itself.
 
-use crate::cohort::INDEPENDENT;
-use crate::comparison::Comparison;
-use crate::ledger::{Account, Ledger};
-use crate::rate::Rate;
-use crate::relevance::Relevance;
-use crate::signal::{Signal, requests};
+use super::comparison::Comparison;
+use super::relevance::Relevance;
+use crate::measure::cohort::INDEPENDENT;
+use crate::measure::ledger::{Account, Ledger};
+use crate::measure::rate::Rate;
+use crate::measure::signal::{Signal, requests};
 
 /// A cohort stands out from this [surprise](Rate::surprise) on, a chance of 1 in 400.
 const STANDS_OUT: f64 = 6.0;

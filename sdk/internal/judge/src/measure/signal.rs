@@ -6,8 +6,8 @@ use kenger_types::outcome::Outcome::{
 use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS, Outcome};
 use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
 
+use super::rate::Rate;
 use crate::Arm;
-use crate::rate::Rate;
 
 /// This fraction of requests may be bad in any version.
 pub(crate) const FLOOR: f64 = 0.0005;

@@ -4,9 +4,9 @@ use kenger_types::Share;
 use kenger_types::outcome::{Counter, Counts, Outcome};
 
 use crate::Arm;
-use crate::ledger::{Account, Arms, Ledger};
-use crate::rate::Rate;
-use crate::signal::{Outcomes, Signal, latency_quantile, settled, successes, timed};
+use crate::measure::ledger::{Account, Arms, Ledger};
+use crate::measure::rate::Rate;
+use crate::measure::signal::{Outcomes, Signal, latency_quantile, settled, successes, timed};
 
 /// From this share on, the canary's caches get as many requests as the stable version's.
 pub(crate) const EQUAL_SHARE: Share = Share::percent(50);

@@ -1,11 +1,11 @@
 //! Compares the versions on one path pattern, where a defect can be obvious that is small in the whole traffic.
 
-use crate::cohort::INDEPENDENT;
-use crate::comparison::Comparison;
-use crate::ledger::Account;
-use crate::population::Populations;
-use crate::rate::Rate;
-use crate::signal::{Outcomes, Signal, requests};
+use super::comparison::Comparison;
+use super::population::Populations;
+use crate::measure::cohort::INDEPENDENT;
+use crate::measure::ledger::Account;
+use crate::measure::rate::Rate;
+use crate::measure::signal::{Outcomes, Signal, requests};
 use crate::{Arm, EXAMPLES_MAX, add_example};
 
 /// Bad requests from this many sticky cohorts are not the habit of one client.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::NodeId;
 
-use crate::observation::Observation;
+use crate::measure::observation::Observation;
 
 /// Beyond this number of addresses, those without a node are forgotten.
 const ADDRESSES_MAX: usize = 10_000;

@@ -8,8 +8,7 @@ use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::step_report::{StepReport, VersionHealth};
 use kenger_types::{NamespaceName, NodeId, ProcessId};
 
-use crate::analysis::is_current;
-use crate::legacy;
+use super::legacy;
 
 /// The online nodes of a version.
 #[derive(Debug, Clone, Default)]
@@ -91,4 +90,8 @@ impl Observation<'_> {
         let healthy = nodes.online.len() - problems().count();
         VersionHealth::new(u32::try_from(healthy).unwrap_or(u32::MAX), problems().next().cloned())
     }
+}
+
+pub(crate) fn is_current(report: &StepReport, rollout: &Rollout) -> bool {
+    (report.rollout, report.step) == (rollout.id, rollout.step)
 }

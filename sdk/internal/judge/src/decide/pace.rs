@@ -6,16 +6,17 @@ use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{Share, rollout_plan};
 
-use crate::analysis::Analysis;
-use crate::cohort::INDEPENDENT;
-use crate::coverage::Coverage;
-use crate::decision::Finding;
-use crate::gap::GapKind;
-use crate::observation::Observation;
-use crate::promotion::{self, Lack};
-use crate::relevance::EQUAL_SHARE;
-use crate::signal::{settled, successes};
-use crate::{progress, verdict};
+use super::coverage::Coverage;
+use super::decision::Finding;
+use super::progress;
+use super::promotion::{self, Lack};
+use crate::compare::analysis::Analysis;
+use crate::compare::gap::GapKind;
+use crate::compare::relevance::EQUAL_SHARE;
+use crate::compare::verdict;
+use crate::measure::cohort::INDEPENDENT;
+use crate::measure::observation::Observation;
+use crate::measure::signal::{settled, successes};
 
 /// A problem blocks the rollout when it has lasted this long. Shorter ones, such as a gateway that reconnects, only delay it.
 pub(crate) const GRACE_SECONDS: u32 = 10;
