@@ -191,6 +191,11 @@ fn release_commands() -> Vec<Command> {
             rollout: Revision(300),
             paths: ["GET /old".to_owned()].into(),
         },
+        Command::DivertPaths {
+            ns_id: NamespaceId(3),
+            rollout: Revision(300),
+            paths: ["GET /old".to_owned()].into(),
+        },
     ]
 }
 

@@ -185,6 +185,8 @@ pub enum Command {
     Displace { id: NodeId, if_revision: Revision },
     /// Adds to the accepted paths of a namespace's active rollout, which must have this id.
     AcceptPaths { ns_id: NamespaceId, rollout: Revision, paths: BTreeSet<String> },
+    /// Replaces the diverted paths of a namespace's active rollout, if it has this id.
+    DivertPaths { ns_id: NamespaceId, rollout: Revision, paths: BTreeSet<String> },
 }
 
 /// A rollout in a certain step and state.
@@ -340,6 +342,7 @@ impl Command {
             | Command::HoldNewVersions { .. }
             | Command::Declare { .. } => Schema::V4,
             Command::Displace { .. } | Command::AcceptPaths { .. } => Schema::V5,
+            Command::DivertPaths { .. } => Schema::V6,
         }
     }
 
@@ -352,6 +355,7 @@ impl Command {
             | Command::Upgrade { .. }
             | Command::Checkpoint
             | Command::SubscribeEvents { .. }
+            | Command::DivertPaths { .. }
             | Command::RemoveEvent { .. } => false,
             // Whichever command displaces a node, the removal gets a separate record.
             Command::Displace { .. } => false,
@@ -398,6 +402,7 @@ impl Command {
             Command::Declare { .. } => "declare",
             Command::Displace { .. } => "displace",
             Command::AcceptPaths { .. } => "accept_paths",
+            Command::DivertPaths { .. } => "divert_paths",
         }
     }
 }

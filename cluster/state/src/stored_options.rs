@@ -15,11 +15,15 @@ struct Stored {
     v4: (Vec<HealthPath>, BTreeSet<AllowedChange>, bool, bool),
     #[serde(with = "since::v5")]
     v5: (BTreeSet<String>, Vec<TextRule>, Vec<MetricQuery>),
+    #[serde(with = "since::v6")]
+    v6: BTreeSet<String>,
 }
 
 pub(crate) fn serialize<S: Serializer>(options: &RolloutOptions, serializer: S) -> Result<S::Ok, S::Error> {
-    let RolloutOptions { checks, allow, no_retry, no_cookie, accepted, texts, queries, .. } = options.clone();
-    Stored { v4: (checks, allow, no_retry, no_cookie), v5: (accepted, texts, queries) }.serialize(serializer)
+    let RolloutOptions { checks, allow, no_retry, no_cookie, accepted, texts, queries, diverted, .. } =
+        options.clone();
+    Stored { v4: (checks, allow, no_retry, no_cookie), v5: (accepted, texts, queries), v6: diverted }
+        .serialize(serializer)
 }
 
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<RolloutOptions, D::Error> {
@@ -28,5 +32,6 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
     let mut options = RolloutOptions::default();
     (options.checks, options.allow, options.no_retry, options.no_cookie) = stored.v4;
     (options.accepted, options.texts, options.queries) = stored.v5;
+    options.diverted = stored.v6;
     Ok(options)
 }

@@ -104,6 +104,7 @@ impl Transition<'_> {
                 self.steer_rollout(key, *seen, *action, reason, evidence)
             }
             Command::AcceptPaths { ns_id, rollout, paths } => self.accept_paths(*ns_id, *rollout, paths),
+            Command::DivertPaths { ns_id, rollout, paths } => self.divert_paths(*ns_id, *rollout, paths),
             Command::SubscribeEvents { since } => Ok(self.update_outbox(|outbox| outbox.subscribe(*since))),
             Command::RemoveEvent { id } => Ok(self.update_outbox(|outbox| outbox.remove(*id))),
             Command::WriteResources { writes, create_namespaces } => {

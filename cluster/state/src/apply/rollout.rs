@@ -235,11 +235,14 @@ impl Transition<'_> {
         let now = Timestamp::from_unix_ms(self.at_ms);
         for namespace in release {
             let evidence = evidence.iter().find(|(id, _)| *id == namespace.id).map(|(_, evidence)| *evidence);
-            let changed = with_last(&namespace, reason, |rollout| {
+            let mut changed = with_last(&namespace, reason, |rollout| {
                 let evidence = evidence.unwrap_or(rollout.evidence);
                 let next = Rollout { reason: reason.text.clone(), evidence, ..after(rollout, action) };
                 if next == *rollout { next } else { Rollout { changed_at: now, ..next } }
             });
+            if changed.active_rollout().is_none() {
+                changed.rollout_options.diverted.clear();
+            }
             if changed != *namespace {
                 self.put_namespace(changed);
             }
@@ -262,6 +265,7 @@ impl Transition<'_> {
         }
 
         let mut after = NamespaceRecord::clone(&before);
+        after.rollout_options.diverted.retain(|path| !paths.contains(path));
         let accepted = &mut after.rollout_options.accepted;
         accepted.extend(paths.iter().cloned());
         if accepted.len() > ACCEPTED_MAX
@@ -274,6 +278,24 @@ impl Transition<'_> {
         }
 
         self.update_outbox(|outbox| outbox.forget_holds(rollout));
+        Ok(Output::Namespace(self.put_namespace(after)))
+    }
+
+    pub(super) fn divert_paths(
+        &mut self,
+        ns_id: NamespaceId,
+        rollout: Revision,
+        paths: &BTreeSet<String>,
+    ) -> Result<Output, Rejection> {
+        let before = self.find_namespace(&NamespaceKey::Id(ns_id))?;
+        let paths = paths - &before.rollout_options.accepted;
+        let has_ended = before.active_rollout().is_none_or(|active| active.id != rollout);
+        if has_ended || paths == before.rollout_options.diverted {
+            return Ok(Output::Namespace(before));
+        }
+
+        let mut after = NamespaceRecord::clone(&before);
+        after.rollout_options.diverted = paths;
         Ok(Output::Namespace(self.put_namespace(after)))
     }
 }
