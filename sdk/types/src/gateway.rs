@@ -360,6 +360,9 @@ pub struct Diagnostics {
     /// together with [`Diagnostics::ingress`], since release 0.5.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub scope: BTreeSet<NamespaceName>,
+    /// Describes paths that a completed rollout could not test, and that fail since. Since release 0.6.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub regressions: BTreeMap<NamespaceName, Reason>,
 }
 
 impl Diagnostics {

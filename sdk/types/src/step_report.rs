@@ -25,7 +25,10 @@ pub struct StepReport {
     /// Synthetic checks of all steps by path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<PathCounts>,
-    /// The pages that the checks have found, but not yet loaded from both versions. Since release 0.5.
+    /// How the versions compare on each URL that the checks have requested. Since release 0.6.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pages: Vec<PageReport>,
+    /// The pages that the checks have not yet loaded, or on which the versions differ. Since release 0.5.
     #[serde(default)]
     pub unvisited: u32,
     /// The health of the canary's nodes.
@@ -55,6 +58,7 @@ impl StepReport {
             cohorts: Vec::new(),
             paths: Vec::new(),
             checks: Vec::new(),
+            pages: Vec::new(),
             unvisited: 0,
             canary_health: VersionHealth::default(),
             stable_health: VersionHealth::default(),
@@ -68,6 +72,40 @@ impl StepReport {
         self.stopped = Some(reason.to_string());
         self.coded_stopped = Some(reason);
     }
+}
+
+/// How the versions compare on one URL.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PageReport {
+    /// For example `GET /orders/*`. Several URLs may share it.
+    pub pattern: String,
+    /// The result.
+    pub state: PageState,
+    /// What each version has responded, if they differ.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub difference: Option<Reason>,
+}
+
+/// The result of requesting a URL from both versions, from the best to the worst.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum PageState {
+    /// The canary serves it.
+    Served,
+    /// Neither version serves it, for example because it needs a login.
+    Untested,
+    /// It was not requested yet, or a difference is not yet confirmed.
+    #[default]
+    Pending,
+    /// The canary redirects, is much slower, or serves something else.
+    Changed,
+    /// Only the canary responds with 4xx.
+    Rejected,
+    /// Only the canary fails.
+    Failed,
 }
 
 /// The requests of a cohort: sticky clients that move to the canary at about the same share. Cohort 0 has the requests
@@ -105,6 +143,12 @@ pub struct PathCounts {
     /// A sample of the requests to the stable version before the rollout. Since release 0.5.
     #[serde(skip_serializing_if = "Counts::is_zero")]
     pub history: Counts,
+    /// The first few distinct HTTP status codes of the canary. Since release 0.6.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub canary_statuses: Vec<u16>,
+    /// The same for the stable version, including its history.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stable_statuses: Vec<u16>,
     /// One for each outcome of the canary except success.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<OutcomeDetail>,

@@ -149,6 +149,9 @@ pub struct RolloutPolicy {
     /// No cookie keeps a page and its assets on one version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_cookie: Option<bool>,
+    /// Gateways neither remember the URLs of visitors, nor replay them in checks. Since release 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_replay: Option<bool>,
     /// Texts without which a check fails. Since release 0.5.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = RolloutOptions::TEXTS_MAX))]

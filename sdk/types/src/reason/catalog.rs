@@ -117,6 +117,11 @@ reasons! {
         "需要更多请求才能证明 {to} 不差于 {from}";
     many_in_flight(to: Text) "too many requests to {to} are still in flight", "{to} 仍有过多请求未完成";
     many_failures(to: Text) "too many requests fail to show that {to} works", "失败的请求过多，无法证明 {to} 正常";
+    no_success(to: Text, from: Text, ns: Text)
+        "{from} has served clients, but no request to {to} has succeeded yet; use the service, or name a path that needs no login \
+         with `kengerctl policy set {ns} --check PATH` and release again",
+        "{from} 曾正常服务客户端，但发往 {to} 的请求还没有一个成功；请访问该服务，或用 `kengerctl policy set {ns} --check PATH` \
+         指定一个无需登录的路径后重新发布";
     check_not_passed(check: Text, to: Text)
         "the check {check} has not passed on {to}",
         "检查 {check} 在 {to} 上未通过";
@@ -136,6 +141,7 @@ reasons! {
     unopposed(to: Text, from: Text) "no node of {from} is left, so {to} replaces it", "{from} 已没有节点，由 {to} 取代";
     widened() "hardly any client was in the share of the new version", "几乎没有客户端落入新版本的流量比例";
     superseded() "neither version has a node, and a newer one is running", "两个版本都没有节点，且已有更新的版本在运行";
+    overtaken(newer: Text) "it was on hold, and {newer} is newer", "发布处于挂起状态，且已有更新的版本 {newer}";
     replaced() "replaced by another rollout", "被另一次发布取代";
     paused(by: Text) "paused by {by}", "由 {by} 暂停";
     aborted(by: Text) "aborted by {by}", "由 {by} 中止";
@@ -149,6 +155,27 @@ reasons! {
         "{to} has failed or overdue requests for {paths}; wait for more evidence, or decide with \
          `kengerctl rollout abort {ns}` or `kengerctl rollout accept {ns}`",
         "{to} 上 {paths} 的请求失败或超时；请等待更多证据，或用 `kengerctl rollout abort {ns}` 或 `kengerctl rollout accept {ns}` 做出决定";
+    or_abort(reason: Reason, ns: Text)
+        "{reason}, and otherwise `kengerctl rollout abort {ns}`",
+        "{reason}，否则请运行 `kengerctl rollout abort {ns}`";
+    responses(subject: Reason, to: Text, canary: Reason, from: Text, stable: Reason)
+        "{subject}: {to} {canary}, and {from} {stable}",
+        "{subject}：{to} {canary}，而 {from} {stable}";
+    checks_differ(check: Text, canary: Reason, from: Text, stable: Reason)
+        "checks of {check} {canary}; those on {from} {stable}",
+        "对 {check} 的检查{canary}；在 {from} 上的检查{stable}";
+    not_tested(summary: Reason, paths: Reason)
+        "{summary}. Not tested, because checks do not log in or write and no client came: {paths}",
+        "{summary}。以下路径未经测试（检查不会登录或写入，期间也没有客户端访问）：{paths}";
+    only_checked(summary: Reason)
+        "{summary}. Logins and writes were not tested, because no client came",
+        "{summary}。期间没有客户端访问，登录和写入未经测试";
+    release_regressed(ns: Text, evidence: Reason)
+        "a path of {ns} that the last rollout could not test fails since then: {evidence}",
+        "{ns} 中上次发布未能测试的路径在发布后出现故障：{evidence}";
+    roll_back_release(ns: Text, from: Text)
+        "roll back with `kenger deploy {ns} --rollback`, or start the old nodes and run `kengerctl split set {ns} {from}`",
+        "请用 `kenger deploy {ns} --rollback` 回滚，或启动旧版本的节点后运行 `kengerctl split set {ns} {from}`";
     awaiting_paths(paths: Reason, to: Text)
         "waiting for the first response of {to} to {paths}",
         "等待 {to} 对 {paths} 的首个响应";
@@ -265,6 +292,11 @@ reasons! {
     redirect_loop() "redirected in a loop", "陷入重定向循环";
     render_error() "contained the digest of a React server error", "包含 React 服务端错误的 digest";
     empty_body() "returned an empty body", "返回了空的响应体";
+    assets_gone() "returned 200 without any of the page's scripts and stylesheets", "返回 200，但页面不再引用任何脚本或样式表";
+    same_page() "returned 200 with the same page as for other URLs", "返回 200，但与其他 URL 的页面相同";
+    data_gone() "returned 200 with a fraction of the data", "返回 200，但数据只剩一小部分";
+    cors_denied() "returned 200, but did not allow the client's origin (CORS)", "返回 200，但不允许客户端所在的源跨域访问";
+    html_for_data() "returned 200 with HTML instead of JSON", "返回 200，但内容是 HTML 而不是 JSON";
     text_missing(text: Text) "lacked the text \"{text}\"", "缺少文本“{text}”";
     status_for_text(status: Text, text: Text)
         "returned {status} without the text \"{text}\"",
