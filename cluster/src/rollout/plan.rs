@@ -7,8 +7,7 @@ use kenger_types::policy::Policy;
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Replacement;
 use kenger_types::rollout_options::RolloutOptions;
-use kenger_types::rollout_plan::{self, quiet};
-use kenger_types::{Invalid, NamespaceName, Share, traffic};
+use kenger_types::{Invalid, NamespaceName, Share, rollout_plan, traffic};
 
 use super::hold::has_auto_rollouts;
 
@@ -75,7 +74,7 @@ impl<'a> RolloutPlan<'a> {
         })
     }
 
-    /// Follows the service with the fewest requests, and the one with the smallest canary.
+    /// The shares follow the service with the fewest requests, and the one with the smallest canary.
     fn choose_pace(&mut self, gateways: &[WithDiagnostics<Gateway>]) {
         // The steps of a manual rollout do not wait for requests, so low traffic is no reason to skip one.
         let is_measured = self.services.iter().all(|service| is_traffic_known(gateways, &service.ns));
@@ -83,21 +82,21 @@ impl<'a> RolloutPlan<'a> {
             return;
         }
 
-        let rates =
-            || self.services.iter().map(|service| traffic::requests_per_second(gateways, &service.ns));
-        if self.may_hurry() && rates().all(|rate| rate < quiet::REQUESTS_PER_SECOND) {
-            self.request.steps = Some(quiet::steps());
-            self.request.step_seconds = Some(quiet::STEP_SECONDS);
-            self.request.bake_seconds = Some(quiet::BAKE_SECONDS);
-            return;
+        let rates = self.services.iter().map(|service| traffic::requests_per_second(gateways, &service.ns));
+        let lowest_rate = rates.clone().fold(f64::INFINITY, f64::min);
+        let capacities = self.services.iter().filter_map(|service| capacity(self.state, service));
+        let capacity = capacities.min().unwrap_or(Share::ALL);
+        if self.may_hurry() {
+            let (step_seconds, bake_seconds) = rollout_plan::automatic_times(rates.fold(0.0, f64::max));
+            self.request.steps = Some(rollout_plan::automatic_steps(lowest_rate, capacity));
+            self.request.step_seconds = Some(step_seconds);
+            self.request.bake_seconds = Some(bake_seconds);
+        } else {
+            self.request.steps = Some(rollout_plan::steps_within(lowest_rate, capacity));
         }
-
-        let rate = rates().fold(f64::INFINITY, f64::min);
-        let capacity = self.services.iter().filter_map(|service| capacity(self.state, service)).min();
-        self.request.steps = Some(rollout_plan::steps_within(rate, capacity.unwrap_or(Share::ALL)));
     }
 
-    /// Returns whether the rollout gets the [`quiet`] pace if it has no traffic.
+    /// Returns whether the times of the rollout follow its traffic.
     fn may_hurry(&self) -> bool {
         let Self { state, request, services } = self;
         let has_times = request.step_seconds.is_some() || request.bake_seconds.is_some();

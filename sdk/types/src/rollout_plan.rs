@@ -15,6 +15,9 @@ pub const PROMOTED_REFERENCE_SHARE: Share = Share::percent(5);
 /// In the last step, the stable version keeps about this many requests per second as the reference.
 const REFERENCE_PER_SECOND: f64 = 2.0;
 
+/// From this rate on, a rollout has all default steps and times.
+const BUSY_PER_SECOND: f64 = 200.0;
+
 /// A canary node may get this many times the requests that a stable node had before the rollout.
 const LOAD_MAX: u64 = 2;
 
@@ -25,7 +28,7 @@ pub mod quiet {
     use crate::Share;
     use crate::rollout::Steps;
 
-    /// A site is quiet below this rate.
+    /// Below this rate, [`automatic_times`](super::automatic_times) differ from this pace by only a few seconds.
     pub const REQUESTS_PER_SECOND: f64 = 2.0;
     /// Replaces the default of [`RolloutSettings::step_seconds`](crate::rollout::RolloutSettings::step_seconds).
     pub const STEP_SECONDS: u32 = 10;
@@ -36,6 +39,20 @@ pub mod quiet {
     pub fn steps() -> Steps {
         vec![Share::percent(25), Share::ALL].try_into().unwrap_or_default()
     }
+}
+
+/// Returns the step time and the bake time of an automatic rollout, in seconds. They grow evenly from the [`quiet`] pace to the default one.
+pub fn automatic_times(requests_per_second: f64) -> (u32, u32) {
+    let busyness = (requests_per_second / BUSY_PER_SECOND).clamp(0.0, 1.0);
+    let between = |quiet: u32, busy: u32| quiet + (f64::from(busy - quiet) * busyness) as u32;
+    let RolloutSettings { step_seconds, bake_seconds, .. } = RolloutSettings::default();
+    (between(quiet::STEP_SECONDS, step_seconds), between(quiet::BAKE_SECONDS, bake_seconds))
+}
+
+/// As [`steps_within`], for an automatic rollout. If it begins at 25%, it has only the [`quiet`] steps.
+pub fn automatic_steps(requests_per_second: f64, capacity: Share) -> Steps {
+    let steps = steps_within(requests_per_second, capacity);
+    if steps.share(1) == quiet::steps().share(1) { quiet::steps() } else { steps }
 }
 
 /// Returns the largest share that canary nodes with this total weight may get.
@@ -54,7 +71,7 @@ pub fn steps(requests_per_second: f64) -> Steps {
 /// As [`steps`], but begins with a smaller share if the first one would exceed the canary's [`capacity`].
 pub fn steps_within(requests_per_second: f64, capacity: Share) -> Steps {
     let percent = match requests_per_second {
-        200.0.. => 1,
+        BUSY_PER_SECOND.. => 1,
         10.0.. => 5,
         _ => 25,
     };

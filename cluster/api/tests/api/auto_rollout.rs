@@ -220,7 +220,7 @@ async fn an_explicit_start_joins_or_replaces_the_automatic_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_quiet_site_without_a_pace_gets_the_short_one() {
+async fn the_pace_follows_the_traffic_unless_one_is_given() {
     let server = one(options()).await;
     set_policy(&server, json!({"auto": true})).await;
     register(&server, 1).await;
@@ -235,14 +235,14 @@ async fn only_a_quiet_site_without_a_pace_gets_the_short_one() {
 
     assert!(start(json!({})).await.text.contains("none reports for web"));
     report_traffic(&server, 1, 30).await;
-    assert_eq!(pace(&rollout_to(&server, "v2").await), json!([[25, 100], 10, 30]));
+    assert_eq!(pace(&rollout_to(&server, "v2").await), json!([[25, 100], 10, 31]));
 
     for (seq, (per_minute, body, expected, checks)) in (2..).zip([
         (0, json!({}), json!([[25, 100], 10, 30]), json!(["/"])),
         (0, json!({"checks": ["/up"]}), json!([[25, 100], 10, 30]), json!(["/up"])),
         (0, json!({"bake_seconds": 5}), json!([[25, 50, 100], 60, 5]), json!(["/"])),
         (0, json!({"checks": []}), json!([[25, 50, 100], 60, 600]), json!([])),
-        (600, json!({}), json!([[5, 25, 50, 100], 60, 600]), json!(["/"])),
+        (600, json!({}), json!([[5, 25, 50, 100], 12, 58]), json!(["/"])),
     ]) {
         report_traffic(&server, seq, per_minute).await;
         let rollout = start(body.clone()).await.data().clone();

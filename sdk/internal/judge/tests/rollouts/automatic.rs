@@ -2,7 +2,7 @@
 
 use kenger_judge::{Arm, Client, DEAD_SECONDS};
 use kenger_types::rollout::RolloutState::{Blocked, Done, RolledBack};
-use kenger_types::rollout_plan::{Checks, estimate, quiet};
+use kenger_types::rollout_plan::{Checks, estimate};
 use kenger_types::step_report::VersionHealth;
 
 use crate::workload::{Clients, Defect, Service, World};
@@ -12,11 +12,8 @@ const GOAL_SECONDS: u32 = 100;
 
 fn quiet_site(root_status: u16, defect: Defect, seed: u64) -> World {
     let mut world = World::new(0, Clients::Random, Service::Fast, defect, seed);
-    world.is_auto = true;
+    world.make_automatic();
     world.workload.root_status = root_status;
-    world.rollout.steps = quiet::steps();
-    world.rollout.settings.step_seconds = quiet::STEP_SECONDS;
-    world.rollout.settings.bake_seconds = quiet::BAKE_SECONDS;
     world
 }
 

@@ -119,6 +119,16 @@ impl<T: Traffic> World<T> {
         }
     }
 
+    /// Takes the checks and the pace of an automatic rollout.
+    pub(crate) fn make_automatic(&mut self) {
+        let Rollout { steps, settings, .. } = &mut self.rollout;
+        *steps = rollout_plan::automatic_steps(self.requests_per_second, Share::ALL);
+        (settings.step_seconds, settings.bake_seconds) =
+            rollout_plan::automatic_times(self.requests_per_second);
+        self.options.checks = vec!["/".parse().unwrap()];
+        self.is_auto = true;
+    }
+
     /// Runs for this many seconds, or until the rollout has ended.
     pub(crate) fn run(&mut self, seconds: u32) -> RolloutState {
         let end = self.now + seconds;

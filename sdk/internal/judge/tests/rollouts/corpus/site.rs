@@ -7,7 +7,7 @@ use fastrand::Rng;
 use kenger_judge::{Arm, Attempt, Client, History};
 use kenger_types::outcome::Outcome;
 use kenger_types::reason;
-use kenger_types::rollout_plan::{CHECKS_PER_SECOND, quiet};
+use kenger_types::rollout_plan::CHECKS_PER_SECOND;
 
 use super::file::{Cache, Endpoint, Exception, Scenario};
 use crate::workload::log_normal;
@@ -48,14 +48,8 @@ impl<'a> World<Site<'a>> {
         let mut world = Self::start(site, scenario.site.requests_per_second, format!("seed {seed}"), random);
         world.stable_nodes = scenario.nodes.v1.unwrap_or(2);
         world.canary_nodes = scenario.nodes.v2.unwrap_or(2);
-        world.is_auto = scenario.site.auto_rollout;
-        world.options.checks.extend(world.is_auto.then(|| "/".parse().unwrap()));
-        if world.is_auto && world.requests_per_second < quiet::REQUESTS_PER_SECOND {
-            world.rollout.steps = quiet::steps();
-            world.rollout.settings.step_seconds = quiet::STEP_SECONDS;
-            world.rollout.settings.bake_seconds = quiet::BAKE_SECONDS;
-        }
-        if world.is_auto {
+        if scenario.site.auto_rollout {
+            world.make_automatic();
             world.record_history();
         }
         world
