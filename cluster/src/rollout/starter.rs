@@ -183,7 +183,11 @@ impl Turn<'_> {
         match (self.namespace.active_rollout(), observed.serving.as_slice()) {
             (Some(rollout), serving) if is_gone && is_unattended(rollout) => {
                 self.successor(serving, &candidates).await?;
-                self.abort(rollout).await
+                self.abort(rollout, reason::superseded()).await
+            }
+            (Some(rollout), _) if self.may_overtake(rollout) => {
+                self.successor(&[], &candidates[..1]).await?;
+                self.abort(rollout, reason::overtaken(newest.label())).await
             }
             (Some(_), _) => Ok(()),
             (None, [stable]) if observed.vacant == 0 => self.start(stable, newest).await,
@@ -225,13 +229,24 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Ends a rollout in which neither version has a node, so that a third one can take over.
-    async fn abort(&self, rollout: &Rollout) -> Result<(), Obstacle> {
+    /// Returns whether a newer version need not wait for a rollout: the judge holds it, and the stable version can take its share back.
+    fn may_overtake(&self, rollout: &Rollout) -> bool {
+        rollout.state == RolloutState::Blocked
+            && is_unattended(rollout)
+            && self
+                .state
+                .version_weights(self.namespace.id)
+                .get(&rollout.from)
+                .is_some_and(|weight| *weight > 0)
+    }
+
+    /// Ends a rollout, so that a third version can have its turn.
+    async fn abort(&self, rollout: &Rollout, reason: Reason) -> Result<(), Obstacle> {
         self.propose(Command::SteerRollout {
             key: NamespaceKey::Id(self.namespace.id),
             seen: Some(SeenRollout { id: rollout.id, step: rollout.step, state: rollout.state }),
             action: RolloutAction::Abort,
-            reason: RolloutReason::new(reason::superseded(), self.state.schema()),
+            reason: RolloutReason::new(reason, self.state.schema()),
             evidence: Vec::new(),
         })
         .await
