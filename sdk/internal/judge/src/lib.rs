@@ -14,8 +14,9 @@ mod measure;
 pub use compare::analysis::Analysis;
 pub use decide::decision::{Decision, Finding, decide};
 pub use decide::watch::{Assessment, DEAD_SECONDS, Watch};
-pub use measure::meter::{Attempt, Client, History, Meter};
+pub use measure::meter::{Attempt, Client, History, Meter, Pattern};
 pub use measure::observation::{Observation, OnlineNode, StepReports, VersionNodes};
+pub use measure::word::Word;
 
 /// One of the two versions in a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

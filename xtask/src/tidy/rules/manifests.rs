@@ -39,7 +39,10 @@ const GRAPH: &[(&str, &[&str])] = &[
         ],
     ),
     ("kenger-page", &["kenger-types"]),
-    ("kenger-api", &["kenger-cluster", "kenger-net", "kenger-page", "kenger-process", "kenger-types"]),
+    (
+        "kenger-api",
+        &["kenger-cluster", "kenger-judge", "kenger-net", "kenger-page", "kenger-process", "kenger-types"],
+    ),
     (
         "kenger-adapters",
         &["kenger-api", "kenger-cluster", "kenger-grpc", "kenger-outbound", "kenger-tls", "kenger-types"],

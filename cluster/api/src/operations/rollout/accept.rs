@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use kenger_cluster::state::{Command, NamespaceKey, Rejection};
+use kenger_judge::Pattern;
 use kenger_types::api::{AcceptedPaths, RolloutAccept};
 use kenger_types::{ErrorCode, parse};
 
@@ -106,25 +107,11 @@ fn select(named: &[String], changed: &[String], accepted: &BTreeSet<String>) -> 
     Ok(&paths - accepted)
 }
 
-/// Returns whether a pattern such as `/orders/*` stands for a path. As in the judge, `*` is an id, and not a plain word.
+/// Returns whether a pattern such as `/orders/*` stands for a path. `/**` would cover every typo.
 fn covers(pattern: &str, path: &str) -> bool {
-    if pattern == path {
-        return true;
-    }
-
-    let is_id = |stem: &str| stem.contains(|char: char| !char.is_ascii_alphabetic() && !"-_.".contains(char));
-    let mut segments = path.split('?').next().unwrap_or_default().split('/');
-    for expected in pattern.split('/') {
-        let Some(segment) = segments.next() else { return false };
-        match expected.strip_prefix('*') {
-            // At the root, it would cover every typo.
-            Some("*") => return pattern != "/**",
-            Some(extension) if segment.strip_suffix(extension).is_some_and(is_id) => {}
-            _ if segment == expected => {}
-            _ => return false,
-        }
-    }
-    segments.next().is_none()
+    let is_below = pattern.strip_suffix("**").is_some_and(|directory| path.starts_with(directory));
+    let is_counted = Pattern::new(b"GET", path.as_bytes()).belongs_to(&format!("GET {pattern}"));
+    pattern == path || (pattern != "/**" && (is_below || is_counted))
 }
 
 /// Reads the method and path of `POST /orders/*` or `/old`.

@@ -1,5 +1,7 @@
 //! What the path of a URL suggests about a resource.
 
+use kenger_judge::Word;
+
 /// Extensions of the files that bundlers write.
 const CODE_EXTENSIONS: [&[u8]; 5] = [b"js", b"css", b"mjs", b"wasm", b"map"];
 const MEDIA_EXTENSIONS: [&[u8]; 16] = [
@@ -7,8 +9,8 @@ const MEDIA_EXTENSIONS: [&[u8]; 16] = [
     b"eot", b"mp3", b"mp4", b"webm",
 ];
 const ASSET_DIRECTORIES: [&[u8]; 2] = [b"/assets/", b"/static/"];
-/// Minimum length of a content hash that does not mix letters and digits.
-const HASH_BYTES_MIN: usize = 8;
+/// The words by which two builds can differ.
+const BUILD_IDS: [Word; 4] = [Word::CamelCase, Word::Version, Word::ShortHash, Word::Hash];
 
 /// Returns the FNV-1a hash, which is the same on all gateways.
 pub(super) fn hash(bytes: &[u8]) -> u32 {
@@ -63,12 +65,12 @@ impl<'a> Path<'a> {
 
     /// Returns whether a word of the path may be a version or a hash, such as `v2` or `BxKeaZqw`.
     pub(super) fn has_id(self) -> bool {
-        words(self.without_extension()).any(is_id)
+        Word::is_any(&BUILD_IDS, self.without_extension())
     }
 
     /// Returns whether such a word is so long that it is almost certainly a hash.
     pub(super) fn has_hash(self) -> bool {
-        words(self.0).any(|word| word.len() >= HASH_BYTES_MIN && word.iter().any(u8::is_ascii_digit))
+        Word::is_any(&[Word::Hash], self.0)
     }
 
     /// Returns a hash that ignores the segments with an id, if there are any.
@@ -77,7 +79,7 @@ impl<'a> Path<'a> {
         // A name such as `createOrder` is no id: it would make all procedures of an API look alike.
         let has_digit = |segment: &[u8]| segment.iter().any(u8::is_ascii_digit);
         let is_file = stem.len() < self.0.len();
-        let is_ignored = |segment| words(segment).any(is_id) && (is_file || has_digit(segment));
+        let is_ignored = |segment| Word::is_any(&BUILD_IDS, segment) && (is_file || has_digit(segment));
         let segments = stem.split_inclusive(|byte| *byte == b'/');
         let shape = segments.map(|segment| if is_ignored(segment) { b"*" } else { segment });
         self.has_id().then(|| shape.fold(hash(&self.0[stem.len()..]), extend_hash))
@@ -107,15 +109,6 @@ impl<'a> Path<'a> {
         let dot = memchr::memrchr(b'.', name)?;
         Some((&name[..dot], &name[dot + 1..]))
     }
-}
-
-fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    text.split(|byte| !byte.is_ascii_alphanumeric())
-}
-
-fn is_id(word: &[u8]) -> bool {
-    let is_mixed = word.iter().any(u8::is_ascii_digit) && word.iter().any(u8::is_ascii_alphabetic);
-    is_mixed || (word.len() >= HASH_BYTES_MIN && !word[1..].iter().all(u8::is_ascii_lowercase))
 }
 
 #[cfg(test)]

@@ -11,3 +11,4 @@ pub(crate) mod meter;
 pub(crate) mod observation;
 pub(crate) mod rate;
 pub(crate) mod signal;
+pub(crate) mod word;

@@ -19,7 +19,7 @@ use kenger_types::{Reason, Revision};
 use self::cell::Cell;
 pub use self::history::History;
 use self::paths::{PathEntry, PathTable};
-use self::pattern::Pattern;
+pub use self::pattern::Pattern;
 use crate::Arm;
 use crate::measure::cohort::{self, COHORTS, INDEPENDENT};
 

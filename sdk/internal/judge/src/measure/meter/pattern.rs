@@ -3,6 +3,8 @@
 //! Patterns appear in verdicts, logs and chat messages. Clients choose the path, so only short segments of plain characters are
 //! kept, and never the query.
 
+use crate::measure::word::Word;
+
 const BYTES_MAX: usize = 96;
 const SEGMENTS_MAX: usize = 5;
 const SEGMENT_BYTES_MAX: usize = 24;
@@ -11,13 +13,13 @@ const EXTENSION_BYTES_MAX: usize = 5;
 const REST: &[u8] = b"/**";
 
 #[derive(Debug, Clone)]
-pub(super) struct Pattern {
+pub struct Pattern {
     bytes: [u8; BYTES_MAX],
     length: usize,
 }
 
 impl Pattern {
-    pub(super) fn new(method: &[u8], target: &[u8]) -> Self {
+    pub fn new(method: &[u8], target: &[u8]) -> Self {
         let mut pattern = Self { bytes: [0; BYTES_MAX], length: 0 };
         pattern.push(match method {
             b"GET" | b"HEAD" | b"POST" | b"PUT" | b"PATCH" | b"DELETE" | b"OPTIONS" => method,
@@ -37,12 +39,21 @@ impl Pattern {
         pattern
     }
 
+    pub fn as_str(&self) -> &str {
+        str::from_utf8(self.as_bytes()).unwrap_or_default()
+    }
+
+    /// Returns whether a gateway may have counted this pattern under a name.
+    pub fn belongs_to(&self, name: &str) -> bool {
+        name.as_bytes() == self.as_bytes() || name.as_bytes().strip_suffix(REST) == Some(self.parent())
+    }
+
     pub(super) fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }
 
     /// Returns the pattern without its last segment. A trailing slash belongs to that segment.
-    pub(super) fn parent(&self) -> &[u8] {
+    pub fn parent(&self) -> &[u8] {
         let bytes = self.as_bytes();
         let bytes = bytes.strip_suffix(b"/").unwrap_or(bytes);
         &bytes[..bytes.iter().rposition(|byte| *byte == b'/').unwrap_or(bytes.len())]
@@ -61,10 +72,10 @@ impl Pattern {
             segment.iter().rposition(|byte| *byte == b'.').filter(|dot| is_extension(&segment[dot + 1..]));
         let (stem, extension) = segment.split_at(dot.unwrap_or(segment.len()));
 
-        // One digit is common in names (`v1`, `oauth2`), but in a file name it is usually a version.
-        let digits = stem.iter().filter(|byte| byte.is_ascii_digit()).count();
+        // A version is part of an API's name, but changes with each build of a file.
         let is_name = segment.len() <= SEGMENT_BYTES_MAX
-            && (digits == 0 || (digits == 1 && stem.len() > 1 && extension.is_empty()))
+            && !Word::is_any(&[Word::Number, Word::ShortHash, Word::Hash], stem)
+            && (extension.is_empty() || !Word::is_any(&[Word::Version], stem))
             && stem.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
         self.push(if is_name { stem } else { b"*" });
         self.push(extension);
@@ -96,6 +107,8 @@ mod tests {
             ("GET", "/api/v1/orders/7/items/", "GET /api/v1/orders/*/items/**"),
             ("PUT", "/users/0b9f2c1e-77aa-4c1d-9a55-3f0e8d1b2c3d/", "PUT /users/*/"),
             ("GET", "/static/main.v2.js", "GET /static/*.js"),
+            ("GET", "/s/BxKeAZqw/abcdefg7/Xk3f/aBcD", "GET /s/*/*/*/*"),
+            ("POST", "/oauth2/shop.v1.Users/GetUserById", "POST /oauth2/shop.v1.Users/GetUserById"),
             ("GET", "/index.php", "GET /index.php"),
             ("GET", "/<script>/%1b/ann@home/文", "GET /*/*/*/*"),
             ("<b>", "*", "OTHER /*"),
