@@ -1,4 +1,4 @@
-//! Files that survive a crash: the caches of the registry's state and of the certificate keys.
+//! Files that survive a crash: the caches of the registry's state, the certificate keys and the history of requests.
 //!
 //! The first line has the format and the checksum of the rest, which is JSON. A corrupt file, or one with another
 //! format, is not used. Only the owner can read the files: they have private keys, and the headers that routes set, which

@@ -23,6 +23,7 @@ use crate::dial::Dialer;
 use crate::discovery::{self, cache};
 use crate::error::RunError;
 use crate::health::{self, run_synthetic_checks};
+use crate::history_file;
 use crate::open_files;
 use crate::outage;
 use crate::registry_copy::RegistryCopy;
@@ -77,6 +78,8 @@ pub struct Gateway {
     access_log: Option<AccessLog>,
     /// The task that writes the cache, and the token that makes it write for the last time.
     cache: Option<(AbortHandle, CancellationToken)>,
+    /// The task that stores the history of requests. It ends after `stop`.
+    history: Option<JoinHandle<()>>,
 }
 
 /// Runs a gateway until `shutdown`, or until another process replaces it: then cancels `replaced`. Then finishes its requests.
@@ -178,6 +181,7 @@ impl Gateway {
             .with_default_token(config.adapter_token.clone());
         let api = Arc::new(Admin { config, sources, registry, limits, stop: leaving.clone() });
         spawn(&mut tasks, "the admin API", admin::serve(api, admin_listener, shutdown));
+        let has_predecessor = predecessor.is_some();
         if let Some(predecessor) = predecessor {
             predecessor.replace().await;
             tracing::info!("this process has replaced the gateway that listened here");
@@ -192,6 +196,9 @@ impl Gateway {
             let writing = cache::write_on_change(path, registry_changed, router, feed, last_write.clone());
             (spawn(&mut tasks, "the cache", writing), last_write)
         });
+        let history = cache_file
+            .clone()
+            .map(|path| tokio::spawn(history_file::maintain(path, router, has_predecessor, stop.clone())));
         let outages = outage::report(reporter.client.clone(), reporter.name.clone(), cache_file.clone());
         spawn_until(&mut tasks, "the reports of outages", &stop_admin, outages);
         if let Some((path, store)) = cache_file.zip(reporter.certificates.clone()) {
@@ -229,6 +236,7 @@ impl Gateway {
             reporter,
             access_log,
             cache,
+            history,
         })
     }
 
@@ -326,6 +334,9 @@ impl Gateway {
         if let Some((writing, last_write)) = &self.cache {
             last_write.cancel();
             while !writing.is_finished() && self.tasks.join_next().await.is_some() {}
+        }
+        if let Some(history) = self.history.take() {
+            let _ = history.await;
         }
         self.tasks.shutdown().await;
         self.reporter.stopped().await;

@@ -13,6 +13,7 @@
 //! * `proxy`: the data plane, which forwards requests by these tables;
 //! * `health`: makes the health checks;
 //! * `discovery`: passes the events of the registry, or the cache file, to `routing`;
+//! * `history_file`: stores what `routing` has learned from requests;
 //! * `registry_copy`: lets the program's name server read the state that `routing` has;
 //! * `request_rate`: estimates the requests per second of each namespace;
 //! * `report`: reports to the registry which revision the gateway routes by;
@@ -39,6 +40,7 @@ mod gateway;
 mod grpc_health;
 mod head;
 mod health;
+mod history_file;
 mod open_files;
 mod outage;
 mod proxy;

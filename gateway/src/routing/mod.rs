@@ -37,5 +37,7 @@ pub(crate) use tables::target::NodeHealth;
 pub(crate) use versions::active_rollout::{ActiveRollout, final_outcome};
 pub(crate) use versions::choice::Choice;
 pub(crate) use versions::release::{Mark, Side};
+pub(crate) use versions::safe_urls::{Origin, SafeUrl, may_have_secret};
 pub(crate) use versions::skew::{Blame, Miss, OtherVersion, PageScanner, VersionPin};
+pub(crate) use versions::stable_history::Sample;
 pub(crate) use versions::version_traffic::{TrafficCounters, VersionSlot};

@@ -7,30 +7,23 @@ use crate::rollouts::{nodes, response, roll_out, step_report};
 use crate::support::{Service, TestGateway, run};
 
 #[test]
-fn a_rollout_gets_the_earlier_requests_of_its_stable_version_only() {
+fn a_known_path_that_the_canary_rejects_is_not_taken_for_a_scanner() {
     run(async {
-        let service = || Service::answering(|_| async { response(200, "") });
-        let stable = service().await;
-        let canary = service().await;
+        let stable = Service::named("v1").await;
+        let canary = Service::answering(|_| async { response(403, "") }).await;
         let rig = TestGateway::start(nodes(&stable, &canary)).await;
+        roll_out(&rig, 0, json!({"id": 1, "state": "aborted"})).await;
+        assert_eq!(rig.get("/rare").await.status, 200);
 
-        for (id, version, expected) in [(10, "v1", &[("GET /rare", 1)][..]), (20, "v2", &[])] {
-            roll_out(
-                &rig,
-                100,
-                json!({"id": id, "state": "done", "from": "v0", "to": version, "shares": {version: 100}}),
-            )
-            .await;
-            assert_eq!(rig.get("/rare").await.status, 200);
-            roll_out(&rig, 0, json!({"id": id + 1})).await;
-
-            let paths = step_report(&rig).await.paths;
-            let history: Vec<_> = paths
-                .iter()
-                .map(|path| (path.pattern.as_str(), path.history.get(Counter::Accepted)))
-                .collect();
-            assert_eq!(history, expected);
-            assert!(paths.iter().all(|path| path.stable.is_zero()));
+        roll_out(&rig, 100, json!({})).await;
+        for path in ["/rare", "/wp-admin"] {
+            assert_eq!(rig.get(path).await.status, 403);
         }
+
+        let mut paths = step_report(&rig).await.paths;
+        paths.retain(|path| path.pattern != "ANY /**");
+        let [rare] = &paths[..] else { panic!("{paths:?}") };
+        assert_eq!(rare.history.get(Counter::Accepted), 1);
+        assert_eq!([&rare.canary_statuses[..], &rare.stable_statuses], [[403], [200]]);
     });
 }

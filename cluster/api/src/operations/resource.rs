@@ -111,6 +111,9 @@ fn later_fields(write: &ResourceWrite) -> Option<(Schema, &'static str)> {
     match write.key.kind.as_str() {
         Policy::NAME => {
             let policy = spec.decode::<Policy>().ok()?;
+            if policy.rollout.no_replay.is_some() {
+                return Some((Schema::V6, "the policy's `no_replay`"));
+            }
             (policy.rollout.has_veto_fields() || policy.timeouts.hold.is_some())
                 .then_some((Schema::V5, "the policy's texts, queries and hold timeout"))
         }

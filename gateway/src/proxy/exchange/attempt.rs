@@ -16,6 +16,7 @@ use super::request_context::RequestContext;
 use super::response_head::{self, Responder};
 use super::shield::Shield;
 use super::websocket::WebSocketWatch;
+use crate::clock::unix_now;
 use crate::proxy::error::ProxyError;
 use crate::proxy::frame::{ClientEnd, NodeError};
 use crate::proxy::message::{NodeUrls, Request, ResponseHead, ResponseRules, Site};
@@ -211,6 +212,9 @@ impl<'a> Attempt<'a> {
     pub(super) fn withholds(&mut self, status: u16, text: &[u8]) -> bool {
         let Attempts { pin, shield, destination, .. } = self.attempts;
         destination.table.home.learn(&self.request.head, status, text);
+        if self.attempts.is_sampled {
+            self.learn_url(status, text);
+        }
         if matches!(status, 302 | 303) {
             self.outcome.record_redirect(&self.request.head, text);
         }
@@ -225,6 +229,16 @@ impl<'a> Attempt<'a> {
             }
         }
         self.is_shielded && Outcome::of_status(status) == Outcome::ServerError
+    }
+
+    #[cold]
+    fn learn_url(&self, status: u16, text: &[u8]) {
+        let table = &self.attempts.destination.table;
+        let urls = &mut table.history.lock().urls;
+        urls.learn(&self.request.head, status, text, unix_now());
+        if !table.load().replays() {
+            urls.clear();
+        }
     }
 
     #[cold]

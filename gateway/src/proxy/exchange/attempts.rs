@@ -48,6 +48,8 @@ pub(super) struct Attempts<'a> {
     count: usize,
     /// Retries that do not count against `attempts_max`.
     free: usize,
+    /// The namespace's history learns from the latest attempt.
+    pub(super) is_sampled: bool,
     pub(super) shield: Shield,
     pub(super) withheld: Cell<Option<Box<WithheldResponse>>>,
 }
@@ -64,6 +66,7 @@ impl<'a> Attempts<'a> {
             endpoints: [None; ATTEMPTS_MAX],
             count: 0,
             free: 0,
+            is_sampled: false,
             shield: Shield::Off,
             withheld: Cell::new(None),
         }
@@ -283,10 +286,14 @@ impl<'a> Attempts<'a> {
         let place = self.choice.place().filter(|_| is_drawn);
         let account =
             Account { destination: Rc::clone(&self.destination), version: *version, worker, is_drawn, place };
+        let history = &self.destination.table.history;
+        let is_stable = table.rollout.is_none() || *side == Some(Side::Old);
+        self.is_sampled = is_drawn && is_stable && history.samples(timer.last_progress(), head);
         let metered = match &table.rollout {
             _ if !is_drawn => None,
             Some(rollout) => side.and_then(|side| rollout.begin(worker, &self.choice, side, head)),
-            None => table.history.as_ref().and_then(|history| history.begin(timer.last_progress(), head)),
+            None => (self.is_sampled && table.sole_version == Some(*version))
+                .then(|| history.begin(timer.last_progress(), head)),
         };
 
         Picked {

@@ -52,7 +52,7 @@ pub(in crate::routing) struct ClientResponse<'a> {
     pub(in crate::routing) content: Content,
     has_cache_headers: bool,
     /// The application lets caches reuse the response.
-    is_reusable: bool,
+    pub(in crate::routing) is_reusable: bool,
     has_no_store: bool,
     has_no_transform: bool,
     has_private: bool,
@@ -113,7 +113,7 @@ impl<'a> ClientResponse<'a> {
     }
 
     /// Returns whether the application means the response for one client.
-    pub(super) fn is_personal(&self) -> bool {
+    pub(in crate::routing) fn is_personal(&self) -> bool {
         self.has_no_store || self.has_private || self.sets_cookie
     }
 

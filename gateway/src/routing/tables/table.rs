@@ -21,7 +21,7 @@ use crate::routing::versions::choice::{Choice, Chooser, RoutingSplit};
 use crate::routing::versions::release::{Mark, Side};
 use crate::routing::versions::skew::{HomePage, SkewProtection, VersionPin};
 use crate::routing::versions::stable_history::StableHistory;
-use crate::routing::versions::version_traffic::VersionCounters;
+use crate::routing::versions::version_traffic::{VersionCounters, VersionSlot};
 
 /// The current table of one namespace, and the counters of its requests.
 pub(crate) type SharedTable = Arc<CurrentTable>;
@@ -32,6 +32,7 @@ pub(crate) struct CurrentTable {
     table: ArcSwap<Table>,
     pub(crate) traffic: VersionCounters,
     pub(crate) home: Arc<HomePage>,
+    pub(crate) history: StableHistory,
     /// The number of requests that wait for a node.
     pub(crate) held_requests: AtomicUsize,
 }
@@ -42,6 +43,7 @@ impl CurrentTable {
             table: ArcSwap::from_pointee(table),
             traffic: VersionCounters::new(workers),
             home: Arc::default(),
+            history: StableHistory::new(),
             held_requests: AtomicUsize::new(0),
         }
     }
@@ -76,7 +78,8 @@ pub(crate) struct Table {
     /// That of the policy, unless the namespace has been without a ready node for longer.
     pub(crate) hold_timeout: Option<Duration>,
     pub(crate) rollout: Option<ActiveRollout>,
-    pub(crate) history: Option<Arc<StableHistory>>,
+    /// Present if one version has all requests, and no rollout is active.
+    pub(crate) sole_version: Option<VersionSlot>,
     pub(in crate::routing) skew: Option<SkewProtection>,
     affinity: Option<SessionAffinity>,
     selection: Selection,
@@ -106,7 +109,7 @@ impl Table {
             policy: Arc::default(),
             hold_timeout: None,
             rollout: None,
-            history: None,
+            sole_version: None,
             skew: None,
             affinity: None,
             selection: Selection::Nothing,
@@ -169,7 +172,7 @@ impl Table {
             policy: Arc::default(),
             hold_timeout: None,
             rollout: None,
-            history: None,
+            sole_version: None,
             skew: None,
             affinity: balancing.affinity,
             groups: groups.drain(..).flatten().collect(),
@@ -187,6 +190,11 @@ impl Table {
     /// Returns the endpoints that serve by weight, without those that only rules demand.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
         self.groups.iter().flat_map(|group| &group.backends).map(|backend| &backend.endpoint)
+    }
+
+    /// Returns whether the policy lets the gateway remember and replay URLs. To a gRPC server, a check would be a call.
+    pub(crate) fn replays(&self) -> bool {
+        self.policy.rollout.no_replay != Some(true) && self.policy.health.grpc.is_none()
     }
 
     /// Returns all endpoints that regularly get requests. An endpoint may occur several times.

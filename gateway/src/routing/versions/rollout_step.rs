@@ -13,7 +13,6 @@ use kenger_types::{ProcessId, ServiceVersion};
 use tokio::time::Instant;
 
 use super::active_rollout::ActiveRollout;
-use super::stable_history::StableHistory;
 
 /// Counts the requests since the step took effect, and judges the canary by them.
 #[derive(Debug)]
@@ -24,7 +23,7 @@ pub(in crate::routing) struct RolloutStep {
     began: Instant,
     /// The requests before the step, by version.
     before: BTreeMap<String, VersionTraffic>,
-    meter: Arc<Meter>,
+    pub(in crate::routing) meter: Arc<Meter>,
     analysis: Analysis,
 }
 
@@ -48,12 +47,6 @@ impl RolloutStep {
             before,
             meter: Arc::new(meter),
             analysis,
-        }
-    }
-
-    pub(in crate::routing) fn set_history(&self, history: &StableHistory) {
-        if let Some(history) = history.of(&self.rollout.from) {
-            self.meter.set_history(history);
         }
     }
 

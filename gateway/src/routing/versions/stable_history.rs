@@ -1,43 +1,79 @@
-//! The history of the version that a split gives all requests, for the next rollout.
+//! What the gateway has learned from the clients of a namespace, for its next rollout.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kenger_judge::{Attempt, History};
-use kenger_types::split::OTHER_VERSIONS;
-use kenger_types::{ServiceVersion, Share, Split};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::safe_urls::SafeUrls;
 use crate::head::RequestHead;
+
+/// The sample takes one request per interval on average, and this many in a burst.
+const INTERVAL_MS: u64 = 100;
+const BURST: u64 = 1_000;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Sample {
+    pub(crate) paths: History,
+    pub(crate) urls: SafeUrls,
+}
 
 #[derive(Debug)]
 pub(crate) struct StableHistory {
-    version: ServiceVersion,
     began: Instant,
-    history: History,
+    /// The time until which sampled requests have used up the rate. GETs have their own, so that they displace no rare write.
+    used_until_ms: [AtomicU64; 2],
+    sample: Mutex<Sample>,
 }
 
 impl StableHistory {
-    /// Continues the known history if its version still has all requests.
-    pub(in crate::routing) fn follow(known: Option<Arc<Self>>, split: &Split) -> Option<Arc<Self>> {
-        let (version, _) = split
-            .shares
-            .iter()
-            .find(|(version, share)| *share == Share::ALL && version.as_str() != OTHER_VERSIONS)?;
-        let new = || {
-            Arc::new(Self { version: version.clone(), began: Instant::now(), history: History::default() })
-        };
-        Some(known.filter(|known| known.version == *version).unwrap_or_else(new))
+    pub(in crate::routing) fn new() -> Self {
+        Self { began: Instant::now(), used_until_ms: Default::default(), sample: Mutex::default() }
     }
 
-    pub(super) fn of(&self, version: &ServiceVersion) -> Option<&History> {
-        (self.version == *version).then_some(&self.history)
+    /// Returns whether a request belongs to the sample. Only then may it take the lock.
+    #[inline]
+    pub(crate) fn samples(&self, now: Instant, head: &RequestHead) -> bool {
+        let now_ms = (now - self.began).as_millis() as u64;
+        let take = |used: u64| (used < now_ms + BURST * INTERVAL_MS).then(|| used.max(now_ms) + INTERVAL_MS);
+        let used = &self.used_until_ms[usize::from(head.as_bytes().starts_with(b"GET "))];
+        used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
-    /// Counts a request if it belongs to the sample.
-    pub(crate) fn begin(&self, now: Instant, head: &RequestHead) -> Option<Attempt> {
-        self.history.samples(now - self.began).then(|| {
-            let (method, target) = head.method_and_target();
-            self.history.begin(method, target)
-        })
+    /// Returns a number that grows with each sampled request.
+    pub(crate) fn progress(&self) -> u64 {
+        self.used_until_ms.iter().map(|used| used.load(Ordering::Relaxed)).sum()
+    }
+
+    pub(crate) fn begin(&self, now: Instant, head: &RequestHead) -> Attempt {
+        let (method, target) = head.method_and_target();
+        self.lock().paths.begin(method, target, now - self.began)
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Sample> {
+        self.sample.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_rate_is_bounded_for_gets_and_for_other_requests() {
+        let history = StableHistory::new();
+        for line in ["GET / HTTP/1.1\r\n", "POST / HTTP/1.1\r\n"] {
+            let mut head = RequestHead::default();
+            head.push(line.as_bytes());
+            let sampled = |second| {
+                let now = history.began + Duration::from_secs(second);
+                (0..2_000).filter(|_| history.samples(now, &head)).count()
+            };
+            assert_eq!([0, 1, 1_000].map(sampled), [1_000, 10, 1_000]);
+        }
     }
 }

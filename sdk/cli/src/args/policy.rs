@@ -171,6 +171,9 @@ struct RolloutFlags {
     /// Do not set the cookie that keeps a page and its assets on one version
     #[arg(long, switch = field(parse::boolean))]
     no_cookie: Option<Value>,
+    /// Do not remember visitors' URLs, so that checks request only the configured paths
+    #[arg(long, switch = field(parse::boolean))]
+    no_replay: Option<Value>,
     /// Wait for `rollout promote` before each step
     #[arg(long, switch = field(parse::boolean))]
     manual: Option<Value>,
@@ -225,6 +228,7 @@ impl PolicySetArgs {
             ("rollout", "allow", &rollout.allow),
             ("rollout", "no_retry", &rollout.no_retry),
             ("rollout", "no_cookie", &rollout.no_cookie),
+            ("rollout", "no_replay", &rollout.no_replay),
             ("rollout", "manual", &rollout.manual),
             ("rollout", "quiet_ok", &rollout.quiet_ok),
             ("rollout", "hold_new", &rollout.hold_new),

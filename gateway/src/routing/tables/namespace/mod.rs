@@ -17,7 +17,7 @@ use kenger_types::gateway::IneffectiveCheck;
 use kenger_types::policy::{BalancePolicy, Policy};
 use kenger_types::reason::{self, Reason};
 use kenger_types::resource::Resource;
-use kenger_types::rollout::Rollout;
+use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::{ClusterId, NamespaceName, Revision, ServiceVersion};
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ use crate::routing::versions::choice::RoutingSplit;
 use crate::routing::versions::release::Release;
 use crate::routing::versions::rollout_step::RolloutStep;
 use crate::routing::versions::skew::{Scope, SkewProtection};
-use crate::routing::versions::stable_history::StableHistory;
+use crate::routing::versions::stable_history::Sample;
 use crate::routing::versions::version_traffic::VersionSlots;
 
 /// When a gateway starts, it distributes the first checks of all nodes over this part of the check interval.
@@ -96,7 +96,6 @@ pub(in crate::routing) struct ServedNamespace {
     versions: VersionSlots,
     /// The present step of the active rollout.
     step: Option<RolloutStep>,
-    history: Option<Arc<StableHistory>>,
     decisions: Decisions,
     skew: Option<SkewProtection>,
 }
@@ -124,7 +123,6 @@ impl ServedNamespace {
             replaced: Vec::new(),
             versions: VersionSlots::default(),
             step: None,
-            history: None,
             decisions: Decisions::default(),
             skew: None,
         }
@@ -162,6 +160,9 @@ impl ServedNamespace {
                 self.needs_rebuild = true;
             }
         }
+        if self.exists && view.is_none() {
+            *self.table.history.lock() = Sample::default();
+        }
         self.exists = view.is_some();
         let rollout = view.and_then(|view| view.namespace.rollout.as_ref());
         self.decisions.set_rollout(rollout);
@@ -184,15 +185,19 @@ impl ServedNamespace {
             let shares = split.as_ref().map(|split| &split.shares);
             Some(SkewProtection::new(&scope, rollout, shares, self.skew.as_ref(), unix_now()))
         });
+        if let Some((rollout, step)) = rollout.zip(self.step.as_ref())
+            && rollout.state == RolloutState::Done
+        {
+            self.table.history.lock().paths.set_version(rollout.to.as_str(), Some(&step.meter));
+        }
         self.follow_rollout(active, options);
+        self.share_history();
+    }
 
-        // The history outlasts a rollout that is rolled back.
-        match (&self.step, &self.history) {
-            (Some(step), Some(history)) => step.set_history(history),
-            (Some(_), None) => {}
-            (None, _) => {
-                self.history = split.and_then(|split| StableHistory::follow(self.history.take(), &split));
-            }
+    /// Gives the active rollout the history, which a new process may load only after the rollout.
+    fn share_history(&self) {
+        if let Some(step) = &self.step {
+            step.meter.set_history(&self.table.history.lock().paths);
         }
     }
 
@@ -324,6 +329,7 @@ impl ServedNamespace {
     /// Adds the requests of the last second to the judgement of the active rollout. Returns its id and a reason if the new version
     /// fails.
     pub(in crate::routing) fn judge(&mut self) -> Option<(Revision, Reason)> {
+        self.share_history();
         let step = self.step.as_mut()?;
         Some((step.rollout.id, reason::in_namespace(&self.name, step.judge()?)))
     }

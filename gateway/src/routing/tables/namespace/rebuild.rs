@@ -69,8 +69,8 @@ impl ServedNamespace {
             Table::unavailable(revision, NoNodeReason::NoSuchNamespace)
         };
         table.rollout = self.step.as_ref().map(RolloutStep::active);
-        table.history.clone_from(&self.history);
         table.policy = Arc::clone(&self.policy);
+        self.prepare_history(&mut table, &candidates);
         table.hold_timeout = hold_timeout.filter(|_| !is_gap || hold_end.is_some());
         let verdict = |candidate: &Candidate<'_>| (candidate.health, table.selects(candidate));
         let verdicts: Vec<_> = candidates.iter().map(verdict).collect();
@@ -131,6 +131,23 @@ impl ServedNamespace {
             self.review_ejections(now);
         }
         Some(update)
+    }
+
+    fn prepare_history(&self, table: &mut Table, candidates: &[Candidate<'_>]) {
+        let mut sample = self.table.history.lock();
+        if !table.replays() {
+            sample.urls.clear();
+        }
+
+        let nodes = self.targets.values().zip(candidates);
+        let mut serving = nodes.filter(|(_, node)| !node.is_held() && table.selects(node));
+        if self.step.is_none()
+            && let Some((target, first)) = serving.next()
+            && serving.all(|(_, node)| node.version == first.version)
+        {
+            sample.paths.set_version(first.version, None);
+            table.sole_version = Some(target.version_slot);
+        }
     }
 
     /// Adds skew protection to a table, and schedules a rebuild for the end of its phase.

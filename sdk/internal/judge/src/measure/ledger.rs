@@ -10,6 +10,7 @@ use kenger_types::{ProcessId, Share};
 
 use super::burst::BurstDetector;
 use super::cohort::{COHORTS, INDEPENDENT};
+use super::meter::SAMPLE_REQUESTS;
 use super::rate::Rate;
 use super::signal::{Signal, requests, settled};
 use crate::Arm;
@@ -22,8 +23,6 @@ const PATHS_MAX: usize = 4 * StepReport::PATHS_MAX;
 const FRESH_SECONDS: u32 = 2;
 /// A new leader repeats the step if the stable version has failed more than this fraction of it.
 const INHERITED_FAILURES_MAX: f64 = 0.2;
-/// With fewer requests to the stable version, a path's history counts too.
-const SAMPLE_REQUESTS: f64 = 20.0;
 /// In an outage, this fraction fails on both versions.
 pub(crate) const OUTAGE_FRACTION: f64 = 0.9;
 

@@ -18,10 +18,12 @@ use kenger_types::{Reason, Revision};
 
 use self::cell::Cell;
 pub use self::history::History;
+use self::history::KnownPath;
+pub(crate) use self::history::SAMPLE_REQUESTS;
 use self::paths::{PathEntry, PathTable};
 pub use self::pattern::Pattern;
-use crate::Arm;
 use crate::measure::cohort::{self, COHORTS, INDEPENDENT};
+use crate::{Arm, add_example};
 
 /// Further workers share their counters. A shard takes 60 kB per step.
 const SHARDS_MAX: usize = 8;
@@ -49,7 +51,7 @@ struct Tables {
     other_paths: Option<usize>,
     checks: PathTable,
     unvisited: AtomicU32,
-    history: OnceLock<Vec<PathCounts>>,
+    history: OnceLock<Vec<KnownPath>>,
 }
 
 impl Tables {
@@ -63,6 +65,26 @@ impl Tables {
             unvisited: AtomicU32::new(0),
             history: OnceLock::new(),
         })
+    }
+
+    fn history(&self) -> &[KnownPath] {
+        self.history.get().map_or(&[], Vec::as_slice)
+    }
+
+    fn report_paths(&self) -> Vec<PathCounts> {
+        let mut paths = self.paths.report();
+        for known in self.history() {
+            let index = paths.iter().position(|path| path.pattern == known.pattern).unwrap_or_else(|| {
+                paths.push(PathCounts::default());
+                paths.len() - 1
+            });
+            let path = &mut paths[index];
+            path.pattern.clone_from(&known.pattern);
+            path.history.clone_from(&known.counts);
+            known.statuses.iter().for_each(|status| add_example(&mut path.stable_statuses, *status));
+        }
+        paths.truncate(StepReport::PATHS_MAX);
+        paths
     }
 }
 
@@ -149,9 +171,14 @@ impl Meter {
         Attempt::begin(shard, path, arm, cohort.map(|cohort| cohort as u8))
     }
 
-    /// Adds what the stable version did before the rollout to the reports. Later calls have no effect.
+    /// Adds what the stable version did before the rollout to the reports. Only the first history with paths counts.
     pub fn set_history(&self, history: &History) {
-        self.tables.history.get_or_init(|| history.report());
+        if self.tables.history.get().is_none()
+            && let paths = history.paths()
+            && !paths.is_empty()
+        {
+            self.tables.history.get_or_init(|| paths);
+        }
     }
 
     /// Sets the number of pages that the checks have found, but not yet loaded. The first step waits for them.
@@ -163,24 +190,10 @@ impl Meter {
     pub fn report(&self, seconds: u32) -> StepReport {
         let mut report = StepReport::new(self.rollout, self.step, seconds);
         report.cohorts = (0..COHORTS).filter_map(|cohort| self.report_cohort(cohort)).collect();
-        report.paths = self.report_paths();
+        report.paths = self.tables.report_paths();
         report.checks = self.tables.checks.report();
         report.unvisited = self.tables.unvisited.load(Ordering::Relaxed);
         report
-    }
-
-    fn report_paths(&self) -> Vec<PathCounts> {
-        let mut paths = self.tables.paths.report();
-        for earlier in self.tables.history.get().into_iter().flatten() {
-            if let Some(path) = paths.iter_mut().find(|path| path.pattern == earlier.pattern) {
-                path.history.add(&earlier.stable);
-            } else if paths.len() < StepReport::PATHS_MAX {
-                let mut path = earlier.clone();
-                path.history = std::mem::take(&mut path.stable);
-                paths.push(path);
-            }
-        }
-        paths
     }
 
     fn report_cohort(&self, cohort: usize) -> Option<CohortCounts> {
@@ -268,6 +281,7 @@ impl Attempt {
 
         self.status = Some(status);
         self.admit_path(Outcome::of_status(status));
+        self.path_entry().inspect(|entry| entry.add_status(self.arm, status));
         if status < 400 {
             self.increment(Counter::Accepted);
         }
@@ -334,9 +348,11 @@ impl Attempt {
     /// Adds a new pattern only once the response is known, so that a scanner cannot fill the table with 404s.
     fn admit_path(&mut self, outcome: Outcome) {
         let Path::New(pattern) = &self.path else { return };
+        let tables = &self.shard.tables;
+        let is_known = || tables.history().iter().any(|known| pattern.belongs_to(&known.pattern));
         let slot =
-            if outcome == Outcome::ClientError { None } else { self.shard.tables.paths.admit(pattern) };
-        self.path = slot.or(self.shard.tables.other_paths).map_or(Path::Uncounted, Path::Known);
+            if outcome != Outcome::ClientError || is_known() { tables.paths.admit(pattern) } else { None };
+        self.path = slot.or(tables.other_paths).map_or(Path::Uncounted, Path::Known);
 
         if let Some(cell) = self.path_cell() {
             cell.increment(Counter::Requests);

@@ -1,5 +1,6 @@
 //! A bounded table of counters by path pattern. Lookups take no lock, and no request waits for one.
 
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use kenger_types::Reason;
@@ -22,12 +23,25 @@ pub(super) struct PathEntry {
     pattern: Box<[u8]>,
     /// By shard and arm.
     cells: Box<[[Cell; 2]]>,
+    /// The first distinct ones of each arm, and then zeros.
+    statuses: [[AtomicU16; EXAMPLES_MAX]; 2],
     details: Mutex<Vec<OutcomeDetail>>,
 }
 
 impl PathEntry {
     pub(super) fn cell(&self, shard: usize, arm: Arm) -> &Cell {
         &self.cells[shard][arm as usize]
+    }
+
+    /// A status that is lost in a race is added by its next response.
+    pub(super) fn add_status(&self, arm: Arm, status: u16) {
+        for slot in &self.statuses[arm as usize] {
+            match slot.load(Ordering::Relaxed) {
+                0 => return slot.store(status, Ordering::Relaxed),
+                known if known == status => return,
+                _ => {}
+            }
+        }
     }
 
     /// Records an example of an outcome, unless another thread is doing so.
@@ -64,6 +78,9 @@ impl PathEntry {
         path.pattern = String::from_utf8_lossy(&self.pattern).into_owned();
         path.canary = sum(Arm::Canary);
         path.stable = sum(Arm::Stable);
+        [path.canary_statuses, path.stable_statuses] = self.statuses.each_ref().map(|slots| {
+            slots.iter().map(|slot| slot.load(Ordering::Relaxed)).take_while(|status| *status > 0).collect()
+        });
         path.details.clone_from(&self.details.lock().unwrap_or_else(PoisonError::into_inner));
         path
     }
@@ -72,7 +89,7 @@ impl PathEntry {
 #[derive(Debug)]
 pub(super) struct PathTable {
     shards: usize,
-    slots: Box<[OnceLock<PathEntry>]>,
+    slots: Box<[OnceLock<Box<PathEntry>>]>,
     /// The parent of each entry. The lock serializes insertions.
     parents: Mutex<Vec<Box<[u8]>>>,
 }
@@ -83,7 +100,7 @@ impl PathTable {
     }
 
     pub(super) fn entry(&self, slot: usize) -> Option<&PathEntry> {
-        self.slots[slot].get()
+        self.slots[slot].get().map(Box::as_ref)
     }
 
     /// Returns the slot that counts a pattern.
@@ -122,16 +139,19 @@ impl PathTable {
     }
 
     pub(super) fn report(&self) -> Vec<PathCounts> {
-        let paths = self.slots.iter().filter_map(OnceLock::get).map(PathEntry::report);
+        let paths = self.slots.iter().filter_map(OnceLock::get).map(|entry| entry.report());
         paths.filter(|path| !path.canary.is_zero() || !path.stable.is_zero()).collect()
     }
 
     fn insert(&self, pattern: &[u8]) -> usize {
         let (Ok(slot) | Err(slot)) = self.probe(pattern);
-        self.slots[slot].get_or_init(|| PathEntry {
-            pattern: pattern.into(),
-            cells: (0..self.shards).map(|_| Default::default()).collect(),
-            details: Mutex::default(),
+        self.slots[slot].get_or_init(|| {
+            Box::new(PathEntry {
+                pattern: pattern.into(),
+                cells: (0..self.shards).map(|_| Default::default()).collect(),
+                statuses: Default::default(),
+                details: Mutex::default(),
+            })
         });
         slot
     }

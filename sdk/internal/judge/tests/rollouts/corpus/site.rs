@@ -56,7 +56,7 @@ impl<'a> World<Site<'a>> {
     }
 
     fn record_history(&mut self) {
-        let history = History::default();
+        let mut history = History::default();
         for _ in 0..(HISTORY_SECONDS * self.requests_per_second.min(2.0)) as u32 {
             let index = self.choose_endpoint(Arm::Stable);
             let rank = self.random.choice(&self.workload.users).copied();
@@ -65,7 +65,7 @@ impl<'a> World<Site<'a>> {
 
             let (name, versions) = &self.workload.endpoints[index];
             let (method, path) = name.rsplit_once(' ').unwrap();
-            let mut attempt = history.begin(method.as_bytes(), path.as_bytes());
+            let mut attempt = history.begin(method.as_bytes(), path.as_bytes(), Duration::ZERO);
             self.annotate(&mut attempt, &versions[Arm::Stable as usize], fault);
             attempt.record_silence(Duration::from_secs_f64(response.latency.max(response.pause)));
             if let Some(status) = response.status {
