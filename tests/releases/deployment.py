@@ -3,17 +3,18 @@
 import sys
 import time
 from collections.abc import Callable
+from contextlib import closing
 from functools import cached_property
+from http.client import HTTPConnection
 from ipaddress import IPv4Address
+from itertools import product
 
-from browser import Browser
+from browser import HOST, Browser
 from builds import APPS, BUILDS, NEXT, VITE
-from launcher import Cluster, environment, eventually, new_host, request
+from launcher import PROXY_PORT, TIMEOUT_SECONDS, Cluster, environment, eventually, new_host, request
 
 # Vite rejects a port that is in use on any address, so each node has its own.
 PORTS = range(16_000, 32_000)
-# The default for quiet sites. A gateway that has just started would take a few page loads for steady traffic.
-PACE = ["--steps=25,100", "--step-time=10s", "--bake-time=30s"]
 ROLLOUT_TIMEOUT_SECONDS = 240
 POLL_SECONDS = 0.5
 
@@ -24,7 +25,7 @@ class Deployment:
         self.app = app
         self.gateway, _ = cluster.gateway("web")
         self.start("v1")
-        cluster.ctl("policy", "set", "web", "--auto-rollout", *PACE, "--wait")
+        cluster.ctl("policy", "set", "web", "--auto-rollout", "--wait")
 
     @cached_property
     def browser(self) -> Browser:
@@ -63,6 +64,15 @@ class Deployment:
         self.cluster.ctl(
             "node", "register", "web", address, "--static", "--health-path=/health", f"-mversion={version}"
         )
+
+    def visit(self, *paths: str) -> None:
+        """Reads the pages as three clients, which lets checks replay them."""
+        for client, path in product(["127.0.0.1", "127.0.0.2", "127.0.0.3"], paths):
+            with closing(
+                HTTPConnection(self.gateway, PROXY_PORT, timeout=TIMEOUT_SECONDS, source_address=(client, 0))
+            ) as connection:
+                connection.request("GET", path, headers={"Host": HOST, "Accept": "text/html"})
+                connection.getresponse().read()
 
     def rollout(self) -> dict:
         return eventually(lambda: self.cluster.call("upstream/rollout/list?ns=web"))[0]["rollouts"][0]

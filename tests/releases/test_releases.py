@@ -8,6 +8,7 @@ from launcher import eventually
 def test_a_good_release_completes_and_old_tabs_keep_working(site):
     browser = site.browser
     tabs = [browser.new_tab("v1") for _ in range(2)]
+    site.visit("/", "/stock", "/account")
     site.start("v2")
     site.wait_for("running")
 
@@ -33,6 +34,7 @@ def test_a_good_release_completes_and_old_tabs_keep_working(site):
     ],
 )
 def test_checks_roll_a_broken_release_back_before_it_gets_traffic(site, change, reason):
+    site.visit("/", "/stock", "/account")
     site.start("v2", **change)
     assert site.wait_for("rolled_back", reason)["step"] == 0
     assert site.browser.open() == "v1"

@@ -93,11 +93,11 @@ impl Probe<'_> {
         let service = self.config.grpc.as_ref();
         let request = Request {
             head: request_head(path.as_str(), host, "kenger-gateway"),
-            call: Call {
+            call: Some(Call {
                 path: grpc_health::PATH.clone(),
                 body: grpc_health::request_body(service),
                 is_required: service.is_some(),
-            },
+            }),
         };
 
         let mut response =

@@ -5,15 +5,15 @@ use std::cmp::Reverse;
 use kenger_types::gateway::{GatewayReport, NamespaceTraffic, WithDiagnostics};
 use kenger_types::limits::REPORT_MAX_BYTES;
 use kenger_types::outcome::{Counter, Counts, Outcome};
-use kenger_types::step_report::{PathCounts, StepReport};
+use kenger_types::step_report::{PageState, PathCounts, StepReport};
 
 type Report = WithDiagnostics<GatewayReport>;
 
 /// A rollout with at most this many cohorts has few clients, and none of them may be left out.
 const FEW_COHORTS: usize = 16;
 
-/// Room for all configured paths and a few suspect pages, each with its assets.
-const BUSIEST_CHECKS: usize = 24;
+/// Room for all configured paths, without their assets.
+const BUSIEST_CHECKS: usize = 8;
 
 /// Outside of rollouts, this many namespaces keep their stats in a report that is too large.
 const BUSIEST_NAMESPACES: usize = 128;
@@ -41,7 +41,8 @@ const REDUCTIONS: [fn(&mut Report); 17] = [
     |report| steps(report).for_each(|step| step.paths.retain(|path| !path.details.is_empty())),
     |report| report.inner.nodes.retain(|node| node.problem.is_some()),
     |report| keep_worst_paths(report, 16),
-    |report| keep_busiest_checks(report, BUSIEST_CHECKS),
+    // Without the pages that work, a few removed ones would look like most of the site. `unvisited` still holds the rollout.
+    |report| steps(report).for_each(|step| step.pages.retain(|page| page.state == PageState::Failed)),
     |report| report.inner.nodes.clear(),
     |report| keep_worst_paths(report, 4),
     |report| sample_cohorts(report, 2),
@@ -53,7 +54,7 @@ const REDUCTIONS: [fn(&mut Report); 17] = [
         }
     },
     |report| sample_cohorts(report, 8),
-    |report| keep_busiest_checks(report, BUSIEST_CHECKS / 3),
+    |report| keep_busiest_checks(report, BUSIEST_CHECKS),
     drop_long_namespace_list,
     // The leader falls back to the totals in `NamespaceTraffic::step`.
     |report| report.diagnostics.rollouts.clear(),
@@ -97,7 +98,6 @@ fn drop_long_namespace_list(report: &mut Report) {
     }
 }
 
-/// Configured paths, and pages on which the versions differ, are checked most often.
 fn keep_busiest_checks(report: &mut Report, count: usize) {
     for step in steps(report) {
         step.checks.sort_by_key(|check| Reverse(check.canary.get(Counter::Requests)));

@@ -36,6 +36,7 @@ mod logins;
 mod policy;
 mod proxying;
 mod registry_api;
+mod replay;
 mod retries;
 mod rollout_checks;
 mod rollout_options;

@@ -1,4 +1,4 @@
-//! Synthetic checks browse both versions: links, redirects, assets, texts and rate limits.
+//! Synthetic checks of configured paths: redirects, assets, texts and rate limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,18 +7,17 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use kenger_types::outcome::{Counter, Outcome};
-use kenger_types::step_report::StepReport;
+use kenger_types::step_report::{PageState, StepReport};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::rollout_options::wait_for_check;
 use crate::rollouts::{nodes, roll_out, step_report};
 use crate::support::service::full;
 use crate::support::{Service, TestGateway, eventually, run};
 
 /// Serves lines of the form `PATH STATUS [HEADER=VALUE] [BODY]`. The first match wins, and `*` matches all paths. A body that
 /// begins with `<` is HTML, and one that begins with `{` has no type. `TOKEN` differs in each response.
-async fn site(lines: &str) -> Service {
+pub(crate) async fn site(lines: &str) -> Service {
     static TOKENS: AtomicU32 = AtomicU32::new(0);
     let lines: Arc<str> = format!("{lines}\n* 404").into();
     Service::answering(move |request: Request<Incoming>| {
@@ -40,18 +39,17 @@ async fn site(lines: &str) -> Service {
     .await
 }
 
-/// Returns the report once every page has been visited. The stable version has no share.
-async fn browse(rig: &TestGateway, texts: Value) -> StepReport {
+/// Returns the report once `/` has been compared, and all other pages are settled. The stable version has no share.
+pub(crate) async fn browse(rig: &TestGateway, texts: Value) -> StepReport {
     roll_out(rig, 100, json!({"options": {"checks": ["/"], "texts": texts}})).await;
     eventually("all pages are visited", async || {
         let report = step_report(rig).await;
-        !report.checks.is_empty() && report.unvisited == 0
+        let is_faulty = report.checks.iter().any(|check| check.details.iter().any(|it| it.fault.is_some()));
+        let is_repeated = report.checks.iter().any(|check| check.canary.get(Counter::Requests) > 6);
+        !report.checks.is_empty() && report.unvisited <= u32::from(is_faulty || is_repeated)
     })
     .await;
-
-    let mut report = step_report(rig).await;
-    report.checks.sort_by_key(|check| check.pattern.clone());
-    report
+    step_report(rig).await
 }
 
 async fn compare(stable: &str, canary: &str, texts: Value) -> StepReport {
@@ -60,8 +58,9 @@ async fn compare(stable: &str, canary: &str, texts: Value) -> StepReport {
     browse(&TestGateway::start(nodes(&stable, &canary)).await, texts).await
 }
 
-fn names(report: &StepReport) -> Vec<&str> {
-    report.checks.iter().map(|check| check.pattern.as_str()).collect()
+pub(crate) fn served(report: &StepReport) -> Vec<&str> {
+    let pages = report.pages.iter().filter(|page| page.state == PageState::Served);
+    pages.map(|page| page.pattern.as_str()).collect()
 }
 
 /// Returns those of the canary.
@@ -74,20 +73,18 @@ fn faults(report: &StepReport) -> Vec<String> {
 }
 
 #[test]
-fn redirects_and_the_safe_links_of_both_versions_are_followed() {
+fn redirects_are_followed_but_links_are_not() {
     run(async {
         let other_site = Service::named("other").await;
-        let common = format!(
+        let both = format!(
             "/ 302 location=/login?state=TOKEN
-             /login 200 <a href=/logout><a href=/once/TOKEN><a href=//{0}/away><script src=//{0}/a.js></script>",
+             /login 200 <a href=/complete/1><a href=/about><script src=//{}/a.js></script>",
             other_site.address
         );
-        let report =
-            compare(&format!("{common}<a href=old>"), &format!("{common}<a href=new>"), json!([])).await;
+        let report = compare(&both, &both, json!([])).await;
 
-        assert_eq!(names(&report), ["GET /", "GET /login", "GET /new", "GET /old"]);
-        assert!(report.checks.iter().all(|check| !check.stable.is_zero() && !check.canary.is_zero()));
-        assert!(faults(&report).is_empty());
+        assert_eq!(served(&report), ["GET /login"]);
+        assert_eq!(report.pages.len(), 2);
         assert_eq!(other_site.connections(), 0);
     });
 }
@@ -122,78 +119,17 @@ fn an_asset_is_a_fault_only_if_the_stable_version_serves_similar_ones() {
 #[test]
 fn urls_are_resolved_by_the_routes() {
     run(async {
-        let common =
-            "/a.js 200\n/ 200 <a href=https://shop.test/app/cart><a href=/blog/><script src=a.js></script>";
+        let common = "/a.js 200\n/ 200 <script src=https://shop.test/app/a.js></script>";
         let stable = site(common).await;
         let canary =
-            site(&format!("{common}<script src=/blog/b.js></script>\n/cart 200 <script src=/a.js></script>"))
-                .await;
+            site(&format!("{common}<script src=/blog/b.js></script><script src=/a.js></script>")).await;
         let rig = TestGateway::routed(nodes(&stable, &canary), |_| {}).await;
         rig.set_route("shop.test/app", json!({"strip_prefix": true})).await;
         rig.set_route("shop.test/blog", json!({"namespace": "blog"})).await;
 
         let report = browse(&rig, json!([])).await;
-        assert_eq!(names(&report), ["GET /", "GET /cart", "assets of /", "assets of /cart"]);
-        assert_eq!(faults(&report), ["assets of /cart: could not load /a.js (no route matches)"]);
+        assert_eq!(faults(&report), ["assets of /: could not load /a.js (no route matches)"]);
         assert!(canary.last_head().contains(&"x-forwarded-prefix: /app".to_owned()));
-    });
-}
-
-#[test]
-fn a_restricted_route_is_entered_only_for_configured_pages_and_their_assets() {
-    run(async {
-        let lines = "/ 200 <a href=/admin/><a href=/Admin/7><a href=/in><a href=/shop><script src=/admin/a.js></script>
-             /in 302 location=/admin/7
-             /shop 200 <script src=/admin/b.js></script>
-             * 200 {}";
-        let stable = site(lines).await;
-        let canary = site(lines).await;
-        let open_pages = ["GET /", "GET /in", "GET /shop", "assets of /"];
-
-        for (is_routed, restricted, expected) in [
-            (true, "shop.test/admin", &open_pages[..]),
-            (true, "office@other.test/admin", &open_pages),
-            (false, "shop.test/admin", &open_pages),
-            (true, "shop.test", &["GET /", "assets of /"]),
-        ] {
-            let nodes = nodes(&stable, &canary);
-            let rig = if is_routed {
-                TestGateway::routed(nodes, |_| {}).await
-            } else {
-                TestGateway::start(nodes).await
-            };
-            rig.set_route("shop.test", json!({})).await;
-            rig.set_route("office@other.test", json!({})).await;
-            rig.set_route("blog.test", json!({"namespace": "blog", "maintenance": true})).await;
-            rig.set_route(restricted, json!({"allow_from": ["127.0.0.1"]})).await;
-
-            let report = browse(&rig, json!([])).await;
-            assert_eq!(names(&report), expected, "{restricted}");
-            assert!(faults(&report).is_empty());
-        }
-    });
-}
-
-#[test]
-fn a_page_that_is_restricted_during_a_rollout_is_not_requested_again() {
-    run(async {
-        let lines = "/ 200 <a href=/admin>\n* 200";
-        let stable = site(lines).await;
-        let canary = site(lines).await;
-        let rig = TestGateway::with_route(nodes(&stable, &canary), json!({}), |_| {}).await;
-        assert_eq!(names(&browse(&rig, json!([])).await), ["GET /", "GET /admin"]);
-
-        let count = async |name: &str| {
-            let check = step_report(&rig).await.checks.into_iter().find(|check| check.pattern == name);
-            check.unwrap().canary.get(Counter::Ended(Outcome::Success))
-        };
-        let count_after = async |rounds| {
-            let goal = count("GET /").await + rounds;
-            eventually("the rounds have passed", async || count("GET /").await >= goal).await;
-            count("GET /admin").await
-        };
-        rig.set_route("*/admin", json!({"maintenance": true})).await;
-        assert_eq!(count_after(1).await, count_after(6).await);
     });
 }
 
@@ -223,23 +159,17 @@ fn failures_behind_a_good_status_are_faults() {
 }
 
 #[test]
-fn a_429_slows_the_checks_and_counts_only_if_the_canary_alone_persists() {
+fn a_429_slows_the_checks_and_has_no_outcome() {
     run(async {
-        let open = site("/ 200").await;
-        let closed = site("/ 429").await;
         let waiting = site("/ 429 retry-after=2").await;
-        let alone = TestGateway::start(nodes(&open, &closed)).await;
-        let both = TestGateway::start(nodes(&waiting, &closed)).await;
+        let closed = site("/ 429").await;
+        let rig = TestGateway::start(nodes(&waiting, &closed)).await;
         let began = Instant::now();
-        for rig in [&alone, &both] {
-            roll_out(rig, 0, json!({"options": {"checks": ["/"]}})).await;
-        }
+        roll_out(&rig, 0, json!({"options": {"checks": ["/"]}})).await;
 
-        wait_for_check(&alone, "/", Outcome::ClientError, Outcome::Success).await;
-        assert!(began.elapsed() > Duration::from_secs(3));
-        assert_eq!(step_report(&alone).await.checks[0].canary.get(Counter::Dismissed), 3);
-        assert!(waiting.requests() <= 1 + began.elapsed().as_secs() / 2);
-        assert!(step_report(&both).await.checks[0].details.is_empty());
+        eventually("it is requested again", async || waiting.requests() > 1).await;
+        assert!(began.elapsed() >= Duration::from_secs(2));
+        assert!(step_report(&rig).await.checks[0].details.is_empty());
     });
 }
 
@@ -265,9 +195,8 @@ fn a_text_that_is_required_of_a_named_path_never_passes_unseen() {
 #[test]
 fn what_cloudflare_serves_is_not_expected_of_a_node() {
     run(async {
-        let canary = "/ 200 <a href=/cdn-cgi/l><script src=/cdn-cgi/a.js></script><script src=/cdn-cgi.js>";
+        let canary = "/ 200 <script src=/cdn-cgi/a.js></script><script src=/cdn-cgi.js>";
         let report = compare("/ 200 <p>", canary, json!([])).await;
-        assert_eq!(names(&report), ["GET /", "assets of /"]);
         assert_eq!(faults(&report), ["assets of /: could not load /cdn-cgi.js (returned 404)"]);
     });
 }

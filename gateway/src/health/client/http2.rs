@@ -35,7 +35,6 @@ pub(super) async fn send(
 ) -> io::Result<Response> {
     let scheme = if is_tls { Scheme::HTTPS } else { Scheme::HTTP };
     let get = to_http2_request(&request.head, scheme).map_err(io::Error::other)?;
-    let post = call_head(get.clone(), &request.call).map_err(io::Error::other)?;
 
     let handshake = h2::client::Builder::new()
         .enable_push(false)
@@ -45,14 +44,18 @@ pub(super) async fn send(
     let mut driver = JoinSet::new();
     driver.spawn(connection);
 
-    if !request.call.is_required {
+    let Some(call) = &request.call else {
+        return Ok(Response::new(exchange(sender, get, None).await.map_err(io_error)?, false, driver));
+    };
+    let post = call_head(get.clone(), call).map_err(io::Error::other)?;
+    if !call.is_required {
         match exchange(sender.clone(), get, None).await {
             Ok(response) if response.headers().contains_key(grpc::STATUS) => {}
             Err(error) if error.is_reset() && error.is_remote() => {}
             response => return Ok(Response::new(response.map_err(io_error)?, false, driver)),
         }
     }
-    let response = exchange(sender, post, Some(request.call.body.clone())).await.map_err(io_error)?;
+    let response = exchange(sender, post, Some(call.body.clone())).await.map_err(io_error)?;
     Ok(Response::new(response, true, driver))
 }
 

@@ -27,10 +27,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 pub(super) struct Request {
     pub(super) head: RequestHead,
     /// Replaces the request if the node turns out to serve only gRPC.
-    pub(super) call: Call,
+    pub(super) call: Option<Call>,
 }
 
 /// A unary gRPC call. It has the headers of its [`Request`].
+#[derive(Clone)]
 pub(super) struct Call {
     pub(super) path: HealthPath,
     pub(super) body: Bytes,

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use kenger_judge::{Word, without_query};
 use kenger_types::outcome::Outcome;
 use kenger_types::{Reason, reason};
 use tokio::time::Instant;
 use url::Url;
 
-use super::links::{shape, without_query};
 use super::request::Reply;
 use super::visitor::{Destination, Visitor};
 use crate::fault::AssetKind;
@@ -39,6 +39,12 @@ fn likeness(url: &Url) -> Likeness {
         directory.to_owned(),
         String::new(),
     ]
+}
+
+/// Returns a string without its ids, which differ between builds.
+fn shape(text: &str) -> String {
+    let words = Word::split(text.as_bytes()).map(|(kind, word)| if kind == Word::Name { word } else { b"*" });
+    String::from_utf8_lossy(&words.collect::<Vec<_>>().join(&b'-')).into_owned()
 }
 
 #[derive(Debug, Default)]

@@ -1,25 +1,13 @@
-//! Finds the links, scripts and stylesheets of an HTML page, and the errors that React has streamed into it.
+//! Finds the title, scripts and stylesheets of an HTML page, and the errors that React has streamed into it.
 
-use html5gum::{DefaultEmitter, StartTag, Token, Tokenizer};
+use html5gum::{DefaultEmitter, HtmlString, StartTag, Token, Tokenizer};
 use url::Url;
 
 use crate::fault::AssetKind;
 
 /// Further URLs of a page are ignored, and so are longer ones.
-const LINKS_MAX: usize = 256;
 const ASSETS_MAX: usize = 64;
 const URL_BYTES_MAX: usize = 2_048;
-/// A link with one of these attributes is no plain navigation.
-const ACTION_ATTRIBUTES: [&str; 8] = [
-    "download",
-    "data-method",
-    "data-turbo-method",
-    "data-confirm",
-    "data-turbo-confirm",
-    "hx-post",
-    "hx-delete",
-    "onclick",
-];
 /// A page that begins otherwise may be in quirks mode.
 const DOCTYPE: &[u8] = b"<!doctype html>";
 const SCRIPT_TYPES: [&str; 4] = ["", "module", "text/javascript", "application/javascript"];
@@ -29,7 +17,9 @@ const CONTROL_DIGESTS: [&str; 4] =
 
 #[derive(Debug, Default)]
 pub(super) struct Document {
-    pub(super) links: Vec<Url>,
+    pub(super) title: Vec<u8>,
+    /// The target of a `refresh`.
+    pub(super) redirect: Option<Url>,
     pub(super) assets: Vec<(Url, AssetKind)>,
     is_standards_mode: bool,
     /// A Suspense boundary has failed on the server.
@@ -45,7 +35,7 @@ impl Document {
         let mut document = Self { is_standards_mode: start.eq_ignore_ascii_case(DOCTYPE), ..Self::default() };
         let mut base = None;
         let mut open_templates = 0_usize;
-        let mut is_in_script = false;
+        let mut open_tag = HtmlString::default();
         for Ok(token) in Tokenizer::new_with_emitter(html, emitter) {
             match token {
                 Token::StartTag(tag) if tag.name == b"template" => {
@@ -58,14 +48,17 @@ impl Document {
                     base = base.or_else(|| resolve(url, attribute(&tag, "href")?));
                 }
                 Token::StartTag(tag) => {
-                    is_in_script = tag.name == b"script";
                     document.add(&tag, base.as_ref().unwrap_or(url));
+                    open_tag = tag.name;
                 }
                 Token::EndTag(tag) if tag.name == b"template" => {
                     open_templates = open_templates.saturating_sub(1);
                 }
-                Token::EndTag(_) => is_in_script = false,
-                Token::String(script) if is_in_script => {
+                Token::EndTag(_) => open_tag.clear(),
+                Token::String(text) if open_tag == b"title" && document.title.is_empty() => {
+                    document.title = text.to_vec();
+                }
+                Token::String(script) if open_tag == b"script" => {
                     // After the fallback was sent, React calls `$RX("BOUNDARY","DIGEST")`.
                     let script = String::from_utf8_lossy(&script);
                     let mut digests = script
@@ -87,11 +80,15 @@ impl Document {
         let url = |name| resolve(base, attribute(tag, name)?);
 
         match tag.name.as_slice() {
-            b"a" if !is("nofollow") && !ACTION_ATTRIBUTES.into_iter().any(has) => self.add_link(url("href")),
-            // `0;url=/login` redirects a page whose status was already sent.
+            // `0;url=/login` redirects a page whose status was already sent. A later refresh may be a logout.
             b"meta" if lowercase("http-equiv") == "refresh" => {
                 let content = attribute(tag, "content").and_then(|content| content.split_once('='));
-                self.add_link(content.and_then(|(_, url)| resolve(base, url.trim_matches(['\'', '"']))));
+                let is_prompt = |(delay, _): &(&str, &str)| {
+                    matches!(delay.split([';', ',', ' ']).next(), Some("0" | "1"))
+                };
+                self.redirect = content
+                    .filter(is_prompt)
+                    .and_then(|(_, url)| resolve(base, url.trim_matches(['\'', '"'])));
             }
             b"script" if !has("nomodule") && SCRIPT_TYPES.contains(&&*lowercase("type")) => {
                 let kind = if lowercase("type") == "module" { AssetKind::Module } else { AssetKind::Script };
@@ -110,11 +107,6 @@ impl Document {
             }
             _ => {}
         }
-    }
-
-    fn add_link(&mut self, url: Option<Url>) {
-        let url = url.filter(|url| self.links.len() < LINKS_MAX && !self.links.contains(url));
-        self.links.extend(url);
     }
 
     fn add_asset(&mut self, url: Option<Url>, kind: AssetKind) {
@@ -153,19 +145,19 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_browser_would_load_or_navigate_to_is_found() {
+    fn only_what_a_browser_would_load_is_found() {
         let document = parse(
             r#"<script src=early.js></script><base href="/app/"><base href="/ignored/">
             <LINK REL="Stylesheet" HREF="a.css?x=1&amp;y=2"><link rel=modulepreload href=m.js><link rel=icon href=no>
             <link rel=preload as=script href=p.js><link rel=preload as=font href=no><link rel=stylesheet href="">
             <script type=module src=m.js></script><script nomodule src=no></script><script type=text/plain src=no></script>
             <script>"<a href=no>"</script><!-- <a href=no> --><noscript><link rel=stylesheet href=no></noscript>
-            <template><a href=no></a></template><a href="../文#top"><a href=#top><a href=no download>
-            <a href=no rel="noopener nofollow"><a href=no data-method=post><meta http-equiv=refresh content="1;url=/login">"#,
+            <template><script src=no></script></template><a href=no><meta http-equiv=refresh content="1;url=/login">"#,
         );
         let assets: Vec<_> = document.assets.into_iter().map(|(url, _)| url).collect();
         assert_eq!(targets(&assets), ["/a/early.js", "/app/a.css?x=1&y=2", "/app/m.js", "/app/p.js"]);
-        assert_eq!(targets(&document.links), ["/%E6%96%87", "/login"]);
+        assert_eq!(targets(document.redirect.as_slice()), ["/login"]);
+        assert_eq!(parse("<meta http-equiv=refresh content='600;url=/logout'>").redirect, None);
     }
 
     #[test]

@@ -1,14 +1,16 @@
-//! The synthetic checks of rollouts (`rollout start --check PATH`). They browse both versions like a visitor without credentials.
+//! The synthetic checks of rollouts (`rollout start --check PATH`). They request configured paths, and replay URLs that are known to be
+//! safe, without credentials. They follow no links.
 //!
 //! A *round* requests one page and some of its assets from one node of each version concurrently. A namespace has one round in
 //! flight, and pauses for at least as long as the round took, so that even a service with a single slow worker remains available.
 //!
-//! Modules use each other in one direction: [`request`] (one exchange), [`document`] (HTML), [`links`] (which URLs are safe) ←
-//! [`visitor`] (URLs and routes) ← [`assets`], [`pages`] (what to visit next) ← [`round`] ← this one (the pace) ← [`supervisor`].
+//! Modules use each other in one direction: [`request`] (one exchange), [`document`] (HTML), [`content`], [`origin`] ← [`pages`] (what to
+//! visit next) ← [`visitor`] (URLs and routes) ← [`assets`] ← [`round`] ← this one (the pace) ← [`supervisor`].
 
 mod assets;
+mod content;
 mod document;
-mod links;
+mod origin;
 mod pages;
 mod request;
 mod round;

@@ -63,6 +63,7 @@ impl Reply {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the headers are independent")]
 pub(super) struct Headers {
     /// The status is 200, and the body is HTML.
     pub(super) is_html: bool,
@@ -71,13 +72,15 @@ pub(super) struct Headers {
     pub(super) type_options: Vec<u8>,
     pub(super) is_marked_failed: bool,
     pub(super) sets_cookie: bool,
+    /// The request has an `Origin`, which may read the response (WHATWG Fetch, "CORS check").
+    pub(super) allows_caller: bool,
     pub(super) location: Option<String>,
     /// Zero if there is none.
     pub(super) retry_after: Duration,
 }
 
 impl Headers {
-    fn of(response: &Response) -> Self {
+    fn of(response: &Response, request: &Request) -> Self {
         let text = |name| response.header(name).and_then(|value| str::from_utf8(value).ok());
         let date = |name| httpdate::parse_http_date(text(name)?).ok();
         // Seconds or a date (RFC 9110, section 10.2.3).
@@ -91,6 +94,11 @@ impl Headers {
             type_options: response.header("x-content-type-options").unwrap_or_default().to_vec(),
             is_marked_failed: response.is_marked_failed(),
             sets_cookie: response.header("set-cookie").is_some(),
+            allows_caller: request
+                .head
+                .values("origin")
+                .zip(response.header("access-control-allow-origin"))
+                .any(|(own, allowed)| allowed == own || allowed == b"*"),
             location: text("location").map(str::to_owned),
             retry_after: retry_after.unwrap_or_default(),
         }
@@ -182,7 +190,7 @@ impl<'a> Check<'a> {
             Connection::open(tcp, &endpoint.transport, &endpoint.host).await?.send(request, config).await
         };
         let mut response = timeout(timeouts.response, responding).await.ok()?.ok()?;
-        self.headers = Headers::of(&response);
+        self.headers = Headers::of(&response, request);
         if !response.is_of_call() {
             self.record_status(response.status());
             return Some(self.read_body(&mut response).await);
@@ -217,7 +225,7 @@ impl<'a> Check<'a> {
     }
 
     fn call_outcome(&self, status: Option<u8>, body: &[u8]) -> Outcome {
-        if self.request.call.path == *grpc_health::PATH
+        if self.request.call.as_ref().is_some_and(|call| call.path == *grpc_health::PATH)
             && GrpcHealth::of_reply(status, body) != GrpcHealth::Serving
         {
             return Outcome::ServerError;

@@ -4,35 +4,28 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kenger_judge::Attempt;
+use kenger_judge::{Attempt, PageResponse};
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::{HealthPath, Reason, reason};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::assets::{Assets, Batch};
+use super::content::{self, Fingerprints};
 use super::document::Document;
-use super::pages::{Difference, Findings, Page, Pages};
+use super::origin::OriginSearch;
+use super::pages::{Page, Pages, Source};
 use super::request::{Check, Reply};
 use super::visitor::{FOUND_URL_TIMEOUT, Service, Visitor, location};
+use crate::clock::unix_now;
 use crate::routing::{ActiveRollout, Side};
 
 /// Once one version has succeeded, the other hangs if it takes this many times as long as the page's slowest success so far.
 const HANG_FACTOR: u32 = 10;
 /// Added to that time, so that jitter is no hang on a page that takes a millisecond.
 const HANG_SLACK: Duration = Duration::from_secs(2);
-/// A page gets more rounds if the canary takes this many times as long as the stable version, plus the slack.
-const SLOW_FACTOR: u32 = 2;
-const SLOW_SLACK: Duration = Duration::from_millis(200);
-/// If only the canary returns 429 in more consecutive rounds of a page, slowing down does not help, and they count as 4xx.
-const THROTTLED_ROUNDS_MAX: usize = 3;
-/// A page that was found rests this many times as long as its round has delayed the others.
-const REST_FACTOR: u32 = 20;
-/// It rests at least this long if it fails on both versions, because each request may alert someone.
-const FAILING_REST: Duration = Duration::from_secs(15);
-/// After this many changes, each `Host` was tried, and the public one is in use again. A redirect to another site that
-/// persists is then the real response, as with single sign-on.
-const HOST_CHANGES_MAX: usize = 4;
+/// A page with many slow assets gets this many rounds to load them.
+const LOADING_ROUNDS_MAX: usize = 5;
 
 /// What decides the pause after a round.
 pub(super) struct Load {
@@ -47,6 +40,7 @@ pub(super) struct Round<'a> {
     active: ActiveRollout,
     index: usize,
     path: HealthPath,
+    source: Source,
     is_configured: bool,
     /// That of the canary, and that of the stable version if it has a reachable node. All lists by version have this order.
     visitors: Vec<Visitor<'a>>,
@@ -74,70 +68,114 @@ impl<'a> Round<'a> {
             return None;
         }
 
+        table.side_backends(Side::New).next()?;
+
+        let sample = service.table.history.lock();
+        pages.set_replays(sample.urls.iter(unix_now()));
+        let public = sample.urls.origin.clone();
+        drop(sample);
+
         let index = pages.next()?;
-        let Page { path, root, rounds, .. } = &pages.list[index];
-        let visitor =
-            |side| Visitor::new(service, &table, side, path, pages.list[*root].host, index + rounds);
+        let source = pages.list[index].source.clone();
+        let origin = match &source {
+            Source::Configured => pages.list[index].origin.current(public.as_ref()),
+            Source::Redirect(root) => pages.list[*root].origin.current(public.as_ref()),
+            Source::Replay(url) => (Some(url.origin.clone()), 0),
+        };
+
+        let page = &mut pages.list[index];
+        let is_configured = matches!(source, Source::Configured);
+        // A difference is confirmed on the node that has shown it.
+        let turn = if is_configured { index + page.rounds } else { index };
+        let visitor = |side| Visitor::new(service, &table, side, page, &origin, turn);
         let visitors: Vec<_> = [visitor(Side::New)?].into_iter().chain(visitor(Side::Old)).collect();
-        // Its route may have been restricted since the page was found.
-        if *root != index && visitors[0].is_restricted(path.as_str()) {
-            pages.record(index, &Findings { rest: FAILING_REST, ..Findings::default() });
+        let is_off = matches!(source, Source::Replay(_)) && !table.replays();
+        if is_off || (!is_configured && visitors[0].is_restricted(page.path.as_str())) {
+            page.test.skip();
             return None;
         }
 
-        active.set_unvisited(pages.unvisited());
+        let path = page.path.clone();
+        active.report_pages(pages.list.iter().map(|page| &page.test));
         Some(Self {
             service,
             active: ActiveRollout::clone(active),
             index,
-            path: path.clone(),
-            is_configured: *root == index,
+            path,
+            source,
+            is_configured,
             visitors,
         })
     }
 
     pub(super) async fn run(self, pages: &mut Pages, assets: &mut [Assets; 2]) -> Load {
-        let began = Instant::now();
-        let page = &mut pages.list[self.index];
-        let mut attempts: Vec<_> = self.visitors.iter().map(|visitor| self.begin(visitor, "GET")).collect();
-        let replies = self.request(page, &mut attempts).await;
+        let counted = self.visitors.iter().filter(|_| self.is_configured);
+        let mut attempts: Vec<_> = counted.map(|visitor| self.begin(visitor, "GET")).collect();
+        let replies = self.request(&mut pages.list[self.index], &mut attempts).await;
         let mut visits =
             join_all(self.visitors.iter().zip(replies).map(|(visitor, reply)| Visit::new(visitor, reply)))
                 .await;
         for version in 0..visits.len() {
             visits[version].fault = self.fault(&visits[version], visits.get(1 - version)).await;
         }
-        if !self.is_configured {
-            visits.iter_mut().for_each(Visit::skip_restricted_assets);
-        }
-        load_assets(&mut visits, assets).await;
+        load_assets(&mut visits, assets, self.is_configured).await;
 
-        let is_throttled_alone = visits[0].is_throttled() && !visits.get(1).is_some_and(Visit::is_throttled);
-        page.throttled_rounds = if is_throttled_alone { page.throttled_rounds + 1 } else { 0 };
-        let counts_429 = page.throttled_rounds > THROTTLED_ROUNDS_MAX;
         // Together, so that the faster version is never a request ahead.
         for (visit, attempt) in visits.iter().zip(attempts) {
-            self.count(visit, attempt, counts_429);
+            self.count(visit, attempt);
         }
 
-        let retry_after = visits.iter().filter_map(Visit::retry_after).max();
-        let rest = began.elapsed().saturating_add(retry_after.unwrap_or_default()).min(FOUND_URL_TIMEOUT)
-            * REST_FACTOR;
-        let mut findings = findings(&visits, rest);
-        if self.is_configured && rejects_host(&visits, page.host_changes) {
-            page.host_changes += 1;
-            page.host = page.host.next();
-            findings.is_partial = true;
+        let page = &mut pages.list[self.index];
+        page.rounds += 1;
+        let has_origin =
+            !self.is_configured || visits.get(1).is_none_or(|stable| stable.tries(&mut page.origin));
+        let is_loading =
+            visits.iter().any(|visit| visit.batch.is_partial) && page.rounds < LOADING_ROUNDS_MAX;
+        if has_origin && !is_loading {
+            self.compare(&visits, pages);
+            self.follow(&visits, pages);
         }
-        if self.active.options.accepted.contains(&format!("GET {}", self.path)) {
-            findings.difference.take_if(|difference| *difference == Difference::Changed);
-        }
-        pages.record(self.index, &findings);
-        self.active.set_unvisited(pages.unvisited());
+        self.active.report_pages(pages.list.iter().map(|page| &page.test));
 
         Load {
             assets: visits.iter().map(|visit| visit.batch.count as u32).max().unwrap_or_default(),
-            retry_after,
+            retry_after: visits.iter().filter_map(Visit::retry_after).max(),
+        }
+    }
+
+    fn compare(&self, visits: &[Visit<'_>], pages: &mut Pages) {
+        let mut responses =
+            [0, 1].map(|version| visits.get(version).map_or(PageResponse::NONE, Visit::response));
+        if let [canary, stable] = visits
+            && canary.reply.has_content()
+            && stable.reply.has_content()
+        {
+            let versions = [canary, stable].map(|visit| (&visit.reply, &visit.document));
+            let others = pages.list.iter().filter(|page| page.path != self.path);
+            responses[0].change = content::change(versions, others.filter_map(|page| page.fingerprints));
+            pages.list[self.index].fingerprints = Some(Fingerprints::new(versions));
+        }
+
+        let now = pages.now();
+        pages.list[self.index].test.record(&responses, &self.active.rollout, &self.active.options, now);
+    }
+
+    /// Adds the pages to which this one leads.
+    fn follow(&self, visits: &[Visit<'_>], pages: &mut Pages) {
+        pages.add_files_named_in(&visits[0].reply.body);
+        let Some(root) = self.root() else { return };
+        let redirect = |version: usize| visits.get(version)?.redirect.as_deref();
+        for version in [0, 1] {
+            redirect(version).inspect(|target| pages.add_redirect(root, target, redirect(1 - version)));
+        }
+    }
+
+    /// Returns the index of the configured page that leads here. Nothing says that the redirects of other pages are safe to follow.
+    fn root(&self) -> Option<usize> {
+        match self.source {
+            Source::Configured => Some(self.index),
+            Source::Redirect(root) => Some(root),
+            Source::Replay(_) => None,
         }
     }
 
@@ -145,16 +183,22 @@ impl<'a> Round<'a> {
         self.active.begin_check(visitor.side, method, self.path.as_str())
     }
 
-    /// A configured path may be an API, which would render HTML only for the checks.
-    fn accept(&self) -> &'static str {
-        if self.is_configured { "*/*" } else { "text/html,*/*;q=0.8" }
+    fn accept(&self) -> &str {
+        match &self.source {
+            // It may be an API, which would render HTML only for the checks.
+            Source::Configured => "*/*",
+            Source::Redirect(_) => "text/html,*/*;q=0.8",
+            Source::Replay(url) => &url.accept,
+        }
     }
 
     async fn request(&self, page: &mut Page, attempts: &mut [Attempt]) -> Vec<Reply> {
         let Service { dialer, config, .. } = self.service;
-        let pairs = self.visitors.iter().zip(attempts);
-        let mut checks: Vec<_> = pairs
-            .map(|(visitor, attempt)| visitor.check(self.path.as_str(), self.accept(), Some(attempt)))
+        let mut attempts = attempts.iter_mut();
+        let mut checks: Vec<_> = self
+            .visitors
+            .iter()
+            .map(|visitor| visitor.check(self.path.as_str(), self.accept(), attempts.next()))
             .collect();
 
         if let [canary, stable] = &mut checks[..] {
@@ -201,7 +245,8 @@ impl<'a> Round<'a> {
         }
 
         // If both versions redirect alike, the check of the target tells them apart.
-        if other.is_none_or(|other| other.redirect != *redirect)
+        if self.root().is_some()
+            && other.is_none_or(|other| other.redirect != *redirect)
             && let Some((url, target)) = visitor.next_hop(&visitor.url, reply)
             && visitor.load(url, target, self.accept()).await.is_none()
         {
@@ -230,14 +275,14 @@ impl<'a> Round<'a> {
         })
     }
 
-    fn count(&self, visit: &Visit<'_>, attempt: Attempt, counts_429: bool) {
+    fn count(&self, visit: &Visit<'_>, attempt: Attempt) {
         let finish = |mut attempt: Attempt, outcome, fault: Option<Reason>| {
             if let Some(fault) = fault {
                 attempt.record_fault(fault);
             }
             attempt.finish(outcome, &visit.visitor.endpoint.authority);
         };
-        if visit.reply.is_throttled() && !counts_429 {
+        if visit.reply.is_throttled() {
             attempt.dismiss();
         } else {
             finish(attempt, visit.reply.outcome, visit.fault.clone());
@@ -247,7 +292,6 @@ impl<'a> Round<'a> {
         let (status, fault) = match visit.assets.clone() {
             Some(Ok(())) => (200, None),
             Some(Err(fault)) => (500, Some(fault)),
-            None if counts_429 && visit.batch.retry_after.is_some() => (429, None),
             None => return,
         };
         let mut attempt = self.begin(visit.visitor, "assets of");
@@ -267,24 +311,30 @@ impl<'a> Visit<'a> {
                 tokio::task::spawn_blocking(move || Document::parse(&body, &url)).await.unwrap_or_default();
         }
 
-        let redirect = location(&visitor.url, &reply).and_then(|url| visitor.target(&url));
+        let redirect = location(&visitor.url, &reply)
+            .or_else(|| document.redirect.take())
+            .and_then(|url| visitor.target(&url));
         Self { visitor, reply, document, redirect, fault: None, batch: Batch::default(), assets: None }
     }
 
-    fn skip_restricted_assets(&mut self) {
-        let visitor = self.visitor;
-        self.document
-            .assets
-            .retain(|(url, _)| !visitor.target(url).is_some_and(|target| visitor.is_restricted(&target)));
+    fn response(&self) -> PageResponse {
+        let Reply { outcome, status, duration, .. } = self.reply;
+        let fault = self.fault.clone().or_else(|| self.assets.clone()?.err());
+        // A 429 for the first asset stands for the page.
+        if self.batch.retry_after.is_some() && self.batch.count == 0 {
+            return PageResponse { outcome: Outcome::ClientError, status: Some(429), ..PageResponse::NONE };
+        }
+        PageResponse { outcome, status, duration, fault, change: None }
     }
 
-    fn has_failed(&self) -> bool {
-        self.reply.has_failed() || self.fault.is_some() || matches!(self.assets, Some(Err(_)))
-    }
-
-    /// Returns whether 429 was the response to the page, or to the first of its assets.
-    fn is_throttled(&self) -> bool {
-        self.retry_after().is_some() && self.batch.count == 0
+    /// Tells the search how the stable version has taken its origin. Returns whether this round is one to judge by.
+    fn tries(&self, search: &mut OriginSearch) -> bool {
+        let Self { visitor, reply, .. } = self;
+        let foreign = location(&visitor.url, reply).filter(|url| !visitor.keeps_origin(url));
+        let serves = reply.outcome != Outcome::ClientError && foreign.is_none();
+        // A redirect to another site, as for single sign-on, is the real response. One to the canonical origin is not.
+        let is_known = !self.response().rejects_host() && self.redirect.is_none();
+        reply.has_failed() || reply.is_throttled() || search.record(serves, is_known, visitor.origins)
     }
 
     fn retry_after(&self) -> Option<Duration> {
@@ -292,9 +342,14 @@ impl<'a> Visit<'a> {
     }
 }
 
-async fn load_assets(visits: &mut [Visit<'_>], assets: &mut [Assets; 2]) {
+async fn load_assets(visits: &mut [Visit<'_>], assets: &mut [Assets; 2], is_configured: bool) {
     let due = visits.iter().enumerate().map(|(version, visit)| {
-        assets[version].due(visit.visitor, &visit.document.assets, &assets[1 - version])
+        let visitor = visit.visitor;
+        let mut urls = visit.document.assets.clone();
+        urls.retain(|(url, _)| {
+            is_configured || !visitor.target(url).is_some_and(|target| visitor.is_restricted(&target))
+        });
+        assets[version].due(visitor, &urls, &assets[1 - version])
     });
     let due: Vec<_> = due.collect();
     let loading = assets
@@ -309,38 +364,4 @@ async fn load_assets(visits: &mut [Visit<'_>], assets: &mut [Assets; 2]) {
         visits[version].assets = assets[version].verdict(&batch, &assets[1 - version], is_comparable);
         visits[version].batch = batch;
     }
-}
-
-fn findings(visits: &[Visit<'_>], rest: Duration) -> Findings {
-    let mut findings = Findings { rest, ..Findings::default() };
-    for (version, Visit { visitor, document, redirect, batch, .. }) in visits.iter().enumerate() {
-        let links = document.links.iter().filter_map(|url| visitor.target(url)).chain(redirect.clone());
-        findings.links[version] = links.filter(|target| !visitor.is_restricted(target)).collect();
-        findings.redirects[version] = redirect.is_some();
-        findings.is_partial |= batch.is_partial || visits[version].is_throttled();
-    }
-
-    let [canary, stable] = visits else { return findings };
-    if stable.has_failed() && canary.has_failed() {
-        findings.rest = rest.max(FAILING_REST);
-    } else if canary.has_failed() {
-        findings.difference = Some(Difference::Fails);
-    } else if matches!(stable.reply.outcome, Outcome::Success | Outcome::Redirect) {
-        let is_slow = canary.reply.duration > stable.reply.duration * SLOW_FACTOR + SLOW_SLACK;
-        let is_throttled = canary.is_throttled() && !stable.is_throttled();
-        let has_changed = canary.reply.outcome != stable.reply.outcome || is_slow || is_throttled;
-        findings.difference = has_changed.then_some(Difference::Changed);
-    }
-    findings
-}
-
-/// Django responds with 400 to a host outside of `ALLOWED_HOSTS`. Others redirect to their canonical origin.
-fn rejects_host(visits: &[Visit<'_>], host_changes: usize) -> bool {
-    let [canary, Visit { visitor, reply, .. }] = visits else { return false };
-    let stable_rejects = (reply.outcome == Outcome::ClientError && !reply.is_throttled())
-        || location(&visitor.url, reply).is_some_and(|url| {
-            !visitor.keeps_origin(&url) && (host_changes < HOST_CHANGES_MAX || visitor.target(&url).is_some())
-        });
-    matches!(canary.reply.status, Some(400 | 421))
-        || (stable_rejects && canary.reply.outcome != Outcome::Success)
 }

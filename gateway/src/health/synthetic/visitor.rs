@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_judge::Attempt;
+use kenger_types::NamespaceName;
 use kenger_types::outcome::Outcome;
-use kenger_types::policy::GrpcService;
 use kenger_types::route::Resolution;
-use kenger_types::{HealthPath, NamespaceName};
 use url::{Position, Url};
 
-use super::links::is_action;
+use super::pages::{Page, Source};
 use super::request::{Check, Reply, grpc_call};
 use crate::config::{ProxyConfig, Timeouts};
 use crate::dial::Dialer;
-use crate::health::client::{Request, host_header, request_head};
-use crate::routing::{Endpoint, Mark, RestrictedPaths, Router, SharedTable, Side, Table};
+use crate::health::client::{Call, Request, host_header, request_head};
+use crate::routing::{Endpoint, Mark, Origin, RestrictedPaths, Router, SharedTable, Side, Table};
 
 const PRODUCT: &str = "kenger-rollout-check";
 /// Cloudflare serves these paths on each site that it proxies. They never reach a node.
@@ -92,33 +91,13 @@ impl Service {
     }
 }
 
-/// The `Host` header of a check. Each is tried in turn while the service rejects the request.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) enum HostChoice {
-    /// That of the policy, or else the node's address. It comes first, because no client can influence it.
-    #[default]
-    HealthCheck,
-    /// That of a client's successful request to the stable version. Without one, HTTPS and the host of a route.
-    Public,
-    Localhost,
-}
-
-impl HostChoice {
-    pub(super) fn next(self) -> Self {
-        match self {
-            Self::HealthCheck => Self::Public,
-            Self::Public => Self::Localhost,
-            Self::Localhost => Self::HealthCheck,
-        }
-    }
-}
-
 /// Visits one page on one node. It keeps neither routes nor the routing table, which would delay the gateway's reports.
 pub(super) struct Visitor<'a> {
     service: &'a Service,
     pub(super) side: Side,
     pub(super) endpoint: Arc<Endpoint>,
-    page: HealthPath,
+    /// The number of origins that it could use.
+    pub(super) origins: usize,
     /// The address of the page in a browser.
     pub(super) url: Url,
     /// Further origins by which the service may refer to itself.
@@ -127,8 +106,10 @@ pub(super) struct Visitor<'a> {
     restricted: Arc<RestrictedPaths>,
     host: String,
     forwarded_proto: Option<&'static str>,
+    caller: Option<String>,
     mark: Option<Mark>,
-    grpc: Option<GrpcService>,
+    /// A gRPC call is a POST, so only a configured path may become one.
+    call: Option<Call>,
     timeouts: Timeouts,
 }
 
@@ -138,31 +119,35 @@ impl<'a> Visitor<'a> {
         service: &'a Service,
         table: &Table,
         side: Side,
-        page: &HealthPath,
-        host: HostChoice,
+        page: &Page,
+        (public, candidate): &(Option<Origin>, usize),
         turn: usize,
     ) -> Option<Self> {
         let backend = table.side_backends(side).nth(turn.checked_rem(table.side_backends(side).count())?)?;
         let endpoint = &backend.endpoint;
-        let health_host =
-            host_header(table.policy.health.host.as_ref(), &endpoint.transport, &endpoint.authority);
-        let public = table.side_backends(Side::Old).find_map(|backend| backend.endpoint.public_origin.get());
-        let public_host = public.map(|origin| origin.host.as_str());
-        let mount = service.mount(page.as_str(), public_host.and_then(|host| host.split(':').next()));
+        let public_host = public.as_ref().map(|origin| origin.host.as_str());
+        let mount = service.mount(page.path.as_str(), public_host.and_then(|host| host.split(':').next()));
         let route_host = mount.as_ref().map(|mount| mount.host.as_str());
 
-        let (host, forwarded_proto) = match (host, public) {
-            (HostChoice::HealthCheck, _) => (health_host, None),
-            (HostChoice::Public, Some(origin)) => {
-                (&*origin.host, Some(if origin.is_https { "https" } else { "http" }))
-            }
-            (HostChoice::Public, None) => (route_host.unwrap_or(health_host), Some("https")),
-            (HostChoice::Localhost, _) => ("localhost", None),
-        };
+        let configured_host =
+            table.policy.health.host.as_ref().filter(|_| !matches!(page.source, Source::Replay(_)));
+        let health_host = host_header(configured_host, &endpoint.transport, &endpoint.authority);
+        let origins = [
+            configured_host.map(|_| (health_host, None)),
+            public
+                .as_ref()
+                .map(|origin| (&*origin.host, Some(if origin.is_https { "https" } else { "http" }))),
+            route_host.map(|host| (host, Some("https"))),
+            Some((health_host, None)),
+            Some((health_host, Some("https"))),
+            Some(("localhost", None)),
+        ];
+        let origins = origins.into_iter().flatten();
+        let (host, forwarded_proto) = origins.clone().cycle().nth(*candidate)?;
         let scheme =
             forwarded_proto.unwrap_or(if endpoint.transport.protocol.is_tls() { "https" } else { "http" });
         let prefix = mount.as_ref().map_or("", |mount| &mount.prefix);
-        let url_at = |host: &str| Url::parse(&format!("{scheme}://{host}{prefix}{page}")).ok();
+        let url_at = |host: &str| Url::parse(&format!("{scheme}://{host}{prefix}{}", page.path)).ok();
         let local = ["localhost", "0.0.0.0"].map(|host| format!("{host}:{}", endpoint.port));
         let aliases =
             [&*endpoint.authority, &local[0], &local[1]].into_iter().chain(public_host).chain(route_host);
@@ -171,15 +156,17 @@ impl<'a> Visitor<'a> {
             service,
             side,
             endpoint: Arc::clone(endpoint),
-            page: page.clone(),
+            origins: origins.count(),
             url: url_at(host).or_else(|| url_at("localhost"))?,
             aliases: aliases.filter_map(url_at).collect(),
             host: host.to_owned(),
             mount,
             restricted: service.router.restricted_paths(),
             forwarded_proto,
+            caller: if let Source::Replay(url) = &page.source { url.caller.clone() } else { None },
             mark: table.mark(backend, None),
-            grpc: table.policy.health.grpc.clone(),
+            call: matches!(page.source, Source::Configured)
+                .then(|| grpc_call(&page.path, table.policy.health.grpc.as_ref())),
             timeouts: service.config.timeouts(table.policy.timeouts),
         })
     }
@@ -224,11 +211,14 @@ impl<'a> Visitor<'a> {
         if let Some(mount) = self.mount.as_ref().filter(|mount| !mount.prefix.is_empty()) {
             head.push_line(b"X-Forwarded-Prefix", mount.prefix.as_bytes());
         }
+        if let Some(caller) = &self.caller {
+            head.push_line(b"Origin", caller.as_bytes());
+        }
         if let Some(mark) = &self.mark {
             mark.write(&mut head);
         }
 
-        let call = grpc_call(&self.page, self.grpc.as_ref());
+        let call = self.call.clone().filter(|call| call.path.as_str() == target);
         Check::new(&self.endpoint, Request { head, call }, attempt, self.timeouts)
     }
 
@@ -258,7 +248,7 @@ impl<'a> Visitor<'a> {
     /// Returns the URL and the target to which a response redirects, if it is safe to follow.
     pub(super) fn next_hop(&self, from: &Url, reply: &Reply) -> Option<(Url, String)> {
         let url = location(from, reply).filter(|url| self.keeps_origin(url))?;
-        let target = self.target(&url).filter(|target| !is_action(target) && !self.is_restricted(target))?;
+        let target = self.target(&url).filter(|target| !self.is_restricted(target))?;
         Some((url, target))
     }
 }

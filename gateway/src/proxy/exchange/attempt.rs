@@ -180,9 +180,6 @@ impl<'a> Attempt<'a> {
         if self.is_new_connection {
             self.context.client.worker.pool.record_first_response(endpoint, head.keep_alive);
         }
-        if Outcome::of_status(head.status) == Outcome::Success {
-            endpoint.learn_public_origin(&self.request.head);
-        }
         self.outcome.record_head(now);
         if head.is_marked_failed && Outcome::of_status(head.status) != Outcome::ServerError {
             self.outcome.fail(reason::marked_failed(), endpoint);

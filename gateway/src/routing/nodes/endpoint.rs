@@ -9,18 +9,16 @@ use std::collections::hash_map::Entry;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::{Add, Sub};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kenger_types::{Host, NamespaceId, Port};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use super::public_origin::PublicOrigin;
 use crate::counters::{Counter, Padded};
 use crate::dial::{DialError, Dialer, Transport};
-use crate::head::RequestHead;
 
 /// The host and port of a node.
 pub(in crate::routing) type Address = (Host, Port);
@@ -153,8 +151,6 @@ pub(crate) struct Endpoint {
     pub(crate) address: Option<SocketAddr>,
     /// `host:port`, used as the `Host` header if the client has sent none.
     pub(crate) authority: String,
-    /// That of the first successful request with a host name.
-    pub(crate) public_origin: OnceLock<PublicOrigin>,
     /// By worker, because a counter has only one writer.
     pub(crate) counters: Arc<[Padded<EndpointCounters>]>,
     /// The number of current tables that contain this endpoint.
@@ -214,16 +210,6 @@ impl Endpoint {
         } else {
             self.counters[worker].errors.increment();
             self.error_counted.notify_one();
-        }
-    }
-
-    /// Must be called with each request that the node has responded to successfully.
-    #[inline]
-    pub(crate) fn learn_public_origin(&self, head: &RequestHead) {
-        if self.public_origin.get().is_none()
-            && let Some(origin) = PublicOrigin::of(head)
-        {
-            self.public_origin.get_or_init(|| origin);
         }
     }
 
@@ -377,7 +363,6 @@ impl Endpoints {
             transport: Arc::clone(transport),
             address: host.as_str().parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port.get())),
             authority: host.authority(port),
-            public_origin: OnceLock::new(),
             counters,
             tables: AtomicU32::new(0),
             failures: AtomicU32::new(0),

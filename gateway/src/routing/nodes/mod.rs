@@ -10,4 +10,3 @@ pub(super) mod check_schedule;
 pub(super) mod client_response;
 pub(super) mod endpoint;
 pub(super) mod outlier;
-pub(super) mod public_origin;

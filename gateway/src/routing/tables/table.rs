@@ -192,9 +192,9 @@ impl Table {
         self.groups.iter().flat_map(|group| &group.backends).map(|backend| &backend.endpoint)
     }
 
-    /// Returns whether the policy lets the gateway remember and replay URLs. To a gRPC server, a check would be a call.
+    /// Returns whether the policy lets the gateway remember and replay URLs.
     pub(crate) fn replays(&self) -> bool {
-        self.policy.rollout.no_replay != Some(true) && self.policy.health.grpc.is_none()
+        self.policy.rollout.no_replay != Some(true)
     }
 
     /// Returns all endpoints that regularly get requests. An endpoint may occur several times.

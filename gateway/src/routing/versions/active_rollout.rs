@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kenger_judge::{Arm, Attempt, Client, Meter};
+use kenger_judge::{Arm, Attempt, Client, Meter, PageTest};
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
@@ -39,9 +39,8 @@ impl ActiveRollout {
         self.meter.begin(0, arm(side), Client::Check, method.as_bytes(), path.as_bytes())
     }
 
-    /// Reports the number of pages that the checks have yet to load.
-    pub(crate) fn set_unvisited(&self, pages: usize) {
-        self.meter.set_unvisited(u32::try_from(pages).unwrap_or(u32::MAX));
+    pub(crate) fn report_pages<'a>(&self, tests: impl Iterator<Item = &'a PageTest>) {
+        self.meter.set_pages(tests.map(|test| test.report(&self.options)).collect());
     }
 
     /// Returns whether a request may be retried on the stable version if the canary fails it.

@@ -12,9 +12,10 @@ mod decide;
 mod measure;
 
 pub use compare::analysis::Analysis;
+pub use compare::page::{PageResponse, PageTest};
 pub use decide::decision::{Decision, Finding, decide};
 pub use decide::watch::{Assessment, DEAD_SECONDS, Watch};
-pub use measure::meter::{Attempt, Client, History, Meter, Pattern};
+pub use measure::meter::{Attempt, Client, History, Meter, Pattern, without_query};
 pub use measure::observation::{Observation, OnlineNode, StepReports, VersionNodes};
 pub use measure::word::Word;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kenger_types::outcome::{Counter, Counts, Outcome};
 use kenger_types::rollout::{Evidence, Rollout, Tally};
 use kenger_types::rollout_options::RolloutOptions;
-use kenger_types::step_report::StepReport;
+use kenger_types::step_report::{PageState, StepReport};
 use kenger_types::{ProcessId, Reason, Revision, Share};
 
 use super::breadth::few_paths;
@@ -22,10 +22,8 @@ use crate::Arm;
 use crate::measure::ledger::{Ledger, OUTAGE_FRACTION};
 use crate::measure::observation::is_current;
 use crate::measure::rate::Rate;
-use crate::measure::signal::{Outcomes, Signal, TOLERATED_DIFFERENCE};
+use crate::measure::signal::{Outcomes, Signal, TOLERATED_DIFFERENCE, WARM_UP_MAX_SECONDS};
 
-/// A step waits for the end of a warm-up up to this long if the canary looks slow. A longer warm-up turns latency off.
-const WARM_UP_WAIT_MAX_SECONDS: u32 = 600;
 /// An outage is recognized in samples of at least this many requests to the canary.
 const OUTAGE_SAMPLE: f64 = 30.0;
 /// A canary is rolled back if its totals stay worse for this time, by this many standard deviations of each version.
@@ -74,7 +72,7 @@ impl Analysis {
             let slow = self.suspicions.iter_mut().filter(|(signal, _)| signal.is_slowness());
             slow.flat_map(|(_, all)| all.values_mut()).for_each(Suspicion::reduce_to_doubt);
         }
-        let has_latency = is_warm || (rollout.step > 0 && warm_up_seconds <= WARM_UP_WAIT_MAX_SECONDS);
+        let has_latency = is_warm || (rollout.step > 0 && warm_up_seconds <= WARM_UP_MAX_SECONDS);
 
         let mut latest = self.ledger.total(|account| &account.latest).canary;
         self.ledger
@@ -107,7 +105,19 @@ impl Analysis {
     pub fn failure(&self) -> Option<Reason> {
         let worse =
             self.worse().filter(|(signal, subject)| few_paths(&self.ledger, subject, *signal).is_none());
-        self.strongest(worse.chain(self.dead_paths.iter()))
+        self.strongest(worse.chain(self.dead_paths.iter())).or_else(|| self.failing_page())
+    }
+
+    /// One page that fails is enough. Pages may be removed on purpose, but not most of them.
+    fn failing_page(&self) -> Option<Reason> {
+        let ledger = &self.ledger;
+        let tested = ledger.pages.len() - ledger.pages_with(PageState::Untested).count();
+        let (name, outcome) = match ledger.pages_with(PageState::Failed).next() {
+            Some(name) => (name, Outcome::ServerError),
+            None if 2 * ledger.pages_with(PageState::Rejected).count() <= tested => return None,
+            None => (ledger.pages_with(PageState::Rejected).next()?, Outcome::ClientError),
+        };
+        self.strongest([(Signal::of(outcome), &Subject::Page(name.to_owned()))].into_iter())
     }
 
     /// Returns the paths on which the canary is worse in a way that may be intended, and describes one of them.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::outcome::Outcome;
+use kenger_types::step_report::PageState;
 
 use super::relevance::relevant;
 use super::verdict::Subject;
@@ -36,7 +37,7 @@ pub(crate) fn few_paths(ledger: &Ledger, subject: &Subject, signal: Signal) -> O
         let known =
             others.filter(|(_, it)| successes(&it.reported.stable) + successes(&it.reported.canary) > 0.0);
         // Gateways of release 0.3 report no paths.
-        !accounts.is_empty() && known.count() >= count
+        !accounts.is_empty() && known.count() + ledger.pages_with(PageState::Served).count() >= count
     } else {
         let others = || accounts.iter().filter(is_other).map(|(_, account)| &account.reported.canary);
         let all: f64 = accounts.values().map(|account| requests(&account.reported.canary)).sum();

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use kenger_types::outcome::Counter;
 
-use super::gap::{Gap, GapKind, OVERDUE_BOUND_MIN};
+use super::gap::{Gap, GapKind};
 use super::trend::WARM_UPS_MIN;
 use super::verdict::Subject;
 use crate::Arm;
 use crate::measure::ledger::{Account, Ledger};
-use crate::measure::signal::{Signal, successes};
+use crate::measure::signal::{OVERDUE_BOUND, Signal, successes};
 
 /// Bad requests must come in this many separate seconds, and the last one this long after the first.
 const BAD_SECONDS_MIN: u32 = 5;
@@ -47,7 +47,7 @@ impl DeadPaths {
             let responds = successes(&account.reported.canary) > 0.0;
             // A new read that never responds may be a long poll.
             let should_respond = account.is_write || successes(&account.reported.stable) > 0.0;
-            let overdue = account.reported.canary.get(Counter::SlowerThan(OVERDUE_BOUND_MIN));
+            let overdue = account.reported.canary.get(Counter::SlowerThan(OVERDUE_BOUND));
             let hangs = should_respond
                 && !responds
                 && overdue >= BAD_SECONDS_MIN.into()

@@ -3,6 +3,7 @@
 
 use kenger_types::outcome::{Counter, Counts, Outcome};
 use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
+use kenger_types::step_report::PageState;
 
 use super::path;
 use super::population::Populations;
@@ -12,7 +13,10 @@ use crate::measure::cohort::INDEPENDENT;
 use crate::measure::ledger::{Account, Arms, Ledger};
 use crate::measure::meter::OTHER_PATHS;
 use crate::measure::rate::Rate;
-use crate::measure::signal::{Outcomes, Signal, ended, latency_quantile, requests, settled, successes};
+use crate::measure::signal::{
+    OVERDUE_BOUND, OVERDUE_BOUNDS, OVERDUE_REPEATEDLY_BOUND, Outcomes, Signal, USUAL_QUANTILE, ended,
+    latency_quantile, requests, settled, successes,
+};
 use crate::{Arm, EXAMPLES_MAX};
 
 /// A path holds the rollout if the stable version would respond like the canary with less than this chance.
@@ -25,10 +29,6 @@ const CERTAIN: f64 = 1e-4;
 const ALWAYS: f64 = 0.9;
 /// Most paths always respond alike, so the prior has the weight of less than one request.
 const PRIOR_REQUESTS: f64 = 0.2;
-/// A request is overdue if it exceeds this quantile of the stable version by these bounds (a factor of 8), and the bound of 2 s.
-const USUAL_QUANTILE: f64 = 0.98;
-const OVERDUE_BOUNDS: u8 = 6;
-pub(crate) const OVERDUE_BOUND_MIN: u8 = 16;
 /// A path is degraded if at least this many requests of a step are bad, this fraction, and this multiple of the stable version's.
 const DEGRADED_REQUESTS_MIN: f64 = 2.0;
 const DEGRADED_FRACTION_MIN: f64 = 0.1;
@@ -36,8 +36,6 @@ const DEGRADED_RATIO_MIN: f64 = 3.0;
 /// Standard deviations of that difference: if the stable version has no bad request on the path, and if it has.
 const DEGRADED_Z: f64 = 2.5;
 const DEGRADED_FLAKY_Z: f64 = 3.5;
-/// Several requests need not be as late as a single one: the bound of 512 ms.
-const DEGRADED_BOUND_MIN: u8 = 12;
 /// A page with fewer redirects may redirect only some users, such as those who are not logged in.
 const PAGE_REDIRECTS_MIN: f64 = 0.95;
 /// The canary has lost the redirects if it has less than this fraction of them.
@@ -77,6 +75,18 @@ pub(crate) fn gaps(ledger: &Ledger, options: &RolloutOptions) -> Vec<Gap> {
     };
     ledger.paths.iter().for_each(|(name, account)| inspect(name, account, Subject::Path, UNLIKELY));
     ledger.checks.iter().for_each(|(name, account)| inspect(name, account, Subject::Check, UNLIKELY_CHECK));
+
+    // The operator gets the whole list, and none if the remaining pages lead to a rollback.
+    let is_certain = ledger.pages_with(PageState::Pending).next().is_none();
+    for name in ledger.pages_with(PageState::Rejected).chain(ledger.pages_with(PageState::Changed)) {
+        let subject = Subject::Page(name.to_owned());
+        gaps.push(Gap {
+            kind: GapKind::Changed,
+            subject,
+            signal: Signal::Ended(Outcomes::ALL_BAD),
+            is_certain,
+        });
+    }
     gaps
 }
 
@@ -130,7 +140,7 @@ impl Path<'_> {
 
     fn overdue(&self) -> Option<(Signal, f64)> {
         let Arms { canary, stable } = &self.account.reported;
-        let signal = self.overdue_signal(OVERDUE_BOUND_MIN)?;
+        let signal = self.overdue_signal(OVERDUE_BOUND)?;
         let slow = signal.rate(canary, Arm::Canary);
         if slow.bad == 0.0 {
             return None;
@@ -185,7 +195,8 @@ impl Path<'_> {
 
     /// Caches and compilers get their share of requests first.
     fn often_overdue(&self) -> Option<Signal> {
-        let signal = self.overdue_signal(DEGRADED_BOUND_MIN).filter(|_| self.ledger.share > EQUAL_SHARE)?;
+        let signal =
+            self.overdue_signal(OVERDUE_REPEATEDLY_BOUND).filter(|_| self.ledger.share > EQUAL_SHARE)?;
         let canary = signal.rate(&self.account.window.canary, Arm::Canary);
         let stable = signal.rate(&self.account.reported.stable, Arm::Stable);
         (self.is_degraded(signal, canary, stable) && self.must_be_fast(signal)).then_some(signal)

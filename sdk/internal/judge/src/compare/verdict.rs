@@ -27,6 +27,8 @@ pub(crate) enum Subject {
     Clients(Population),
     Path(String),
     Check(String),
+    /// The URLs with this pattern that a gateway has compared.
+    Page(String),
 }
 
 impl Subject {
@@ -34,7 +36,7 @@ impl Subject {
     pub(crate) fn name(&self) -> Option<&String> {
         match self {
             Self::Clients(_) => None,
-            Self::Path(name) | Self::Check(name) => Some(name),
+            Self::Path(name) | Self::Check(name) | Self::Page(name) => Some(name),
         }
     }
 
@@ -64,6 +66,14 @@ pub(crate) fn describe(
 ) -> Reason {
     let named = match subject {
         Subject::Check(name) => ledger.checks.get(name).map(|account| (reason::check(quote(name)), account)),
+        Subject::Page(name) => {
+            let difference = ledger
+                .pages
+                .iter()
+                .filter(|page| page.pattern == *name)
+                .find_map(|page| page.difference.as_ref());
+            return difference.map_or_else(|| reason::check(quote(name)), |it| reported(it.text(), Some(it)));
+        }
         Subject::Path(name) => main_path(ledger, signal, Some(name)),
         Subject::Clients(_) => main_path(ledger, signal, None),
     };
@@ -158,27 +168,33 @@ fn main_outcome(signal: Signal, counts: &Arms) -> Signal {
     outcomes.iter().max_by_key(weight).map_or(signal, Signal::of)
 }
 
-fn predicate(signal: Signal, statuses: &[u16]) -> Reason {
+pub(super) fn predicate(signal: Signal, statuses: &[u16]) -> Reason {
     let Signal::Ended(outcomes) = signal else {
         let bound = Duration::from_micros(signal.latency_bound().map_or(0, latency_bound_us));
         let precision = usize::from(bound.as_secs() > 0);
         return reason::slow(format!("{bound:.precision$?}"));
     };
+    outcomes.iter().next().map_or_else(reason::failed, |first| outcome(first, statuses))
+}
+
+/// Returns, for example, `returned 500 or 502`.
+pub(crate) fn outcome(outcome: Outcome, statuses: &[u16]) -> Reason {
     let statuses = |class: &str| match statuses.split_last() {
         None => reason::verbatim(class),
         Some((last, others)) => {
             others.iter().rfold(reason::verbatim(last), |later, status| reason::status_or(*status, later))
         }
     };
-    match outcomes.iter().next() {
-        Some(Outcome::Redirect) => reason::redirected(statuses("3xx")),
-        Some(Outcome::ClientError) => reason::returned(statuses("4xx")),
-        Some(Outcome::ServerError) => reason::returned(statuses("5xx")),
-        Some(Outcome::NoResponse) => reason::no_response(),
-        Some(Outcome::Abandoned) => reason::abandoned(),
-        Some(Outcome::BrokenBody) => reason::broken_body(),
-        Some(Outcome::StalledBody) => reason::stalled_body(),
-        Some(Outcome::Interrupted) => reason::interrupted(),
+    match outcome {
+        Outcome::Success => reason::returned(statuses("2xx")),
+        Outcome::Redirect => reason::redirected(statuses("3xx")),
+        Outcome::ClientError => reason::returned(statuses("4xx")),
+        Outcome::ServerError => reason::returned(statuses("5xx")),
+        Outcome::NoResponse => reason::no_response(),
+        Outcome::Abandoned => reason::abandoned(),
+        Outcome::BrokenBody => reason::broken_body(),
+        Outcome::StalledBody => reason::stalled_body(),
+        Outcome::Interrupted => reason::interrupted(),
         _ => reason::failed(),
     }
 }

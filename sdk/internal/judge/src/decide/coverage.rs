@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use kenger_types::outcome::{Counter, Outcome};
 use kenger_types::reason::{self, Reason};
+use kenger_types::step_report::PageState;
 
 use crate::compare::verdict;
 use crate::measure::ledger::{Arms, Ledger};
-use crate::measure::meter::OTHER_PATHS;
+use crate::measure::meter::{OTHER_PATHS, without_query};
 use crate::measure::signal::{settled, successes};
 
 /// The paths that the canary has served, and those that only the stable version has. Writes come first, because no check can stand
@@ -29,7 +30,8 @@ impl<'a> Coverage<'a> {
                 .collect()
         };
 
-        let exercised = names(|counts| settled(&counts.canary) > 0.0);
+        let mut exercised = names(|counts| settled(&counts.canary) > 0.0);
+        exercised.extend(ledger.pages_with(PageState::Served).map(without_query));
         let mut missed = Vec::from_iter(&names(|counts| successes(&counts.stable) > 0.0) - &exercised);
         // Each build has its own names for these.
         missed.retain(|name| ![".js", ".mjs", ".css"].iter().any(|extension| name.ends_with(extension)));
@@ -41,7 +43,12 @@ impl<'a> Coverage<'a> {
         let content =
             names(|it| successes(&it.canary) > it.canary.get(Counter::Ended(Outcome::Redirect)) as f64);
         let misses_writes = missed.first().is_some_and(|name| is_write(name));
-        Self { exercised, missed, misses_writes, has_served_content: !content.is_empty() }
+        Self {
+            exercised,
+            missed,
+            misses_writes,
+            has_served_content: !content.is_empty() || ledger.pages_with(PageState::Served).count() > 0,
+        }
     }
 
     /// Appends the coverage to the summary of a step.

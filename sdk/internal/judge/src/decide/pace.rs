@@ -119,7 +119,7 @@ impl Pace<'_> {
                     expected_seconds <= u64::from(self.duration().saturating_add(OVERTIME_MAX_SECONDS));
                 hold(self.is_overdue() && !is_on_course, &reason)
             }
-            Lack::Pages(_) => hold(self.up_seconds > OVERTIME_MAX_SECONDS, &reason),
+            Lack::Pages(_) => hold(self.is_overdue() && self.up_seconds > OVERTIME_MAX_SECONDS, &reason),
             Lack::Service => hold(self.is_due(), &reason),
             _ => hold(self.is_overdue(), &reason),
         };

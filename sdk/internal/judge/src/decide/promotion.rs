@@ -134,9 +134,11 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
     if let Some(check) = test.failing_check() {
         return Some(Lack::Check(check));
     }
+    if ledger.unvisited > 0 {
+        return Some(Lack::Pages(ledger.unvisited));
+    }
     if rollout.step == 0 {
-        let pages = (ledger.unvisited > 0).then_some(Lack::Pages(ledger.unvisited));
-        return pages.or_else(|| test.checks()).filter(|_| has_checks);
+        return test.checks().filter(|_| has_checks);
     }
 
     match test.traffic() {

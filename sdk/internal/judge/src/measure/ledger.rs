@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS, Outcome};
-use kenger_types::step_report::{OutcomeDetail, PathCounts, StepReport};
+use kenger_types::step_report::{OutcomeDetail, PageReport, PageState, PathCounts, StepReport};
 use kenger_types::{ProcessId, Share};
 
 use super::burst::BurstDetector;
@@ -159,6 +159,8 @@ pub(crate) struct Ledger {
     pub(crate) cohorts: BTreeMap<usize, Account>,
     pub(crate) paths: BTreeMap<String, Account>,
     pub(crate) checks: BTreeMap<String, Account>,
+    /// Those of the gateways that still report.
+    pub(crate) pages: Vec<PageReport>,
     /// By cohort, the stable version's requests in outages: of earlier steps, and of this one.
     discarded_baseline: BTreeMap<usize, Counts>,
     discarded_in_step: BTreeMap<usize, Counts>,
@@ -236,6 +238,11 @@ impl Ledger {
 
         let checking = reports.iter().filter(|(_, report)| !report.checks.is_empty());
         self.unvisited = checking.map(|(_, report)| report.unvisited).max().unwrap_or(0);
+        if !reports.is_empty() {
+            let pages =
+                reports.iter().flat_map(|(_, report)| report.pages.iter().take(StepReport::PATHS_MAX));
+            self.pages = pages.cloned().collect();
+        }
 
         self.is_catching_up = false;
         for (process, report) in reports {
@@ -266,6 +273,11 @@ impl Ledger {
             has_news |= names.contains(name) && !std::mem::replace(&mut account.is_accepted, true);
         }
         has_news
+    }
+
+    /// Returns the name of each page in this state.
+    pub(crate) fn pages_with(&self, state: PageState) -> impl Iterator<Item = &str> {
+        self.pages.iter().filter(move |page| page.state == state).map(|page| page.pattern.as_str())
     }
 
     /// Sums one kind of counts over all cohorts.

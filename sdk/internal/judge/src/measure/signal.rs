@@ -22,6 +22,14 @@ const HANG_BOUNDS: u8 = 18;
 /// A request is much slower if it does so by this many, a factor of 2.8, and exceeds the bound of 256 ms.
 const MUCH_SLOWER_BOUNDS: u8 = 3;
 const MUCH_SLOWER_BOUND_MIN: u8 = 10;
+/// A request is *overdue* if it exceeds this quantile of the stable version by these bounds (a factor of 8), and the bound of 2 s.
+/// If several requests do, the bound of 512 ms is enough.
+pub(crate) const USUAL_QUANTILE: f64 = 0.98;
+pub(crate) const OVERDUE_BOUNDS: u8 = 6;
+pub(crate) const OVERDUE_BOUND: u8 = 16;
+pub(crate) const OVERDUE_REPEATEDLY_BOUND: u8 = 12;
+/// A longer warm-up turns latency off.
+pub(crate) const WARM_UP_MAX_SECONDS: u32 = 600;
 
 const BAD_OUTCOMES: [Outcome; 8] =
     [ServerError, NoResponse, BrokenBody, ClientError, Redirect, Abandoned, StalledBody, Interrupted];

@@ -8,12 +8,12 @@ mod history;
 mod paths;
 mod pattern;
 
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::cmp::Reverse;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use kenger_types::outcome::{Counter, LATENCY_BOUNDS, Outcome, latency_bound_us};
-use kenger_types::step_report::{CohortCounts, PathCounts, StepReport};
+use kenger_types::step_report::{CohortCounts, PageReport, PageState, PathCounts, StepReport};
 use kenger_types::{Reason, Revision};
 
 use self::cell::Cell;
@@ -21,9 +21,9 @@ pub use self::history::History;
 use self::history::KnownPath;
 pub(crate) use self::history::SAMPLE_REQUESTS;
 use self::paths::{PathEntry, PathTable};
-pub use self::pattern::Pattern;
+pub use self::pattern::{Pattern, without_query};
 use crate::measure::cohort::{self, COHORTS, INDEPENDENT};
-use crate::{Arm, add_example};
+use crate::{Arm, EXAMPLES_MAX, add_example};
 
 /// Further workers share their counters. A shard takes 60 kB per step.
 const SHARDS_MAX: usize = 8;
@@ -50,7 +50,7 @@ struct Tables {
     /// The slot of [`OTHER_PATHS`].
     other_paths: Option<usize>,
     checks: PathTable,
-    unvisited: AtomicU32,
+    pages: Mutex<Vec<PageReport>>,
     history: OnceLock<Vec<KnownPath>>,
 }
 
@@ -62,7 +62,7 @@ impl Tables {
             paths,
             other_paths,
             checks: PathTable::new(shards),
-            unvisited: AtomicU32::new(0),
+            pages: Mutex::default(),
             history: OnceLock::new(),
         })
     }
@@ -181,9 +181,11 @@ impl Meter {
         }
     }
 
-    /// Sets the number of pages that the checks have found, but not yet loaded. The first step waits for them.
-    pub fn set_unvisited(&self, pages: u32) {
-        self.tables.unvisited.store(pages, Ordering::Relaxed);
+    /// Replaces the results of the checks' pages. A report has room to describe only the worst few.
+    pub fn set_pages(&self, mut pages: Vec<PageReport>) {
+        pages.sort_by_key(|page| Reverse(page.state));
+        pages.iter_mut().skip(EXAMPLES_MAX).for_each(|page| page.difference = None);
+        *self.tables.pages.lock().unwrap_or_else(PoisonError::into_inner) = pages;
     }
 
     /// Returns all counts. The caller adds the health of the versions.
@@ -192,7 +194,8 @@ impl Meter {
         report.cohorts = (0..COHORTS).filter_map(|cohort| self.report_cohort(cohort)).collect();
         report.paths = self.tables.report_paths();
         report.checks = self.tables.checks.report();
-        report.unvisited = self.tables.unvisited.load(Ordering::Relaxed);
+        report.pages.clone_from(&self.tables.pages.lock().unwrap_or_else(PoisonError::into_inner));
+        report.unvisited = report.pages.iter().filter(|page| page.state >= PageState::Pending).count() as u32;
         report
     }
 

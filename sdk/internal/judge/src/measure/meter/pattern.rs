@@ -89,6 +89,12 @@ impl Pattern {
     }
 }
 
+/// Returns the path of a request target, or of the name of a check.
+pub fn without_query(target: &str) -> &str {
+    // Servlet containers append `;jsessionid=…` for clients without cookies.
+    target.split(['?', ';']).next().unwrap_or_default()
+}
+
 fn is_extension(text: &[u8]) -> bool {
     text.len() <= EXTENSION_BYTES_MAX
         && text.first().is_some_and(u8::is_ascii_lowercase)

@@ -69,7 +69,7 @@ pub(super) struct Bot {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Endpoint {
     pub(super) weight: f64,
-    pub(super) linked: bool,
+    pub(super) checked: bool,
     pub(super) status: Option<u16>,
     pub(super) ms: Option<f64>,
     pub(super) fault: Option<String>,

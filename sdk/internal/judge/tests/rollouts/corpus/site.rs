@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
-use kenger_judge::{Arm, Attempt, Client, History};
+use kenger_judge::{Arm, Attempt, Client, History, PageResponse, PageTest, Pattern};
 use kenger_types::outcome::Outcome;
 use kenger_types::reason;
 use kenger_types::rollout_plan::CHECKS_PER_SECOND;
@@ -16,6 +16,9 @@ use crate::world::{FIRST_STABLE_NODE, Response, TIMEOUT, Traffic, World};
 const DEFAULT_MS: f64 = 25.0;
 const CACHE_HIT_MS: f64 = 4.0;
 const HISTORY_SECONDS: f64 = 300.0;
+/// The requests per second of earlier visitors, if the site has none during the rollout.
+const EARLIER_RATE: f64 = 0.2;
+const REPLAY_TIMEOUT: f64 = 10.0;
 const RESTART_SECONDS: u32 = 4;
 
 pub(super) struct Site<'a> {
@@ -29,13 +32,23 @@ pub(super) struct Site<'a> {
     expiries: BTreeMap<(usize, u64, usize, u32), f64>,
     /// The canary's requests to each endpoint.
     served: Vec<f64>,
+    /// The endpoints that checks request, beginning with `/`.
+    pages: Vec<(usize, PageTest)>,
     check_rounds: usize,
 }
 
 impl<'a> World<Site<'a>> {
     pub(super) fn of(scenario: &'a Scenario, endpoints: &'a [(String, [Endpoint; 2])], seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
+        let root = endpoints.iter().position(|(name, _)| name == "GET /");
+        let checked =
+            (0..endpoints.len()).filter(|index| endpoints[*index].1.iter().any(|version| version.checked));
+        let pages = root.into_iter().chain(checked).map(|index| {
+            let path = endpoints[index].0.strip_prefix("GET ").unwrap();
+            (index, PageTest::new(Pattern::new(b"GET", path.as_bytes()).as_str().to_owned()))
+        });
         let site = Site {
+            pages: pages.collect(),
             scenario,
             endpoints,
             users: (0..scenario.site.users).map(|_| random.u16(..10_000)).collect(),
@@ -57,8 +70,8 @@ impl<'a> World<Site<'a>> {
 
     fn record_history(&mut self) {
         let mut history = History::default();
-        for _ in 0..(HISTORY_SECONDS * self.requests_per_second.min(2.0)) as u32 {
-            let index = self.choose_endpoint(Arm::Stable);
+        for _ in 0..(HISTORY_SECONDS * self.requests_per_second.max(EARLIER_RATE)) as u32 {
+            let Some(index) = self.choose_endpoint(Arm::Stable) else { return };
             let rank = self.random.choice(&self.workload.users).copied();
             let client = rank.map_or(Client::Independent, Client::Sticky);
             let (response, fault) = self.respond(index, Arm::Stable, client, -1.0);
@@ -82,19 +95,18 @@ impl<'a> World<Site<'a>> {
             time = arrival;
             let rank = self.random.choice(&self.workload.users).copied();
             let (arm, client) = self.route(rank);
-            let index = self.choose_endpoint(arm);
+            let index = self.choose_endpoint(arm).unwrap();
             self.request(index, arm, client, time);
         }
     }
 
-    fn choose_endpoint(&mut self, arm: Arm) -> usize {
+    fn choose_endpoint(&mut self, arm: Arm) -> Option<usize> {
         let mut weights = self.workload.endpoints.iter().map(|(_, versions)| versions[arm as usize].weight);
         let mut rest = self.random.f64() * weights.clone().sum::<f64>();
-        let index = weights.position(|weight| {
+        weights.position(|weight| {
             rest -= weight;
             rest < 0.0
-        });
-        index.unwrap()
+        })
     }
 
     fn annotate(&mut self, attempt: &mut Attempt, endpoint: &Endpoint, fault: Option<&String>) {
@@ -126,22 +138,39 @@ impl<'a> World<Site<'a>> {
         }
     }
 
-    /// Visits `/` in every second round, and the linked pages in turn between.
+    /// Requests `/` in every fourth round, and whenever no other page is due.
     fn send_checks(&mut self) {
         let endpoints = self.workload.endpoints;
-        let root = endpoints.iter().position(|(name, _)| name == "GET /").unwrap();
-        let is_linked =
-            |index: &usize| *index == root || endpoints[*index].1.iter().any(|version| version.linked);
-        let rounds: Vec<_> = (0..endpoints.len()).filter(is_linked).flat_map(|page| [root, page]).collect();
-
         while self.next_check < f64::from(self.now + 1) {
             let began = self.next_check;
-            let page = rounds[self.workload.check_rounds % rounds.len()];
-            let ends = [Arm::Canary, Arm::Stable].map(|arm| self.request(page, arm, Client::Check, began));
-            self.next_check = ends.into_iter().fold(began + 1.0 / f64::from(CHECKS_PER_SECOND), f64::max);
+            let now = Duration::from_secs_f64(began);
+            let Site { pages, check_rounds, .. } = &self.workload;
+            let due = (1..pages.len()).find(|page| check_rounds % 4 > 0 && pages[*page].1.is_due(now));
+            let page = due.unwrap_or(0);
+            let index = pages[page].0;
+
+            let responses = [Arm::Canary, Arm::Stable].map(|arm| {
+                let (Response { outcome, status, latency, .. }, fault) =
+                    self.respond(index, arm, Client::Check, began);
+                let duration = Duration::from_secs_f64(latency.min(REPLAY_TIMEOUT));
+                PageResponse { outcome, status, duration, fault: fault.map(reason::verbatim), change: None }
+            });
+            self.workload.pages[page].1.record(&responses, &self.rollout, &self.options, now);
+
+            let slowest = responses[0].duration.max(responses[1].duration).as_secs_f64();
+            self.next_check += (2.0 * slowest).max(1.0 / f64::from(CHECKS_PER_SECOND));
             self.workload.check_rounds += 1;
+            if page == 0 {
+                for counted in
+                    endpoints.iter().position(|(name, _)| name == "assets of /").into_iter().chain([index])
+                {
+                    self.request(counted, Arm::Canary, Client::Check, began);
+                    self.request(counted, Arm::Stable, Client::Check, began);
+                }
+            }
         }
-        self.gateways[0].set_unvisited(rounds.len().saturating_sub(self.workload.check_rounds) as u32);
+        self.gateways[0]
+            .set_pages(self.workload.pages.iter().map(|(_, test)| test.report(&self.options)).collect());
     }
 
     fn update_nodes(&mut self) {
@@ -168,20 +197,19 @@ impl<'a> World<Site<'a>> {
         (method, self.begin(arm, client, method, path))
     }
 
-    /// Returns the time at which the request ends.
-    fn request(&mut self, index: usize, arm: Arm, client: Client, began: f64) -> f64 {
+    fn request(&mut self, index: usize, arm: Arm, client: Client, began: f64) {
         let (name, versions) = &self.workload.endpoints[index];
         let (method, mut attempt) = self.begin_named(name, arm, client);
         if versions[arm as usize].diverted {
             attempt.dismiss();
-            return began;
+            return;
         }
 
         let (response, fault) = self.respond(index, arm, client, began);
         self.annotate(&mut attempt, &versions[arm as usize], fault);
         let retries = self.retries(arm, client, method, &response);
         let retry = retries.then(|| self.respond(index, Arm::Stable, client, began).0);
-        self.schedule(attempt, began, response, retry)
+        self.schedule(attempt, began, response, retry);
     }
 
     fn respond(
