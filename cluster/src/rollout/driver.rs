@@ -1,13 +1,13 @@
 //! Watches all active rollouts, and proposes the decisions about them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_judge::{Assessment, Decision, Finding, Observation, OnlineNode, VersionNodes, Watch, decide};
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::{
-    Command, NamespaceKey, NamespaceRecord, RolloutAction, RolloutReason, SeenRollout, State,
+    Command, NamespaceKey, NamespaceRecord, RolloutAction, RolloutReason, Schema, SeenRollout, State,
 };
 use kenger_types::api::RolloutDetails;
 use kenger_types::reason::{self, Reason};
@@ -87,7 +87,8 @@ impl RolloutDriver {
                 });
                 veto.look(&self.queries, namespace, has_way_back, &mut assessment);
 
-                let Assessment { now, finding, verdict, changed_paths } = assessment;
+                let Assessment { now, finding, verdict, changed_paths, diverted } = assessment;
+                self.divert(term, namespace, diverted).await;
                 let (_, release) =
                     releases.entry(rollout.id).or_insert_with(|| (namespace, Release::default()));
                 release.findings.push((&namespace.name, finding));
@@ -107,6 +108,17 @@ impl RolloutDriver {
             }
         }
         self.gateways.set_rollouts(figures);
+    }
+
+    async fn divert(&self, term: LeadTerm, namespace: &NamespaceRecord, paths: BTreeSet<String>) {
+        if paths != namespace.rollout_options.diverted
+            && self.state.load().schema() >= Schema::V6
+            && let Some(rollout) = namespace.active_rollout()
+            && let command = (Command::DivertPaths { ns_id: namespace.id, rollout: rollout.id, paths })
+            && let Err(error) = self.proposer.propose_here(command, Some(term)).await
+        {
+            tracing::warn!(namespace = %namespace.name, %error, "cannot divert the paths that hold the rollout");
+        }
     }
 
     /// Proposes what follows from the findings about a release, to which the namespace belongs.

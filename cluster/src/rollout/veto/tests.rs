@@ -84,6 +84,7 @@ impl Scene {
             verdict: reason::failed(),
             finding: self.judged.clone(),
             changed_paths: Vec::new(),
+            diverted: [].into(),
         };
         let queries = [self.query, "b < 1"].map(|query| query.parse().unwrap());
         self.veto.overrule(&self.rollout, &queries, self.has_way_back, &mut assessment);

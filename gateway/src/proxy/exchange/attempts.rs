@@ -110,6 +110,9 @@ impl<'a> Attempts<'a> {
         let random = &mut self.context.client.worker.random.borrow_mut();
         self.session = table.session(head, random);
         (self.choice, self.pin) = table.choose(head, self.session.as_mut(), random);
+        if let Some(rollout) = &table.rollout {
+            rollout.divert(&mut self.choice, head);
+        }
     }
 
     /// Returns the session with the node on which it continues. A detour to the other version of a rollout moves no session.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kenger_judge::{Arm, Attempt, Client, Meter, PageTest};
+use kenger_judge::{Arm, Attempt, Client, Meter, PageTest, Pattern};
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
@@ -32,6 +32,21 @@ impl ActiveRollout {
         let client = choice.client().filter(|_| choice.side() == Some(side))?;
         let (method, target) = head.method_and_target();
         Some(self.meter.begin(worker, arm(side), client, method, target))
+    }
+
+    /// Gives a request the stable version if its path holds the rollout. A rule or a release mark keeps its version.
+    pub(crate) fn divert(&self, choice: &mut Choice, head: &RequestHead) {
+        if !self.options.diverted.is_empty()
+            && let Choice::Assigned(assignment, _) = choice
+            && assignment.side == Side::New
+        {
+            let (method, target) = head.method_and_target();
+            let pattern = Pattern::new(method, target);
+            if self.options.diverted.iter().any(|name| pattern.belongs_to(name)) {
+                assignment.side = Side::Old;
+                assignment.client = Some(Client::Diverted);
+            }
+        }
     }
 
     /// Counts a synthetic check under the name `METHOD PATH`.

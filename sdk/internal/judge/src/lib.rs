@@ -14,7 +14,7 @@ mod measure;
 pub use compare::analysis::Analysis;
 pub use compare::page::{PageResponse, PageTest};
 pub use decide::decision::{Decision, Finding, decide};
-pub use decide::watch::{Assessment, DEAD_SECONDS, Watch};
+pub use decide::watch::{Assessment, Watch};
 pub use measure::meter::{Attempt, Client, History, Meter, Pattern, without_query};
 pub use measure::observation::{Observation, OnlineNode, StepReports, VersionNodes};
 pub use measure::word::Word;
@@ -25,6 +25,9 @@ pub enum Arm {
     Canary,
     Stable,
 }
+
+/// A version or a path that does not work is given up after this time, which is enough for a restart.
+pub const DEAD_SECONDS: u32 = 20;
 
 /// Maximum number of status codes, nodes and cohorts that describe an outcome.
 const EXAMPLES_MAX: usize = 4;

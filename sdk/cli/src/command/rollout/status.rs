@@ -118,6 +118,8 @@ fn stats(services: &[Service]) -> String {
             let _ = writeln!(verdicts, "verdict{about}: {verdict}");
         }
         verdicts += &path_lines(&format!("changed{about}"), &service.extension.changed_paths);
+        verdicts +=
+            &path_lines(&format!("served by the old version{about}"), &service.extension.options.diverted);
         verdicts += &path_lines(&format!("accepted{about}"), &service.extension.options.accepted);
     }
 

@@ -10,8 +10,7 @@ use kenger_types::{ProcessId, Reason, Revision, Share};
 
 use super::breadth::few_paths;
 use super::comparison::Comparison;
-use super::dead_path::DeadPaths;
-use super::gap::{self, Gap};
+use super::gap::{self, Gap, GapKind};
 use super::path;
 use super::population::{Population, Populations};
 use super::relevance::relevant;
@@ -40,7 +39,7 @@ pub struct Analysis {
     pub(crate) ledger: Ledger,
     suspicions: BTreeMap<Signal, BTreeMap<Subject, Suspicion>>,
     pub(crate) gaps: Vec<Gap>,
-    dead_paths: DeadPaths,
+    warm_up_seconds: u32,
     is_warm: bool,
     /// Of the subjects that look slow.
     trends: BTreeMap<Subject, Trend>,
@@ -94,18 +93,20 @@ impl Analysis {
             if self.is_worse_overall(signal) { self.worse_seconds[index] + 1 } else { 0 }
         });
         if is_first && self.ledger.is_catching_up {
-            self.ledger.take_over();
+            self.ledger.take_over(!options.diverted.is_empty());
         }
 
-        self.gaps = gap::gaps(&self.ledger, options);
-        self.dead_paths.observe(&self.ledger, &self.gaps, warm_up_seconds);
+        self.warm_up_seconds = warm_up_seconds;
+        self.find_gaps(options);
     }
 
     /// Describes how the canary is worse, if it must be rolled back.
     pub fn failure(&self) -> Option<Reason> {
         let worse =
             self.worse().filter(|(signal, subject)| few_paths(&self.ledger, subject, *signal).is_none());
-        self.strongest(worse.chain(self.dead_paths.iter())).or_else(|| self.failing_page())
+        let dead = self.gaps.iter().filter(|gap| gap.is_dead(&self.ledger, self.warm_up_seconds));
+        self.strongest(worse.chain(dead.map(|gap| (gap.signal, &gap.subject))))
+            .or_else(|| self.failing_page())
     }
 
     /// One page that fails is enough. Pages may be removed on purpose, but not most of them.
@@ -120,12 +121,30 @@ impl Analysis {
         self.strongest([(Signal::of(outcome), &Subject::Page(name.to_owned()))].into_iter())
     }
 
-    /// Returns the paths on which the canary is worse in a way that may be intended, and describes one of them.
-    pub(crate) fn changes(&self) -> Option<(BTreeSet<String>, Reason)> {
-        let paths = self.worse().filter_map(|(signal, subject)| few_paths(&self.ledger, subject, signal));
-        let (signal, subject) = self.worse().last()?;
-        let paths: BTreeSet<_> = paths.flatten().collect();
-        (!paths.is_empty()).then(|| (paths, self.describe(subject, signal)))
+    fn find_gaps(&mut self, options: &RolloutOptions) {
+        let mut gaps = gap::gaps(&self.ledger, options);
+        // On these paths, the canary is worse in a way that may be intended.
+        for (signal, subject) in self.worse() {
+            let kind_of_subject =
+                if matches!(subject, Subject::Check(_)) { Subject::Check } else { Subject::Path };
+            let names = few_paths(&self.ledger, subject, signal).into_iter().flatten();
+            gaps.extend(names.map(|name| Gap::new(GapKind::Changed, kind_of_subject(name), signal, true)));
+        }
+
+        // A diverted path has no requests, so the tests soon forget that some of them had changed.
+        for gap in self.gaps.iter().filter(|gap| gap.kind == GapKind::Changed && gap.is_certain) {
+            let is_diverted = matches!(&gap.subject, Subject::Path(name) if options.diverted.contains(name));
+            let is_partial = gap
+                .subject
+                .account(&self.ledger)
+                .is_some_and(|it| it.reported.canary.get(Counter::Ended(Outcome::Success)) > 0);
+            if is_diverted && is_partial && gaps.iter().all(|new| new.subject != gap.subject) {
+                gaps.push(gap.clone());
+            }
+        }
+
+        gaps.iter_mut().for_each(|gap| gap.follow(&self.gaps, &self.ledger));
+        self.gaps = gaps;
     }
 
     /// Describes how the canary looks worse, if the first sign of it is at least this old.

@@ -14,7 +14,7 @@ use crate::measure::signal::{Signal, requests, successes};
 /// A path has changed from this [surprise](crate::measure::rate::Rate::surprise) on, a chance of 1 in 20.
 const CHANGE_SURPRISE: f64 = 3.0;
 /// So many paths are few, unless the service has hardly any others.
-const FEW_PATHS: usize = 2;
+pub(crate) const FEW_PATHS: usize = 2;
 
 /// Returns the paths on which a subject is worse by a signal, or `None` if that cannot be an intended change of a few paths.
 pub(crate) fn few_paths(ledger: &Ledger, subject: &Subject, signal: Signal) -> Option<BTreeSet<String>> {

@@ -8,6 +8,7 @@ use kenger_types::step_report::PageState;
 use super::path;
 use super::population::Populations;
 use super::relevance::{EQUAL_SHARE, FORM_REDIRECTS_MIN, relevant};
+use super::trend::WARM_UPS_MIN;
 use super::verdict::Subject;
 use crate::measure::cohort::INDEPENDENT;
 use crate::measure::ledger::{Account, Arms, Ledger};
@@ -17,7 +18,7 @@ use crate::measure::signal::{
     OVERDUE_BOUND, OVERDUE_BOUNDS, OVERDUE_REPEATEDLY_BOUND, Outcomes, Signal, USUAL_QUANTILE, ended,
     latency_quantile, requests, settled, successes,
 };
-use crate::{Arm, EXAMPLES_MAX};
+use crate::{Arm, DEAD_SECONDS, EXAMPLES_MAX};
 
 /// A path holds the rollout if the stable version would respond like the canary with less than this chance.
 const UNLIKELY: f64 = 0.1;
@@ -25,6 +26,8 @@ const UNLIKELY: f64 = 0.1;
 const UNLIKELY_CHECK: f64 = 0.5;
 /// Below this chance, the operator is told immediately, because further requests will hardly close the gap.
 const CERTAIN: f64 = 1e-4;
+/// A gap is no accident if it has grown in this many separate seconds.
+const BAD_SECONDS_MIN: u32 = 5;
 /// An outcome with this fraction is what a path always does. A redirect looks like a success until its body has ended.
 const ALWAYS: f64 = 0.9;
 /// Most paths always respond alike, so the prior has the weight of less than one request.
@@ -53,13 +56,70 @@ pub(crate) enum GapKind {
     Waiting,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Gap {
     pub(crate) kind: GapKind,
     pub(crate) subject: Subject,
     /// What the versions differ in.
     pub(crate) signal: Signal,
     pub(crate) is_certain: bool,
+    /// How long it has lasted, and in how many of these seconds it has grown.
+    pub(crate) seconds: u32,
+    bad_seconds: u32,
+}
+
+impl Gap {
+    pub(crate) fn new(kind: GapKind, subject: Subject, signal: Signal, is_certain: bool) -> Self {
+        Self { kind, subject, signal, is_certain, seconds: 0, bad_seconds: 0 }
+    }
+
+    /// Continues the same gap among those of the previous second.
+    pub(crate) fn follow(&mut self, before: &[Self], ledger: &Ledger) {
+        if let Some(same) = before.iter().find(|gap| gap.subject == self.subject && gap.kind == self.kind) {
+            self.seconds = same.seconds + 1;
+            self.bad_seconds = same.bad_seconds;
+        }
+        self.bad_seconds += u32::from(self.has_grown(ledger));
+
+        // One sticky client is enough if nobody gets its status from the stable version.
+        let has_new_status =
+            self.subject.account(ledger).is_some_and(|it| !it.statuses[0].is_subset(&it.statuses[1]));
+        self.is_certain |=
+            self.kind == GapKind::Changed && has_new_status && self.bad_seconds >= BAD_SECONDS_MIN;
+    }
+
+    /// Returns whether the latest second has added to the gap.
+    pub(crate) fn has_grown(&self, ledger: &Ledger) -> bool {
+        self.subject.account(ledger).is_some_and(|Account { latest, .. }| {
+            let [canary, stable] =
+                [&latest.canary, &latest.stable].map(|it| self.signal.rate(it, Arm::Canary));
+            if self.kind == GapKind::Changed {
+                canary.total > 0.0
+            } else {
+                canary.fraction() > stable.fraction()
+            }
+        })
+    }
+
+    /// Returns whether the path is *dead*: it keeps failing or hanging, and has never worked on the canary. The sequential tests allow for
+    /// noise and warm-up, and need dozens of requests to say so.
+    pub(crate) fn is_dead(&self, ledger: &Ledger, warm_up_seconds: u32) -> bool {
+        let Some(account) = self.subject.account(ledger).map(Account::with_history) else { return false };
+        let Arms { canary, stable } = &account.reported;
+        let responds = successes(canary) > 0.0;
+        // A new read that never responds may be a long poll.
+        let hangs = (account.is_write || successes(stable) > 0.0)
+            && !responds
+            && canary.get(Counter::SlowerThan(OVERDUE_BOUND)) >= BAD_SECONDS_MIN.into()
+            && self.signal.rate(stable, Arm::Canary).bad == 0.0;
+
+        let warm_up = if responds { warm_up_seconds.saturating_mul(WARM_UPS_MIN) } else { 0 };
+        self.kind == GapKind::Failing
+            && (self.is_certain || hangs)
+            && self.bad_seconds >= BAD_SECONDS_MIN
+            && self.seconds >= DEAD_SECONDS.max(warm_up)
+            && self.has_grown(ledger)
+    }
 }
 
 pub(crate) fn gaps(ledger: &Ledger, options: &RolloutOptions) -> Vec<Gap> {
@@ -70,7 +130,7 @@ pub(crate) fn gaps(ledger: &Ledger, options: &RolloutOptions) -> Vec<Gap> {
         }
         let account = &*account.with_history();
         if let Some((kind, signal, chance)) = (Path { ledger, options, chance_max, account }).gap() {
-            gaps.push(Gap { kind, subject: subject(name.clone()), signal, is_certain: chance < CERTAIN });
+            gaps.push(Gap::new(kind, subject(name.clone()), signal, chance < CERTAIN));
         }
     };
     ledger.paths.iter().for_each(|(name, account)| inspect(name, account, Subject::Path, UNLIKELY));
@@ -80,12 +140,7 @@ pub(crate) fn gaps(ledger: &Ledger, options: &RolloutOptions) -> Vec<Gap> {
     let is_certain = ledger.pages_with(PageState::Pending).next().is_none();
     for name in ledger.pages_with(PageState::Rejected).chain(ledger.pages_with(PageState::Changed)) {
         let subject = Subject::Page(name.to_owned());
-        gaps.push(Gap {
-            kind: GapKind::Changed,
-            subject,
-            signal: Signal::Ended(Outcomes::ALL_BAD),
-            is_certain,
-        });
+        gaps.push(Gap::new(GapKind::Changed, subject, Signal::Ended(Outcomes::ALL_BAD), is_certain));
     }
     gaps
 }

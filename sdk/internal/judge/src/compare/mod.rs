@@ -7,7 +7,6 @@
 pub(crate) mod analysis;
 pub(crate) mod breadth;
 pub(crate) mod comparison;
-pub(crate) mod dead_path;
 pub(crate) mod gap;
 pub(crate) mod page;
 pub(crate) mod path;

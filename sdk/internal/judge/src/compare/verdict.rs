@@ -12,7 +12,7 @@ use super::relevance::relevant;
 use crate::measure::ledger::{Account, Arms, Ledger};
 use crate::measure::rate::Rate;
 use crate::measure::signal::{Signal, requests};
-use crate::{Arm, add_example};
+use crate::{Arm, EXAMPLES_MAX, add_example};
 
 /// Maximum length of a string from a gateway's report in a verdict, in characters.
 const QUOTED_MAX: usize = 400;
@@ -38,6 +38,10 @@ impl Subject {
             Self::Clients(_) => None,
             Self::Path(name) | Self::Check(name) | Self::Page(name) => Some(name),
         }
+    }
+
+    pub(crate) fn is_path(&self) -> bool {
+        matches!(self, Self::Path(_))
     }
 
     pub(crate) fn account<'a>(&self, ledger: &'a Ledger) -> Option<&'a Account> {
@@ -121,6 +125,19 @@ pub(crate) fn describe(
 
     let verdict = reason::comparison(name, bad, total, outcome, stable, stable_bad, stable_total);
     if nodes.is_empty() { verdict } else { reason::on_nodes(verdict, canary, quote(&nodes.join(", "))) }
+}
+
+/// Returns, for example, `GET /old: v2 returned 404, and v1 returned 200`, if both have responded. It has no changing numbers.
+pub(crate) fn statuses(ledger: &Ledger, subject: &Subject, canary: &str, stable: &str) -> Option<Reason> {
+    if matches!(subject, Subject::Page(_)) {
+        return Some(describe(ledger, subject, Signal::SERVER_FAILURES, canary, stable));
+    }
+
+    let [own, other] = subject.account(ledger)?.statuses.each_ref().map(|statuses| {
+        let statuses = Vec::from_iter(statuses.iter().copied().take(EXAMPLES_MAX));
+        (!statuses.is_empty()).then(|| outcome(Outcome::Success, &statuses))
+    });
+    Some(reason::responses(list(subject.name()), canary, own?, stable, other?))
 }
 
 /// Returns a reason from a gateway's report. Its code counts only if its text needs no [quoting](quote).

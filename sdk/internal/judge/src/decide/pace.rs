@@ -11,6 +11,7 @@ use super::decision::Finding;
 use super::progress;
 use super::promotion::{self, Lack};
 use crate::compare::analysis::Analysis;
+use crate::compare::breadth::FEW_PATHS;
 use crate::compare::gap::GapKind;
 use crate::compare::relevance::EQUAL_SHARE;
 use crate::compare::verdict;
@@ -20,6 +21,8 @@ use crate::measure::signal::{settled, successes};
 
 /// A problem blocks the rollout when it has lasted this long. Shorter ones, such as a gateway that reconnects, only delay it.
 pub(crate) const GRACE_SECONDS: u32 = 10;
+/// The same for a gap that further requests may close, or turn into a rollback.
+pub(crate) const GAP_SECONDS: u32 = 45;
 /// A step that lacks evidence is blocked after three times its duration, and at most this long after its end.
 const OVERTIME_MAX_SECONDS: u32 = 180;
 /// The first step waits for this many responses to sticky clients, for at most this time or that of a step.
@@ -54,8 +57,7 @@ impl Pace<'_> {
         let Observation { name, rollout, .. } = self.seen;
         let to = rollout.to.label();
         let mut gaps: Vec<_> = self.analysis.gaps.iter().collect();
-        let changes = self.analysis.changes();
-        let kind = gaps.iter().map(|gap| gap.kind).chain(changes.as_ref().map(|_| GapKind::Changed)).min()?;
+        let kind = gaps.iter().map(|gap| gap.kind).min()?;
         gaps.retain(|gap| gap.kind == kind);
 
         let names = gaps.iter().filter_map(|gap| gap.subject.name());
@@ -67,23 +69,23 @@ impl Pace<'_> {
         }
 
         paths.extend(names.cloned());
-        let (detail, is_certain) = match changes.filter(|_| kind == GapKind::Changed) {
-            Some((changed, detail)) => {
-                paths.extend(changed);
-                (detail, true)
-            }
-            None => {
-                let gap = gaps.iter().max_by_key(|gap| gap.is_certain)?;
-                (self.analysis.describe(&gap.subject, gap.signal), gap.is_certain)
-            }
-        };
         let reason = match kind {
             GapKind::Failing | GapKind::Degraded => reason::paths_failing(verdict::list(&*paths), to, name),
-            _ => reason::paths_changed(verdict::list(&*paths), to, name),
+            _ => reason::or_abort(reason::paths_changed(verdict::list(&*paths), to, name), name),
         };
 
-        let blocks = self.is_overdue() || (is_certain && self.is_due() && self.up_seconds > GRACE_SECONDS);
-        Some((hold(blocks, &reason), reason::with_evidence(reason, detail)))
+        let gap = gaps.iter().max_by_key(|gap| (gap.is_certain, gap.seconds))?;
+        let statuses = verdict::statuses(&self.analysis.ledger, &gap.subject, to, rollout.from.label());
+        let with_statuses = statuses.into_iter().fold(reason.clone(), reason::with_evidence);
+        let with_counts = reason::with_evidence(reason, self.analysis.describe(&gap.subject, gap.signal));
+
+        // A hold ends the evidence, so the tests first have their chance to roll back.
+        let is_narrow = paths.len() <= FEW_PATHS || !gap.subject.is_path();
+        let patience =
+            if gap.is_certain && kind == GapKind::Changed && is_narrow { GRACE_SECONDS } else { GAP_SECONDS };
+        let blocks = rollout.state == RolloutState::Blocked
+            || (gap.seconds >= patience && (gap.is_certain || self.is_overdue()));
+        Some((hold(blocks, &with_statuses), with_counts))
     }
 
     fn doubt(&self) -> Option<(Finding, Reason)> {

@@ -11,16 +11,16 @@ use kenger_types::step_report::{StepReport, VersionHealth};
 use kenger_types::{ProcessId, Revision, Share, rollout_plan};
 
 use super::decision::Finding;
-use super::pace::{GRACE_SECONDS, Pace, hold};
+use super::diversion::Diversion;
+use super::pace::{GAP_SECONDS, GRACE_SECONDS, Pace, hold};
 use super::promotion;
 use super::restarts::Restarts;
+use crate::DEAD_SECONDS;
 use crate::compare::analysis::Analysis;
 use crate::compare::verdict::reported;
 use crate::measure::cohort::INDEPENDENT;
 use crate::measure::observation::{Observation, VersionNodes};
 
-/// A version without a healthy node is given up after this time, which is enough for a restart.
-pub const DEAD_SECONDS: u32 = 20;
 /// A canary that restarts this often is rolled back. An automatic rollout can be short, and no operator restarts its nodes.
 const RESTARTS_LIMIT: usize = 3;
 const AUTO_RESTARTS_LIMIT: usize = 2;
@@ -43,6 +43,8 @@ pub struct Assessment {
     pub finding: Finding,
     /// The paths that `rollout accept` would accept.
     pub changed_paths: Vec<String>,
+    /// The paths whose clients should get the stable version.
+    pub diverted: BTreeSet<String>,
 }
 
 /// Follows the rollouts of one service while a member leads.
@@ -64,6 +66,7 @@ pub struct Watch {
     /// Looks before the canary had its first node.
     unregistered: u32,
     restarts: Restarts,
+    diversion: Diversion,
     /// Why no reporting gateway has a healthy node of a version.
     canary_problem: Option<Reason>,
     stable_problem: Option<Reason>,
@@ -84,6 +87,15 @@ impl Watch {
 
         let mut changed_paths = BTreeSet::new();
         let (finding, verdict) = self.find(&seen, &mut changed_paths);
+        // A manual rollout is never blocked for a gap.
+        let gaps = &self.analysis.gaps;
+        let is_manual_hold = seen.rollout.settings.manual
+            && gaps.iter().any(|gap| gap.is_certain && gap.seconds >= GAP_SECONDS);
+        let diverts = seen.rollout.step > 0
+            && !seen.stable.online.is_empty()
+            && (matches!(finding, Finding::Obstacle(_)) || is_manual_hold);
+        let diverted = self.diversion.update(if diverts { gaps } else { &[] }, &self.analysis.ledger);
+
         let now = RolloutNow {
             step: seen.rollout.step,
             evidence: self.analysis.evidence(),
@@ -95,6 +107,7 @@ impl Watch {
             now,
             verdict,
             finding,
+            diverted,
             changed_paths: changed_paths.into_iter().take(StepReport::PATHS_MAX).collect(),
         }
     }

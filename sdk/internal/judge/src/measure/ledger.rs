@@ -65,6 +65,8 @@ pub(crate) struct Account {
     pub(crate) history: Counts,
     /// For a path pattern or a check.
     pub(crate) details: Vec<OutcomeDetail>,
+    /// By [`Arm`].
+    pub(crate) statuses: [BTreeSet<u16>; 2],
     /// An operator has said that its change is intended.
     pub(crate) is_accepted: bool,
     /// Its method changes data.
@@ -189,15 +191,18 @@ impl Ledger {
         self.reports.is_empty()
     }
 
-    /// Continues a step that another leader began. The sums of paths mix all steps, and those of cohorts may include an outage.
-    pub(crate) fn take_over(&mut self) {
+    /// Continues a step that another leader began. The sums of paths mix all steps, and those of cohorts may include an outage, or
+    /// lack the diverted paths.
+    pub(crate) fn take_over(&mut self, has_diverted_paths: bool) {
         for account in self.paths.values_mut() {
             account.baseline.add(&account.window.stable);
             account.restart_window();
         }
 
         let stable = self.total(|account| &account.window).stable;
-        if Signal::SERVER_FAILURES.rate(&stable, Arm::Stable).fraction() > INHERITED_FAILURES_MAX {
+        if has_diverted_paths
+            || Signal::SERVER_FAILURES.rate(&stable, Arm::Stable).fraction() > INHERITED_FAILURES_MAX
+        {
             self.restart_window();
         }
     }
@@ -359,6 +364,11 @@ fn add_paths(accounts: &mut BTreeMap<String, Account>, paths: &[PathCounts]) {
         if let Some(account) = accounts.get_mut(&path.pattern) {
             account.reported.add(&path.canary, &path.stable);
             account.history.add(&path.history);
+            for (known, statuses) in
+                account.statuses.iter_mut().zip([&path.canary_statuses, &path.stable_statuses])
+            {
+                known.extend(statuses.iter().filter(|status| (100..600).contains(*status)));
+            }
             account.details.extend_from_slice(&path.details);
         }
     }

@@ -69,7 +69,13 @@ fn short_steps_do_not_lower_the_standard() {
                 Defect::StalledBody,
                 Defect::Slower,
             ] {
-                expect(&mut new(defect), 600, RolledBack, "");
+                let mut world = new(defect);
+                // The redirects of a single client may be its expired login.
+                let may_hold = defect == Defect::Always(302) && clients != Clients::Random;
+                assert!(
+                    world.run(600) == RolledBack || (may_hold && world.options.diverted.len() == 4),
+                    "{world}"
+                );
             }
             expect(&mut new(Defect::None), 180, Done, "");
         }
@@ -167,6 +173,10 @@ fn a_version_that_rejects_one_known_client_on_one_path_holds() {
     world.workload.abuser = Some((Request { forced_status: Some(403), ..request }, 0.2));
     expect(&mut world, 300, Blocked, "responds differently to GET /;");
     assert_eq!(world.changed_paths, ["GET /"]);
+    for _ in 0..1_000 {
+        expect(&mut world, 1, Blocked, "`kengerctl rollout abort web`");
+        assert!(world.options.diverted.contains("GET /"));
+    }
 }
 
 #[test]
@@ -491,7 +501,18 @@ fn one_failed_request_of_a_rare_path_holds_until_another_succeeds() {
     refund(&mut failed, Arm::Canary, 500);
     expect(&mut failed, 60, Blocked, "has failed or overdue requests for POST /refund");
     assert_eq!(failed.rollout.step, 1);
-    refund(&mut failed, Arm::Canary, 200);
+
+    // Its clients get the stable version for one minute, and after another failure for two.
+    for (minutes, status) in [(1, 500), (2, 200)] {
+        for _ in 0..minutes {
+            assert!(failed.options.diverted.contains("POST /refund"));
+            expect(&mut failed, 60, Blocked, "POST /refund: v2 returned 500, and v1 returned 200");
+        }
+        assert!(failed.options.diverted.is_empty());
+        refund(&mut failed, Arm::Canary, status);
+        failed.run(1);
+    }
+    (0..20).for_each(|_| refund(&mut failed, Arm::Canary, 200));
     expect(&mut failed, 60, Done, "");
 }
 

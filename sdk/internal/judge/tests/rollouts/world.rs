@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use kenger_judge::{
-    Arm, Attempt, Client, Decision, Meter, Observation, OnlineNode, StepReports, VersionNodes, Watch, decide,
+    Arm, Attempt, Client, Decision, Meter, Observation, OnlineNode, Pattern, StepReports, VersionNodes,
+    Watch, decide,
 };
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout::{Evidence, Rollout, RolloutSettings, RolloutState};
@@ -156,6 +157,14 @@ impl<T: Traffic> World<T> {
         (if is_canary { Arm::Canary } else { Arm::Stable }, rank.map_or(Client::Independent, Client::Sticky))
     }
 
+    /// Moves a client's request to the stable version if its path holds the rollout.
+    pub(crate) fn divert(&self, arm: Arm, client: Client, method: &str, path: &str) -> (Arm, Client) {
+        let is_diverted = |name: &String| Pattern::new(method.as_bytes(), path.as_bytes()).belongs_to(name);
+        let diverts =
+            arm == Arm::Canary && client != Client::Check && self.options.diverted.iter().any(is_diverted);
+        if diverts { (Arm::Stable, Client::Diverted) } else { (arm, client) }
+    }
+
     pub(crate) fn begin(&mut self, arm: Arm, client: Client, method: &str, path: &str) -> Attempt {
         let gateway = &self.gateways[self.random.usize(..self.gateways.len())];
         gateway.begin(0, arm, client, method.as_bytes(), path.as_bytes())
@@ -234,6 +243,7 @@ impl<T: Traffic> World<T> {
         });
         self.verdict = assessment.verdict.to_string();
         self.changed_paths = assessment.changed_paths;
+        self.options.diverted = assessment.diverted;
         decide(&self.rollout, &[(name, assessment.finding)])
     }
 

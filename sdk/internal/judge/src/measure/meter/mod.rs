@@ -39,6 +39,8 @@ pub enum Client {
     Independent,
     /// Together with other requests of its client, which gets the canary once the share exceeds this rank (0 to 9999).
     Sticky(u16),
+    /// Its path holds the rollout. It counts only for that path, which may turn out to fail on the stable version too.
+    Diverted,
     /// It is a synthetic check.
     Check,
 }
@@ -156,7 +158,7 @@ impl Meter {
         let cohort = match client {
             Client::Independent => Some(INDEPENDENT),
             Client::Sticky(rank) => Some(cohort::of_rank(rank)),
-            Client::Check => None,
+            Client::Diverted | Client::Check => None,
         };
         let path = if client == Client::Check {
             self.tables
@@ -239,7 +241,7 @@ pub struct Attempt {
     shard: Arc<Shard>,
     path: Path,
     arm: Arm,
-    /// `None` for a check, and between rollouts.
+    /// `None` for a check, a diverted request, and between rollouts.
     cohort: Option<u8>,
     /// The number of latency bounds that the request has exceeded.
     exceeded: u8,

@@ -30,6 +30,7 @@ impl Run {
     fn new(mut world: World<Site<'_>>, scenario: &Scenario, is_good: bool) -> Self {
         let accepts = is_good && scenario.verdict == Verdict::Held;
         let mut first_hold = None;
+        let mut stopped_at = None;
         let mut held_seconds = 0;
         while world.now < SECONDS_MAX
             && !(accepts && held_seconds == REACTION_SECONDS)
@@ -37,6 +38,7 @@ impl Run {
         {
             if world.rollout.state == Blocked {
                 first_hold.get_or_insert_with(|| format!("; first held in {world}"));
+                stopped_at.get_or_insert(world.now);
                 held_seconds += 1;
             }
         }
@@ -49,11 +51,14 @@ impl Run {
         };
         let mut is_as_expected = states.contains(&world.rollout.state)
             && world.verdict.contains(&scenario.says)
-            && scenario.seconds_max.is_none_or(|seconds| world.now <= seconds)
+            && scenario
+                .seconds_max
+                .is_none_or(|seconds| stopped_at.filter(|_| !is_good).unwrap_or(world.now) <= seconds)
             && scenario.share_max.is_none_or(|percent| world.rollout.share <= Share::percent(percent));
         let mut description = world.to_string();
         if accepts {
             world.options.accepted.extend(world.changed_paths.clone());
+            world.options.diverted = &world.options.diverted - &world.options.accepted;
             is_as_expected &= world.run(SECONDS_MAX) == Done;
             description += &format!("; after `accept`, {world}");
         }

@@ -1,0 +1,49 @@
+//! Gives the stable version the clients of the paths that hold a rollout.
+//!
+//! That also ends the evidence about those paths. So unless a change is certain, the canary gets a path back after a pause, until its
+//! next bad response. Each pause is twice as long as the one before.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kenger_types::step_report::StepReport;
+
+use crate::compare::gap::{Gap, GapKind};
+use crate::measure::ledger::Ledger;
+use crate::measure::meter::{OTHER_PATHS, without_query};
+
+const FIRST_PAUSE_SECONDS: u32 = 60;
+
+#[derive(Debug, Default)]
+pub(crate) struct Diversion(BTreeMap<String, Pause>);
+
+#[derive(Debug)]
+struct Pause {
+    seconds: u32,
+    seconds_left: u32,
+}
+
+impl Diversion {
+    /// Must be called once a second during a hold. Returns the paths to divert.
+    pub(crate) fn update(&mut self, gaps: &[Gap], ledger: &Ledger) -> BTreeSet<String> {
+        let mut before = std::mem::take(&mut self.0);
+        for gap in gaps.iter().filter(|gap| gap.kind != GapKind::Waiting) {
+            let Some(name) = gap.subject.name().map(|name| without_query(name)) else { continue };
+            let pause = self.0.entry(name.to_owned()).or_insert_with(|| {
+                let first = Pause { seconds: FIRST_PAUSE_SECONDS, seconds_left: FIRST_PAUSE_SECONDS };
+                let pause = before.remove(name).unwrap_or(first);
+                Pause { seconds_left: pause.seconds_left.saturating_sub(1), ..pause }
+            });
+
+            // Checks continue without clients.
+            if !gap.subject.is_path() || (gap.kind == GapKind::Changed && gap.is_certain) {
+                pause.seconds_left = pause.seconds;
+            } else if pause.seconds_left == 0 && gap.has_grown(ledger) {
+                pause.seconds = pause.seconds.saturating_mul(2);
+                pause.seconds_left = pause.seconds;
+            }
+        }
+
+        let paused = self.0.iter().filter(|(name, pause)| pause.seconds_left > 0 && *name != OTHER_PATHS);
+        paused.map(|(name, _)| name.clone()).take(StepReport::PATHS_MAX).collect()
+    }
+}
