@@ -32,6 +32,7 @@ const JUDGE_INTERVAL: Duration = Duration::from_secs(1);
 const ALONE_AFTER: Duration = Duration::from_secs(3);
 /// The last report of a gateway may take this long.
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+const REGRESSIONS_MAX: usize = 16;
 
 /// Sends the reports of one gateway.
 #[derive(Debug)]
@@ -176,6 +177,7 @@ impl Reporter {
         report.diagnostics.ineffective_checks =
             self.router.ineffective_checks(Diagnostics::INEFFECTIVE_CHECKS_MAX);
         report.diagnostics.rollouts = self.router.step_reports();
+        report.diagnostics.regressions = self.router.regressions(REGRESSIONS_MAX);
         report.diagnostics.admin = Some(self.admin);
         report.diagnostics.ingress.clone_from(&self.ingress);
         if let Some((store, ingress)) = self.certificates.as_ref().zip(report.diagnostics.ingress.as_mut()) {

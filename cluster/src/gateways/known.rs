@@ -110,6 +110,7 @@ impl Known {
                 diagnostics.scope.clone_from(&self.scope);
             }
             diagnostics.ineffective_checks.clone_from(&last.diagnostics.ineffective_checks);
+            diagnostics.regressions.clone_from(&last.diagnostics.regressions);
             diagnostics.coded_problems.clone_from(&last.diagnostics.coded_problems);
         }
         diagnostics

@@ -60,6 +60,7 @@ impl Sources {
             found.extend(groups::problems(&state, gateways));
         }
         found.extend(rules::of_namespaces(&state, gateways));
+        found.extend(rules::of_releases(&state, gateways));
         found.extend(rules::of_hosts(&state, gateways, now));
 
         // Hosts that share a certificate fail together, so the first one stands for all.

@@ -77,6 +77,16 @@ pub(super) fn of_namespaces(state: &State, gateways: &Gateways) -> Vec<Problem> 
     routed.chain(listened).collect::<BTreeSet<_>>().into_iter().filter_map(problem).collect()
 }
 
+/// Checks the paths that completed rollouts could not test.
+pub(super) fn of_releases(state: &State, gateways: &Gateways) -> Vec<Problem> {
+    let problem = |(ns, evidence): (&NamespaceName, &Reason)| {
+        let rollout = state.namespace(ns)?.rollouts.last()?;
+        let remedy = reason::roll_back_release(ns, shell_word(rollout.from.label()));
+        Some(Problem::new(Subject::Namespace, ns, reason::release_regressed(ns, evidence.clone()), remedy))
+    };
+    gateways.iter().flat_map(|gateway| &gateway.diagnostics.regressions).filter_map(problem).collect()
+}
+
 /// A node serves if one gateway finds it fit. It may be draining, or have no heartbeats.
 fn why_unserved(state: &State, ns: &NamespaceName, gateways: &[&WithDiagnostics<Gateway>]) -> Option<Reason> {
     let is_weighted = |node: &NodeRecord| node.own_weight().get() > 0 && !node.declared.is_not_serving;

@@ -60,6 +60,13 @@ impl Router {
             .collect()
     }
 
+    /// Describes at most `limit` namespaces that fail since their last rollout.
+    pub(crate) fn regressions(&self, limit: usize) -> BTreeMap<NamespaceName, Reason> {
+        let state = self.lock();
+        let found = state.namespaces.iter().filter_map(|(name, it)| Some((name.clone(), it.regression()?)));
+        found.take(limit).collect()
+    }
+
     /// Returns the health of all nodes of a served namespace, except for silent nodes that are lost. `None`:
     /// the registry does not have the namespace.
     pub(crate) fn node_healths(&self, namespace: &NamespaceName) -> Option<Vec<NodeHealth>> {

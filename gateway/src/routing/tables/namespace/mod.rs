@@ -19,7 +19,7 @@ use kenger_types::reason::{self, Reason};
 use kenger_types::resource::Resource;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::rollout_options::RolloutOptions;
-use kenger_types::{ClusterId, NamespaceName, Revision, ServiceVersion};
+use kenger_types::{ClusterId, NamespaceName, Revision, ServiceVersion, Share};
 use tokio::time::Instant;
 
 pub(in crate::routing) use self::rebuild::TableUpdate;
@@ -96,6 +96,8 @@ pub(in crate::routing) struct ServedNamespace {
     versions: VersionSlots,
     /// The present step of the active rollout.
     step: Option<RolloutStep>,
+    /// The last rollout, if its version still has all requests.
+    completed: Option<(Arc<Rollout>, RolloutOptions)>,
     decisions: Decisions,
     skew: Option<SkewProtection>,
 }
@@ -123,6 +125,7 @@ impl ServedNamespace {
             replaced: Vec::new(),
             versions: VersionSlots::default(),
             step: None,
+            completed: None,
             decisions: Decisions::default(),
             skew: None,
         }
@@ -185,9 +188,12 @@ impl ServedNamespace {
             let shares = split.as_ref().map(|split| &split.shares);
             Some(SkewProtection::new(&scope, rollout, shares, self.skew.as_ref(), unix_now()))
         });
-        if let Some((rollout, step)) = rollout.zip(self.step.as_ref())
-            && rollout.state == RolloutState::Done
-        {
+        let completed = rollout.filter(|it| {
+            it.state == RolloutState::Done
+                && split.is_some_and(|split| split.shares.of(it.to.as_str()) == Share::ALL)
+        });
+        self.completed = completed.map(|rollout| (Arc::clone(rollout), options.clone()));
+        if let Some((rollout, step)) = completed.zip(self.step.as_ref()) {
             self.table.history.lock().paths.set_version(rollout.to.as_str(), Some(&step.meter));
         }
         self.follow_rollout(active, options);

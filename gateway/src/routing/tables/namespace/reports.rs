@@ -6,12 +6,17 @@ use kenger_types::gateway::{
     BadUsers, DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse, StepTraffic,
 };
 use kenger_types::reason::{self, Reason};
+use kenger_types::rollout::Rollout;
 use kenger_types::step_report::{StepReport, VersionHealth};
 use kenger_types::{NodeId, ServiceVersion};
 
 use super::ServedNamespace;
+use crate::clock::{unix_now, unix_seconds};
 use crate::routing::tables::target::{NodeHealth, Target};
 use crate::routing::versions::choice::RoutingSplit;
+
+/// Untested paths are watched for this long after a rollout.
+const WATCH_SECONDS: u32 = 3_600;
 
 impl ServedNamespace {
     pub(in crate::routing) fn ineffective_checks(&self) -> &BTreeSet<IneffectiveCheck> {
@@ -62,6 +67,14 @@ impl ServedNamespace {
             report.set_stopped(reason::legacy::resolve(&stop.reason, stop.coded_reason.as_ref()));
         }
         Some(report)
+    }
+
+    /// Describes a path that the last rollout could not test, and that fails since.
+    pub(in crate::routing) fn regression(&self) -> Option<Reason> {
+        let is_recent =
+            |rollout: &Rollout| unix_now().abs_diff(unix_seconds(rollout.changed_at)) < WATCH_SECONDS;
+        let (rollout, options) = self.completed.as_ref().filter(|(rollout, _)| is_recent(rollout))?;
+        kenger_judge::regression(&self.table.history.lock().paths, rollout, options)
     }
 
     fn version_health(&self, version: &ServiceVersion) -> VersionHealth {

@@ -21,7 +21,7 @@ use crate::measure::signal::{
 use crate::{Arm, DEAD_SECONDS, EXAMPLES_MAX};
 
 /// A path holds the rollout if the stable version would respond like the canary with less than this chance.
-const UNLIKELY: f64 = 0.1;
+const UNLIKELY: f64 = 0.15;
 /// A check is repeated within seconds, so any difference is worth the wait.
 const UNLIKELY_CHECK: f64 = 0.5;
 /// Below this chance, the operator is told immediately, because further requests will hardly close the gap.
@@ -322,20 +322,18 @@ impl Path<'_> {
         ))
     }
 
-    /// Counts the canary's requests with these outcomes: those of a sticky client once, and none of a broken client.
+    /// Counts the canary's requests with these outcomes: those of a sticky client once.
     fn independent_requests(&self, outcomes: Outcomes) -> f64 {
-        let mut cohorts = path::cohorts(self.account, outcomes);
-        if cohorts.len() >= EXAMPLES_MAX || cohorts.contains(&INDEPENDENT) {
-            let clients = self.ledger.cohorts.iter().map(|(cohort, account)| {
-                let requests = requests(&account.reported.canary);
-                if *cohort == INDEPENDENT { requests } else { requests.min(1.0) }
-            });
-            let clients = clients.sum::<f64>().max(cohorts.len() as f64);
-            return outcomes.count(&self.account.reported.canary).min(clients);
+        let cohorts = path::cohorts(self.account, outcomes);
+        let count = outcomes.count(&self.account.reported.canary);
+        if cohorts.contains(&INDEPENDENT) {
+            return count;
+        }
+        if cohorts.len() >= EXAMPLES_MAX {
+            let clients = self.ledger.cohorts.values().filter(|account| !account.reported.canary.is_zero());
+            return count.min(clients.count().max(EXAMPLES_MAX) as f64);
         }
 
-        let outliers = Populations::new(self.ledger, Signal::Ended(outcomes)).outliers;
-        cohorts.retain(|cohort| outliers.iter().all(|(outlier, _)| outlier != cohort));
         cohorts.len() as f64
     }
 }

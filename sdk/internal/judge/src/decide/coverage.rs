@@ -1,15 +1,22 @@
-//! Lists what a rollout has exercised.
+//! Says what a rollout has tested, and finds the failures of the other paths afterwards.
 
 use std::collections::BTreeSet;
 
-use kenger_types::outcome::{Counter, Outcome};
+use kenger_types::ProcessId;
+use kenger_types::outcome::{Counter, Counts, Outcome};
 use kenger_types::reason::{self, Reason};
-use kenger_types::step_report::PageState;
+use kenger_types::rollout::Rollout;
+use kenger_types::rollout_options::RolloutOptions;
+use kenger_types::step_report::{PageState, StepReport};
 
+use crate::compare::gap::{self, GapKind};
 use crate::compare::verdict;
-use crate::measure::ledger::{Arms, Ledger};
-use crate::measure::meter::{OTHER_PATHS, without_query};
+use crate::measure::ledger::{Account, Ledger};
+use crate::measure::meter::{History, OTHER_PATHS, without_query};
 use crate::measure::signal::{settled, successes};
+
+/// Fewer 4xx responses after a release may be a mistyped password.
+const REJECTIONS_MIN: u64 = 3;
 
 /// The paths that the canary has served, and those that only the stable version has. Writes come first, because no check can stand
 /// in for them.
@@ -17,52 +24,85 @@ pub(crate) struct Coverage<'a> {
     exercised: Vec<&'a str>,
     missed: Vec<&'a str>,
     pub(crate) misses_writes: bool,
+    /// The stable version has had a success, and the canary none.
+    pub(crate) is_untested: bool,
     has_served_content: bool,
+    has_had_clients: bool,
 }
 
 impl<'a> Coverage<'a> {
     pub(crate) fn new(ledger: &'a Ledger) -> Self {
-        let accounts = || ledger.paths.iter().chain(&ledger.checks).filter(|(name, _)| *name != OTHER_PATHS);
-        let names = |is_listed: fn(&Arms) -> bool| -> BTreeSet<_> {
-            accounts()
-                .filter(|(_, account)| is_listed(&account.with_history().reported))
-                .map(|(name, _)| name.as_str())
-                .collect()
+        let names = |is_listed: fn(&Account) -> bool| -> BTreeSet<_> {
+            let accounts = ledger.paths.iter().chain(&ledger.checks);
+            accounts.filter(|(_, account)| is_listed(account)).map(|(name, _)| without_query(name)).collect()
         };
+        let pages = ledger.pages_with(PageState::Served).map(without_query).collect();
+        let exercised = &names(|it| successes(&it.reported.canary) > 0.0) | &pages;
+        let known =
+            names(|it| successes(&it.reported.stable) + successes(&it.history) > 0.0 && !it.is_accepted);
+        let content = &names(|it| has_content(&it.reported.canary)) | &pages;
 
-        let mut exercised = names(|counts| settled(&counts.canary) > 0.0);
-        exercised.extend(ledger.pages_with(PageState::Served).map(without_query));
-        let mut missed = Vec::from_iter(&names(|counts| successes(&counts.stable) > 0.0) - &exercised);
-        // Each build has its own names for these.
-        missed.retain(|name| ![".js", ".mjs", ".css"].iter().any(|extension| name.ends_with(extension)));
+        let mut missed = Vec::from_iter(&(&known - &pages) - &names(|it| settled(&it.reported.canary) > 0.0));
+        missed.retain(|name| is_comparable(name));
         let mut exercised = Vec::from_iter(exercised);
         let is_write = |name: &str| ledger.paths.get(name).is_some_and(|account| account.is_write);
         missed.sort_by_key(|name| !is_write(name));
         exercised.sort_by_key(|name| !is_write(name));
 
-        let content =
-            names(|it| successes(&it.canary) > it.canary.get(Counter::Ended(Outcome::Redirect)) as f64);
         let misses_writes = missed.first().is_some_and(|name| is_write(name));
+        let has_had_clients = ledger
+            .cohorts
+            .values()
+            .chain(ledger.paths.values())
+            .any(|it| successes(&it.reported.canary) > 0.0);
+        let is_untested = exercised.is_empty() && !has_had_clients && !known.is_empty();
         Self {
             exercised,
             missed,
+            is_untested,
             misses_writes,
-            has_served_content: !content.is_empty() || ledger.pages_with(PageState::Served).count() > 0,
+            has_served_content: !content.is_empty(),
+            has_had_clients,
         }
     }
 
     /// Appends the coverage to the summary of a step.
-    pub(crate) fn describe(&self, mut summary: Reason) -> Reason {
+    pub(crate) fn describe(&self, mut summary: Reason, has_checks: bool) -> Reason {
         if !self.exercised.is_empty() {
             summary = reason::exercised(summary, verdict::list(&self.exercised));
-            if !self.has_served_content {
-                summary = reason::weak_evidence(summary);
-            }
         }
-        if self.missed.is_empty() {
-            summary
-        } else {
-            reason::never_exercised(summary, verdict::list(&self.missed))
+        if !self.has_served_content && (has_checks || !self.exercised.is_empty()) {
+            summary = reason::weak_evidence(summary);
+        }
+        match self.missed.is_empty() {
+            true if self.has_had_clients => summary,
+            true => reason::only_checked(summary),
+            false => reason::not_tested(summary, verdict::list(&self.missed)),
         }
     }
+}
+
+fn has_content(counts: &Counts) -> bool {
+    successes(counts) > counts.get(Counter::Ended(Outcome::Redirect)) as f64
+}
+
+/// Each build has its own names for scripts and stylesheets.
+fn is_comparable(name: &str) -> bool {
+    name != OTHER_PATHS && ![".js", ".mjs", ".css"].iter().any(|extension| name.ends_with(extension))
+}
+
+/// Describes a path that a completed rollout has not tested, and that would have held it.
+pub fn regression(history: &History, rollout: &Rollout, options: &RolloutOptions) -> Option<Reason> {
+    let mut report = StepReport::new(rollout.id, 0, 0);
+    report.paths = history.untested_paths();
+    report.paths.retain(|path| is_comparable(&path.pattern) && successes(&path.history) > 0.0);
+
+    let mut ledger = Ledger::default();
+    ledger.record(vec![(ProcessId(0), report)]);
+    ledger.accept(&options.accepted);
+    let gap = gap::gaps(&ledger, options).into_iter().find(|gap| {
+        let responses = gap.subject.account(&ledger).map_or(0.0, |account| settled(&account.reported.canary));
+        responses as u64 >= REJECTIONS_MIN || (gap.kind == GapKind::Failing && gap.signal.is_server_failure())
+    })?;
+    Some(verdict::describe(&ledger, &gap.subject, gap.signal, rollout.to.label(), rollout.from.label()))
 }

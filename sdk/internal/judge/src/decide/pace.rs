@@ -141,18 +141,25 @@ impl Pace<'_> {
             return (hold(self.is_due(), &reason), reason);
         }
 
+        let coverage = Coverage::new(ledger);
         let summary = progress::summary(self.analysis, rollout);
+        if rollout.step > 0 && coverage.is_untested && !rollout.settings.quiet_ok {
+            let reason = reason::no_success(rollout.to.label(), rollout.from.label(), self.seen.name);
+            return (hold(self.is_overdue(), &reason), reason::with_evidence(reason, summary));
+        }
         if rollout.share < Share::ALL {
             return (if self.is_due() { self.advance() } else { Finding::Incomplete }, summary);
         }
 
-        let coverage = Coverage::new(ledger);
         let is_thin =
             (1.0..CLIENT_SUCCESSES_MIN).contains(&(successes(&window.canary) + successes(&window.stable)));
         let factor = if is_thin || coverage.misses_writes { rollout_plan::FULL_LOAD_EXTENSION } else { 1 };
         let is_over = self.is_due()
             && self.full_load_seconds >= factor * rollout_plan::full_load_seconds(&rollout.settings);
-        (if is_over { self.advance() } else { Finding::Incomplete }, coverage.describe(summary))
+        (
+            if is_over { self.advance() } else { Finding::Incomplete },
+            coverage.describe(summary, !options.checks.is_empty()),
+        )
     }
 
     fn advance(&self) -> Finding {

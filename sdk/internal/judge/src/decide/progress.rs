@@ -1,7 +1,9 @@
 //! Describes in words the evidence that a step has, and what it still lacks.
 
+use kenger_types::outcome::{Counter, Counts};
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Rollout;
+use kenger_types::step_report::PageState;
 
 use super::promotion::Lack;
 use crate::compare::analysis::Analysis;
@@ -61,6 +63,12 @@ pub(crate) fn summary(analysis: &Analysis, rollout: &Rollout) -> Reason {
     let traffic = verdict::all_paths(ledger);
     let mut checks = Arms::default();
     ledger.checks.values().for_each(|account| checks.add(&account.window.canary, &account.window.stable));
+
+    // Without them, an API that has no `/` would seem to have failed all checks.
+    let replayed = ledger.pages_with(PageState::Served).filter(|name| !ledger.checks.contains_key(*name));
+    let mut served = Counts::ZERO;
+    served.increase(Counter::Accepted, replayed.count() as u64);
+    checks.add(&served, &served);
 
     let traffic = tally(&traffic).map(|[good, total, stable_good, stable_total]| {
         reason::requests_succeeded(to, good, total, from, stable_good, stable_total)

@@ -493,7 +493,7 @@ fn one_failed_request_of_a_rare_path_holds_until_another_succeeds() {
     let mut untried = shortened(world(Defect::None));
     refund(&mut untried, Arm::Stable, 200);
     expect(&mut untried, 60, Done, "");
-    assert!(untried.verdict.ends_with("never exercised: POST /refund"), "{untried}");
+    assert!(untried.verdict.ends_with("no client came: POST /refund"), "{untried}");
 
     let mut failed = shortened(world(Defect::None));
     failed.run(1);
