@@ -6,7 +6,9 @@ use kenger_types::outcome::{Counter, Counts, Outcome};
 use crate::Arm;
 use crate::measure::ledger::{Account, Arms, Ledger};
 use crate::measure::rate::Rate;
-use crate::measure::signal::{Outcomes, Signal, latency_quantile, settled, successes, timed};
+use crate::measure::signal::{
+    Outcomes, Signal, TOLERATED_RATIO, latency_quantile, settled, successes, timed,
+};
 
 /// From this share on, the canary's caches get as many requests as the stable version's.
 pub(crate) const EQUAL_SHARE: Share = Share::percent(50);
@@ -41,9 +43,35 @@ pub(crate) fn relevant(ledger: &Ledger, account: &Account, signal: Signal) -> Op
     let outcomes = outcomes.filter(|outcome| {
         !(is_form && outcome == Outcome::Redirect)
             && (is_comparable || Outcomes::SERVER_FAILURES.contains(outcome))
+            && !(outcome == Outcome::NoResponse && account.hangs_on_stable())
             && !is_repair(counts, outcome)
+            && !sheds_alike(ledger, account, outcome)
     });
     (!outcomes.is_empty()).then_some(Signal::Ended(outcomes))
+}
+
+/// Returns whether both versions shed load. A burst overloads only the version that gets most of it, so single seconds say nothing.
+/// The totals are compared instead, with the stable version's from when it had all requests.
+fn sheds_alike(ledger: &Ledger, account: &Account, outcome: Outcome) -> bool {
+    let mut statuses = account.statuses[Arm::Canary as usize]
+        .iter()
+        .filter(|status| Outcome::of_status(**status) == outcome);
+    let (Some(status @ (429 | 503)), None) = (statuses.next(), statuses.next()) else { return false };
+
+    let rate = |arm: Arm, counts: fn(&Account) -> &Counts| -> Rate {
+        let rates = ledger.paths.values().map(|path| {
+            let rate = Signal::of(outcome).rate(counts(path), arm);
+            if path.statuses[arm as usize].contains(status) { rate } else { Rate { bad: 0.0, ..rate } }
+        });
+        rates.sum()
+    };
+    let usual = rate(Arm::Stable, |path| &path.history)
+        .fraction()
+        .max(rate(Arm::Stable, |path| &path.reported.stable).fraction());
+    let own = rate(Arm::Canary, |path| &path.reported.canary);
+    usual > 0.0
+        && successes(&account.reported.canary) > 0.0
+        && own.lower(REPLACED_Z) <= TOLERATED_RATIO * usual
 }
 
 fn is_repair(counts: &Arms, outcome: Outcome) -> bool {

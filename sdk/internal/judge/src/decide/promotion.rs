@@ -287,8 +287,11 @@ impl Test<'_> {
     }
 
     fn in_flight(&self) -> InFlight {
-        let Arms { canary, mut stable } = self.ledger.total(|account| &account.window);
+        let Arms { mut canary, mut stable } = self.ledger.total(|account| &account.window);
         self.ledger.cohorts.values().for_each(|account| stable.add(&account.baseline));
+        for path in self.ledger.paths.values().filter(|path| path.hangs_on_stable()) {
+            canary = canary.since(&path.window.canary);
+        }
 
         let total = requests(&canary);
         let all_but = |count: f64| Rate { bad: (total - count).max(0.0), total };

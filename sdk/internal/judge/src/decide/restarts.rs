@@ -1,31 +1,21 @@
 //! Recognizes a canary in a crash loop. Its supervisor restarts it within seconds and other nodes cover the gaps, so neither its
 //! downtime nor its requests show the defect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use kenger_types::NodeId;
 
 use crate::measure::observation::Observation;
 
-/// Beyond this number of addresses, those without a node are forgotten.
-const ADDRESSES_MAX: usize = 10_000;
-
 #[derive(Debug, Default)]
 pub(crate) struct Restarts {
-    /// The addresses at which the canary has had a healthy node.
-    addresses: BTreeMap<String, Address>,
-    /// The online nodes at the last look.
-    nodes: BTreeSet<NodeId>,
-    nodes_max: usize,
-    /// Nodes that have left. One that returns on another port shows only here.
-    departures: usize,
-    was_down: bool,
-    /// Times at which no node could serve.
-    outages: usize,
+    /// One for each node that the canary has had at the same time.
+    instances: Vec<Instance>,
 }
 
-#[derive(Debug)]
-struct Address {
+#[derive(Debug, Default)]
+struct Instance {
+    address: String,
     /// `None` while it has no healthy node.
     node: Option<NodeId>,
     /// Its current absence says nothing about the canary.
@@ -35,52 +25,29 @@ struct Address {
 
 impl Restarts {
     /// Without `counts`, what has happened since the last look says nothing about the canary.
-    pub(crate) fn observe(&mut self, seen: &Observation<'_>, is_down: bool, counts: bool) {
-        let nodes: BTreeSet<_> = seen.canary.online.iter().map(|node| node.id).collect();
-        if counts {
-            self.departures += self.nodes.difference(&nodes).count();
-            self.outages += usize::from(is_down && !self.was_down);
-        }
-        self.nodes_max = self.nodes_max.max(nodes.len());
-        self.nodes = nodes;
-        self.was_down = is_down;
-
-        // Without a gateway's report, an unhealthy node would seem to have returned.
-        if seen.reports.silent == 0 {
-            self.count_returns(seen, counts && !seen.is_ailing(&seen.stable));
-        }
-    }
-
-    fn count_returns(&mut self, seen: &Observation<'_>, counts: bool) {
+    pub(crate) fn observe(&mut self, seen: &Observation<'_>, counts: bool) {
         let mut healthy: BTreeMap<_, _> =
             seen.healthy(&seen.canary).map(|node| (&node.address, node.id)).collect();
-        for (name, address) in &mut self.addresses {
-            let node = healthy.remove(name);
-            address.is_excused |= !counts;
-            if node.is_some() {
-                address.returns += usize::from(node != address.node && !address.is_excused);
-                address.is_excused = false;
+        let same_address = Vec::from_iter(self.instances.iter().map(|it| healthy.remove_entry(&it.address)));
+        for (instance, node) in self.instances.iter_mut().zip(same_address) {
+            // A node may return on another port.
+            let node = node.or_else(|| healthy.pop_first());
+            instance.is_excused |= !counts;
+            if let Some((address, id)) = node {
+                instance.returns += usize::from(Some(id) != instance.node && !instance.is_excused);
+                instance.is_excused = false;
+                instance.address.clone_from(address);
             }
-            address.node = node;
+            instance.node = node.map(|(_, id)| id);
         }
 
-        if self.addresses.len() > ADDRESSES_MAX {
-            self.addresses.retain(|_, address| address.node.is_some());
-        }
-        for (name, id) in healthy {
-            self.addresses.insert(name.clone(), Address { node: Some(id), is_excused: false, returns: 0 });
+        for (address, id) in healthy {
+            self.instances.push(Instance { address: address.clone(), node: Some(id), ..Instance::default() });
         }
     }
 
-    /// Returns the address of the node that has restarted most often, if it kept one.
-    pub(crate) fn worst_address(&self) -> Option<&String> {
-        let restarted = self.addresses.iter().filter(|(_, address)| address.returns > 0);
-        restarted.max_by_key(|(_, address)| address.returns).map(|(name, _)| name)
-    }
-
-    /// Returns how often the worst node has restarted.
-    pub(crate) fn count(&self) -> usize {
-        let average = self.departures / self.nodes_max.max(1);
-        self.addresses.values().map(|address| address.returns).fold(average.max(self.outages), usize::max)
+    /// Returns how often the worst node has restarted, and its address.
+    pub(crate) fn worst(&self) -> Option<(usize, &String)> {
+        self.instances.iter().map(|instance| (instance.returns, &instance.address)).max()
     }
 }

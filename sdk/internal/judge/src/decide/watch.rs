@@ -15,11 +15,13 @@ use super::diversion::Diversion;
 use super::pace::{GAP_SECONDS, GRACE_SECONDS, Pace, hold};
 use super::promotion;
 use super::restarts::Restarts;
-use crate::DEAD_SECONDS;
 use crate::compare::analysis::Analysis;
 use crate::compare::verdict::reported;
 use crate::measure::cohort::INDEPENDENT;
+use crate::measure::ledger::Account;
 use crate::measure::observation::{Observation, VersionNodes};
+use crate::measure::signal::{OVERDUE_BOUND, Signal};
+use crate::{Arm, DEAD_SECONDS};
 
 /// A canary that restarts this often is rolled back. An automatic rollout can be short, and no operator restarts its nodes.
 const RESTARTS_LIMIT: usize = 3;
@@ -65,6 +67,8 @@ pub struct Watch {
     has_had_nodes: bool,
     /// Looks before the canary had its first node.
     unregistered: u32,
+    /// Looks for which the stable version's last trouble still excuses the canary's.
+    shared_trouble: u32,
     restarts: Restarts,
     diversion: Diversion,
     /// Why no reporting gateway has a healthy node of a version.
@@ -144,13 +148,33 @@ impl Watch {
             true => self.full_load + u32::from(!is_down && !steps.is_empty()),
             false => 0,
         };
-        self.restarts.observe(seen, is_down, counts && seen.rollout.step > 0);
+
+        // The health checks of the two versions do not notice a common stall at the same moment, or both at all.
+        self.shared_trouble = match self.is_stable_in_trouble(seen) {
+            true => GRACE_SECONDS,
+            false => self.shared_trouble.saturating_sub(1),
+        };
+        // Without a gateway's report, an unhealthy node would seem to have returned.
+        if seen.reports.silent == 0 {
+            self.restarts.observe(seen, counts && seen.rollout.step > 0 && self.shared_trouble == 0);
+        }
 
         if !seen.stable.online.is_empty() {
             self.stable_gone = 0;
         } else if !steps.is_empty() {
             self.stable_gone = if self.stable_problem.is_some() { self.stable_gone + 1 } else { 0 };
         }
+    }
+
+    fn is_stable_in_trouble(&self, seen: &Observation<'_>) -> bool {
+        let signals = Signal::slower_than(OVERDUE_BOUND).into_iter().chain([Signal::SERVER_FAILURES]);
+        let has_unusual = |check: &Account, signal: Signal| {
+            signal.rate(&check.latest.stable, Arm::Stable).bad > 0.0
+                && signal.rate(&check.reported.stable, Arm::Stable).fraction() < 0.5
+        };
+        let mut checks = self.analysis.ledger.checks.values();
+        seen.is_ailing(&seen.stable)
+            || checks.any(|check| signals.clone().any(|signal| has_unusual(check, signal)))
     }
 
     fn remember_canary_problem(&mut self, seen: &Observation<'_>) {
@@ -236,14 +260,10 @@ impl Watch {
             return Some(reason::stopped_by_gateway(reported(text, coded_stopped.as_ref())));
         }
 
-        let restarts = self.restarts.count();
-        if restarts >= if seen.is_auto { AUTO_RESTARTS_LIMIT } else { RESTARTS_LIMIT } {
+        let limit = if seen.is_auto { AUTO_RESTARTS_LIMIT } else { RESTARTS_LIMIT };
+        if let Some((restarts, address)) = self.restarts.worst().filter(|(restarts, _)| *restarts >= limit) {
             let to = seen.rollout.to.label();
-            let reason = reason::restarts(to, restarts as u64);
-            return Some(match self.restarts.worst_address() {
-                Some(address) => reason::on_nodes(reason, to, address),
-                None => reason,
-            });
+            return Some(reason::on_nodes(reason::restarts(to, restarts as u64), to, address));
         }
 
         self.analysis.failure().or_else(|| self.excessive_downtime(seen))

@@ -12,7 +12,7 @@ use super::burst::BurstDetector;
 use super::cohort::{COHORTS, INDEPENDENT};
 use super::meter::SAMPLE_REQUESTS;
 use super::rate::Rate;
-use super::signal::{Signal, requests, settled};
+use super::signal::{OVERDUE_BOUND, Signal, requests, settled, successes};
 use crate::Arm;
 
 /// Maximum number of gateway processes in one rollout whose reports are kept after they have ended.
@@ -82,7 +82,7 @@ impl Account {
     /// replace it.
     pub(crate) fn with_history(&self) -> Cow<'_, Self> {
         let missing = SAMPLE_REQUESTS - requests(&self.reported.stable);
-        if missing <= 0.0 || self.history.is_zero() {
+        if missing <= 0.0 || self.hangs_on_stable() || self.history.is_zero() {
             return Cow::Borrowed(self);
         }
 
@@ -94,6 +94,12 @@ impl Account {
         let mut account = self.clone();
         account.reported.stable.add(&scaled.into());
         Cow::Owned(account)
+    }
+
+    /// Returns whether requests for it are overdue on the stable version, and none has succeeded.
+    pub(crate) fn hangs_on_stable(&self) -> bool {
+        successes(&self.reported.stable) == 0.0
+            && self.reported.stable.get(Counter::SlowerThan(OVERDUE_BOUND)) > 0
     }
 
     fn open(&mut self) {

@@ -14,7 +14,7 @@ pub(crate) const FLOOR: f64 = 0.0005;
 /// This fraction may be slow, such as the last misses of a cache that started cold.
 const SLOW_FLOOR: f64 = 0.01;
 /// A canary may be bad this many times as often as the stable version.
-const TOLERATED_RATIO: f64 = 2.0;
+pub(crate) const TOLERATED_RATIO: f64 = 2.0;
 /// But not for more than this additional fraction of its requests, except in latency.
 pub(crate) const TOLERATED_DIFFERENCE: f64 = 0.04;
 /// A request hangs if it exceeds the stable version's latency by this many bounds, a factor of 512.

@@ -29,6 +29,24 @@ fn a_good_version_finishes_whatever_both_respond_to_the_check() {
 }
 
 #[test]
+fn a_good_version_takes_at_most_four_minutes_up_to_ten_requests_per_second() {
+    let mut late = Vec::new();
+    for (seed, rate) in (0..).zip([1, 2, 3, 5, 7, 10]) {
+        for clients in [Clients::Random, Clients::Sticky(1), Clients::Sticky(5), Clients::Sticky(100)] {
+            for (service, has_diverse_users) in
+                [(Service::Fast, false), (Service::Fast, true), (Service::Flaky, false)]
+            {
+                let mut world = World::new(rate, clients, service, Defect::None, seed);
+                world.workload.has_diverse_users = has_diverse_users;
+                world.make_automatic();
+                late.extend((world.run(240) != Done).then(|| world.to_string()));
+            }
+        }
+    }
+    assert!(late.is_empty(), "{late:#?}");
+}
+
+#[test]
 fn the_estimate_matches_the_duration() {
     let mut world = quiet_site(200, Defect::None, 1);
     let steps = estimate(&world.rollout.steps, &world.rollout.settings, Checks::Auto, 0.0);

@@ -37,6 +37,14 @@ pub(super) struct Site {
     pub(super) users: usize,
     pub(super) patience: Option<f64>,
     pub(super) auto_rollout: bool,
+    pub(super) rush: Option<Rush>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Rush {
+    pub(super) every: u32,
+    pub(super) requests: u32,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -50,6 +58,8 @@ pub(super) struct Nodes {
     pub(super) crash_every: u32,
     pub(super) v1_too: bool,
     pub(super) capacity_percent: Option<f64>,
+    pub(super) requests_max: Option<u32>,
+    pub(super) stalls: Vec<[u32; 2]>,
 }
 
 #[derive(Debug, Deserialize)]

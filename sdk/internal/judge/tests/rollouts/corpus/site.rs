@@ -15,7 +15,7 @@ use crate::world::{FIRST_STABLE_NODE, Response, TIMEOUT, Traffic, World};
 
 const DEFAULT_MS: f64 = 25.0;
 const CACHE_HIT_MS: f64 = 4.0;
-const HISTORY_SECONDS: f64 = 300.0;
+const HISTORY_SECONDS: u32 = 300;
 /// The requests per second of earlier visitors, if the site has none during the rollout.
 const EARLIER_RATE: f64 = 0.2;
 const REPLAY_TIMEOUT: f64 = 10.0;
@@ -32,6 +32,8 @@ pub(super) struct Site<'a> {
     expiries: BTreeMap<(usize, u64, usize, u32), f64>,
     /// The canary's requests to each endpoint.
     served: Vec<f64>,
+    /// The requests of each version in this second.
+    load: [u32; 2],
     /// The endpoints that checks request, beginning with `/`.
     pages: Vec<(usize, PageTest)>,
     check_rounds: usize,
@@ -55,6 +57,7 @@ impl<'a> World<Site<'a>> {
             bursts: vec![(0, 0); scenario.bots.len()],
             expiries: BTreeMap::new(),
             served: vec![0.0; endpoints.len()],
+            load: [0; 2],
             check_rounds: 0,
         };
 
@@ -70,7 +73,11 @@ impl<'a> World<Site<'a>> {
 
     fn record_history(&mut self) {
         let mut history = History::default();
-        for _ in 0..(HISTORY_SECONDS * self.requests_per_second.max(EARLIER_RATE)) as u32 {
+        let rate = self.requests_per_second.max(EARLIER_RATE);
+        let steady = (0..(f64::from(HISTORY_SECONDS) * rate) as u32).map(|_| 0);
+        let rushes = Vec::from_iter((0..HISTORY_SECONDS).flat_map(|second| 0..self.rush(second)));
+        for load in steady.chain(rushes) {
+            self.workload.load = [load; 2];
             let Some(index) = self.choose_endpoint(Arm::Stable) else { return };
             let rank = self.random.choice(&self.workload.users).copied();
             let client = rank.map_or(Client::Independent, Client::Sticky);
@@ -89,9 +96,17 @@ impl<'a> World<Site<'a>> {
         self.gateways[0].set_history(&history);
     }
 
+    /// Returns the number of additional requests in a second.
+    fn rush(&self, second: u32) -> u32 {
+        let rush = self.workload.scenario.site.rush.as_ref();
+        rush.filter(|rush| second.is_multiple_of(rush.every)).map_or(0, |rush| rush.requests)
+    }
+
     fn send_users(&mut self) {
+        self.workload.load = [0; 2];
         let mut time = f64::from(self.now);
-        while let Some(arrival) = self.next_arrival(time) {
+        let mut rush = 0..self.rush(self.now);
+        while let Some(arrival) = rush.next().map(|_| time).or_else(|| self.next_arrival(time)) {
             time = arrival;
             let rank = self.random.choice(&self.workload.users).copied();
             let (arm, client) = self.route(rank);
@@ -177,6 +192,10 @@ impl<'a> World<Site<'a>> {
         let nodes = &self.workload.scenario.nodes;
         self.unhealthy =
             (0..nodes.unhealthy).chain(FIRST_STABLE_NODE..FIRST_STABLE_NODE + nodes.v1_unhealthy).collect();
+        // Only the canary's health checks happen to fail often enough.
+        if nodes.stalls.iter().any(|[from, until]| (from + 10..until + 4).contains(&self.now)) {
+            self.unhealthy.extend(0..self.canary_nodes);
+        }
         if nodes.crashing > 0 && self.now % nodes.crash_every >= nodes.crash_every - RESTART_SECONDS {
             let node = u64::from(self.now / nodes.crash_every) % nodes.crashing;
             self.unhealthy.push(node);
@@ -225,7 +244,10 @@ impl<'a> World<Site<'a>> {
         let endpoint = &endpoints[index].1[arm as usize];
         let load_percent = f64::from(self.rollout.share.get()) / 100.0;
         let capacity = scenario.nodes.capacity_percent.filter(|_| arm == Arm::Canary);
-        if capacity.is_some_and(|capacity| self.random.f64() * load_percent > capacity) {
+        self.workload.load[arm as usize] += 1;
+        let is_overloaded =
+            scenario.nodes.requests_max.is_some_and(|max| self.workload.load[arm as usize] > max);
+        if is_overloaded || capacity.is_some_and(|capacity| self.random.f64() * load_percent > capacity) {
             return (complete(503, 0.002), None);
         }
 
@@ -242,6 +264,11 @@ impl<'a> World<Site<'a>> {
         }
 
         let mut response = complete(status, ms / 1_000.0 * log_normal(&mut self.random));
+        if let Some([_, until]) =
+            scenario.nodes.stalls.iter().find(|[from, until]| (*from..*until).contains(&(time as u32)))
+        {
+            response.latency += f64::from(*until) - time;
+        }
         let patience = scenario.site.patience.filter(|_| client != Client::Check).unwrap_or(TIMEOUT);
         if response.latency > patience {
             let outcome = if patience < TIMEOUT { Outcome::Abandoned } else { Outcome::NoResponse };
