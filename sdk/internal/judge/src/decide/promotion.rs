@@ -33,7 +33,7 @@ const STEP: Standard = Standard { successes: STEP_SUCCESSES_MIN, margin: 0.25, z
 /// Only completion is final. The margin is below the promised 10 percentage points, which pays for looking every second.
 const LAST_STEP: Standard = Standard { successes: ANSWERS_MIN, margin: 0.08, z: 3.5 };
 /// With automatic rollouts, checks must finish within a minute even if each takes a third of a second.
-const LAST_STEP_AUTO_CHECKS: Standard = Standard { successes: AUTO_CHECKS_MIN, z: 2.0, ..LAST_STEP };
+const AUTOMATIC_LAST_STEP: Standard = Standard { successes: AUTO_CHECKS_MIN, z: 2.0, ..LAST_STEP };
 
 /// If more requests than this fail or still wait, the rest says too little about the canary.
 const FAILING_MAX: f64 = 2.0 / 3.0;
@@ -118,18 +118,13 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
         0 if !rollout.with.is_empty() => return None,
         0 => BEFORE_STEPS,
         _ if mutant::is(Mutant::AdvanceUnseen) => return None,
+        _ if rollout.is_last_step() && is_auto => AUTOMATIC_LAST_STEP,
         _ if rollout.is_last_step() => LAST_STEP,
         _ => STEP,
     };
-    let check_standard = if is_auto && rollout.is_last_step() { LAST_STEP_AUTO_CHECKS } else { standard };
-    let [standard, check_standard] = [standard, check_standard].map(|standard| {
-        if rollout.is_last_step() && rollout.share < Share::ALL {
-            standard.before_full_load()
-        } else {
-            standard
-        }
-    });
-    let test = Test { ledger, options, standard, check_standard, is_auto };
+    let is_before_full_load = rollout.is_last_step() && rollout.share < Share::ALL;
+    let standard = if is_before_full_load { standard.before_full_load() } else { standard };
+    let test = Test { ledger, options, standard, is_auto };
     let has_checks = !options.checks.is_empty();
     if let Some(check) = test.failing_check() {
         return Some(Lack::Check(check));
@@ -143,7 +138,7 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
 
     match test.traffic() {
         None if rollout.is_last_step() && test.has_young_streams() => Some(Lack::Responses),
-        None if !rollout.is_last_step() && test.needs_baseline() => Some(Lack::Confidence),
+        None if !rollout.is_last_step() && !is_auto && test.needs_baseline() => Some(Lack::Confidence),
         Some(Lack::Successes { .. }) if test.lacks_clients(rollout.share) && test.looks_fine() => {
             Some(Lack::Clients)
         }
@@ -153,6 +148,8 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
         {
             test.checks().filter(|_| !rollout.settings.quiet_ok)
         }
+        // More clients must not make a rollout slower than none.
+        Some(Lack::Confidence) if is_auto && has_checks && test.looks_fine() => test.checks(),
         lack => lack,
     }
 }
@@ -180,7 +177,6 @@ struct Test<'a> {
     ledger: &'a Ledger,
     options: &'a RolloutOptions,
     standard: Standard,
-    check_standard: Standard,
     is_auto: bool,
 }
 
@@ -242,7 +238,7 @@ impl Test<'_> {
                 all.add(&Comparison::new(account, part.unwrap_or(Signal::Ended(Outcomes::of(&[])))));
             }
             all.successes = self.ledger.checks.values().map(|account| self.passed_checks(account)).sum();
-            self.check_standard.lack(&[all])
+            self.standard.lack(&[all])
         })
     }
 
