@@ -87,7 +87,7 @@ impl RolloutDriver {
                 });
                 veto.look(&self.queries, namespace, has_way_back, &mut assessment);
 
-                let Assessment { now, finding, verdict, changed_paths, diverted } = assessment;
+                let Assessment { now, finding, verdict, changed_paths, diverted, seconds_left } = assessment;
                 self.divert(term, namespace, diverted).await;
                 let (_, release) =
                     releases.entry(rollout.id).or_insert_with(|| (namespace, Release::default()));
@@ -101,6 +101,7 @@ impl RolloutDriver {
                 let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
                 extension.set_verdict(verdict);
                 extension.changed_paths = changed_paths;
+                extension.seconds_left = seconds_left;
                 figures.insert(namespace.name.clone(), Extended { inner: now, extension });
             }
             for (namespace, release) in releases.into_values() {

@@ -84,6 +84,7 @@ impl Scene {
             verdict: reason::failed(),
             finding: self.judged.clone(),
             changed_paths: Vec::new(),
+            seconds_left: None,
             diverted: [].into(),
         };
         let queries = [self.query, "b < 1"].map(|query| query.parse().unwrap());

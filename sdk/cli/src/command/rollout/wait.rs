@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kenger_sdk::Client;
 use kenger_types::rollout::{Rollout, RolloutState};
-use kenger_types::{Extended, NamespaceName, Revision};
+use kenger_types::{Extended, NamespaceName, Revision, text};
 use tokio::time::Instant;
 
 use super::release::{find, path_lines, summary, verdict};
@@ -15,8 +15,8 @@ use crate::output::{Format, Output};
 
 /// Interval between two reads of a rollout.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
-/// While the rollout does not change, its verdict is printed this often, so that a CI log shows what it waits for.
-const VERDICT_INTERVAL: Duration = Duration::from_secs(30);
+/// The verdict and the time left are printed this often, so that a CI log shows what it waits for.
+const VERDICT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Waits for the end of a rollout, by default of the last one.
 pub(super) async fn wait(
@@ -75,13 +75,16 @@ impl Progress {
         if has_changed {
             self.output.line(&rollout, || format!("{}  {}", rollout.changed_at, summary(&rollout)))?;
             self.shown = Some(rollout.inner.clone());
-            self.printed_at = Instant::now();
         }
         let is_new_hold = has_changed && rollout.state == RolloutState::Blocked;
         if (is_new_hold || self.printed_at.elapsed() >= VERDICT_INTERVAL)
             && let Some(verdict) = verdict(&rollout, &rollout.extension)
         {
-            self.output.remark(&format!("  verdict: {verdict}"));
+            let left = rollout
+                .extension
+                .seconds_left
+                .map(|left| format!(" (at least {} left)", text::age(left.into())));
+            self.output.remark(&format!("  verdict: {verdict}{}", left.unwrap_or_default()));
             self.printed_at = Instant::now();
         }
 

@@ -151,15 +151,34 @@ impl Pace<'_> {
             return (if self.is_due() { self.advance() } else { Finding::Incomplete }, summary);
         }
 
-        let is_thin =
-            (1.0..CLIENT_SUCCESSES_MIN).contains(&(successes(&window.canary) + successes(&window.stable)));
-        let factor = if is_thin || coverage.misses_writes { rollout_plan::FULL_LOAD_EXTENSION } else { 1 };
-        let is_over = self.is_due()
-            && self.full_load_seconds >= factor * rollout_plan::full_load_seconds(&rollout.settings);
+        let is_over = self.is_due() && self.full_load_seconds >= self.full_load_duration(&coverage);
         (
             if is_over { self.advance() } else { Finding::Incomplete },
             coverage.describe(summary, !options.checks.is_empty()),
         )
+    }
+
+    fn full_load_duration(&self, coverage: &Coverage<'_>) -> u32 {
+        let window = self.analysis.ledger.total(|account| &account.window);
+        let is_thin =
+            (1.0..CLIENT_SUCCESSES_MIN).contains(&(successes(&window.canary) + successes(&window.stable)));
+        let factor = if is_thin || coverage.misses_writes { rollout_plan::FULL_LOAD_EXTENSION } else { 1 };
+        factor * rollout_plan::full_load_seconds(&self.seen.rollout.settings)
+    }
+
+    /// Returns the time that the remaining steps take if each has its evidence when it is due.
+    pub(crate) fn seconds_left(&self) -> u32 {
+        let Rollout { step, steps, share, settings, .. } = self.seen.rollout;
+        let ledger = &self.analysis.ledger;
+        let current = self.duration().saturating_sub(ledger.window_seconds());
+        if *share == Share::ALL {
+            let full_load = self.full_load_duration(&Coverage::new(ledger));
+            return current.max(full_load.saturating_sub(self.full_load_seconds));
+        }
+
+        let full_load = self.seen.rollout.is_last_step().then(|| rollout_plan::full_load_seconds(settings));
+        let duration = |share| if share < Share::ALL { settings.step_seconds } else { settings.bake_seconds };
+        steps.iter().skip((*step).into()).map(duration).chain(full_load).fold(current, u32::saturating_add)
     }
 
     fn advance(&self) -> Finding {

@@ -47,6 +47,7 @@ pub struct Assessment {
     pub changed_paths: Vec<String>,
     /// The paths whose clients should get the stable version.
     pub diverted: BTreeSet<String>,
+    pub seconds_left: Option<u32>,
 }
 
 /// Follows the rollouts of one service while a member leads.
@@ -100,6 +101,10 @@ impl Watch {
             && (matches!(finding, Finding::Obstacle(_)) || is_manual_hold);
         let diverted = self.diversion.update(if diverts { gaps } else { &[] }, &self.analysis.ledger);
 
+        let is_on_course = matches!(seen.rollout.state, RolloutState::Waiting | RolloutState::Running)
+            && !seen.rollout.settings.manual
+            && changed_paths.is_empty()
+            && self.downtime(&seen).is_none();
         let now = RolloutNow {
             step: seen.rollout.step,
             evidence: self.analysis.evidence(),
@@ -112,6 +117,9 @@ impl Watch {
             verdict,
             finding,
             diverted,
+            seconds_left: is_on_course
+                .then(|| self.pace(&seen).seconds_left())
+                .filter(|seconds| *seconds > 0),
             changed_paths: changed_paths.into_iter().take(StepReport::PATHS_MAX).collect(),
         }
     }
@@ -228,14 +236,7 @@ impl Watch {
             return (Finding::Obstacle(obstacle.clone()), obstacle);
         }
 
-        let (finding, verdict) = Pace {
-            analysis: &self.analysis,
-            seen,
-            up_seconds: self.up,
-            full_load_seconds: self.full_load,
-            canary_problem: self.canary_problem.as_ref(),
-        }
-        .weigh(changed_paths);
+        let (finding, verdict) = self.pace(seen).weigh(changed_paths);
         let is_manual = seen.rollout.settings.manual;
         let finding = match finding {
             _ if is_manual && seen.rollout.step > 0 => Finding::Incomplete,
@@ -251,6 +252,16 @@ impl Watch {
             finding => finding,
         };
         (finding, verdict)
+    }
+
+    fn pace<'a>(&'a self, seen: &'a Observation<'a>) -> Pace<'a> {
+        Pace {
+            analysis: &self.analysis,
+            seen,
+            up_seconds: self.up,
+            full_load_seconds: self.full_load,
+            canary_problem: self.canary_problem.as_ref(),
+        }
     }
 
     fn failure(&self, seen: &Observation<'_>) -> Option<Reason> {

@@ -47,6 +47,19 @@ fn a_good_version_takes_at_most_four_minutes_up_to_ten_requests_per_second() {
 }
 
 #[test]
+fn the_time_left_counts_down_to_the_end() {
+    for mut world in
+        [quiet_site(200, Defect::None, 1), World::new(100, Clients::Random, Service::Fast, Defect::None, 1)]
+    {
+        let mut ends = Vec::new();
+        while world.run(7) != Done {
+            ends.push(world.now + world.seconds_left.unwrap());
+        }
+        assert!(ends.len() > 2 && ends.iter().all(|end| end.abs_diff(world.now) <= 3), "{ends:?}: {world}");
+    }
+}
+
+#[test]
 fn the_estimate_matches_the_duration() {
     let mut world = quiet_site(200, Defect::None, 1);
     let steps = estimate(&world.rollout.steps, &world.rollout.settings, Checks::Auto, 0.0);

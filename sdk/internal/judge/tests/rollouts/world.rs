@@ -58,6 +58,7 @@ pub(crate) struct World<T> {
     pub(crate) watch: Watch,
     pub(crate) verdict: String,
     pub(crate) changed_paths: Vec<String>,
+    pub(crate) seconds_left: Option<u32>,
     pub(crate) now: u32,
     /// When the first step began.
     pub(crate) exposed_at: u32,
@@ -110,6 +111,7 @@ impl<T: Traffic> World<T> {
             watch: Watch::default(),
             verdict: String::new(),
             changed_paths: Vec::new(),
+            seconds_left: None,
             now: 0,
             exposed_at: 0,
             step_began: 0,
@@ -244,6 +246,7 @@ impl<T: Traffic> World<T> {
         self.verdict = assessment.verdict.to_string();
         self.changed_paths = assessment.changed_paths;
         self.options.diverted = assessment.diverted;
+        self.seconds_left = assessment.seconds_left;
         decide(&self.rollout, &[(name, assessment.finding)])
     }
 
