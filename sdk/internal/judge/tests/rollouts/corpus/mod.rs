@@ -14,6 +14,8 @@ use crate::goals::{quantiles, setting};
 use crate::world::World;
 
 const SECONDS_MAX: u32 = 3_600;
+/// The quick tests end a run that has been held for this time.
+const SHORT_HOLD_SECONDS: u32 = 600;
 /// An operator reacts to a hold after this time.
 const REACTION_SECONDS: u32 = 300;
 
@@ -27,15 +29,13 @@ struct Run {
 }
 
 impl Run {
-    fn new(mut world: World<Site<'_>>, scenario: &Scenario, is_good: bool) -> Self {
+    fn new(mut world: World<Site<'_>>, scenario: &Scenario, is_good: bool, hold_seconds_max: u32) -> Self {
         let accepts = is_good && scenario.verdict == Verdict::Held;
+        let hold_seconds_max = if accepts { REACTION_SECONDS } else { hold_seconds_max };
         let mut first_hold = None;
         let mut stopped_at = None;
         let mut held_seconds = 0;
-        while world.now < SECONDS_MAX
-            && !(accepts && held_seconds == REACTION_SECONDS)
-            && world.run(1).is_active()
-        {
+        while world.now < SECONDS_MAX && held_seconds < hold_seconds_max && world.run(1).is_active() {
             if world.rollout.state == Blocked {
                 first_hold.get_or_insert_with(|| format!("; first held in {world}"));
                 stopped_at.get_or_insert(world.now);
@@ -101,9 +101,9 @@ fn summary(runs: &[Run]) -> String {
 }
 
 /// Fails unless most runs of each scenario end exactly as it says.
-fn run_all(kind: &str) -> Vec<Run> {
+fn run_all(kind: &str, seeds: u64, hold_seconds_max: u32) -> Vec<Run> {
     let first_seed = setting("KENGER_ROLLOUTS_SEED", 0);
-    let seeds = first_seed..first_seed + setting("KENGER_SEEDS", 5);
+    let seeds = first_seed..first_seed + setting("KENGER_SEEDS", seeds);
     let mut all = Vec::new();
     let mut wrong = Vec::new();
     for file in files(kind) {
@@ -111,7 +111,9 @@ fn run_all(kind: &str) -> Vec<Run> {
         let text = std::fs::read_to_string(&file).unwrap();
         let scenario: Scenario = toml::from_str(&text).unwrap_or_else(|error| panic!("{name}: {error}"));
         let endpoints = scenario.endpoints();
-        let run = |seed| Run::new(World::of(&scenario, &endpoints, seed), &scenario, kind == "good");
+        let run = |seed| {
+            Run::new(World::of(&scenario, &endpoints, seed), &scenario, kind == "good", hold_seconds_max)
+        };
         let runs: Vec<_> = seeds.clone().map(run).collect();
 
         println!("{name}: {}", summary(&runs));
@@ -127,9 +129,19 @@ fn run_all(kind: &str) -> Vec<Run> {
 }
 
 #[test]
+fn one_seed_of_each_good_release_ends_as_expected() {
+    assert_eq!(count(&run_all("good", 1, SHORT_HOLD_SECONDS), |run| run.state != Done), 0);
+}
+
+#[test]
+fn one_seed_of_each_broken_release_ends_as_expected() {
+    assert_eq!(count(&run_all("broken", 1, SHORT_HOLD_SECONDS), |run| run.state == Done), 0);
+}
+
+#[test]
 #[ignore = "slow; see `cargo xtask test`"]
 fn good_releases_finish() {
-    let runs = run_all("good");
+    let runs = run_all("good", 5, SECONDS_MAX);
     assert!(100 * count(&runs, |run| run.state == RolledBack) <= runs.len());
     assert!(20 * count(&runs, |run| run.was_held) <= runs.len());
 }
@@ -137,5 +149,5 @@ fn good_releases_finish() {
 #[test]
 #[ignore = "slow; see `cargo xtask test`"]
 fn no_broken_release_is_promoted() {
-    assert_eq!(count(&run_all("broken"), |run| run.state == Done), 0);
+    assert_eq!(count(&run_all("broken", 5, SECONDS_MAX), |run| run.state == Done), 0);
 }
