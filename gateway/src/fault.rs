@@ -1,5 +1,7 @@
 //! Failures that the status of a response hides. Client requests and synthetic checks recognize them in the same way.
 
+use kenger_types::{Reason, reason};
+
 /// The response header by which an application reports a failure. Clients do not get it.
 pub(crate) const OUTCOME_HEADER: &str = "kenger-outcome";
 /// The JavaScript MIME types (WHATWG MIME Sniffing, section 4.6).
@@ -20,6 +22,39 @@ pub(crate) fn is_html_for_asset(status: u16, content_type: &[u8]) -> bool {
     status == 200 && media_type.trim_ascii().eq_ignore_ascii_case(b"text/html")
 }
 
+/// Why a browser cannot use a script or stylesheet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AssetDefect {
+    Missing,
+    Html,
+    BlockedType,
+}
+
+impl AssetDefect {
+    /// `kind` is absent if the client has not said how it uses the asset.
+    pub(crate) fn of(
+        kind: Option<AssetKind>,
+        status: u16,
+        content_type: &[u8],
+        type_options: &[u8],
+    ) -> Option<Self> {
+        match status {
+            404 | 410 => Some(Self::Missing),
+            _ if is_html_for_asset(status, content_type) => Some(Self::Html),
+            200 => kind?.is_blocked(content_type, type_options).then_some(Self::BlockedType),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn reason(self) -> Reason {
+        match self {
+            Self::Missing => reason::own_asset_missing(),
+            Self::Html => reason::html_for_asset(),
+            Self::BlockedType => reason::blocked_type(),
+        }
+    }
+}
+
 /// How a page uses an asset. The stricter use of a script or stylesheet is the greater one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AssetKind {
@@ -35,7 +70,7 @@ impl AssetKind {
     ///
     /// See WHATWG Fetch ("blocked due to its MIME type", "blocked due to nosniff") and HTML ("fetch a single module script",
     /// link type "stylesheet").
-    pub(crate) fn is_blocked(self, content_type: &[u8], type_options: &[u8]) -> bool {
+    fn is_blocked(self, content_type: &[u8], type_options: &[u8]) -> bool {
         let option = type_options.split(|byte| *byte == b',').next().unwrap_or_default();
         let is_nosniff = option.trim_ascii().eq_ignore_ascii_case(b"nosniff");
         let content_type = String::from_utf8_lossy(content_type).to_ascii_lowercase();

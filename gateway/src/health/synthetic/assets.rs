@@ -11,7 +11,7 @@ use url::Url;
 
 use super::request::Reply;
 use super::visitor::{Destination, Visitor};
-use crate::fault::AssetKind;
+use crate::fault::{AssetDefect, AssetKind};
 
 /// Beyond this, the least recently loaded assets are forgotten.
 const REMEMBERED_MAX: usize = 1_024;
@@ -178,20 +178,15 @@ impl Assets {
 
 fn failure(reply: &Reply, kind: AssetKind) -> Option<Reason> {
     // PHP and Django label a generated script as HTML by default, and browsers run it.
-    let is_markup = reply
-        .body
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(&reply.body)
-        .trim_ascii_start()
-        .starts_with(b"<");
+    let Reply { body, headers, .. } = reply;
+    let start = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii_start();
+    let is_mislabeled = headers.is_html && !start.starts_with(b"<");
+    let content_type = if is_mislabeled { &b"text/plain"[..] } else { &headers.content_type };
     match (reply.outcome, reply.status) {
-        _ if reply.headers.is_marked_failed => Some(reason::marked_failed()),
-        _ if reply.headers.is_html && is_markup => Some(reason::html_for_asset()),
+        _ if headers.is_marked_failed => Some(reason::marked_failed()),
         // Nothing is lost if an empty file is blocked.
-        _ if reply.has_content()
-            && kind.is_blocked(&reply.headers.content_type, &reply.headers.type_options) =>
-        {
-            Some(reason::blocked_type())
+        (_, Some(status)) if reply.has_content() => {
+            AssetDefect::of(Some(kind), status, content_type, &headers.type_options).map(AssetDefect::reason)
         }
         (Outcome::Success | Outcome::Redirect, _) => None,
         (_, None) => Some(reason::no_response()),

@@ -3,13 +3,13 @@
 //! A 404 says so for a read. For a write it does not, because a handler may have run. Only Next.js's header does, which it sets
 //! before it decodes the arguments of a Server Action.
 
-use kenger_types::{Reason, reason};
+use kenger_types::Reason;
 
 use super::memory::Fact;
 use super::pin::{Phase, VersionPin};
 use super::references::Owners;
 use super::request::Purpose;
-use crate::fault::is_html_for_asset;
+use crate::fault::AssetDefect;
 use crate::head::values;
 use crate::routing::versions::release::Side;
 
@@ -37,11 +37,7 @@ pub(crate) enum Blame {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Action,
-    /// HTML in place of a script or stylesheet.
-    Html,
-    /// Another type that browsers block.
-    BlockedType,
-    ScriptOrStyle,
+    ScriptOrStyle(AssetDefect),
     Other,
 }
 
@@ -51,8 +47,6 @@ enum Caller {
     OwnPage,
     /// The client has just loaded a page of this version, but an older tab with the same URL may want this hashed asset.
     RecentPage,
-    /// The same for a script or stylesheet, if the version serves others of its kind. A build does not lose just one chunk.
-    RecentPageOrOtherBuild,
     /// The pages of both versions refer to the asset.
     AnyPage,
     OtherPage,
@@ -63,7 +57,7 @@ enum Caller {
 
 impl Caller {
     fn is_own_page(self) -> bool {
-        matches!(self, Self::OwnPage | Self::RecentPage | Self::RecentPageOrOtherBuild | Self::AnyPage)
+        matches!(self, Self::OwnPage | Self::RecentPage | Self::AnyPage)
     }
 }
 
@@ -85,19 +79,16 @@ impl Miss {
 
         match (self.kind, self.caller, self.other) {
             (_, Caller::OtherPage, Served | Unknown)
-            | (_, Caller::OtherBuild | Caller::RecentPageOrOtherBuild, Served)
+            | (_, Caller::OtherBuild, Served)
+            // No page of this version names it. A cached page may be older than both versions.
+            | (Kind::ScriptOrStyle(_), Caller::RecentPage, Served)
+            | (Kind::ScriptOrStyle(_), Caller::OtherBuild | Caller::OtherPage, _)
             | (Kind::Action, _, Served)
             | (Kind::Action, Caller::Unknown | Caller::OtherBuild, Unknown) => Blame::Excused,
             (_, _, Lacks | Unknown) if self.is_old_defect => Blame::Status(self.status),
             (_, Caller::AnyPage, Lacks) | (_, Caller::RecentPage, Served) => Blame::Status(self.status),
-            (Kind::Html, caller, other) if caller.is_own_page() || other == Served => {
-                Blame::Fault(reason::html_for_asset())
-            }
-            (Kind::BlockedType, caller, other) if caller.is_own_page() || other == Served => {
-                Blame::Fault(reason::blocked_type())
-            }
-            (Kind::ScriptOrStyle, caller, _) if caller.is_own_page() => {
-                Blame::Fault(reason::own_asset_missing())
+            (Kind::ScriptOrStyle(defect), caller, other) if caller.is_own_page() || (other == Served && defect != AssetDefect::Missing) => {
+                Blame::Fault(defect.reason())
             }
             _ => Blame::Status(self.status),
         }
@@ -138,7 +129,7 @@ impl VersionPin {
             other: OtherVersion::Unknown,
             kind,
             caller,
-            status: if matches!(kind, Kind::Html | Kind::BlockedType) { 404 } else { status },
+            status: if status == 200 { 404 } else { status },
             is_old_defect: self.class.is_script_or_style && self.track_dead_reference(side, caller),
         })
     }
@@ -159,20 +150,15 @@ impl VersionPin {
                 matches!(status, 404 | 409) && values(head, ACTION_NOT_FOUND).any(|value| value == b"1");
             return (is_unknown && self.keeps_body()).then_some(Kind::Action);
         }
-        if class.is_script_or_style
-            && values(head, "content-type").any(|value| is_html_for_asset(status, value))
-        {
-            return Some(Kind::Html);
+        if class.is_script_or_style {
+            let content_type = values(head, "content-type").last().unwrap_or_default();
+            let type_options = values(head, "x-content-type-options").next().unwrap_or_default();
+            if let Some(defect) = AssetDefect::of(class.asset_kind, status, content_type, type_options) {
+                return Some(Kind::ScriptOrStyle(defect));
+            }
         }
 
         match (class.purpose, status) {
-            (Purpose::Asset, 200) => {
-                let kind = class.asset_kind?;
-                let content_type = values(head, "content-type").last().unwrap_or_default();
-                let type_options = values(head, "x-content-type-options").next().unwrap_or_default();
-                kind.is_blocked(content_type, type_options).then_some(Kind::BlockedType)
-            }
-            (Purpose::Asset, 404 | 410) if class.is_script_or_style => Some(Kind::ScriptOrStyle),
             (Purpose::Asset, 404 | 410) => Some(Kind::Other),
             // Object stores respond with 403. For other files, it may be a new restriction.
             (Purpose::Asset, 403) if class.is_script_or_style => Some(Kind::Other),
@@ -201,17 +187,12 @@ impl VersionPin {
         } else if self.owners.include(side) {
             Caller::OwnPage
         } else if self.is_from_last_page && self.page == Some(side) {
-            match is_hashed_asset {
-                true if self.class.is_script_or_style && self.has_foreign_id(side) => {
-                    Caller::RecentPageOrOtherBuild
-                }
-                true => Caller::RecentPage,
-                false => Caller::OwnPage,
-            }
+            if is_hashed_asset { Caller::RecentPage } else { Caller::OwnPage }
         } else if self.page == Some(side.other()) && (self.cookie.is_some() || !self.is_asset()) {
             Caller::OtherPage
         } else if self.has_foreign_id(side)
-            || (is_hashed_asset && (self.page.is_some() || self.site.has_pages()))
+            || (is_hashed_asset
+                && (self.page.is_some() || self.site.has_pages() || self.site.home.is_of(self.host_hash)))
         {
             Caller::OtherBuild
         } else {

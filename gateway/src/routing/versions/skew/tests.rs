@@ -404,9 +404,6 @@ fn a_chunk_that_an_older_tab_with_the_same_url_may_want_is_no_fault() {
     gateway.get(&mut user, "/", NAVIGATION);
 
     let only_old = |side| (200, if side == New { HTML } else { "" });
-    assert_eq!(gateway.exchange(&mut user, "/lazy.7b.js", SCRIPT, only_old).blame, Some(Blame::Status(404)));
-
-    gateway.get(&mut user, script_of(New), SCRIPT);
     assert_eq!(gateway.exchange(&mut user, "/lazy.7b.js", SCRIPT, only_old).blame, Some(Blame::Excused));
     assert_eq!(
         gateway.get(&mut user, "/lost.8c.js", SCRIPT).blame,
@@ -420,13 +417,25 @@ fn html_for_an_old_tab_a_dead_link_or_a_page_about_a_script_is_no_fault() {
     gateway.get(&mut user, "/", NAVIGATION);
     for (path, headers, of_old, blame) in [
         ("/lazy.7b.js", SCRIPT, "", Some(Blame::Excused)),
-        ("/ancient.0a.js", SCRIPT, HTML, Some(Blame::Status(404))),
+        ("/ancient.0a.js", SCRIPT, HTML, Some(Blame::Excused)),
         ("/vendor.3f9a.js", SCRIPT, HTML, Some(Blame::Status(404))),
         ("/blob/app.js", "Accept: text/html", HTML, None),
     ] {
         let response =
             gateway.exchange(&mut user, path, headers, |side| (200, if side == Old { of_old } else { HTML }));
         assert_eq!(response.blame, blame, "{path}");
+    }
+}
+
+#[test]
+fn the_old_hashes_of_a_cached_page_do_not_count() {
+    let mut gateway = Gateway::at(100);
+    gateway.get(&mut User::default(), "/", NAVIGATION);
+    for headers in ["", SCRIPT] {
+        for (path, status) in [(script_of(Old), 200), ("/main.v0.js", 404)] {
+            let response = gateway.get(&mut User::default(), path, headers);
+            assert_eq!((response.status, response.blame), (status, Some(Blame::Excused)), "{path}");
+        }
     }
 }
 
