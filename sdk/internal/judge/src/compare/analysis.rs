@@ -220,7 +220,7 @@ impl Analysis {
             let Some(mut suspicion) = before.remove(&subject).or(first) else { return };
             let is_alone = ledger.share == Share::ALL && !matches!(subject, Subject::Check(_));
             suspicion.add(signal, &Comparison { is_alone, ..*rates }, ledger.is_catching_up);
-            if !suspicion.is_over(signal) {
+            if !suspicion.is_over() {
                 after.insert(subject, suspicion);
             }
         };
@@ -308,7 +308,7 @@ impl Analysis {
             |subject| self.is_warm && self.trends.get(subject).is_some_and(|trend| trend.stagnates);
         let sequential = self.all_suspicions().filter(move |(signal, subject, suspicion)| {
             suspicion.standing == Standing::Worse
-                && (!signal.is_slowness() || (suspicion.is_rising() && stays_slow(*subject)))
+                && (!signal.is_slowness() || (suspicion.is_rising && stays_slow(*subject)))
         });
 
         let overall = OVERALL

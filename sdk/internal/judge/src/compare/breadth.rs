@@ -18,8 +18,7 @@ pub(crate) const FEW_PATHS: usize = 2;
 
 /// Returns the paths on which a subject is worse by a signal, or `None` if that cannot be an intended change of a few paths.
 pub(crate) fn few_paths(ledger: &Ledger, subject: &Subject, signal: Signal) -> Option<BTreeSet<String>> {
-    let is_move = signal == Signal::of(Outcome::Redirect);
-    if !is_move && signal != Signal::of(Outcome::ClientError) {
+    if signal != Signal::of(Outcome::Redirect) && signal != Signal::of(Outcome::ClientError) {
         return None;
     }
 
@@ -27,9 +26,7 @@ pub(crate) fn few_paths(ledger: &Ledger, subject: &Subject, signal: Signal) -> O
     let mut changed = changed_paths(ledger, accounts, signal);
     changed.extend(subject.name().cloned());
 
-    // The pages of a directory move together.
-    let units = changed.iter().map(|name| if is_move { directory(name) } else { name });
-    let count = units.collect::<BTreeSet<_>>().len();
+    let count = changed.len();
     let is_other = |(name, _): &(&String, &Account)| !changed.contains(*name);
 
     let is_few = if count <= FEW_PATHS {
@@ -64,10 +61,4 @@ fn changed_paths(ledger: &Ledger, accounts: &BTreeMap<String, Account>, signal: 
         if stands_out { &mut changed } else { &mut affected }.insert(name.clone());
     }
     if changed.is_empty() { affected } else { changed }
-}
-
-/// Returns `GET /blog` for `GET /blog/first/`. A page at the root stands for itself.
-fn directory(name: &str) -> &str {
-    let parent = name.trim_end_matches('/').rsplit_once('/').map(|(parent, _)| parent);
-    parent.filter(|parent| parent.contains('/')).unwrap_or(name)
 }

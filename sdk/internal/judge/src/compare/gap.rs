@@ -52,8 +52,6 @@ pub(crate) enum GapKind {
     Degraded,
     /// The path has moved, was removed, or no longer redirects.
     Changed,
-    /// The first requests are still in flight.
-    Waiting,
 }
 
 #[derive(Debug, Clone)]
@@ -166,15 +164,6 @@ impl Path<'_> {
         }
         if let Some(signal) = self.often_failing().or_else(|| self.often_overdue()) {
             return Some((GapKind::Degraded, signal, self.chance_max));
-        }
-
-        let Arms { canary, stable } = &self.account.reported;
-        if settled(canary) == 0.0 {
-            return (successes(stable) > 0.0 || requests(stable) == 0.0).then_some((
-                GapKind::Waiting,
-                Signal::SERVER_FAILURES,
-                1.0,
-            ));
         }
 
         let (signal, chance) = self.rejecting().or_else(|| self.lost_redirects())?;

@@ -5,7 +5,7 @@ use super::population::Populations;
 use crate::measure::cohort::INDEPENDENT;
 use crate::measure::ledger::Account;
 use crate::measure::rate::Rate;
-use crate::measure::signal::{Outcomes, Signal, requests};
+use crate::measure::signal::{Outcomes, Signal};
 use crate::{Arm, EXAMPLES_MAX, add_example};
 
 /// Bad requests from this many sticky cohorts are not the habit of one client.
@@ -32,12 +32,6 @@ pub(crate) fn compare(account: &Account, signal: Signal, populations: &Populatio
         Signal::Slow(_) => return None,
         _ => return Some(Comparison { slack: STICKY_LATENCY_SLACK, ..rates }),
     };
-
-    // Slow responses to the previous step's shares are still arriving, so only the requests that begin follow the current ones.
-    rates.canary.total = requests(&account.window.canary);
-    rates.stable.total = requests(&account.window.stable);
-    rates.latest_canary.total = requests(&account.latest.canary);
-    rates.latest_stable.total = requests(&account.latest.stable);
 
     let history = rates.history();
     if history.bad == 0.0 && (signal.is_server_failure() || history.total >= OWN_REQUESTS_MIN) {

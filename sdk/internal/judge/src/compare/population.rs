@@ -18,8 +18,6 @@ const KNOWN_REQUESTS_MIN: f64 = 3.0;
 const NEW_CLIENT_GROWTH: f64 = 2.0;
 /// At least this fraction of a broken client's requests is bad.
 const BROKEN_FRACTION: f64 = 0.25;
-/// A busy client has made at least this fraction of the requests to the stable version.
-const BUSY_FRACTION: f64 = 0.25;
 /// A cohort is expected to be like the average, with the weight of this many requests.
 const PRIOR_REQUESTS: f64 = 3.0;
 /// The fraction that "mostly" stands for.
@@ -66,15 +64,15 @@ impl Populations {
         let mut total = sum(&sticky);
         total.add(&populations.independent);
 
-        let mut outliers = Vec::from_iter(diluting(&sticky, signal).map(|index| sticky.swap_remove(index)));
         let all = sum(&sticky);
-        outliers.extend(sticky.extract_if(.., |cohort| cohort.is_atypical(&all, signal)));
+        let mut outliers = Vec::from_iter(sticky.extract_if(.., |cohort| cohort.is_atypical(&all, signal)));
         let has_several_outliers = outliers.len() > 1;
         populations.atypical = compare_with_themselves(&outliers);
 
         // Only one cohort is ever left out, so that this cannot hide a defect that several clients see.
         let reference = sum(&sticky).history();
-        let worst = largest(&sticky, |it| it.canary.bad)
+        let worst = (0..sticky.len())
+            .max_by_key(|index| sticky[*index].rates.canary.bad as u64)
             .filter(|index| sticky[*index].has_broken_client(ledger, reference, signal));
         outliers.extend(worst.map(|index| sticky.swap_remove(index)));
 
@@ -166,24 +164,6 @@ fn sum(cohorts: &[Cohort<'_>]) -> Comparison {
     sum
 }
 
-/// Returns the position of the cohort with the largest value.
-fn largest(cohorts: &[Cohort<'_>], value: impl Fn(&Comparison) -> f64) -> Option<usize> {
-    (0..cohorts.len()).max_by(|a, b| value(&cohorts[*a].rates).total_cmp(&value(&cohorts[*b].rates)))
-}
-
-/// Finds a busy client with far fewer bad requests than the others, such as a poller, which would make all of them look bad.
-fn diluting(cohorts: &[Cohort<'_>], signal: Signal) -> Option<usize> {
-    let busiest = largest(cohorts, |it| it.history().total)?;
-    let own = cohorts[busiest].rates.history();
-    let all = sum(cohorts).history();
-
-    // Without the worst cohort, which may be the unusual one.
-    let worst = largest(cohorts, |it| it.history().bad).filter(|worst| *worst != busiest);
-    let others = all - own - worst.map(|worst| cohorts[worst].rates.history()).unwrap_or_default();
-    let is_better = others.fraction() > signal.tolerated(own.fraction()) && own.differs_from(others);
-    (own.total >= BUSY_FRACTION * all.total && is_better).then_some(busiest)
-}
-
 fn is_narrow(cohorts: &[Cohort<'_>], all: &Comparison) -> bool {
     let usual = all.history().fraction();
     let excess = |rate: Rate| rate.bad - usual * rate.total;
@@ -198,16 +178,6 @@ fn compare_typical(cohorts: &[Cohort<'_>], is_diverse: bool) -> Comparison {
     let prior = moved.scaled_to(PRIOR_REQUESTS);
     let mut matched = standardize(cohorts, |it| (it.history() + prior, it.canary.total));
     matched = matched.scaled_to(matched.total.min(moved.total));
-
-    // What has changed for the clients that remain on the stable version would have changed for the others too.
-    let prior = all.baseline.scaled_to(PRIOR_REQUESTS);
-    let before = standardize(cohorts, |it| (it.baseline + prior, it.stable.total));
-    if all.baseline.total > 0.0 && all.stable.differs_from(before) {
-        let drifted = matched.fraction() + all.stable.fraction() - before.fraction();
-        // Clients that moved before an incident have none of it in their history, so its end does not make them better.
-        let floor = matched.fraction().min(all.stable.fraction());
-        matched.bad = drifted.clamp(floor, 1.0) * matched.total;
-    }
     Comparison { matched: Some(matched), is_diverse, is_narrow: is_narrow(cohorts, &all), ..all }
 }
 

@@ -5,26 +5,17 @@ use kenger_types::outcome::{Counter, Counts, Outcome};
 
 use crate::Arm;
 use crate::measure::ledger::{Account, Arms, Ledger};
-use crate::measure::rate::Rate;
-use crate::measure::signal::{
-    Outcomes, Signal, TOLERATED_RATIO, latency_quantile, settled, successes, timed,
-};
+use crate::measure::rate::{CLEAR_Z, Rate};
+use crate::measure::signal::{Outcomes, Signal, TOLERATED_RATIO, settled, successes};
 
 /// From this share on, the canary's caches get as many requests as the stable version's.
 pub(crate) const EQUAL_SHARE: Share = Share::percent(50);
 /// With less traffic, the same cache misses more often per request, but not per second. This factor allows for a cold start.
 const MISSES_RATIO_MAX: f64 = 2.0;
-/// Requests look like hits and misses if the stable version has this fraction of slow ones, and the canary that of fast ones.
-const STABLE_MISSES_MIN: f64 = 0.005;
-const CANARY_HITS_MIN: f64 = 0.1;
 /// A write with this fraction of redirects is a form that redirects when it succeeds.
 pub(crate) const FORM_REDIRECTS_MIN: f64 = 0.1;
-/// An outcome is a repair if its increase replaces outcomes that are at least as bad: this fraction of it, and all of it within
-/// these standard deviations.
+/// An outcome is a repair if this fraction of its increase replaces outcomes that are at least as bad.
 const REPLACED_MIN: f64 = 0.5;
-const REPLACED_Z: f64 = 3.0;
-/// If the stable version fails this fraction of a path and the canary nothing, few requests suffice to call it repaired.
-const REPAIRED_MIN: f64 = 0.2;
 /// A mix of paths that raises the expected rate by less than this factor may be chance, and excuses nothing.
 const MIX_RATIO_MIN: f64 = 1.25;
 
@@ -35,7 +26,7 @@ pub(crate) fn relevant(ledger: &Ledger, account: &Account, signal: Signal) -> Op
     let is_comparable = !is_new && !account.is_accepted;
 
     let Signal::Ended(outcomes) = signal else {
-        let is_fair = is_comparable && !does_more_work(counts) && !is_starved(ledger, counts, signal);
+        let is_fair = is_comparable && !is_starved(ledger, counts, signal);
         return is_fair.then_some(signal);
     };
     let is_form = account.is_write
@@ -69,9 +60,7 @@ fn sheds_alike(ledger: &Ledger, account: &Account, outcome: Outcome) -> bool {
         .fraction()
         .max(rate(Arm::Stable, |path| &path.reported.stable).fraction());
     let own = rate(Arm::Canary, |path| &path.reported.canary);
-    usual > 0.0
-        && successes(&account.reported.canary) > 0.0
-        && own.lower(REPLACED_Z) <= TOLERATED_RATIO * usual
+    usual > 0.0 && successes(&account.reported.canary) > 0.0 && own.lower(CLEAR_Z) <= TOLERATED_RATIO * usual
 }
 
 fn is_repair(counts: &Arms, outcome: Outcome) -> bool {
@@ -86,20 +75,10 @@ fn is_repair(counts: &Arms, outcome: Outcome) -> bool {
     let as_bad = if outcome == Outcome::Redirect { Outcomes::ERRORS } else { Outcomes::FAILED };
     let [others, stable_others] = rates(as_bad.filter(|other| other != outcome));
     let replaced = stable_others.fraction() - others.fraction();
-    // A few failures more or less are chance.
-    let is_clear = others.differs_from(stable_others) || (others.bad == 0.0 && replaced >= REPAIRED_MIN);
 
     let [canary, stable] = rates(Outcomes::of(&[outcome]));
     let increase = canary.fraction() - stable.fraction();
-    let unexplained =
-        canary.lower(REPLACED_Z) - stable.fraction() - (stable_others.upper(REPLACED_Z) - others.fraction());
-    is_clear && increase > 0.0 && replaced >= REPLACED_MIN * increase && unexplained <= 0.0
-}
-
-/// Returns whether the stable version fails most of what the canary serves. Its few successes may be the easy requests.
-fn does_more_work(counts: &Arms) -> bool {
-    let served = |counts: &Counts| successes(counts) / settled(counts).max(1.0);
-    2.0 * served(&counts.stable) < served(&counts.canary)
+    others.differs_from(stable_others) && increase > 0.0 && replaced >= REPLACED_MIN * increase
 }
 
 /// Returns whether a small share explains the canary's slow requests: it gets few cache hits, or happens to have the demanding
@@ -108,15 +87,7 @@ fn is_starved(ledger: &Ledger, counts: &Arms, signal: Signal) -> bool {
     let Some(bound) = signal.latency_bound().filter(|_| ledger.share < EQUAL_SHARE) else { return false };
     let canary = signal.rate(&counts.canary, Arm::Canary);
     let stable = Signal::Slow(bound - 1).rate(&counts.stable, Arm::Stable);
-    if canary.bad <= MISSES_RATIO_MAX * stable.bad {
-        return true;
-    }
-
-    let has_hits = || {
-        let slow = counts.canary.get(Counter::SlowerThan(latency_quantile(&counts.stable, 0.5))) as f64;
-        slow <= (1.0 - CANARY_HITS_MIN) * timed(&counts.canary)
-    };
-    stable.fraction() >= STABLE_MISSES_MIN && (matches!(signal, Signal::MuchSlower(_)) || has_hits())
+    canary.bad <= MISSES_RATIO_MAX * stable.bad
 }
 
 /// The fractions of the canary's bad requests on all paths that count against it.

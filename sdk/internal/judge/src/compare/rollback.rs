@@ -32,8 +32,6 @@ const CATCH_UP_GAIN_MAX: f64 = 3.0;
 /// How long a canary must stay worse, and how long if a client or an outage could be the cause.
 const PERSISTENT_SECONDS: u32 = 30;
 const AMBIGUOUS_SECONDS: u32 = 120;
-/// Evidence other than server failures expires after this time without more.
-const EXPIRY_SECONDS: u32 = 600;
 
 /// The reference test looks for these additional fractions of bad requests.
 const DEFECTS: [f64; 3] = [0.005, 0.06, 0.5];
@@ -65,7 +63,8 @@ pub(crate) struct Suspicion {
     pub(crate) standing: Standing,
     /// The length of the run.
     pub(crate) seconds: u32,
-    seconds_without_evidence: u32,
+    /// The latest second has added evidence.
+    pub(crate) is_rising: bool,
     concurrent: f64,
     /// One score for each of [`DEFECTS`].
     reference: [f64; DEFECTS.len()],
@@ -103,7 +102,7 @@ impl Suspicion {
             add(score, gain);
         }
 
-        self.seconds_without_evidence = if is_rising { 0 } else { self.seconds_without_evidence + 1 };
+        self.is_rising = is_rising;
         self.standing = self.assess(signal, &rates, is_rising);
     }
 
@@ -112,15 +111,9 @@ impl Suspicion {
         *self = Self { reference: self.reference.map(|score| score.min(DOUBT_LIMIT)), ..Self::default() };
     }
 
-    /// Returns whether the latest second has added evidence.
-    pub(crate) fn is_rising(&self) -> bool {
-        self.seconds_without_evidence == 0
-    }
-
     /// Returns whether the run has ended.
-    pub(crate) fn is_over(&self, signal: Signal) -> bool {
-        let has_expired = self.seconds_without_evidence >= EXPIRY_SECONDS && !signal.is_server_failure();
-        self.reference_score() == 0.0 || has_expired
+    pub(crate) fn is_over(&self) -> bool {
+        self.reference_score() == 0.0
     }
 
     /// Returns whether the stable version has had enough requests in the run to reveal an outage.
@@ -143,10 +136,7 @@ impl Suspicion {
 
     /// Returns the highest rate that the stable version could plausibly have now.
     fn stable_bound(&self, signal: Signal, rates: &Comparison) -> f64 {
-        // If no sticky client has used the stable version, the retries are its only requests.
-        let retries = Rate { bad: rates.shared, total: rates.shared + rates.confirmed };
-        let has_only_retries = rates.history().total == 0.0 && signal.is_server_failure();
-        let mut bound = if has_only_retries { retries } else { rates.reference() }.upper(REFERENCE_Z);
+        let mut bound = rates.reference().upper(REFERENCE_Z);
         if let Some(matched) = rates.matched.filter(|_| !rates.is_confirmed()) {
             bound = bound.max(matched.upper(if rates.is_narrow { REFERENCE_Z } else { REFERENCE_Z / 2.0 }));
         }

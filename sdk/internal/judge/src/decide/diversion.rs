@@ -26,7 +26,7 @@ impl Diversion {
     /// Must be called once a second during a hold. Returns the paths to divert.
     pub(crate) fn update(&mut self, gaps: &[Gap], ledger: &Ledger) -> BTreeSet<String> {
         let mut before = std::mem::take(&mut self.0);
-        for gap in gaps.iter().filter(|gap| gap.kind != GapKind::Waiting) {
+        for gap in gaps {
             let Some(name) = gap.subject.name().map(|name| without_query(name)) else { continue };
             let pause = self.0.entry(name.to_owned()).or_insert_with(|| {
                 let first = Pause { seconds: FIRST_PAUSE_SECONDS, seconds_left: FIRST_PAUSE_SECONDS };

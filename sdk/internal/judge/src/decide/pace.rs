@@ -60,18 +60,12 @@ impl Pace<'_> {
         let kind = gaps.iter().map(|gap| gap.kind).min()?;
         gaps.retain(|gap| gap.kind == kind);
 
-        let names = gaps.iter().filter_map(|gap| gap.subject.name());
-        if kind == GapKind::Waiting {
-            let reason = reason::awaiting_paths(verdict::list(names), to);
-            // On a route without a timeout, a request never becomes overdue.
-            let waits = self.is_due() && !self.is_overdue() && rollout.state != RolloutState::Blocked;
-            return waits.then_some((Finding::Incomplete, reason));
-        }
-
-        paths.extend(names.cloned());
+        paths.extend(gaps.iter().filter_map(|gap| gap.subject.name()).cloned());
         let reason = match kind {
             GapKind::Failing | GapKind::Degraded => reason::paths_failing(verdict::list(&*paths), to, name),
-            _ => reason::or_abort(reason::paths_changed(verdict::list(&*paths), to, name), name),
+            GapKind::Changed => {
+                reason::or_abort(reason::paths_changed(verdict::list(&*paths), to, name), name)
+            }
         };
 
         let gap = gaps.iter().max_by_key(|gap| (gap.is_certain, gap.seconds))?;

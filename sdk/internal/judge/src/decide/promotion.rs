@@ -15,7 +15,9 @@ use crate::measure::cohort::INDEPENDENT;
 use crate::measure::ledger::{Account, Arms, Ledger};
 use crate::measure::observation::Observation;
 use crate::measure::rate::Rate;
-use crate::measure::signal::{Outcomes, Signal, ended, latency_quantile, requests, settled, successes};
+use crate::measure::signal::{
+    Outcomes, Signal, USUAL_QUANTILE, ended, latency_quantile, requests, settled, successes,
+};
 
 /// What a step must show.
 #[derive(Debug, Clone, Copy)]
@@ -41,11 +43,7 @@ const WAITING_MAX: f64 = 1.0 / 3.0;
 /// The same if whole paths fail, as when a database is down but static files are served.
 const PARTLY_FAILING_MAX: f64 = 0.2;
 /// Reads that always fail are an old defect, and no outage, beside this many times as many working paths that are not files.
-const WORKING_PER_DEAD_PATH: usize = 3;
-/// The last step waits at most this long for streams to end.
-const STREAM_WAIT_SECONDS: u32 = 90;
-/// A request in flight is overdue if this fraction of the stable version's were faster.
-const OVERDUE_QUANTILE: f64 = 0.98;
+const WORKING_PER_FAILING_PATH: usize = 3;
 /// Standard deviations by which thin traffic may look worse when checks or `--quiet-ok` stand in for it.
 const THIN_Z: f64 = 1.0;
 /// With fewer sticky cohorts on the stable version, the next step may leave it none.
@@ -74,11 +72,6 @@ pub(crate) enum Lack {
 }
 
 impl Standard {
-    /// A quarter of the last step's successes may come from its stage at 100%.
-    fn before_full_load(self) -> Self {
-        Self { successes: self.successes - self.successes / 4, ..self }
-    }
-
     /// Bounds the difference of the rates, weighted by the canary's requests in each stratum. The variances come from Wilson
     /// intervals (Newcombe's method), which stay valid without any bad request.
     fn lack(self, strata: &[Comparison]) -> Option<Lack> {
@@ -89,13 +82,6 @@ impl Standard {
         }
 
         let total: f64 = strata.iter().map(|stratum| stratum.canary.total).sum();
-        // Requests that failed on both versions cannot be part of a difference.
-        let shared: f64 = strata.iter().map(|stratum| stratum.shared).sum();
-        let own = Rate { bad: strata.iter().map(|stratum| stratum.canary.bad).sum::<f64>() - shared, total };
-        if shared > 0.0 && own.upper(z) < margin {
-            return None;
-        }
-
         let mut difference = 0.0;
         let mut variance = 0.0;
         for stratum in strata {
@@ -122,8 +108,6 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
         _ if rollout.is_last_step() => LAST_STEP,
         _ => STEP,
     };
-    let is_before_full_load = rollout.is_last_step() && rollout.share < Share::ALL;
-    let standard = if is_before_full_load { standard.before_full_load() } else { standard };
     let test = Test { ledger, options, standard, is_auto };
     let has_checks = !options.checks.is_empty();
     if let Some(check) = test.failing_check() {
@@ -137,7 +121,6 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
     }
 
     match test.traffic() {
-        None if rollout.is_last_step() && test.has_young_streams() => Some(Lack::Responses),
         None if !rollout.is_last_step() && !is_auto && test.needs_baseline() => Some(Lack::Confidence),
         Some(Lack::Successes { .. }) if test.lacks_clients(rollout.share) && test.looks_fine() => {
             Some(Lack::Clients)
@@ -170,7 +153,7 @@ struct InFlight {
     waiting: Rate,
     unfinished: Rate,
     /// At most these are slower than the stable version, among the requests that are old enough for it.
-    overdue: Rate,
+    slower: Rate,
 }
 
 struct Test<'a> {
@@ -206,24 +189,24 @@ impl Test<'_> {
     /// Returns whether so much fails that a defect could hide behind it, whatever the stable version does.
     fn is_service_failing(&self) -> bool {
         let populations = Populations::new(self.ledger, Signal::SERVER_FAILURES);
-        let mut dead_paths = 0;
+        let mut failing_paths = 0;
         let mut working_paths = 0;
-        let mut has_dead_write = false;
+        let mut has_failing_write = false;
         for (name, path) in &self.ledger.paths {
             let failures = Signal::SERVER_FAILURES.rate(&path.window.canary, Arm::Canary);
             // A fault, such as a WebSocket that closes immediately, is no sign of an outage.
             if failures.lower(STEP.z) > FAILING_MAX && path.details.iter().all(|it| it.fault.is_none()) {
-                dead_paths += 1;
-                has_dead_write |= path.is_write;
+                failing_paths += 1;
+                has_failing_write |= path.is_write;
             } else if failures.bad == 0.0 && successes(&path.window.canary) > 0.0 && !name.contains('.') {
                 working_paths += 1;
             }
         }
 
-        let is_isolated = !has_dead_write && working_paths >= WORKING_PER_DEAD_PATH * dead_paths;
+        let is_isolated = !has_failing_write && working_paths >= WORKING_PER_FAILING_PATH * failing_paths;
         // One broken client among independent requests looks like an outage of one path.
-        let is_widespread =
-            !is_isolated && (dead_paths > 1 || populations.typical.canary.lower(STEP.z) > PARTLY_FAILING_MAX);
+        let is_widespread = !is_isolated
+            && (failing_paths > 1 || populations.typical.canary.lower(STEP.z) > PARTLY_FAILING_MAX);
         populations.ordinary().canary.fraction()
             > if is_widespread { PARTLY_FAILING_MAX } else { FAILING_MAX }
     }
@@ -262,15 +245,9 @@ impl Test<'_> {
 
     /// Returns whether the requests in flight could hide as many bad ones as the margin.
     fn may_hang(&self) -> bool {
-        let InFlight { waiting, unfinished, overdue } = self.in_flight();
+        let InFlight { waiting, unfinished, slower } = self.in_flight();
         let exceeds = |rate: Rate| rate.upper(self.standard.z) > self.standard.margin;
-        waiting.fraction() > WAITING_MAX || (exceeds(unfinished) && exceeds(overdue))
-    }
-
-    /// A stream that flows can still break at its end.
-    fn has_young_streams(&self) -> bool {
-        self.ledger.window_seconds() < STREAM_WAIT_SECONDS
-            && self.in_flight().unfinished.fraction() > WAITING_MAX
+        waiting.fraction() > WAITING_MAX || (exceeds(unfinished) && exceeds(slower))
     }
 
     /// Returns whether successes are few because requests are, not because they wait or are rejected.
@@ -292,23 +269,23 @@ impl Test<'_> {
         let total = requests(&canary);
         let all_but = |count: f64| Rate { bad: (total - count).max(0.0), total };
         let waiting = all_but(settled(&canary));
-        // Endless streams with longer pauses would be overdue forever.
+        // Endless streams with longer pauses would count forever.
         let unfinished = if self.options.allow.contains(&AllowedChange::Latency) {
             waiting
         } else {
             all_but(ended(&canary))
         };
 
-        let limit = (latency_quantile(&stable, OVERDUE_QUANTILE) + 1).min(LATENCY_BOUNDS);
+        let limit = (latency_quantile(&stable, USUAL_QUANTILE) + 1).min(LATENCY_BOUNDS);
         // A stall in the body begins only after the head, which takes about half of the limit.
-        let seconds_to_overdue = 1.5 * latency_bound_us(limit) as f64 / 1e6;
-        let old_enough = 1.0 - seconds_to_overdue / f64::from(self.ledger.window_seconds().max(1));
+        let seconds_to_limit = 1.5 * latency_bound_us(limit) as f64 / 1e6;
+        let old_enough = 1.0 - seconds_to_limit / f64::from(self.ledger.window_seconds().max(1));
 
-        let slower = Signal::slower_than(limit).map_or(0.0, |slow| {
+        let slow = Signal::slower_than(limit).map_or(0.0, |slow| {
             slow.rate(&canary, Arm::Canary).bad * Relevance::new(self.ledger, slow).window
         });
-        let overdue = Rate { bad: slower.min(unfinished.bad), total: total * old_enough.max(0.0) };
-        InFlight { waiting, unfinished, overdue }
+        let slower = Rate { bad: slow.min(unfinished.bad), total: total * old_enough.max(0.0) };
+        InFlight { waiting, unfinished, slower }
     }
 
     /// Returns whether too few requests for a bound give no reason for concern.
@@ -325,7 +302,7 @@ impl Test<'_> {
         let usual = failures.reference().fraction().max(shared.fraction());
         failures.canary.fraction() <= failed.tolerated(usual).min(FAILING_MAX)
             && self.signals().into_iter().all(is_similar)
-            && self.in_flight().overdue.fraction() <= self.standard.margin
+            && self.in_flight().slower.fraction() <= self.standard.margin
     }
 
     /// Returns whether sticky clients make enough requests, but hardly any to the canary.

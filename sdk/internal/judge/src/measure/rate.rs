@@ -3,6 +3,9 @@
 use std::iter::Sum;
 use std::ops::{Add, AddAssign, Sub};
 
+/// Standard deviations of a difference that chance does not explain.
+pub(crate) const CLEAR_Z: f64 = 3.0;
+
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Rate {
     pub(crate) bad: f64,
@@ -45,7 +48,7 @@ impl Rate {
     }
 
     pub(crate) fn differs_from(self, other: Self) -> bool {
-        self.distance(other) > 3.0
+        self.distance(other) > CLEAR_Z
     }
 
     /// Returns by how many standard deviations two samples differ (a G-test).

@@ -50,6 +50,10 @@ impl Run {
     /// 840 consecutive numbers cover all combinations. Every third rollout has a leader change.
     fn new(number: u64, defects: &[Defect]) -> Self {
         let seed = setting("KENGER_ROLLOUTS_SEED", 0) + number * setting("KENGER_ROLLOUTS_STRIDE", 1);
+        Self::with_seed(seed, defects)
+    }
+
+    fn with_seed(seed: u64, defects: &[Defect]) -> Self {
         let index = seed as usize;
         let rate = RATES[index % RATES.len()];
         let clients = CLIENTS[index / RATES.len() % CLIENTS.len()];
@@ -180,4 +184,12 @@ fn users_with_very_different_habits_are_not_mistaken_for_a_defect_and_hide_none(
 fn plan(world: &World) -> Vec<rollout_plan::StepEstimate> {
     let checks = if world.options.checks.is_empty() { Checks::None } else { Checks::Standard };
     rollout_plan::estimate(&world.rollout.steps, &world.rollout.settings, checks, world.requests_per_second)
+}
+
+#[test]
+fn an_abusive_client_of_a_quiet_site_does_not_stop_a_good_version() {
+    for seed in [100_001, 100_025, 100_049, 100_073] {
+        let run = Run::with_seed(seed, &[Defect::None]);
+        assert_eq!(run.state, RolloutState::Done, "{}", run.description);
+    }
 }
