@@ -58,4 +58,4 @@ pub use outcome::{Committed, HeartbeatOutcome};
 pub use peer::{ClusterOutline, JoinClient, MemberChange};
 pub use rollout::{RolloutPlan, has_auto_rollouts};
 pub use secret::PeerSecret;
-pub use trust::{GENERATED_SECRET_FILE, Inheritance, PIN_FILE, inheritance};
+pub use trust::{AppSettings, GENERATED_SECRET_FILE, Inheritance, PIN_FILE, app_settings, inheritance};

@@ -41,6 +41,7 @@ use crate::secret::PeerSecret;
 use parts::Parts;
 
 mod admission;
+mod app_settings;
 mod audit;
 mod certificates;
 mod disk_watch;

@@ -101,6 +101,7 @@ fn api_endpoints() -> Vec<Endpoint> {
         post(path::TOKEN_REVOKE, Write, token::revoke, "Revoke a token"),
         post(path::TOKEN_REDEEM, Write, invitation::redeem, "Exchange an invitation for credentials"),
         post(path::INVENTORY_COMMAND, Write, inventory::record_command, "Store a deploy command for backups"),
+        post(path::INVENTORY_DEPLOYMENT, Write, inventory::record_deployment, "Store a version's settings"),
         post(path::INVENTORY_CLAIM, Write, inventory::claim, "Name the machine of the caller's token"),
         get(path::INVENTORY_CLAIMS, Read, inventory::claims, "List the machines of tokens"),
         get(path::WEBHOOK_STATUS, Read, webhook::status, "Get the webhook without its secrets"),

@@ -24,7 +24,7 @@ pub(super) struct Keyring {
     /// Seals and unseals.
     pub(super) current: PeerSecret,
     /// Only unseal.
-    earlier: Vec<PeerSecret>,
+    pub(super) earlier: Vec<PeerSecret>,
 }
 
 impl Keyring {

@@ -1,14 +1,17 @@
 //! Private keys other than the CA's: those of certificates, of pending ACME orders and of the ACME account. Also
-//! the settings of the webhook.
+//! the settings of the webhook and of deployed applications.
 //!
 //! They are sealed with the secret that seals the CA, which every member has even during a rotation. The CA is resealed
 //! after them, so its [`SealState`](super::SealState) stands for all keys.
 
+use std::collections::BTreeMap;
+
 use kenger_state::{ResourceWrite, State};
 use kenger_tls::SealedText;
-use kenger_types::Invalid;
 use kenger_types::certificate::CERTIFICATES_MAX;
+use kenger_types::inventory::VersionSettings;
 use kenger_types::resource::{Descriptor, Kind, Quota, Scope, Visibility};
+use kenger_types::{Invalid, NamespaceName, ServiceVersion};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +39,20 @@ impl Kind for SealedKey {
     );
 }
 
+/// The settings of an application's versions.
+pub type AppSettings = BTreeMap<ServiceVersion, VersionSettings>;
+
+/// A separate kind, so that applications cannot fill the quota of keys. It opens under the name of the kind, because its
+/// namespace can be renamed.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SealedSettings(SealedKey);
+
+impl Kind for SealedSettings {
+    const NAME: &str = "sealed-settings";
+    const DESCRIPTOR: Descriptor =
+        Descriptor::new(Scope::Namespace, Visibility::Internal, Quota { count: 10_000, bytes: 64 << 20 });
+}
+
 /// The sealed keys of one state.
 pub(crate) struct Vault<'a> {
     pub(super) keyring: &'a Keyring,
@@ -51,7 +68,7 @@ impl Vault<'_> {
     /// Returns the write that stores a key.
     pub(crate) fn put(&self, name: &str, key: &impl Serialize) -> Result<ResourceWrite, Invalid> {
         let json = serde_json::to_string(key).map_err(|error| Invalid(error.to_string()))?;
-        seal(self.sealing_secret()?, name, &json)
+        ResourceWrite::put(name, &seal(self.sealing_secret()?, name, &json)?)
     }
 
     /// Returns `None` if there is no such key, and an error if this member cannot open it.
@@ -63,6 +80,29 @@ impl Vault<'_> {
             ))
         })?;
         serde_json::from_str(&json).map(Some).map_err(|_| Invalid(format!("the key {name:?} is corrupt")))
+    }
+
+    /// Returns `None` if there are none, or if their secret is lost.
+    pub(crate) fn app_settings(&self, ns: &NamespaceName) -> Option<AppSettings> {
+        let SealedSettings(sealed) = self.state.resource(ns.as_str())?.value;
+        serde_json::from_str(&self.unseal(SealedSettings::NAME, &sealed)?.0).ok()
+    }
+
+    /// Returns the write that replaces the settings of this state.
+    pub(crate) fn put_app_settings(
+        &self,
+        ns: &NamespaceName,
+        settings: &AppSettings,
+    ) -> Result<ResourceWrite, Invalid> {
+        if settings.is_empty() {
+            return ResourceWrite::delete::<SealedSettings>(ns.as_str());
+        }
+
+        let json = serde_json::to_string(settings).map_err(|error| Invalid(error.to_string()))?;
+        let sealed = SealedSettings(seal(self.sealing_secret()?, SealedSettings::NAME, &json)?);
+        let seen =
+            self.state.resource::<SealedSettings>(ns.as_str()).map(|stored| stored.record.mod_revision);
+        Ok(ResourceWrite::put(ns.as_str(), &sealed)?.if_revision(seen.unwrap_or_default()))
     }
 
     /// Seals a string for a client. Unlike a key, it may be sealed with a public secret.
@@ -77,14 +117,22 @@ impl Vault<'_> {
 
     /// Returns the writes that move all keys from earlier secrets to the current one, a batch for each command.
     pub(crate) fn reseal(&self) -> Result<Vec<Vec<ResourceWrite>>, Invalid> {
+        let resealed = |name: &str, key: &SealedKey| {
+            let (json, secret) = self.unseal(name, key)?;
+            (*secret != self.keyring.current).then(|| seal(&self.keyring.current, name, &json))
+        };
+
         let mut writes = Vec::new();
         for stored in self.state.resources::<SealedKey>() {
             let name = stored.record.key.name.as_str();
-            if let Some((json, secret)) = self.unseal(name, &stored.value)
-                && *secret != self.keyring.current
-            {
-                writes
-                    .push(seal(&self.keyring.current, name, &json)?.if_revision(stored.record.mod_revision));
+            if let Some(key) = resealed(name, &stored.value) {
+                writes.push(ResourceWrite::put(name, &key?)?.if_revision(stored.record.mod_revision));
+            }
+        }
+        for stored in self.state.resources::<SealedSettings>() {
+            if let Some(key) = resealed(SealedSettings::NAME, &stored.value.0) {
+                let write = ResourceWrite::put(stored.record.key.name.as_str(), &SealedSettings(key?))?;
+                writes.push(write.if_revision(stored.record.mod_revision));
             }
         }
         Ok(writes.chunks(RESEAL_BATCH_KEYS).map(<[_]>::to_vec).collect())
@@ -118,7 +166,12 @@ impl Vault<'_> {
     }
 }
 
-fn seal(secret: &PeerSecret, name: &str, json: &str) -> Result<ResourceWrite, Invalid> {
+/// Unseals an application's settings in a backup, with this secret.
+pub fn app_settings(secret: PeerSecret, state: &State, ns: &NamespaceName) -> Option<AppSettings> {
+    Vault { keyring: &Keyring { current: secret, earlier: Vec::new() }, state }.app_settings(ns)
+}
+
+fn seal(secret: &PeerSecret, name: &str, json: &str) -> Result<SealedKey, Invalid> {
     let sealed = SealedText::new(secret.keys(), name, json).map_err(|error| Invalid(error.to_string()))?;
-    ResourceWrite::put(name, &SealedKey { sealed })
+    Ok(SealedKey { sealed })
 }

@@ -6,9 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use kenger_cluster::backup::{BackupFile, restore};
-use kenger_cluster::state::Actor;
+use kenger_cluster::state::{Actor, Command};
 use kenger_cluster::{
-    CertificateError, Env, Inheritance, JoinClient, Member, MemberConfig, PeerSecret, StoreKind,
+    AppSettings, CertificateError, Env, Inheritance, JoinClient, Member, MemberConfig, PeerSecret, StoreKind,
     certificates, doctor, inheritance,
 };
 use kenger_testkit::Poller;
@@ -16,7 +16,10 @@ use kenger_types::certificate::{CertificateAdd, CertificateState, Fingerprint};
 use kenger_types::trust::Pin;
 use tokio::time::sleep;
 
-use crate::harness::{Cluster, PATIENCE, barrier, eventually, name, ports, register_until_committed, secret};
+use crate::harness::{
+    Cluster, PATIENCE, barrier, eventually, name, ports, propose_until_committed, register_until_committed,
+    secret,
+};
 
 /// Waits until all running members are ready, and returns their common pin.
 async fn pin(cluster: &Cluster) -> Option<Pin> {
@@ -99,6 +102,13 @@ async fn the_secret_rotates_under_writes_and_the_old_one_is_rejected_everywhere(
         assert_eq!(pin(&cluster).await, before);
     }
     let fingerprint = upload(cluster.member(1), "during").await.unwrap();
+    barrier(cluster.member(1)).await;
+    let state = cluster.member(1).state();
+    let ns = &state.namespaces().next().unwrap().name;
+    let settings = AppSettings::from([("v1".parse().unwrap(), [("KEY".to_owned(), "1".to_owned())].into())]);
+    let mut write = cluster.member(1).app_settings_write(&state, ns, &settings).unwrap();
+    write.if_revision = None;
+    propose_until_committed(cluster.member(1), Command::write_resources([write])).await;
     let early = cluster.member(1).rotate_api_authority(Actor::Leader, false).await.unwrap_err();
     assert!(early.to_string().contains("being rotated"), "{early}");
 
@@ -117,6 +127,7 @@ async fn the_secret_rotates_under_writes_and_the_old_one_is_rejected_everywhere(
     }
     assert_eq!(cluster.member(1).trust_warnings().await, [""; 0]);
     assert!(cluster.members().all(|member| has_key(member, fingerprint)));
+    assert!(cluster.members().all(|member| member.app_settings(&member.state(), ns) == settings));
     assert!(!written.is_empty() && cluster.members().all(|member| ports(member).is_superset(&written)));
 
     let env = cluster.env(2);

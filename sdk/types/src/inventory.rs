@@ -1,6 +1,6 @@
 //! What the cluster remembers for the loss of a machine: how its applications were deployed, and which tokens it has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,8 @@ use crate::{GatewayName, Host, NamespaceName, ServiceVersion};
 pub(crate) mod paths {
     /// `POST` [`CommandRecord`](super::CommandRecord).
     pub const INVENTORY_COMMAND: &str = "/api/inventory/command";
+    /// `POST` [`DeploymentRecord`](super::DeploymentRecord). Since release 0.6.
+    pub const INVENTORY_DEPLOYMENT: &str = "/api/inventory/deployment";
     /// `POST` [`TokenClaim`](super::TokenClaim).
     pub const INVENTORY_CLAIM: &str = "/api/inventory/claim";
     /// `GET`: the [`TokenClaim`](super::TokenClaim) of each active token that has one, by the token's name.
@@ -46,6 +48,68 @@ impl CommandRecord {
     /// Requests that these commands are stored.
     pub fn new(ns: NamespaceName, commands: BTreeMap<ServiceVersion, String>) -> Self {
         Self { ns, commands }
+    }
+}
+
+/// A version's variables by their names, and its other settings by names that begin with `--`.
+pub type VersionSettings = BTreeMap<String, String>;
+
+/// Body of `inventory/deployment`. Has no `Debug`, so that it is never logged.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DeploymentRecord {
+    /// The application's namespace.
+    pub ns: NamespaceName,
+    /// The version that is deployed.
+    pub version: ServiceVersion,
+    /// Its `kenger deploy` line.
+    pub command: String,
+    /// Its settings. They are sealed with the peer secret, and no endpoint returns them.
+    pub settings: VersionSettings,
+    /// The names of the settings that are meant to differ from the stored ones.
+    #[serde(default)]
+    pub overrides: BTreeSet<String>,
+}
+
+impl DeploymentRecord {
+    /// Describes a deployment that overrides nothing.
+    pub fn new(
+        ns: NamespaceName,
+        version: ServiceVersion,
+        command: String,
+        settings: VersionSettings,
+    ) -> Self {
+        Self { ns, version, command, settings, overrides: BTreeSet::new() }
+    }
+}
+
+/// Response of `inventory/deployment`: the names of the settings that differ from the stored ones.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SettingsDifference {
+    /// Only the old settings have them.
+    pub removed: Vec<String>,
+    /// Their values differ.
+    pub changed: Vec<String>,
+    /// Only the new settings have them.
+    pub added: Vec<String>,
+}
+
+impl SettingsDifference {
+    /// Compares two sets of settings.
+    pub fn between(old: &VersionSettings, new: &VersionSettings) -> Self {
+        let is_changed = |name: &&String| new.contains_key(*name) && new.get(*name) != old.get(*name);
+        Self {
+            removed: old.keys().filter(|name| !new.contains_key(*name)).cloned().collect(),
+            changed: old.keys().filter(is_changed).cloned().collect(),
+            added: new.keys().filter(|name| !old.contains_key(*name)).cloned().collect(),
+        }
+    }
+
+    /// Returns true if the new settings have all of the old ones. Only then are they stored.
+    pub fn loses_nothing(&self) -> bool {
+        self.removed.is_empty() && self.changed.is_empty()
     }
 }
 

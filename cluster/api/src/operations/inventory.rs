@@ -1,12 +1,15 @@
-//! Stores the commands of applications for `kenger restore`, and the machines of tokens for `kenger retire`.
+//! Stores the commands and settings of applications for `kenger restore`, and the machines of tokens for `kenger retire`.
 
 use std::collections::BTreeMap;
 
 use kenger_cluster::state::{Command, ResourceWrite, Schema, State, Typed};
-use kenger_types::inventory::{CommandRecord, DeployCommands, TokenClaim};
+use kenger_cluster::{AppSettings, ProposeError};
+use kenger_types::inventory::{
+    CommandRecord, DeployCommands, DeploymentRecord, SettingsDifference, TokenClaim,
+};
 use kenger_types::resource::{Descriptor, Kind, Quota, Scope, Visibility};
 use kenger_types::text::shell_word;
-use kenger_types::{ErrorCode, Invalid};
+use kenger_types::{ErrorCode, Invalid, NamespaceName};
 use serde::{Deserialize, Serialize};
 
 use super::{Authorized, Result, current_state, propose, role};
@@ -41,23 +44,72 @@ pub(crate) async fn record_command(
     CommandRecord { ns, commands: added, .. }: CommandRecord,
 ) -> Result<()> {
     caller.check(&ns)?;
-    if !added.values().all(|line| line.len() <= COMMAND_MAX_BYTES && is_deploy_command(line)) {
-        let message =
-            format!("each must be one `kenger deploy` command of at most {COMMAND_MAX_BYTES} bytes");
-        return Err(HttpError::invalid("commands", message));
-    }
+    added.values().try_for_each(|line| check_command("commands", line))?;
 
     let state = current_state(api, caller).await?;
     if added.is_empty() {
-        return write(api, caller, [ResourceWrite::delete::<DeployCommands>(ns.as_str())]).await;
+        let settings = api.member().app_settings_write(&state, &ns, &AppSettings::new());
+        return write(api, caller, [ResourceWrite::delete::<DeployCommands>(ns.as_str()), settings]).await;
     }
 
-    let in_use = versions_in_use(&state, &ns);
+    let mut commands = commands_in_use(&state, &ns);
+    commands.versions.extend(added);
+    write(api, caller, [ResourceWrite::put(ns.as_str(), &commands)]).await
+}
+
+pub(crate) async fn record_deployment(
+    api: &Api,
+    caller: &Authorized<role::Admin>,
+    DeploymentRecord { ns, version, command, settings, overrides, .. }: DeploymentRecord,
+) -> Result<SettingsDifference> {
+    caller.check(&ns)?;
+    caller.check_confidential()?;
+    check_command("command", &command)?;
+    let state = current_state(api, caller).await?;
+    // An earlier member would not reseal the settings when the peer secret is rotated.
+    if state.schema() < Schema::V6 {
+        return Err(ProposeError::Unsupported.into());
+    }
+
+    let mut commands = commands_in_use(&state, &ns);
+    let mut stored = api.member().app_settings(&state, &ns);
+    stored.retain(|version, _| commands.versions.contains_key(version));
+
+    let mut difference = SettingsDifference::default();
+    let old_command = commands.versions.insert(version.clone(), command.clone());
+    if let Some(old) = stored.get(&version) {
+        difference = SettingsDifference::between(old, &settings);
+        for names in [&mut difference.removed, &mut difference.changed, &mut difference.added] {
+            names.retain(|name| !overrides.contains(name));
+        }
+    } else if overrides.is_empty() && old_command.is_some_and(|old| old != command) {
+        // Release 0.5 has stored only the line.
+        difference.changed.push("the command line".to_owned());
+    }
+
+    if difference.loses_nothing() {
+        stored.insert(version, settings);
+        let sealed = api.member().app_settings_write(&state, &ns, &stored);
+        write(api, caller, [ResourceWrite::put(ns.as_str(), &commands), sealed]).await?;
+    }
+    Ok(difference)
+}
+
+fn commands_in_use(state: &State, ns: &NamespaceName) -> DeployCommands {
+    let in_use = versions_in_use(state, ns);
     let mut commands: DeployCommands =
         state.resource(ns.as_str()).map(|stored| stored.value).unwrap_or_default();
     commands.versions.retain(|version, _| in_use.contains(version));
-    commands.versions.extend(added);
-    write(api, caller, [ResourceWrite::put(ns.as_str(), &commands)]).await
+    commands
+}
+
+fn check_command(field: &'static str, line: &str) -> Result<()> {
+    if line.len() > COMMAND_MAX_BYTES || !is_deploy_command(line) {
+        let message =
+            format!("each must be one `kenger deploy` command of at most {COMMAND_MAX_BYTES} bytes");
+        return Err(HttpError::invalid(field, message));
+    }
+    Ok(())
 }
 
 /// The admin of one namespace writes the line, and root pastes it into a shell. So it must consist of [`shell_word`]s.

@@ -48,3 +48,36 @@ async fn a_claim_ends_with_its_token() {
     post(&server, &second, CLAIM, json!({"machine": "127.0.0.2", "revoke": true})).await.data();
     assert_error(&post(&server, &second, CLAIM, claim).await, 401, "was revoked");
 }
+
+#[tokio::test]
+async fn the_settings_of_a_running_version_are_sealed_and_never_lost() {
+    let server = one(Options::default()).await;
+    let node = json!({"ns": "shop", "host": "127.0.0.1", "port": 1, "metadata": {"version": "v1"}});
+    server.post("/api/upstream/node/register", node).await.data();
+    let stored = || json!(server.member.app_settings(&server.member.state(), &"shop".parse().unwrap()));
+    let record = async |version: &str, settings, overrides: &[&str]| {
+        let command = "kenger deploy shop";
+        let body = json!({
+            "ns": "shop", "version": version, "command": command, "settings": settings, "overrides": overrides,
+        });
+        server.post("/api/inventory/deployment", body).await.data().clone()
+    };
+
+    record("v1", json!({"KEY": "hunter2"}), &[]).await;
+    let full = json!({"KEY": "hunter2", "--before": "migrate"});
+    assert_eq!(record("v1", full.clone(), &[]).await["added"], json!(["--before"]));
+    let difference = record("v1", json!({"KEY": "other"}), &[]).await;
+    assert_eq!(difference, json!({"removed": ["--before"], "changed": ["KEY"], "added": []}));
+    assert_eq!(stored(), json!({"v1": full}));
+    let records = json!(Vec::from_iter(server.member.state().resource_records("sealed-settings")));
+    assert!(records[0].is_object() && !records.to_string().contains("hunter2"));
+
+    // A version that has never run may be corrected.
+    record("v1", json!({"KEY": "hunter2"}), &["--before"]).await;
+    record("v2", json!({"KEY": "typo"}), &[]).await;
+    record("v2", json!({}), &[]).await;
+    assert_eq!(stored(), json!({"v1": {"KEY": "hunter2"}, "v2": {}}));
+
+    server.post(COMMAND, json!({"ns": "shop", "commands": {}})).await.data();
+    assert_eq!(stored(), json!({}));
+}

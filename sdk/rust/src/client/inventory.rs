@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kenger_types::api::path;
-use kenger_types::inventory::{CommandRecord, TokenClaim};
+use kenger_types::inventory::{CommandRecord, DeploymentRecord, SettingsDifference, TokenClaim};
 use kenger_types::token::TokenName;
 use serde::de::IgnoredAny;
 
@@ -20,6 +20,14 @@ impl Client {
         self.call::<IgnoredAny>(&Call::post(path::INVENTORY_COMMAND, body, Repeat::Idempotent)?)
             .await
             .map(drop)
+    }
+
+    /// As [`Self::record_command`], with the version's settings. The record of a version in use loses nothing. Since release 0.6.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn record_deployment(&self, body: &DeploymentRecord) -> Result<SettingsDifference, Error> {
+        Ok(self.call(&Call::post(path::INVENTORY_DEPLOYMENT, body, Repeat::Idempotent)?).await?.data)
     }
 
     /// Stores which machine has this client's token. Idempotent.
