@@ -131,7 +131,7 @@ def review(site):
     site.dismiss_visitors()
 
     def backups():
-        return site.machine.sh("cd /var/backups/kenger; ls *.backup").split()
+        return site.machine.sh("cd /var/backups/kenger; ls *Z.backup").split()
 
     def are_current(names):
         return len(names) <= BACKUPS_KEPT and re.search(r"(\d{4}-\d\d-\d\d)T", max(names))[1] >= yesterday

@@ -42,7 +42,7 @@ impl Head for BackupHead {
 #[derive(Debug, Clone)]
 pub struct Backup {
     head: BackupHead,
-    state: Arc<State>,
+    pub(super) state: Arc<State>,
 }
 
 impl Backup {

@@ -1,18 +1,25 @@
-//! Writes backups into a directory from time to time, and removes old ones.
+//! Writes backups into a directory from time to time and after deployments, and removes old ones.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kenger_state::State;
 use kenger_types::cluster::DiskStatus;
-use kenger_types::{MemberId, Timestamp};
+use kenger_types::inventory::DeployCommands;
+use kenger_types::route::Route;
+use kenger_types::{MemberId, Revision, Timestamp};
 
 use super::file::Backup;
 use crate::env::{Disk, Env, Space};
 use crate::storage::files;
+use crate::trust::SealedSettings;
 
 const SUFFIX: &str = ".backup";
+/// Replaces the time in the name of the backup after the last deployment. It is one file, so that a busy day displaces no
+/// earlier backups. It sorts last, and exists only while it is the newest.
+const LATEST: &str = "latest";
 
 /// Digits of the cluster's id in the name of a file.
 const CLUSTER_DIGITS: usize = 8;
@@ -41,10 +48,13 @@ impl Schedule {
         written: impl Fn(Result<u64, String>),
     ) {
         let mut logged = String::new();
+        let mut saved = None;
         loop {
             if let Some(backup) = take() {
-                match self.write_if_due(env, member, backup).await {
+                let deployments = deployments(&backup.state);
+                match self.write_if_due(env, member, backup, deployments != saved).await {
                     Ok((last_ms, path)) => {
+                        saved = deployments;
                         if let Some(path) = path {
                             tracing::info!(file = %path.display(), "wrote a backup");
                         }
@@ -75,6 +85,7 @@ impl Schedule {
         env: &Env,
         member: MemberId,
         backup: Backup,
+        has_deployed: bool,
     ) -> io::Result<(u64, Option<PathBuf>)> {
         let (Schedule { directory, interval, keep }, now_ms) = (self.clone(), env.unix_ms());
         let write = move |disk: &dyn Disk| {
@@ -86,12 +97,24 @@ impl Schedule {
             // A time in the future comes from a clock that was wrong.
             names.retain(|at_ms, _| *at_ms <= now_ms);
             let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
-            if let Some(last) = names.keys().next_back().filter(|last| now_ms - **last < interval_ms) {
+            let recent = names.keys().next_back().filter(|last| now_ms - **last < interval_ms);
+            if let Some(last) = recent.filter(|_| !has_deployed) {
                 return Ok((*last, None));
             }
+
             check_space(disk, &directory, &backup)?;
+            let incomplete = directory.join(format!("{prefix}incomplete"));
+            let latest = directory.join(format!("{prefix}{LATEST}{SUFFIX}"));
+            if let Some(last) = recent {
+                backup.write_file(disk, &incomplete, &latest)?;
+                return Ok((*last, Some(latest)));
+            }
+
             let path = directory.join(file_name(&prefix, now_ms));
-            backup.write_file(disk, &directory.join(format!("{prefix}incomplete")), &path)?;
+            backup.write_file(disk, &incomplete, &path)?;
+            if disk.exists(&latest) {
+                disk.remove_file(&latest)?;
+            }
             for old in names.values().rev().skip(keep - 1) {
                 disk.remove_file(&directory.join(old))?;
             }
@@ -99,6 +122,18 @@ impl Schedule {
         };
         env.disk_io().run(write).await
     }
+}
+
+/// Returns a value that changes with the settings, rollouts and routes of deployed applications, if there are any.
+fn deployments(state: &State) -> Option<(Revision, [u64; 3])> {
+    let namespaces =
+        state.resources::<DeployCommands>().filter_map(|stored| state.namespace(stored.record.owner()?));
+    let versions = [
+        state.resource_version::<DeployCommands>(),
+        state.resource_version::<SealedSettings>(),
+        state.resource_version::<Route>(),
+    ];
+    Some((namespaces.map(|namespace| namespace.mod_revision).max()?, versions))
 }
 
 /// A backup must not fill the disk, because the member may need it, too.

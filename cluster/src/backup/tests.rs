@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kenger_state::{Command, Proposal, State};
+use kenger_state::{Command, Proposal, ResourceWrite, Schema, State};
+use kenger_types::inventory::DeployCommands;
 use kenger_types::{ClusterId, MemberId};
 use tempfile::TempDir;
 
@@ -224,4 +225,35 @@ async fn regular_backups_continue_after_a_restart_and_old_ones_are_removed() {
     assert!(others.iter().all(|other| other.exists()));
     let latest = schedule.directory.join(names().last().unwrap());
     assert_eq!(BackupFile::read(&env, &latest).unwrap().written_at_ms(), 1_700_000_000_000 + 8 * 1_800_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_follows_a_deployment_and_displaces_no_regular_one() {
+    let directory = TempDir::new().unwrap();
+    let now = Arc::new(std::sync::atomic::AtomicU64::new(1_700_000_000_000));
+    let env = Env::system().with_wall_clock(Arc::new(Clock(Arc::clone(&now))));
+    let schedule =
+        Schedule { directory: directory.path().to_owned(), interval: Duration::from_secs(3_600), keep: 1 };
+    let latest = directory.path().join("member-2-00000000-latest.backup");
+
+    let current = std::cell::RefCell::new(backup(&env));
+    let mut run = Box::pin(schedule.run(&env, MemberId(2), || Some(current.borrow().clone()), |_| ()));
+    let mut count_files = async || {
+        tokio::time::timeout(Duration::from_secs(15), &mut run).await.unwrap_err();
+        fs::read_dir(&directory).unwrap().count()
+    };
+    assert_eq!(count_files().await, 1);
+
+    let mut state = state();
+    state.apply(&Proposal::new(0, Command::Upgrade { schema: Schema::NEWEST })).result.unwrap();
+    let ns = state.namespaces().next().unwrap().name.clone();
+    let write = ResourceWrite::put(ns.as_str(), &DeployCommands::default()).unwrap();
+    state.apply(&Proposal::new(0, Command::write_resources([write]))).result.unwrap();
+    current.borrow_mut().state = Arc::new(state);
+    assert_eq!(count_files().await, 2);
+    assert_eq!(BackupFile::read(&env, &latest).unwrap().state().resources::<DeployCommands>().count(), 1);
+
+    now.fetch_add(3_600_000, Ordering::Relaxed);
+    assert_eq!(count_files().await, 1);
+    assert!(!latest.exists());
 }

@@ -17,4 +17,4 @@ pub use keyring::{GENERATED_SECRET_FILE, Inheritance, inheritance};
 pub(crate) use record::AuthorityRecord;
 pub(crate) use report::{LOCKED, PUBLIC_SECRET, SealState, TrustReport};
 pub use vault::{AppSettings, app_settings};
-pub(crate) use vault::{SealedKey, Vault};
+pub(crate) use vault::{SealedKey, SealedSettings, Vault};
