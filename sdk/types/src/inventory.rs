@@ -1,4 +1,5 @@
 //! What the cluster remembers for the loss of a machine: how its applications were deployed, and which tokens it has.
+//! Machines also report the crashes of their applications.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,8 @@ pub(crate) mod paths {
     pub const INVENTORY_COMMAND: &str = "/api/inventory/command";
     /// `POST` [`DeploymentRecord`](super::DeploymentRecord). Since release 0.6.
     pub const INVENTORY_DEPLOYMENT: &str = "/api/inventory/deployment";
+    /// `POST` [`CrashReport`](super::CrashReport). Since release 0.6.
+    pub const INVENTORY_CRASH: &str = "/api/inventory/crash";
     /// `POST` [`TokenClaim`](super::TokenClaim).
     pub const INVENTORY_CLAIM: &str = "/api/inventory/claim";
     /// `GET`: the [`TokenClaim`](super::TokenClaim) of each active token that has one, by the token's name.
@@ -110,6 +113,38 @@ impl SettingsDifference {
     /// Returns true if the new settings have all of the old ones. Only then are they stored.
     pub fn loses_nothing(&self) -> bool {
         self.removed.is_empty() && self.changed.is_empty()
+    }
+}
+
+/// Body of `inventory/crash`: a process of a version has failed.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CrashReport {
+    /// The application's namespace.
+    pub ns: NamespaceName,
+    /// The version of the process.
+    pub version: ServiceVersion,
+    /// The name of the worker. Absent for the server.
+    pub worker: Option<String>,
+}
+
+impl CrashReport {
+    /// Describes a crash.
+    pub fn new(ns: NamespaceName, version: ServiceVersion, worker: Option<String>) -> Self {
+        Self { ns, version, worker }
+    }
+}
+
+/// Checks the name of a worker. It is in lower case, so that `QUEUE=mail rake work` does not name a worker `QUEUE`.
+///
+/// # Errors
+/// The name is invalid.
+pub fn worker_name(name: &str) -> Result<String, String> {
+    let is_allowed = |char| matches!(char, 'a'..='z' | '0'..='9' | '-' | '_');
+    match (1..=32).contains(&name.len()) && name.chars().all(is_allowed) {
+        true => Ok(name.to_owned()),
+        false => Err("a worker needs a name of up to 32 of a-z, 0-9, - and _".to_owned()),
     }
 }
 

@@ -17,6 +17,7 @@ use crate::access::Caller;
 use crate::access::issued::IssuedToken;
 use crate::api::Api;
 use crate::error::HttpError;
+use crate::problems::crashes::RecentCrashes;
 use crate::restore::versions_in_use;
 use crate::token::{Role, TOKENS_MAX, TokenHash};
 
@@ -88,9 +89,10 @@ pub(crate) async fn record_deployment(
     }
 
     if difference.loses_nothing() {
+        let crashes = ResourceWrite::put(ns.as_str(), &RecentCrashes::of(&state, &ns).without(&version));
         stored.insert(version, settings);
         let sealed = api.member().app_settings_write(&state, &ns, &stored);
-        write(api, caller, [ResourceWrite::put(ns.as_str(), &commands), sealed]).await?;
+        write(api, caller, [ResourceWrite::put(ns.as_str(), &commands), sealed, crashes]).await?;
     }
     Ok(difference)
 }
@@ -172,7 +174,7 @@ fn active_claims(api: &Api, state: &State) -> BTreeMap<String, TokenClaim> {
     state.resources().filter_map(active).collect()
 }
 
-async fn write(
+pub(super) async fn write(
     api: &Api,
     caller: &Caller,
     writes: impl IntoIterator<Item = Result<ResourceWrite, Invalid>>,

@@ -11,8 +11,8 @@ use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason::code;
 use tokio::time::timeout;
 
-use super::groups;
 use super::rules::{self, Gateways};
+use super::{crashes, groups};
 use crate::access::Caller;
 use crate::access::issued::IssuedToken;
 
@@ -61,6 +61,7 @@ impl Sources {
         }
         found.extend(rules::of_namespaces(&state, gateways));
         found.extend(rules::of_releases(&state, gateways));
+        found.extend(crashes::problems(&state, now));
         found.extend(rules::of_hosts(&state, gateways, now));
 
         // Hosts that share a certificate fail together, so the first one stands for all.

@@ -81,3 +81,29 @@ async fn the_settings_of_a_running_version_are_sealed_and_never_lost() {
     server.post(COMMAND, json!({"ns": "shop", "commands": {}})).await.data();
     assert_eq!(stored(), json!({}));
 }
+
+#[tokio::test]
+async fn only_the_crash_of_a_canarys_worker_rolls_it_back() {
+    let server = one(Options::default()).await;
+    let node = json!({"ns": "shop", "host": "127.0.0.1", "port": 1, "metadata": {"version": "v1"}});
+    server.post("/api/upstream/node/register", node).await.data();
+    server
+        .post("/api/upstream/rollout/start", json!({"ns": "shop", "to": "v2", "manual": true}))
+        .await
+        .data();
+
+    for (version, worker, state, is_problem) in [
+        ("v1", Some("jobs"), "waiting", false),
+        ("v2", None, "waiting", false),
+        ("v2", Some("jobs"), "rolled_back", false),
+        ("v2", Some("jobs"), "rolled_back", false),
+        ("v2", Some("jobs"), "rolled_back", false),
+        ("v1", Some("jobs"), "rolled_back", false),
+        ("v1", Some("jobs"), "rolled_back", true),
+    ] {
+        let crash = json!({"ns": "shop", "version": version, "worker": worker});
+        server.post("/api/inventory/crash", crash).await.data();
+        assert_eq!(server.get("/api/upstream/rollout/list").await.data()[0]["rollouts"][0]["state"], state);
+        assert_eq!(server.get("/api/cluster/problems").await.text.contains("crash_loop"), is_problem);
+    }
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kenger_types::api::path;
-use kenger_types::inventory::{CommandRecord, DeploymentRecord, SettingsDifference, TokenClaim};
+use kenger_types::inventory::{CommandRecord, CrashReport, DeploymentRecord, SettingsDifference, TokenClaim};
 use kenger_types::token::TokenName;
 use serde::de::IgnoredAny;
 
@@ -28,6 +28,14 @@ impl Client {
     /// See [`Error`].
     pub async fn record_deployment(&self, body: &DeploymentRecord) -> Result<SettingsDifference, Error> {
         Ok(self.call(&Call::post(path::INVENTORY_DEPLOYMENT, body, Repeat::Idempotent)?).await?.data)
+    }
+
+    /// Reports a crash. That of a canary's worker rolls the canary back. Never sent twice. Since release 0.6.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn report_crash(&self, body: &CrashReport) -> Result<(), Error> {
+        self.call::<IgnoredAny>(&Call::post(path::INVENTORY_CRASH, body, Repeat::Never)?).await.map(drop)
     }
 
     /// Stores which machine has this client's token. Idempotent.

@@ -511,6 +511,14 @@ reasons! {
         "no node serves the requests for {ns}: {cause}",
         "没有节点能处理 {ns} 的请求：{cause}";
     no_weighted_node() "none is online with a weight above 0", "没有权重大于 0 的在线节点";
+    worker_crashed(worker: Text) "its worker {worker} crashed", "其 worker {worker} 崩溃";
+    server_crashed() "its server crashed", "其服务进程崩溃";
+    crash_loop(ns: Text, version: Text, cause: Reason)
+        "{ns} {version} is in a crash loop: {cause}",
+        "{ns} {version} 反复崩溃：{cause}";
+    read_application_log(ns: Text)
+        "read its log with `kenger app logs {ns}`, then fix it or roll it back",
+        "请用 `kenger app logs {ns}` 查看日志，然后修复或回滚";
     start_service(ns: Text)
         "start or repair the service, or delete its routes; see `kengerctl node list {ns}`",
         "请启动或修复该服务，或删除它的路由；见 `kengerctl node list {ns}`";

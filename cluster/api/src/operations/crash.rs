@@ -1,0 +1,42 @@
+//! `inventory/crash`: rolls a canary back for the crash of a worker, which no gateway can see, and counts all crashes.
+
+use kenger_cluster::state::{
+    Command, NamespaceKey, ResourceWrite, RolloutAction, RolloutReason, SeenRollout,
+};
+use kenger_types::inventory::{CrashReport, worker_name};
+use kenger_types::reason;
+
+use super::{Authorized, Result, current_state, inventory, propose, role};
+use crate::api::Api;
+use crate::error::HttpError;
+use crate::problems::crashes::{Crash, RecentCrashes};
+
+pub(crate) async fn report(
+    api: &Api,
+    caller: &Authorized<role::Register>,
+    CrashReport { ns, version, worker, .. }: CrashReport,
+) -> Result<()> {
+    caller.check(&ns)?;
+    worker.as_deref().map(worker_name).transpose().map_err(|error| HttpError::invalid("worker", error))?;
+    let state = current_state(api, caller).await?;
+
+    let active = state.namespace(&ns).and_then(|namespace| namespace.active_rollout());
+    if let Some(rollout) = active.filter(|rollout| rollout.to == version)
+        && let Some(worker) = &worker
+    {
+        let rollback = Command::SteerRollout {
+            key: NamespaceKey::Name(ns.clone()),
+            seen: Some(SeenRollout { id: rollout.id, step: rollout.step, state: rollout.state }),
+            action: RolloutAction::RollBack,
+            reason: RolloutReason::new(reason::worker_crashed(worker), state.schema()),
+            evidence: Vec::new(),
+        };
+        propose(api, caller, rollback).await?;
+    }
+
+    let mut recent = RecentCrashes::of(&state, &ns);
+    if recent.add(Crash { version, worker, at: api.member().cluster_time() }) {
+        inventory::write(api, caller, [ResourceWrite::put(ns.as_str(), &recent)]).await?;
+    }
+    Ok(())
+}
