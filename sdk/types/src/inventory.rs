@@ -22,6 +22,9 @@ pub(crate) mod paths {
     pub const INVENTORY_CLAIMS: &str = "/api/inventory/claims";
 }
 
+/// The audit reason of a pause that `kenger deploy` ends once all machines have the new version.
+pub const AWAIT_MACHINES: &str = "kenger-deploy/await-machines";
+
 /// The commands of a namespace. Arguments may be secret, so only backups have them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]

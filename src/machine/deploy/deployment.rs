@@ -190,7 +190,8 @@ impl Deployment {
 
         match (registry.active_rollout().await?, &self.stable_before) {
             (Some(active), _)
-                if active.to == *version && (!runs_elsewhere || machines::is_paused_at_start(&active)) =>
+                if active.to == *version
+                    && (!runs_elsewhere || registry.is_paused_for_machines(&active).await?) =>
             {
                 registry.abort().await
             }

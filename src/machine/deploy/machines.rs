@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use kenger_types::api::RolloutSelect;
-use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::rollout::RolloutState;
 use kenger_types::{Host, Revision, ServiceVersion, Share};
 
 use super::names;
@@ -26,11 +26,6 @@ pub(super) fn others<'a>(hosts: impl IntoIterator<Item = &'a Host>) -> Option<St
     (!others.is_empty()).then(|| Vec::from_iter(others).join(", "))
 }
 
-/// Returns true for the pause of [`pause_for_others`]. One after the first step is an operator's.
-pub(super) fn is_paused_at_start(rollout: &Rollout) -> bool {
-    rollout.state == RolloutState::Paused && rollout.step <= 1
-}
-
 /// Starts and pauses a version's rollout before its first node registers, if other machines must follow. A later pause would race
 /// with the leader's steps.
 pub(super) async fn start_paused(registry: &Registry, version: &ServiceVersion) -> Result<Option<Revision>> {
@@ -46,23 +41,23 @@ pub(super) async fn start_paused(registry: &Registry, version: &ServiceVersion) 
         None if registry.share(version).await? == Share::NONE => registry.start_rollout(version).await?,
         _ => return Ok(None),
     };
-    registry.client.pause_rollout(&RolloutSelect { ns: registry.namespace.clone(), full: false }).await?;
+    registry.pause_for_machines().await?;
     Ok(Some(id))
 }
 
 /// Keeps a rollout paused until each machine of the old version has the new one, so that its end takes no capacity away. Returns
 /// true while machines are missing. `is_new` is false for a repeated command, which leaves an operator's decision alone.
 pub(super) async fn pause_for_others(registry: &Registry, id: Revision, is_new: bool) -> Result<bool> {
-    let Some(mut rollout) = registry.active_rollout().await?.filter(|active| active.id == id) else {
-        return Ok(false);
-    };
-    let namespace = &registry.namespace;
-    let select = RolloutSelect { ns: namespace.clone(), full: false };
+    let active =
+        async || registry.active_rollout().await.map(|active| active.filter(|active| active.id == id));
+    let Some(rollout) = active().await? else { return Ok(false) };
     if is_new && rollout.step <= 1 && missing(registry, &rollout.from, &rollout.to).await?.is_some() {
-        rollout = registry.client.pause_rollout(&select).await?;
+        registry.pause_for_machines().await?;
     }
 
     // Read again, because the last machine may have registered just before the pause.
+    let Some(rollout) = active().await? else { return Ok(false) };
+    let namespace = &registry.namespace;
     match missing(registry, &rollout.from, &rollout.to).await? {
         Some(hosts) if rollout.state == RolloutState::Paused => {
             say(&format!(
@@ -72,8 +67,13 @@ pub(super) async fn pause_for_others(registry: &Registry, id: Revision, is_new: 
             ));
             return Ok(true);
         }
-        None if is_paused_at_start(&rollout) && (is_new || rollout.step == 0) => {
-            registry.client.resume_rollout(&select).await?;
+        None if registry.is_paused_for_machines(&rollout).await? => {
+            registry.client.resume_rollout(&RolloutSelect { ns: namespace.clone(), full: false }).await?;
+        }
+        None if rollout.state == RolloutState::Paused => {
+            say(&format!(
+                "an operator has paused the rollout; to continue: kengerctl rollout resume {namespace}"
+            ));
         }
         _ => {}
     }

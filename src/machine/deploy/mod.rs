@@ -120,6 +120,7 @@ async fn deploy(command: &DeployCommand) -> Result<()> {
     )?;
     repair::repair_units().await;
     let registry = Registry::new(&command.namespace)?;
+    let registry = if command.rollback { registry.for_rollback()? } else { registry };
     let lock = lock(&command.namespace)?;
     let mut stop = StopSignals::listen()?;
     let interrupt = listen_for_interrupt()?;

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kenger_sdk::{Client, Consistency, NodeQuery};
+use kenger_sdk::{Client, Consistency, HistoryQuery, NodeQuery};
 use kenger_types::api::{NamespaceAdd, RolloutRequest, RolloutSelect, SplitSet};
+use kenger_types::inventory::AWAIT_MACHINES;
 use kenger_types::policy::{Policy, RolloutPolicy};
 use kenger_types::reason::{Reason, code};
-use kenger_types::rollout::Rollout;
+use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::route::{Route, RouteKey};
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::token::Rights;
@@ -25,6 +26,9 @@ use crate::machine::{CommandError, Result, TokenFile, systemd};
 
 /// How long gateways get to check a new node, and to apply a change.
 pub(super) const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The audit reason of the changes of `--rollback`.
+const ROLLBACK: &str = "kenger-deploy/rollback";
 
 pub(super) struct Registry {
     pub(super) client: Client,
@@ -51,6 +55,39 @@ fn lacks_gateway(reason: &Reason) -> bool {
 impl Registry {
     pub(super) fn new(namespace: &NamespaceName) -> Result<Self> {
         Ok(Self { client: Layout::System.admin()?, namespace: namespace.clone() })
+    }
+
+    /// Returns a registry whose rollouts other machines recognize by [`Self::is_rollback`].
+    pub(super) fn for_rollback(self) -> Result<Self> {
+        Ok(Self { client: self.client.with_reason(&ROLLBACK.parse()?), ..self })
+    }
+
+    pub(super) async fn is_rollback(&self, rollout: &Rollout) -> Result<bool> {
+        self.last_had_reason("rollout/start", Some(rollout.id), ROLLBACK).await
+    }
+
+    /// Leaves an operator's pause as it is.
+    pub(super) async fn pause_for_machines(&self) -> Result<()> {
+        if self.active_rollout().await?.is_some_and(|active| active.state != RolloutState::Paused) {
+            let select = RolloutSelect { ns: self.namespace.clone(), full: false };
+            self.client.with_reason(&AWAIT_MACHINES.parse()?).pause_rollout(&select).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn is_paused_for_machines(&self, active: &Rollout) -> Result<bool> {
+        Ok(active.state == RolloutState::Paused
+            && self.last_had_reason("rollout/pause", None, AWAIT_MACHINES).await?)
+    }
+
+    /// Looks up the origin of an action in the audit log. One that is no longer listed counts as an operator's.
+    async fn last_had_reason(&self, action: &str, revision: Option<Revision>, reason: &str) -> Result<bool> {
+        let mut query = HistoryQuery::default();
+        query.ns = Some(self.namespace.clone());
+        query.revision = revision;
+        let last =
+            self.client.history(&query).await?.data.entries.into_iter().find(|entry| entry.action == action);
+        Ok(last.is_some_and(|entry| entry.reason.as_deref() == Some(reason)))
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {

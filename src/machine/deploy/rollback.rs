@@ -89,7 +89,7 @@ pub(super) async fn plan(registry: &Registry) -> Result<Plan> {
 
     match rollouts.first().filter(|rollout| rollout.state.is_active()) {
         // Another machine is rolling back.
-        Some(active) if is_switch(active) && Some(&active.to) != latest => {
+        Some(active) if registry.is_rollback(active).await? => {
             return Ok(Plan::Start(active.to.clone()));
         }
         Some(active) => return Ok(Plan::EndCanary(active.clone().into())),

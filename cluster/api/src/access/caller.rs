@@ -52,6 +52,10 @@ impl Caller {
         self.origin.actor(self.token.as_ref().map(|token| token.name.as_str()), self.is_admin())
     }
 
+    pub(crate) fn has_reason(&self, text: &str) -> bool {
+        self.origin.reason.as_ref().is_some_and(|reason| reason.as_str() == text)
+    }
+
     /// Returns the remote address of the connection, unless that is a proxy's.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.origin.address.filter(|_| self.origin.is_from_peer)

@@ -17,7 +17,7 @@ pub(crate) struct Origin {
     /// See [`is_from_peer`].
     pub(super) is_from_peer: bool,
     operation: Option<&'static str>,
-    reason: Option<Reason>,
+    pub(super) reason: Option<Reason>,
     /// No network has seen the request in plaintext.
     pub(super) is_confidential: bool,
 }

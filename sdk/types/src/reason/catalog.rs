@@ -144,6 +144,7 @@ reasons! {
     overtaken(newer: Text) "it was on hold, and {newer} is newer", "发布处于挂起状态，且已有更新的版本 {newer}";
     replaced() "replaced by another rollout", "被另一次发布取代";
     paused(by: Text) "paused by {by}", "由 {by} 暂停";
+    awaiting_machines() "paused until all machines have the new version", "已暂停，等待所有机器部署新版本";
     aborted(by: Text) "aborted by {by}", "由 {by} 中止";
     promoted(by: Text) "promoted by {by}", "由 {by} 推进";
 

@@ -4,6 +4,7 @@ use kenger_cluster::state::{
     Command, NamespaceKey, Proposal, RolloutAction, RolloutReason, SeenRollout, State as Registry,
 };
 use kenger_types::api::{RolloutPromote, RolloutSelect};
+use kenger_types::inventory::AWAIT_MACHINES;
 use kenger_types::reason;
 use kenger_types::rollout::{Evidence, Rollout};
 use kenger_types::rollout_plan::PROMOTED_REFERENCE_SHARE;
@@ -129,6 +130,8 @@ impl Decision {
 
         let reason = match action {
             RolloutAction::Run => None,
+            // An operator's pause on top of it is then a change, even with the same token.
+            RolloutAction::Pause if caller.has_reason(AWAIT_MACHINES) => Some(reason::awaiting_machines()),
             RolloutAction::Pause => Some(reason::paused(caller.name())),
             RolloutAction::Abort => Some(reason::aborted(caller.name())),
             _ => Some(reason::promoted(caller.name())),
