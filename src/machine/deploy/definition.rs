@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use kenger_types::HealthPath;
 use kenger_types::text::shell_word;
 use nix::unistd::User;
+use serde::{Deserialize, Serialize};
 
 use super::environment::Variable;
 use super::lifecycle::Lifecycle;
@@ -21,31 +22,38 @@ pub(super) struct Definition {
     pub(super) unit: Unit,
     /// From [`directory`](super::resolve::directory).
     pub(super) directory: PathBuf,
+    pub(super) invocation: Invocation,
+    /// From [`merge`](super::environment::merge).
+    pub(super) variables: Vec<Variable>,
+    pub(super) endpoints: Vec<String>,
+    pub(super) lifecycle: Lifecycle,
+}
+
+/// How the program is started and checked. Stored as JSON.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Invocation {
     /// From [`find_program`](super::resolve::find_program).
     pub(super) program: PathBuf,
     pub(super) arguments: Vec<OsString>,
-    /// From [`merge`](super::environment::merge).
-    pub(super) variables: Vec<Variable>,
     /// The variable `PATH`.
     pub(super) search_path: OsString,
     /// `None` for the namespace's user.
     pub(super) user: Option<String>,
-    pub(super) endpoints: Vec<String>,
     /// `None` for the namespace's path.
     pub(super) health_path: Option<HealthPath>,
-    pub(super) lifecycle: Lifecycle,
 }
 
 impl Definition {
     pub(super) fn user(&self) -> String {
-        self.user.clone().unwrap_or_else(|| names::user(&self.unit.namespace))
+        self.invocation.user.clone().unwrap_or_else(|| names::user(&self.unit.namespace))
     }
 
     /// Names what will probably go wrong although the program starts.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if self.arguments.iter().any(|argument| argument.to_string_lossy().contains("$PORT"))
+        if self.invocation.arguments.iter().any(|argument| argument.to_string_lossy().contains("$PORT"))
             && !self
+                .invocation
                 .arguments
                 .iter()
                 .any(|argument| argument.as_bytes().starts_with(b"-") && argument.as_bytes().ends_with(b"c"))
@@ -85,11 +93,11 @@ impl Definition {
     /// Ignores timeouts, and also `PATH` and the members, which may differ between two logins.
     pub(super) fn runs_the_same_as(&self, other: &Self) -> bool {
         self.directory == other.directory
-            && self.program == other.program
-            && self.arguments == other.arguments
+            && self.invocation.program == other.invocation.program
+            && self.invocation.arguments == other.invocation.arguments
             && self.variables == other.variables
             && self.user() == other.user()
-            && self.health_path == other.health_path
+            && self.invocation.health_path == other.invocation.health_path
             && self.lifecycle.workers == other.lifecycle.workers
             && self.lifecycle.before == other.lifecycle.before
             && self.lifecycle.stop_first == other.lifecycle.stop_first
@@ -101,8 +109,9 @@ impl Definition {
 
     /// Returns the program and its arguments, for a shell.
     pub(super) fn command(&self) -> String {
-        let words =
-            [self.program.as_os_str()].into_iter().chain(self.arguments.iter().map(OsString::as_os_str));
+        let words = [self.invocation.program.as_os_str()]
+            .into_iter()
+            .chain(self.invocation.arguments.iter().map(OsString::as_os_str));
         words.map(|word| shell_word(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
     }
 
@@ -111,8 +120,8 @@ impl Definition {
         let mut flags =
             vec![("version", self.unit.version.to_string()), ("dir", self.directory.display().to_string())];
         flags.extend(self.variables.iter().map(|variable| ("env", variable.name.clone())));
-        flags.extend(self.user.clone().map(|user| ("user", user)));
-        flags.extend(self.health_path.as_ref().map(|path| ("health-path", path.to_string())));
+        flags.extend(self.invocation.user.clone().map(|user| ("user", user)));
+        flags.extend(self.invocation.health_path.as_ref().map(|path| ("health-path", path.to_string())));
         flags.extend(self.lifecycle.flags());
 
         let flags: Vec<_> =

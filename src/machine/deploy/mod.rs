@@ -15,6 +15,7 @@ mod environment;
 mod files;
 mod follow;
 mod installed;
+mod legacy;
 mod lifecycle;
 mod machines;
 mod names;
@@ -185,7 +186,8 @@ async fn prepare(
         return Ok((definition, running, options));
     }
 
-    let release = Release::new(&definition, Files::read(&definition.directory, &definition.program));
+    let release =
+        Release::new(&definition, Files::read(&definition.directory, &definition.invocation.program));
     if !is_immediate {
         check_user(&release).await?;
     }

@@ -8,7 +8,7 @@ use kenger_cluster::Env;
 use kenger_types::{NamespaceName, ServiceVersion};
 use serde::{Deserialize, Serialize};
 
-use super::definition::Definition;
+use super::definition::{Definition, Invocation};
 use super::files::Files;
 use super::lifecycle::Lifecycle;
 use super::names;
@@ -28,6 +28,8 @@ pub(super) struct Release {
     pub(super) user: String,
     pub(super) directory: PathBuf,
     pub(super) files: Files,
+    /// `None` until a version of release 0.4 or 0.5 is started again.
+    pub(super) invocation: Option<Invocation>,
     #[serde(default)]
     pub(super) lifecycle: Lifecycle,
     /// Its unit was never started: the deployment is still at `--before`, or was killed there.
@@ -44,6 +46,7 @@ impl Release {
             user: definition.user(),
             directory: definition.directory.clone(),
             files,
+            invocation: Some(definition.invocation.clone()),
             lifecycle: definition.lifecycle.clone(),
             is_pending: true,
         }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::installed::{self, exposed_variables};
+use super::legacy::{self, exposed_variables};
 use super::release::Release;
 use super::unit::files_in;
 use super::{environment, lock, names, template};
@@ -30,7 +30,7 @@ async fn repair_version(path: &Path) -> Result<()> {
     let read = |path: &Path| fs::read_to_string(path).map_err(failed(path));
 
     // The private file comes first, so that a crash loses no value.
-    let variables = installed::variables(&unit, &read(&unit.file())?)?;
+    let variables = legacy::variables(&unit, &read(&unit.file())?)?;
     environment::install(&unit.environment_file(), &variables)?;
 
     for path in unit.files() {

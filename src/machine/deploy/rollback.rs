@@ -64,6 +64,7 @@ pub(super) async fn begin(
     release.lifecycle.stop_first |= installed::current(registry).await?.lifecycle.stop_first;
     command.settings.lifecycle.apply(&mut release.lifecycle);
     let definition = installed::definition(&release, registry)?;
+    release.invocation = Some(definition.invocation.clone());
 
     say(&format!("rolling back to {} {version}", release.namespace));
     let options = Options { is_immediate: true, is_rollback: true, again: true, replace: true };

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use kenger_types::HealthPath;
 
-use super::definition::Definition;
+use super::definition::{Definition, Invocation};
 use super::environment::{self, Variable};
 use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
 use super::registry::Registry;
@@ -70,14 +70,16 @@ impl Settings {
         let mut definition = match (self.program.split_first(), previous) {
             (Some((program, arguments)), _) => Definition {
                 unit,
-                program: resolve::find_program(program, &directory)?,
+                invocation: Invocation {
+                    program: resolve::find_program(program, &directory)?,
+                    arguments: arguments.to_vec(),
+                    search_path: env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into()),
+                    user: None,
+                    health_path: registry.default_health_path().await?,
+                },
                 directory,
-                arguments: arguments.to_vec(),
                 variables: Vec::new(),
-                search_path: env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into()),
-                user: None,
                 endpoints: registry.endpoints(),
-                health_path: registry.default_health_path().await?,
                 lifecycle: Lifecycle::default(),
             },
             (None, Some(previous)) => reuse(installed::definition(previous, registry)?, unit, directory)?,
@@ -117,9 +119,10 @@ impl Settings {
         definition.variables = environment::merge(variables);
 
         if let Some(user) = &self.user {
-            definition.user = Some(resolve::unprivileged_user(user)?);
+            definition.invocation.user = Some(resolve::unprivileged_user(user)?);
         }
-        definition.health_path = self.health_path.clone().or(definition.health_path.take());
+        definition.invocation.health_path =
+            self.health_path.clone().or(definition.invocation.health_path.take());
         self.lifecycle.apply(&mut definition.lifecycle);
         self.commands.apply(&mut definition.lifecycle)
     }
@@ -159,7 +162,8 @@ fn mentions(text: &str, directory: &Path) -> bool {
 
 /// Returns the name and the text of everything that a version can inherit.
 fn parts(definition: &Definition) -> Vec<(String, String)> {
-    let Definition { arguments, variables, lifecycle, user, health_path, .. } = definition;
+    let Definition { invocation, variables, lifecycle, .. } = definition;
+    let Invocation { arguments, user, health_path, .. } = invocation;
     let mut parts =
         vec![("the command".to_owned(), arguments.join(" ".as_ref()).to_string_lossy().into_owned())];
     parts.extend(variables.iter().map(|variable| (variable.name.clone(), variable.assignment())));
@@ -176,7 +180,7 @@ fn parts(definition: &Definition) -> Vec<(String, String)> {
 /// The program and entries of `PATH` in the previous directory, such as those of `.venv/bin`, move to the new one.
 fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definition> {
     // Such a path may be code, which must move, or data, which must not. A common parent is neither version's own.
-    let arguments = previous.arguments.join(" ".as_ref());
+    let arguments = previous.invocation.arguments.join(" ".as_ref());
     if !directory.starts_with(&previous.directory)
         && mentions(&arguments.to_string_lossy(), &previous.directory)
     {
@@ -192,11 +196,13 @@ fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definit
         Ok(relative) if previous.directory.parent().is_some() => directory.join(relative),
         _ => path.to_owned(),
     };
-    let program = resolve::find_program(moved(&previous.program).as_os_str(), &directory)?;
-    let search_path = env::join_paths(env::split_paths(&previous.search_path).map(|entry| moved(&entry)));
-    let search_path = search_path.unwrap_or(previous.search_path);
+    let program = resolve::find_program(moved(&previous.invocation.program).as_os_str(), &directory)?;
+    let search_path =
+        env::join_paths(env::split_paths(&previous.invocation.search_path).map(|entry| moved(&entry)));
+    let search_path = search_path.unwrap_or(previous.invocation.search_path);
 
-    let definition = Definition { unit, directory, program, search_path, ..previous };
+    let invocation = Invocation { program, search_path, ..previous.invocation };
+    let definition = Definition { unit, directory, invocation, ..previous };
     say(&format!(
         "reusing the command and variables of {} in {}: {}",
         previous.unit.version,

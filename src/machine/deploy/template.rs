@@ -80,7 +80,7 @@ WantedBy=multi-user.target
     fn server(&self) -> Result<String> {
         let Unit { namespace, version, .. } = &self.unit;
         let mut options = vec![format!("--namespace={namespace}"), format!("--version={version}")];
-        options.extend(self.health_path.as_ref().map(|path| format!("--health-path={path}")));
+        options.extend(self.invocation.health_path.as_ref().map(|path| format!("--health-path={path}")));
 
         Ok(format!(
             r"Type=notify
@@ -101,8 +101,9 @@ SyslogIdentifier={namespace}
             home = names::user(namespace),
             drain = self.lifecycle.drain_timeout().as_secs(),
             hang = self.lifecycle.hang_timeout().as_secs(),
-            command =
-                self.command_line([self.program.clone().into()].into_iter().chain(self.arguments.clone())),
+            command = self.command_line(
+                [self.invocation.program.clone().into()].into_iter().chain(self.invocation.arguments.clone())
+            ),
             start = self.lifecycle.start_timeout().max(UNIT_START_TIMEOUT_MIN).as_secs(),
         ))
     }
@@ -140,7 +141,7 @@ RestartSec=1
     /// Returns the settings that all processes of the version share.
     pub(super) fn sandbox(&self) -> String {
         let mut path = OsString::from("PATH=");
-        path.push(&self.search_path);
+        path.push(&self.invocation.search_path);
 
         format!(
             "\
@@ -178,14 +179,14 @@ RestrictSUIDSGID=yes
     /// Hides the home directories from the namespace's user, except for the application's own files in them.
     fn mounts(&self) -> String {
         let mut text = String::new();
-        if self.user.is_none() {
+        if self.invocation.user.is_none() {
             text.push_str("TemporaryFileSystem=/root:ro /home:ro\n");
         }
 
         let virtual_environment =
-            self.program.ancestors().nth(2).filter(|root| root.join("pyvenv.cfg").exists());
-        let program =
-            Some(virtual_environment.unwrap_or(&self.program)).filter(|it| !it.starts_with(&self.directory));
+            self.invocation.program.ancestors().nth(2).filter(|root| root.join("pyvenv.cfg").exists());
+        let program = Some(virtual_environment.unwrap_or(&self.invocation.program))
+            .filter(|it| !it.starts_with(&self.directory));
         for path in [&*self.directory].into_iter().chain(program) {
             if HIDDEN_DIRECTORIES.iter().any(|hidden| path.starts_with(hidden) && path != Path::new(hidden)) {
                 let path = path.to_string_lossy().replace('%', "%%").replace('"', "\\\"");

@@ -29,6 +29,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     let mut release = installed::current(&registry).await?;
     command.lifecycle.apply(&mut release.lifecycle);
     let definition = installed::definition(&release, &registry)?;
+    release.invocation = Some(definition.invocation.clone());
 
     let version = &release.version;
     if let Some(changes) = release.files.changes() {

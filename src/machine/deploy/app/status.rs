@@ -49,7 +49,7 @@ pub(super) async fn show(namespace: &NamespaceName) -> Result<()> {
         ("user", current.user.clone()),
         ("data", names::state_directory(namespace).display().to_string()),
     ];
-    facts.extend(definition.health_path.map(|path| ("health-path", path.to_string())));
+    facts.extend(definition.invocation.health_path.map(|path| ("health-path", path.to_string())));
     facts.extend(current.lifecycle.flags());
     match timeout(LOOKUP_TIMEOUT, cluster_facts(&registry)).await {
         Ok(Ok(more)) => facts.extend(more),
