@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kenger_cluster::Env;
 use kenger_types::api::RolloutPromote;
 use kenger_types::reason::code;
 use kenger_types::rollout::{Rollout, RolloutState};
@@ -13,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::cleanup::stop_losers;
 use super::deployment::Deployment;
+use super::history::History;
 use super::registry::{GATEWAY_TIMEOUT, Registry};
 use super::release::Release;
 use super::unit::STATE_INTERVAL;
@@ -201,11 +201,7 @@ impl Deployment {
 
     async fn succeed(&self, registry: &Registry) -> Result<()> {
         let Release { namespace, version, .. } = &self.release;
-        if self.options.is_immediate {
-            let mut release = Release::load(&self.release.unit())?;
-            release.started_at_ms = Env::system().unix_ms();
-            release.save()?;
-        }
+        History::update(registry, |history| history.confirm(version, self.options.is_rollback)).await?;
 
         registry.await_gateways().await?;
         stop_losers(registry).await?;

@@ -14,6 +14,7 @@ mod deployment;
 mod environment;
 mod files;
 mod follow;
+mod history;
 mod installed;
 mod legacy;
 mod lifecycle;
@@ -45,6 +46,7 @@ use crate::process::StopSignals;
 use definition::Definition;
 use deployment::{Deployment, Options};
 use files::Files;
+use history::History;
 use registry::Registry;
 use release::Release;
 use settings::Settings;
@@ -171,6 +173,7 @@ async fn prepare(
     version: &ServiceVersion,
 ) -> Result<(Definition, Release, Options)> {
     cleanup::withdraw_pending(registry).await?;
+    let history = History::update(registry, History::begin_change).await?;
     let unit = Unit::new(&command.namespace, version);
     let is_running = unit.is_running_after_drain().await?;
     let previous =
@@ -186,8 +189,8 @@ async fn prepare(
         return Ok((definition, running, options));
     }
 
-    let release =
-        Release::new(&definition, Files::read(&definition.directory, &definition.invocation.program));
+    let files = Files::read(&definition.directory, &definition.invocation.program);
+    let release = Release::new(&definition, files, history.next_time_ms());
     if !is_immediate {
         check_user(&release).await?;
     }

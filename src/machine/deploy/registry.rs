@@ -43,11 +43,6 @@ pub(super) struct RolloutChoice {
     pub(super) is_automatic: bool,
 }
 
-/// Returns true for a rollout of [`Registry::begin_switch`].
-pub(super) fn is_switch(rollout: &Rollout) -> bool {
-    rollout.settings.manual && rollout.steps.count() == 1
-}
-
 fn lacks_gateway(reason: &Reason) -> bool {
     reason.has(code::no_gateway) || reason.has(code::no_gateway_for_checks)
 }

@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use kenger_cluster::Env;
-use kenger_types::{NamespaceName, ServiceVersion};
+use kenger_types::{NamespaceName, Revision, ServiceVersion};
 use serde::{Deserialize, Serialize};
 
 use super::definition::{Definition, Invocation};
@@ -35,20 +34,53 @@ pub(super) struct Release {
     /// Its unit was never started: the deployment is still at `--before`, or was killed there.
     #[serde(default)]
     pub(super) is_pending: bool,
+    #[serde(default)]
+    pub(super) outcome: Outcome,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Outcome {
+    /// No command has seen its end yet.
+    #[default]
+    Undecided,
+    /// It has become the stable version.
+    Served,
+    /// A rollback has made it the stable version again.
+    Restored(Option<Undo>),
+    /// Its rollout was rolled back or aborted.
+    Failed,
+    /// It was the stable version, and an operator has rolled it back.
+    Reverted,
+}
+
+/// Lets a repeated rollback undo the first one.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Undo {
+    pub(super) version: ServiceVersion,
+    /// The namespace's last rollout. Another one shows that some machine has deployed since.
+    pub(super) rollout: Option<Revision>,
+}
+
+impl Outcome {
+    pub(super) fn is_good(&self) -> bool {
+        matches!(self, Self::Served | Self::Restored(_))
+    }
 }
 
 impl Release {
-    pub(super) fn new(definition: &Definition, files: Files) -> Self {
+    pub(super) fn new(definition: &Definition, files: Files, started_at_ms: u64) -> Self {
         Self {
             namespace: definition.unit.namespace.clone(),
             version: definition.unit.version.clone(),
-            started_at_ms: Env::system().unix_ms(),
+            started_at_ms,
             user: definition.user(),
             directory: definition.directory.clone(),
             files,
             invocation: Some(definition.invocation.clone()),
             lifecycle: definition.lifecycle.clone(),
             is_pending: true,
+            outcome: Outcome::Undecided,
         }
     }
 

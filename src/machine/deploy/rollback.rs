@@ -2,23 +2,19 @@
 //!
 //! Operators run it on one machine after the other. Only the first changes the cluster's version; the others follow.
 
-use kenger_types::rollout::{Rollout, RolloutState};
-use kenger_types::{ServiceVersion, Share};
+use kenger_types::ServiceVersion;
+use kenger_types::rollout::Rollout;
 use tokio_util::sync::CancellationToken;
 
 use super::DeployCommand;
 use super::cleanup::{stop_losers, warn_of_overwritten_files, withdraw_pending};
 use super::deployment::{Deployment, Options};
+use super::history::{History, Plan};
 use super::installed;
-use super::registry::{Registry, is_switch};
+use super::registry::Registry;
 use super::release::Release;
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result};
-
-pub(super) enum Plan {
-    Start(ServiceVersion),
-    EndCanary(Box<Rollout>),
-}
 
 /// Returns `None` if no version has to be started.
 pub(super) async fn begin(
@@ -27,10 +23,17 @@ pub(super) async fn begin(
     interrupt: &CancellationToken,
 ) -> Result<Option<Deployment>> {
     let was_cut_off = withdraw_pending(registry).await?;
+    let history = History::update(registry, History::settle).await?;
     let version = match &command.version {
         Some(version) => version.clone(),
         None if was_cut_off => installed::current(registry).await?.version,
-        None => match plan(registry).await? {
+        None => match plan(registry, &history).await? {
+            Plan::Stay(version) => {
+                say(&format!(
+                    "{version} stays, because it is the result of a rollback; choose another one with --version"
+                ));
+                return Ok(None);
+            }
             Plan::Start(version) => version,
             Plan::EndCanary(rollout) => match end_canary(registry, &rollout).await? {
                 Some(version) => version,
@@ -83,43 +86,18 @@ fn find(registry: &Registry, version: &ServiceVersion) -> Result<Release> {
 }
 
 /// Returns what a rollback would do, and changes nothing.
-pub(super) async fn plan(registry: &Registry) -> Result<Plan> {
-    let rollouts = registry.rollouts().await?;
-    let releases = Release::all(&registry.namespace)?;
-    let latest = releases.first().map(|release| &release.version);
-
-    match rollouts.first().filter(|rollout| rollout.state.is_active()) {
+pub(super) async fn plan(registry: &Registry, history: &History) -> Result<Plan> {
+    match history.rollouts.first().filter(|rollout| rollout.state.is_active()) {
         // Another machine is rolling back.
-        Some(active) if registry.is_rollback(active).await? => {
-            return Ok(Plan::Start(active.to.clone()));
-        }
-        Some(active) => return Ok(Plan::EndCanary(active.clone().into())),
-        None => {}
+        Some(active) if registry.is_rollback(active).await? => Ok(Plan::Start(active.to.clone())),
+        Some(active) => Ok(Plan::EndCanary(active.clone().into())),
+        None => history.plan().ok_or_else(|| {
+            CommandError::NotFound(format!(
+                "this machine has no earlier version of {} that worked",
+                registry.namespace
+            ))
+        }),
     }
-    if let Some(failed) = latest.and_then(|version| failed_rollout(&rollouts, version))
-        && registry.share(&failed.to).await? == Share::NONE
-    {
-        return Ok(Plan::EndCanary(failed.clone().into()));
-    }
-
-    if let Some(stable) = registry.stable_version().await?.filter(|stable| Some(stable) != latest) {
-        return Ok(Plan::Start(stable));
-    }
-    let mut earlier = releases.iter().skip(1).map(|release| &release.version);
-    match earlier.find(|version| failed_rollout(&rollouts, version).is_none()) {
-        Some(version) => Ok(Plan::Start(version.clone())),
-        None => Err(CommandError::NotFound(format!(
-            "this machine has no earlier version of {}",
-            registry.namespace
-        ))),
-    }
-}
-
-/// Returns the last rollout to a version, if that has failed. A failed switch does not count against the version.
-fn failed_rollout<'a>(rollouts: &'a [Rollout], version: &ServiceVersion) -> Option<&'a Rollout> {
-    let last =
-        rollouts.iter().find(|it| it.to == *version && (it.state == RolloutState::Done || !is_switch(it)))?;
-    (last.state != RolloutState::Done).then_some(last)
 }
 
 /// Ends a rollout, and stops its canary. Returns the stable version if it has to be started first.

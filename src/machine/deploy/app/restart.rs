@@ -4,6 +4,7 @@ use clap::Args;
 use kenger_types::{NamespaceName, text};
 
 use crate::machine::deploy::definition::Definition;
+use crate::machine::deploy::history::History;
 use crate::machine::deploy::lifecycle::LifecycleFlags;
 use crate::machine::deploy::registry::Registry;
 use crate::machine::deploy::release::Release;
@@ -26,6 +27,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     let registry = Registry::new(namespace)?;
     let _lock = lock(namespace)?;
     cleanup::withdraw_pending(&registry).await?;
+    History::update(&registry, History::begin_change).await?;
     let mut release = installed::current(&registry).await?;
     command.lifecycle.apply(&mut release.lifecycle);
     let definition = installed::definition(&release, &registry)?;

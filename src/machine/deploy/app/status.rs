@@ -6,12 +6,12 @@ use kenger_types::{NamespaceName, text};
 use kengerctl::shared::Table;
 use tokio::time::timeout;
 
+use crate::machine::deploy::history::{History, Plan};
 use crate::machine::deploy::installed::{self, LOOKUP_TIMEOUT};
 use crate::machine::deploy::registry::Registry;
-use crate::machine::deploy::release::Release;
-use crate::machine::deploy::rollback::{self, Plan};
+use crate::machine::deploy::release::{Outcome, Release};
 use crate::machine::deploy::unit::{Unit, UnitState};
-use crate::machine::deploy::{machines, names};
+use crate::machine::deploy::{machines, names, rollback};
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result, systemd, unix_seconds};
 
@@ -72,15 +72,16 @@ pub(super) async fn show(namespace: &NamespaceName) -> Result<()> {
 
 async fn cluster_facts(registry: &Registry) -> Result<[(&'static str, String); 4]> {
     let routes: Vec<_> = registry.routes().await?.iter().map(ToString::to_string).collect();
-    let rollout = registry
-        .rollouts()
-        .await?
+    let mut history = History::read(registry).await?;
+    history.settle();
+    let rollout = history
+        .rollouts
         .first()
         .map(|last| format!("{} to {}, {}", last.from.label(), last.to.label(), last.state));
-    let target = match rollback::plan(registry).await {
+    let target = match rollback::plan(registry, &history).await {
         Ok(Plan::Start(version)) => version.to_string(),
         Ok(Plan::EndCanary(rollout)) => rollout.from.to_string(),
-        Err(CommandError::NotFound(_)) => String::new(),
+        Ok(Plan::Stay(_)) | Err(CommandError::NotFound(_)) => String::new(),
         Err(error) => return Err(error),
     };
     Ok([
@@ -103,6 +104,9 @@ async fn health(registry: &Registry, release: &Release) -> Result<String> {
         checked.ok().and_then(Result::ok).unwrap_or_else(|| "running, health unknown".to_owned())
     };
     let mut health = describe(&unit, checked).await?;
+    if matches!(release.outcome, Outcome::Failed | Outcome::Reverted) {
+        health += "; rolled back";
+    }
     if !release.directory.is_dir() {
         health += "; its directory is missing";
     }
