@@ -1,29 +1,49 @@
-//! Tells the cluster what it needs once this machine is lost: the commands of its applications, and which tokens it has.
+//! Tells the cluster what it needs once this machine is lost: the settings of its applications, and which tokens it has.
 
 use std::fs;
 
 use kenger_sdk::Client;
-use kenger_types::inventory::{CommandRecord, TokenClaim};
-use kenger_types::{ErrorCode, NamespaceName, ServiceVersion};
+use kenger_types::inventory::{CommandRecord, DeploymentRecord, SettingsDifference, TokenClaim};
+use kenger_types::{ErrorCode, NamespaceName};
+use kengerctl::shared::retry_on_conflict;
 
 use super::layout::{Layout, Service};
 use super::settings_file::SettingsFile;
 use super::terminal::warn;
 use super::{CommandError, Result, client_with, is_rejected, network};
 
-/// Stores the line that deploys a version, which `kenger restore` prints.
-pub(crate) async fn record(
-    client: &Client,
-    namespace: &NamespaceName,
-    version: &ServiceVersion,
-    command: String,
-) {
-    let record = CommandRecord::new(namespace.clone(), [(version.clone(), command)].into());
-    warn_of_failure(
-        "backups will lack this command",
-        client.record_command(&record).await.map_err(Into::into),
-    );
+/// Stores how a version is deployed, for `kenger restore`. Warns if another machine has deployed it differently.
+pub(crate) async fn record(client: &Client, record: &DeploymentRecord) {
+    let DeploymentRecord { ns, version, command, .. } = record;
+    match retry_on_conflict(None, async || Ok(client.record_deployment(record).await?)).await {
+        Ok(difference) => {
+            if let Some(text) = describe(&difference) {
+                let kept = if difference.loses_nothing() { "the new" } else { "the earlier" };
+                warn(&format!(
+                    "{version} was deployed with other settings before: this machine {text}. Backups keep {kept} ones"
+                ));
+            }
+        }
+        // The members have an earlier release, or the variables are too large.
+        Err(CommandError::Registry(error)) if error.code().is_some() => {
+            warn_of_failure("backups will lack the values of the variables", Err(error.into()));
+            let line = CommandRecord::new(ns.clone(), [(version.clone(), command.clone())].into());
+            warn_of_failure(
+                "backups will lack this command",
+                client.record_command(&line).await.map_err(Into::into),
+            );
+        }
+        Err(error) => warn_of_failure("backups will lack this version", Err(error)),
+    }
     claim_tokens(&Layout::System, client).await;
+}
+
+/// Returns a phrase such as `drops A, B and changes C`, unless nothing differs.
+pub(crate) fn describe(difference: &SettingsDifference) -> Option<String> {
+    let groups =
+        [("drops", &difference.removed), ("changes", &difference.changed), ("adds", &difference.added)];
+    let groups = groups.iter().filter(|(_, names)| !names.is_empty());
+    groups.map(|(verb, names)| format!("{verb} {}", names.join(", "))).reduce(|a, b| format!("{a} and {b}"))
 }
 
 pub(crate) async fn forget(client: &Client, namespace: &NamespaceName) {
@@ -69,7 +89,7 @@ pub(super) fn namespaces(layout: &Layout) -> Vec<NamespaceName> {
 fn warn_of_failure(consequence: &str, result: Result<()>) {
     match result {
         Ok(()) => {}
-        // A member of release 0.4.
+        // A member of an earlier release.
         Err(CommandError::Registry(error)) if error.code() == Some(ErrorCode::PathNotFound) => {}
         Err(error) => warn(&format!("{consequence}: {}", error.describe().0)),
     }

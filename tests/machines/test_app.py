@@ -70,7 +70,7 @@ def test_an_application_with_a_migration_and_a_worker(lab, machine):
     machine.reboot()
     serves(machine, "v2")
     runs(machine, "v2", "v2:worker-jobs")
-    assert "this drops SECRET, --worker jobs, --before of v2" in deploy(machine, "v5", f"--now {COMMAND}")
+    assert "this drops --before, --worker jobs, SECRET of v2" in deploy(machine, "v5", f"--now {COMMAND}")
     runs(machine, "v5")
     removal(machine)
 
@@ -199,7 +199,7 @@ def test_stopping_and_removing(lab, machine):
     assert status(machine, "health-path") == "/up"
     listed = machine.sh("kengerctl backup saved; kenger restore saved --dry-run")
     assert re.findall(r"kenger deploy (\S+) --", listed)[-1] == "shop"
-    assert "this drops --user, --health-path of v1" in deploy(machine, "v2", f"--now {COMMAND}")
+    assert "this drops --health-path, --user of v1" in deploy(machine, "v2", f"--now {COMMAND}")
 
     deploy(machine, "v3", ">/dev/null 2>&1 & echo $! > /tmp/pid")
     eventually("the rollout has begun", lambda: "v2 to v3" in status(machine, "last rollout"))

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use kenger_types::HealthPath;
+use kenger_types::inventory::{DeploymentRecord, VersionSettings};
 use kenger_types::text::shell_word;
 use nix::unistd::User;
 use serde::{Deserialize, Serialize};
@@ -115,8 +116,30 @@ impl Definition {
         words.map(|word| shell_word(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
     }
 
+    /// Returns what the machines of a version should agree on. Their paths may differ.
+    pub(super) fn settings(&self) -> VersionSettings {
+        let Invocation { arguments, user, health_path, .. } = &self.invocation;
+        let arguments = arguments.join(" ".as_ref()).to_string_lossy().into_owned();
+        let mut settings = VersionSettings::from([("-- PROGRAM".to_owned(), arguments)]);
+        settings.extend(self.variables.iter().cloned().map(|variable| (variable.name, variable.value)));
+        settings.extend(self.lifecycle.flags().map(|(flag, value)| match value.split_once('=') {
+            Some((name, _)) if flag == "worker" => (format!("--worker {name}"), value),
+            _ => (format!("--{flag}"), value),
+        }));
+
+        settings.extend(user.clone().map(|user| ("--user".to_owned(), user)));
+        let health_path = health_path.as_ref().map(ToString::to_string).filter(|path| path != "/");
+        settings.extend(health_path.map(|path| ("--health-path".to_owned(), path)));
+        settings
+    }
+
+    pub(super) fn record(&self) -> DeploymentRecord {
+        let Unit { namespace, version, .. } = self.unit.clone();
+        DeploymentRecord::new(namespace, version, self.deploy_command(), self.settings())
+    }
+
     /// Returns the line that deploys this version on another machine. It takes the variables' values from the shell.
-    pub(super) fn deploy_command(&self) -> String {
+    fn deploy_command(&self) -> String {
         let mut flags =
             vec![("version", self.unit.version.to_string()), ("dir", self.directory.display().to_string())];
         flags.extend(self.variables.iter().map(|variable| ("env", variable.name.clone())));

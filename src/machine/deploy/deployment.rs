@@ -74,7 +74,7 @@ impl Deployment {
                 stable.label()
             ));
         }
-        inventory::record(&registry.client, &unit.namespace, version, definition.deploy_command()).await;
+        inventory::record(&registry.client, &definition.record()).await;
 
         let mut deployment = Self {
             release,

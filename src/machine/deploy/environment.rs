@@ -16,11 +16,11 @@ const SYSTEMD_ESCAPES: &[char] = &['"', '\\', '`', '$'];
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Variable {
     pub(super) name: String,
-    value: String,
+    pub(super) value: String,
 }
 
 impl Variable {
-    fn new(name: &str, value: String) -> Result<Self, String> {
+    pub(super) fn new(name: &str, value: String) -> Result<Self, String> {
         let name = name.trim_start_matches(INERT_PREFIX);
         let is_name = name.starts_with(|char: char| !char.is_ascii_digit())
             && name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_');

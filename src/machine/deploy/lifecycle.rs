@@ -1,6 +1,6 @@
 //! What happens around a version's program: the command before it, its workers, and its timeouts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
@@ -87,6 +87,14 @@ pub(super) struct LifecycleFlags {
 }
 
 impl LifecycleFlags {
+    /// Returns the names of the flags that were given.
+    pub(super) fn given(&self) -> BTreeSet<String> {
+        let mut lifecycle = Lifecycle::default();
+        self.apply(&mut lifecycle);
+        lifecycle.stop_first = self.stop_first.is_some();
+        lifecycle.flags().map(|(name, _)| format!("--{name}")).collect()
+    }
+
     pub(super) fn apply(&self, lifecycle: &mut Lifecycle) {
         lifecycle.stop_first = self.stop_first.unwrap_or(lifecycle.stop_first);
         lifecycle.start_seconds = self.start_timeout.or(lifecycle.start_seconds);

@@ -3,6 +3,7 @@
 //! Operators run it on one machine after the other. Only the first changes the cluster's version; the others follow.
 
 use kenger_types::ServiceVersion;
+use kenger_types::inventory::SettingsDifference;
 use kenger_types::rollout::Rollout;
 use tokio_util::sync::CancellationToken;
 
@@ -14,7 +15,7 @@ use super::installed;
 use super::registry::Registry;
 use super::release::Release;
 use crate::machine::terminal::{say, warn};
-use crate::machine::{CommandError, Result};
+use crate::machine::{CommandError, Result, inventory};
 
 /// Returns `None` if no version has to be started.
 pub(super) async fn begin(
@@ -70,8 +71,22 @@ pub(super) async fn begin(
     release.invocation = Some(definition.invocation.clone());
 
     say(&format!("rolling back to {} {version}", release.namespace));
+    if let Some(latest) = history.releases.first() {
+        show_difference(registry, &latest.version, &version);
+    }
     let options = Options { is_immediate: true, is_rollback: true, again: true, replace: true };
     Deployment::begin(registry, &definition, release, options, interrupt).await.map(Some)
+}
+
+/// A key that was replaced must not return unnoticed. A version that cannot be read does not prevent the rollback.
+fn show_difference(registry: &Registry, from: &ServiceVersion, to: &ServiceVersion) {
+    let definition = |version| installed::definition(&find(registry, version)?, registry);
+    if let (Ok(old), Ok(new)) = (definition(from), definition(to))
+        && let Some(text) =
+            inventory::describe(&SettingsDifference::between(&old.settings(), &new.settings()))
+    {
+        say(&format!("{to} has its own variables and settings: this {text}"));
+    }
 }
 
 fn find(registry: &Registry, version: &ServiceVersion) -> Result<Release> {
@@ -112,6 +127,7 @@ async fn end_canary(registry: &Registry, rollout: &Rollout) -> Result<Option<Ser
 
     stop_losers(registry).await?;
     warn_of_overwritten_files(registry, to).await?;
+    show_difference(registry, to, from);
     // So that the next rollback goes further back.
     if let Ok(canary) = find(registry, to) {
         canary.remove().await?;

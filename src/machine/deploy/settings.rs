@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use kenger_types::HealthPath;
+use kenger_types::inventory::SettingsDifference;
 
 use super::definition::{Definition, Invocation};
 use super::environment::{self, Variable};
@@ -129,12 +130,8 @@ impl Settings {
 
     fn warn_of_differences(&self, old: &Definition, new: &Definition) {
         let version = &old.unit.version;
-        let kept = parts(new);
-        let dropped: Vec<_> = parts(old)
-            .into_iter()
-            .map(|(name, _)| name)
-            .filter(|name| kept.iter().all(|(kept, _)| kept != name))
-            .collect();
+        let kept = new.settings();
+        let dropped = SettingsDifference::between(&old.settings(), &kept).removed;
         if !dropped.is_empty() && !self.program.is_empty() {
             warn(&format!(
                 "this drops {} of {version}; a deployment without `-- PROGRAM` keeps them",
@@ -158,23 +155,6 @@ fn mentions(text: &str, directory: &Path) -> bool {
     text.match_indices(&*directory.to_string_lossy()).any(|(start, found)| {
         !text[..start].ends_with(continues_name) && !text[start + found.len()..].starts_with(continues_name)
     })
-}
-
-/// Returns the name and the text of everything that a version can inherit.
-fn parts(definition: &Definition) -> Vec<(String, String)> {
-    let Definition { invocation, variables, lifecycle, .. } = definition;
-    let Invocation { arguments, user, health_path, .. } = invocation;
-    let mut parts =
-        vec![("the command".to_owned(), arguments.join(" ".as_ref()).to_string_lossy().into_owned())];
-    parts.extend(variables.iter().map(|variable| (variable.name.clone(), variable.assignment())));
-    parts.extend(
-        lifecycle.workers.iter().map(|(name, command)| (format!("--worker {name}"), command.clone())),
-    );
-    parts.extend(lifecycle.before.clone().map(|command| ("--before".to_owned(), command)));
-    parts.extend(user.clone().map(|user| ("--user".to_owned(), user)));
-    let health_path = health_path.as_ref().map(ToString::to_string).filter(|path| path != "/");
-    parts.extend(health_path.map(|path| ("--health-path".to_owned(), path)));
-    parts
 }
 
 /// The program and entries of `PATH` in the previous directory, such as those of `.venv/bin`, move to the new one.

@@ -51,7 +51,9 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     // This also updates a unit of an earlier release.
     definition.install().await?;
     release.save()?;
-    inventory::record(&registry.client, namespace, version, definition.deploy_command()).await;
+    let mut record = definition.record();
+    record.overrides = command.lifecycle.given();
+    inventory::record(&registry.client, &record).await;
 
     let limit = release.lifecycle.drain_timeout();
     if unit.is_running().await? {
