@@ -117,7 +117,7 @@ fn restore_machine(command: &RestoreCommand) -> Result<ExitCode, Problem> {
 
     if options.dry_run {
         print_open(backup.state(), AS_OF_BACKUP)?;
-        describe_applications(backup.state());
+        describe_applications(backup.state(), None);
         return Ok(exit::OK.into());
     }
     Ok(machine::block_on(Restore { file, backup: &backup, secret, yes: options.yes }.run(machine)))

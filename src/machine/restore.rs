@@ -6,27 +6,27 @@ use std::time::Duration;
 use kenger_api::restore::versions_in_use;
 use kenger_cluster::backup::BackupFile;
 use kenger_cluster::state::State;
-use kenger_cluster::{Env, certificates};
+use kenger_cluster::{Env, PeerSecret, app_settings, certificates};
 use kenger_sdk::{Client, NodeQuery};
 use kenger_types::api::NodeDelete;
 use kenger_types::inventory::DeployCommands;
 use kenger_types::{ClusterId, Share, Timestamp, parse};
 use tokio::net::TcpStream;
 
+use super::deploy::recovery::restore_variables;
 use super::layout::{Access, Layout, Service};
 use super::network::{self, CLOSED};
 use super::settings_file::SettingsFile;
 pub(crate) use super::setup::MachineArgs;
 use super::setup::Setup;
-use super::terminal::{confirm, say};
-use super::{CommandError, Result, init, systemd};
+use super::terminal::{confirm, say, warn};
+use super::{CommandError, Result, init, secret, systemd};
 use crate::settings::AUTO_PORTS;
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 const NOT_IN_BACKUP: &str = "
 The backup does not contain:
   - the applications' files and system packages
-  - the values of their variables: `--env NAME` takes one from your shell
   - their data: /var/lib/kenger-app-NAMESPACE, and databases
   - earlier versions for rollbacks, logs, systemd drop-ins, and your edits in /etc/kenger";
 
@@ -74,7 +74,8 @@ impl Restore<'_> {
 
         say("\nKenger is running with the state of the backup.\n");
         setup.describe()?;
-        describe_applications(state);
+        let member = secret::member_with(&layout.peer_secret()).ok().filter(|_| layout.is_system());
+        describe_applications(state, member.as_ref().map(|member| &member.peer_secret));
         if is_new {
             say(
                 "\nPoint your DNS records at this server. Revoke the lost server's tokens, which are listed as `open` above.",
@@ -147,8 +148,8 @@ async fn delete_lost_nodes(layout: &Layout, admin: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Prints the command of each application, and what else the operator must bring.
-pub(crate) fn describe_applications(state: &State) {
+/// Prints the command of each application, and what else the operator must bring. With the secret, restores their variables.
+pub(crate) fn describe_applications(state: &State, secret: Option<&PeerSecret>) {
     let mut lines = Vec::new();
     for namespace in state.namespaces() {
         let name = &namespace.name;
@@ -163,16 +164,31 @@ pub(crate) fn describe_applications(state: &State) {
         } else if let Some(split) = &namespace.split {
             versions.retain(|version| split.shares.of(version.as_str()) > Share::NONE);
         }
-        lines.extend(versions.iter().filter_map(|version| {
-            let unknown = || is_deployed.then(|| format!("# {name} {version}: its command was not recorded"));
-            commands.versions.get(version).cloned().or_else(unknown)
-        }));
+
+        let mut sealed =
+            secret.and_then(|secret| app_settings(secret.clone(), state, name)).unwrap_or_default();
+        for version in &versions {
+            let Some(command) = commands.versions.get(version) else {
+                lines
+                    .extend(is_deployed.then(|| format!("# {name} {version}: its command was not recorded")));
+                continue;
+            };
+            let restored =
+                restore_variables(name, version, sealed.remove(version).unwrap_or_default(), command);
+            lines.push(restored.unwrap_or_else(|error| {
+                warn(&format!("cannot restore the variables of {name}: {}", error.describe().0));
+                command.clone()
+            }));
+        }
     }
 
     // The deployment of another application creates such a user.
     lines.sort_by_key(|line| line.contains(" --user=kenger-app-"));
 
     say(NOT_IN_BACKUP);
+    if secret.is_some() && lines.iter().any(|line| line.contains(" --env=")) {
+        say("  - the values of the variables of `--env NAME`, which takes one from your shell");
+    }
     say(&match lines.is_empty() {
         true => "\nNo application of `kenger deploy` was running when the backup was written.".to_owned(),
         false => format!(

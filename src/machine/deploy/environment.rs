@@ -4,6 +4,7 @@ use std::path::Path;
 
 use kenger_types::{Invalid, parse};
 
+use super::names;
 use crate::machine::layout::{Access, Layout};
 
 /// Precedes the name of a variable that [affects the loader](Variable::affects_loader) until the application's program starts.
@@ -69,6 +70,11 @@ impl Variable {
 
 /// Reads a `.env` file. Unlike a shell, it substitutes nothing, so a password may contain `$`.
 pub(super) fn read(path: &Path) -> Result<Vec<Variable>, Invalid> {
+    // `kenger restore` names a version's own file.
+    if path.to_string_lossy().starts_with(&*Layout::System.app_file(names::PREFIX).to_string_lossy()) {
+        return read_installed(path);
+    }
+
     let text = parse::read_text(path)?.replace("\r\n", "\n").replace('\r', "\n");
     parse_file(path, &text, DOTENV_ESCAPES)
 }

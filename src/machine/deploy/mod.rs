@@ -21,6 +21,7 @@ mod lifecycle;
 mod machines;
 mod names;
 mod one_off;
+pub(super) mod recovery;
 mod registry;
 mod release;
 pub(super) mod repair;
