@@ -1,9 +1,10 @@
 //! `kenger restore` without a member's settings: sets this machine up as `init` does, with the state of a backup.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use kenger_api::restore::versions_in_use;
+use kenger_api::restore::{has_token, versions_in_use};
 use kenger_cluster::backup::BackupFile;
 use kenger_cluster::state::State;
 use kenger_cluster::{Env, PeerSecret, app_settings, certificates};
@@ -77,9 +78,7 @@ impl Restore<'_> {
         let member = secret::member_with(&layout.peer_secret()).ok().filter(|_| layout.is_system());
         describe_applications(state, member.as_ref().map(|member| &member.peer_secret));
         if is_new {
-            say(
-                "\nPoint your DNS records at this server. Revoke the lost server's tokens, which are listed as `open` above.",
-            );
+            describe_retirement(layout, &admin, state).await?;
         }
         Ok(())
     }
@@ -144,6 +143,27 @@ async fn delete_lost_nodes(layout: &Layout, admin: &Client) -> Result<()> {
         {
             admin.delete_node(&NodeDelete { id: Some(node.id), ..NodeDelete::default() }).await?;
         }
+    }
+    Ok(())
+}
+
+/// Prints the commands that end the access of the backup's machines.
+async fn describe_retirement(layout: &Layout, admin: &Client, state: &State) -> Result<()> {
+    let own = [CLOSED, network::address(layout)];
+    let claims = admin.token_claims().await?.into_iter().filter(|(name, _)| has_token(state, name.as_str()));
+    let commands: BTreeSet<_> = claims
+        .map(|(name, claim)| match claim.machine.address() {
+            Some(address) if !own.contains(&address) => format!("\n  kenger retire {address} --force"),
+            // `kenger retire` would take this address for the new server.
+            _ => format!("\n  kengerctl token revoke {name}"),
+        })
+        .collect();
+
+    say(
+        "\nPoint your DNS records at this server. The tokens that are listed as `open` above are still valid.",
+    );
+    if !commands.is_empty() {
+        say(&format!("Retire each server that is lost:\n{}", String::from_iter(commands)));
     }
     Ok(())
 }

@@ -91,6 +91,11 @@ pub fn versions_in_use(state: &State, ns: &NamespaceName) -> BTreeSet<ServiceVer
         .collect()
 }
 
+/// Returns whether a state has an issued token of this name.
+pub fn has_token(state: &State, name: &str) -> bool {
+    state.resource::<IssuedToken>(name).is_some()
+}
+
 fn describe(name: &str, token: &IssuedToken) -> String {
     let rights = &token.terms.rights;
     if rights.invites.is_empty() {
