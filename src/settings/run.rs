@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kenger_sdk::{Credentials, Endpoint};
 use kenger_types::api::NodeRegister;
+use kenger_types::inventory::worker_name;
 use kenger_types::metadata::VERSION_KEY;
 use kenger_types::{HealthPath, Host, Metadata, NamespaceName, Port, Weight, Zone};
 
@@ -54,10 +55,14 @@ pub(crate) struct RunConfig {
     pub(crate) notifies: bool,
     /// There is no program. The server at the host and the port may be on another machine.
     pub(crate) is_sidecar: bool,
+    /// The name of a program that has no port, and is no node.
+    pub(crate) worker: Option<String>,
 }
 
 #[derive(Debug)]
 pub(crate) enum PortChoice {
+    /// For a worker.
+    None,
     Fixed(Port),
     /// Never empty.
     Free(RangeInclusive<u16>),
@@ -160,12 +165,14 @@ impl Program for Run {
             .optional("TIME", |text| duration(text, &TIMEOUTS))
             .unwrap_or_default();
         let is_sidecar = sidecar(r, port.as_ref(), exit_when_lost.is_some());
+        let worker = worker(r);
+        let port = if worker.is_some() { Some(PortChoice::None) } else { port };
 
         if host.is_some() && host_file.is_some() {
             r.wrong("host_file", "host is given, too: remove one of them");
         }
         for (key, example) in [("namespace", "web"), ("port", "8080")] {
-            if r.source(key) == Source::Default {
+            if r.source(key) == Source::Default && (key != "port" || r.source("worker") == Source::Default) {
                 r.wrong(key, &format!("is needed, such as {example}"));
             }
         }
@@ -189,6 +196,7 @@ impl Program for Run {
             exit_when_lost,
             notifies,
             is_sidecar,
+            worker,
         })
     }
 }
@@ -227,6 +235,21 @@ fn supervision(r: &mut Reader) -> (Option<u8>, bool) {
         .help("Tell systemd when the program is healthy, for Type=notify. The program gets no NOTIFY_SOCKET")
         .switch(false);
     (exits.then_some(code), notifies)
+}
+
+/// Returns the name of a worker, and rejects the flags of a node. It may share its variables with a server.
+fn worker(r: &mut Reader) -> Option<String> {
+    let help = "Run a program without a port under this name. It gets the drain timeout to finish its job, and runs only \
+                while its version has not lost";
+    let name = r.setting("worker").help(help).optional("NAME", worker_name)?;
+    let keys = "port host host_file weight health_path meta zone heartbeat_interval drain_max exit_when_lost \
+                lost_exit_code notify hang_timeout sidecar";
+    for key in keys.split(' ') {
+        if r.source(key) == Source::Flag {
+            r.wrong(key, "does not apply to a worker; remove it");
+        }
+    }
+    Some(name)
 }
 
 /// Returns whether this is a sidecar, and rejects the settings that need a program.

@@ -4,6 +4,7 @@ mod process_tree;
 mod readiness;
 mod releases;
 mod sidecar;
+mod worker;
 
 use std::ffi::OsString;
 use std::io::Write;

@@ -3,7 +3,7 @@
 //! [`service`] keeps the node registered while the program serves, which [`probe`] and [`listeners`] find out, at an
 //! [`address`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
 //! stops the rest of its process [`tree`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
-//! A sidecar runs only the [`service`], for a server that something else starts and stops.
+//! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service.
 
 pub(crate) mod address;
 mod health_check;
@@ -22,9 +22,11 @@ use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::pin::pin;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use kenger_sdk::Client;
+use kenger_types::inventory::CrashReport;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -38,6 +40,9 @@ use program::Program;
 use service::Service;
 use signals::Signals;
 use standing::Standing;
+
+/// How long an unavailable registry delays the restart after a crash.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 #[command(override_usage = "kenger run [OPTIONS] -- PROGRAM [ARGUMENT]...
@@ -117,7 +122,7 @@ async fn run_program(command: &[OsString], config: RunConfig, registered_ports: 
             return exit::UNAVAILABLE;
         }
     };
-    let mut service = Service::new(&config, client.clone(), port.number);
+    let mut service = port.as_ref().map(|port| Service::new(&config, client.clone(), port.number));
     let mut signals = match Signals::listen() {
         Ok(signals) => signals,
         Err(error) => {
@@ -125,7 +130,7 @@ async fn run_program(command: &[OsString], config: RunConfig, registered_ports: 
             return exit::SOFTWARE;
         }
     };
-    let mut program = match Program::start(command, &port, &config) {
+    let mut program = match Program::start(command, port.as_ref(), &config) {
         Ok(program) => program,
         Err(error) => {
             tracing::error!("cannot start {}: {error}", command[0].display());
@@ -134,21 +139,46 @@ async fn run_program(command: &[OsString], config: RunConfig, registered_ports: 
     };
 
     let lost = async {
-        let Some(code) = config.exit_when_lost else { return std::future::pending().await };
-        let standing = Standing::new(client, &config);
+        let Some(code) = lost_exit_code(&config) else { return std::future::pending().await };
+        let standing = Standing::new(client.clone(), &config);
         tracing::info!("stopping, because this version {}", standing.until_lost().await);
         if config.notifies {
             notify::stopping();
         }
         code
     };
-    Box::pin(supervise(&mut program, &mut signals, &mut service, lost)).await
+    let (code, was_stopped) = Box::pin(supervise(&mut program, &mut signals, service.as_mut(), lost)).await;
+    if code != exit::OK && !was_stopped && lost_exit_code(&config).is_some() {
+        report_crash(&client, &config).await;
+    }
+    code
+}
+
+/// Returns `None` for a program that ignores rollouts.
+fn lost_exit_code(config: &RunConfig) -> Option<u8> {
+    config.worker.as_ref().map(|_| exit::OK).or(config.exit_when_lost)
+}
+
+async fn report_crash(client: &Client, config: &RunConfig) {
+    let Ok(version) = config.metadata.version().unwrap_or_default().parse() else { return };
+    let report = CrashReport::new(config.namespace.clone(), version, config.worker.clone());
+    if !matches!(tokio::time::timeout(REPORT_TIMEOUT, client.report_crash(&report)).await, Ok(Ok(()))) {
+        tracing::warn!("cannot report the crash to the registry");
+    }
 }
 
 /// Returns the exit code if the version has lost already. A program that crashes at its start would otherwise be restarted for ever.
 async fn exit_before_start(config: &RunConfig) -> Option<u8> {
-    let code = config.exit_when_lost?;
-    let defeat = Standing::new(client(config).ok()?, config).has_lost().await?;
+    let code = lost_exit_code(config)?;
+    let standing = Standing::new(client(config).ok()?, config);
+    let defeat = standing.has_lost().await?;
+    // Its server may still run, and an operator may give that requests again.
+    if config.worker.is_some() {
+        tracing::info!("standing by, because this version {defeat}");
+        standing.until_needed().await;
+        return None;
+    }
+
     tracing::info!(
         "not starting, because this version {defeat}; to try again: kengerctl rollout start --again"
     );
@@ -171,18 +201,22 @@ fn client(config: &RunConfig) -> Result<Client, kenger_sdk::Error> {
 
 /// Waits until the program and its descendants have exited, and returns the program's exit code. A stop signal reaches the
 /// program only after its node is deregistered, because the gateways send it requests until then. If `lost` completes first, it
-/// acts as a stop signal, and its result is the exit code.
+/// acts as a stop signal, and its result is the exit code. Also returns whether the program was asked to stop.
 async fn supervise(
     program: &mut Program,
     signals: &mut Signals,
-    service: &mut Service<'_>,
+    service: Option<&mut Service<'_>>,
     lost: impl Future<Output = u8>,
-) -> u8 {
+) -> (u8, bool) {
     let mut lost = pin!(lost);
     let mut lost_code = None;
     let drain = CancellationToken::new();
     let server_exited = CancellationToken::new();
     let mut registration = pin!(async {
+        let Some(service) = service else {
+            server_exited.run_until_cancelled(drain.cancelled()).await;
+            return;
+        };
         server_exited.run_until_cancelled(Box::pin(service.keep_registered(drain.clone()))).await;
         // Does nothing if the node was drained.
         service.deregister().await;
@@ -234,7 +268,7 @@ async fn supervise(
         if let Some(code) = program.poll_shutdown()
             && is_deregistered
         {
-            return lost_code.unwrap_or(code);
+            return (lost_code.unwrap_or(code), lost_code.is_some() || requested_at.is_some());
         }
         next_poll.set(sleep(shutdown::POLL_INTERVAL));
     }

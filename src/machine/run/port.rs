@@ -37,9 +37,10 @@ impl ProgramPort {
     ///
     /// # Errors
     /// All ports of the range are in use.
-    pub(super) fn choose(config: &RunConfig, registered: &[u16]) -> Result<Self, String> {
+    pub(super) fn choose(config: &RunConfig, registered: &[u16]) -> Result<Option<Self>, String> {
         let range = match &config.port {
-            PortChoice::Fixed(number) => return Ok(Self { number: *number, reservation: None }),
+            PortChoice::None => return Ok(None),
+            PortChoice::Fixed(number) => return Ok(Some(Self { number: *number, reservation: None })),
             PortChoice::Free(range) => range,
         };
 
@@ -51,6 +52,7 @@ impl ProgramPort {
         candidates
             .into_iter()
             .find_map(reserve)
+            .map(Some)
             .ok_or_else(|| format!("all ports from {} to {} are in use", range.start(), range.end()))
     }
 
@@ -62,7 +64,7 @@ impl ProgramPort {
 
 /// Returns the ports at which the registry has this version on this machine.
 pub(super) async fn registered(client: &Client, config: &RunConfig) -> Vec<u16> {
-    if matches!(config.port, PortChoice::Fixed(_)) {
+    if !matches!(config.port, PortChoice::Free(_)) {
         return Vec::new();
     }
 

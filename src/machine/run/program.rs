@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
 use std::path::{self, PathBuf};
 use std::process::{self, Command};
+use std::time::Duration;
 
 use kenger_sdk::Credentials;
 use kenger_types::trust::variable;
@@ -32,12 +33,18 @@ pub(super) struct Program {
     exit_code: Option<u8>,
     tree: Tree,
     shutdown: Option<Shutdown>,
+    /// How long a worker may take to finish its job.
+    stop_timeout: Option<Duration>,
 }
 
 impl Program {
     /// Starts the program. The first word of `command` is its name. Must be called before there are other threads.
-    pub(super) fn start(command: &[OsString], port: &ProgramPort, config: &RunConfig) -> io::Result<Self> {
-        let tree = Tree::new(port.number);
+    pub(super) fn start(
+        command: &[OsString],
+        port: Option<&ProgramPort>,
+        config: &RunConfig,
+    ) -> io::Result<Self> {
+        let tree = Tree::new(port.map(|port| port.number));
         // Orphans become children of this process instead of PID 1, so that they stay in the tree.
         if let Err(error) = set_child_subreaper(true) {
             tracing::warn!(%error, "cannot adopt orphans: the program must stop its child processes itself");
@@ -63,7 +70,7 @@ impl Program {
             hand_over_pid_variable(&mut command, name)?;
         }
         hand_over_trust(&mut command, &config.credentials)?;
-        if port.is_chosen() {
+        if let Some(port) = port.filter(|port| port.is_chosen()) {
             set_variable(&mut command, "PORT", Some(port.number.to_string().into()))?;
         }
         if config.notifies {
@@ -72,7 +79,13 @@ impl Program {
         }
 
         let pid = Pid::from_raw(command.spawn()?.id().cast_signed());
-        Ok(Self { pid, exit_code: None, tree, shutdown: None })
+        Ok(Self {
+            pid,
+            exit_code: None,
+            tree,
+            shutdown: None,
+            stop_timeout: port.is_none().then_some(config.drain),
+        })
     }
 
     /// Returns the program's PID until it has exited. After that, the kernel may reuse it.
@@ -86,7 +99,7 @@ impl Program {
 
     /// Returns whether any process of the tree listens on the port.
     pub(super) fn is_listening(&self) -> bool {
-        self.tree.read().iter().any(|process| process.listens)
+        self.tree.read().iter().any(|process| process.serves)
     }
 
     pub(super) fn is_stopping(&self) -> bool {
@@ -99,7 +112,7 @@ impl Program {
         let program = self.running_pid();
         match &mut self.shutdown {
             Some(shutdown) => shutdown.repeat(&tree, program, signal),
-            None => self.shutdown = Some(Shutdown::begin(&tree, signal)),
+            None => self.shutdown = Some(Shutdown::begin(&tree, signal, self.stop_timeout)),
         }
         self.signal(signal);
     }
@@ -130,7 +143,7 @@ impl Program {
     pub(super) fn reload(&self, signal: Signal) {
         let tree = self.tree.read();
         let handler =
-            tree.iter().find(|process| process.listens && process.catches(signal) && !process.is_npm());
+            tree.iter().find(|process| process.serves && process.catches(signal) && !process.is_npm());
         if handler.is_none_or(|handler| kill(handler.id.pid, signal).is_err()) {
             self.signal(signal);
         }

@@ -56,7 +56,7 @@ impl<'a> Service<'a> {
             port,
             others,
             readiness,
-            tree: Tree::new(port),
+            tree: Tree::new(Some(port)),
             registration: None,
             registered: None,
         }
@@ -214,7 +214,7 @@ impl<'a> Service<'a> {
                  --port \"$PORT\"'`. If the port cannot be changed, use `kenger run --port NUMBER`",
                 self.port
             ),
-            PortChoice::Fixed(_) => format!("0.0.0.0:{}", self.port),
+            _ => format!("0.0.0.0:{}", self.port),
         };
 
         match addresses.first() {

@@ -25,7 +25,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Shutdown {
     processes: HashMap<ProcessId, Progress>,
-    program_exited_at: Option<Instant>,
+    kill_at: Option<Instant>,
 }
 
 struct Progress {
@@ -38,13 +38,13 @@ struct Progress {
 
 impl Progress {
     fn new(process: &Descendant, delay: Duration) -> Self {
-        Self { is_server: process.listens, delay, abandoned_at: None, is_signalled: false }
+        Self { is_server: process.serves, delay, abandoned_at: None, is_signalled: false }
     }
 }
 
 impl Shutdown {
-    /// `tree` is the state just before the program receives `signal`.
-    pub(super) fn begin(tree: &[Descendant], signal: Signal) -> Self {
+    /// `tree` is the state just before the program receives `signal`. A `timeout` replaces [`KILL_TIMEOUT`], and begins now.
+    pub(super) fn begin(tree: &[Descendant], signal: Signal, timeout: Option<Duration>) -> Self {
         let progress = |process: &Descendant| {
             // SIGINT goes to the whole process group.
             let may_receive =
@@ -52,14 +52,18 @@ impl Shutdown {
             let delay = if may_receive { FORWARD_DELAY } else { SETTLE_DELAY };
             (process.id, Progress::new(process, delay))
         };
-        Self { processes: tree.iter().map(progress).collect(), program_exited_at: None }
+        Self {
+            processes: tree.iter().map(progress).collect(),
+            kill_at: timeout.map(|timeout| Instant::now() + timeout),
+        }
     }
 
     /// Sends the signals that are due. `program` is `None` once it has exited. Returns whether the shutdown is complete.
     pub(super) fn advance(&mut self, tree: &[Descendant], program: Option<Pid>) -> bool {
-        if program.is_none()
-            && self.program_exited_at.get_or_insert_with(Instant::now).elapsed() >= KILL_TIMEOUT
-        {
+        if program.is_none() {
+            self.kill_at.get_or_insert_with(|| Instant::now() + KILL_TIMEOUT);
+        }
+        if self.kill_at.is_some_and(|kill_at| Instant::now() >= kill_at) {
             tree.iter().for_each(|process| send(process, Signal::SIGKILL));
             return true;
         }
@@ -68,7 +72,7 @@ impl Shutdown {
         for process in tree {
             let progress =
                 self.processes.entry(process.id).or_insert_with(|| Progress::new(process, FORWARD_DELAY));
-            progress.is_server |= process.listens;
+            progress.is_server |= process.serves;
             is_serving |= progress.is_server;
         }
 
@@ -76,7 +80,7 @@ impl Shutdown {
             let Some(progress) = self.processes.get_mut(&process.id) else { continue };
             // A server that has closed its port is shutting down. It may need the other processes, such as a log pipe or a
             // database proxy, until it exits.
-            let must_stop = if progress.is_server { process.listens } else { !is_serving };
+            let must_stop = if progress.is_server { process.serves } else { !is_serving };
             if progress.is_signalled || !must_stop || !is_abandoned(process, tree) {
                 continue;
             }
@@ -107,7 +111,7 @@ fn is_abandoned(process: &Descendant, tree: &[Descendant]) -> bool {
     // (POSIX.1-2017, Shell Command Language, 2.11).
     let defers_trap =
         || parent.catches(Signal::SIGTERM) && !process.ignores(Signal::SIGINT) && parent.is_shell();
-    process.listens && (parent.ignores(Signal::SIGTERM) || defers_trap())
+    process.serves && (parent.ignores(Signal::SIGTERM) || defers_trap())
 }
 
 fn send(process: &Descendant, signal: Signal) {

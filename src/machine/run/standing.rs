@@ -33,6 +33,13 @@ impl Standing {
         }
     }
 
+    /// Waits until a version that has lost is needed again.
+    pub(super) async fn until_needed(&self) {
+        while !matches!(self.check().await, Ok(None)) {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     /// Returns how the version has lost, if it has. An unavailable registry delays this by [`CHECK_INTERVAL`].
     pub(super) async fn has_lost(&self) -> Option<String> {
         tokio::time::timeout(CHECK_INTERVAL, self.check()).await.ok()?.ok()?

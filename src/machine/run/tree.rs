@@ -1,6 +1,7 @@
 //! Reads the process tree below `kenger run` from `/proc`.
 
 use std::collections::HashSet;
+use std::iter::successors;
 
 use kenger_types::Port;
 use nix::sys::signal::Signal;
@@ -26,8 +27,8 @@ impl ProcessId {
 
 pub(super) struct Descendant {
     pub(super) id: ProcessId,
-    /// Whether this process or one of its descendants listens on the program's port.
-    pub(super) listens: bool,
+    /// Whether this process or one of its descendants listens on the program's port, or [is a worker](Self::is_worker).
+    pub(super) serves: bool,
     /// The parent's index in the tree. `None` if the parent is `kenger run`.
     pub(super) parent: Option<usize>,
     stat: Stat,
@@ -46,6 +47,11 @@ impl Descendant {
         has_signal(self.stat.sigignore, signal)
     }
 
+    /// A process that handles SIGTERM can finish its job. Wrappers handle it too.
+    fn is_worker(&self) -> bool {
+        self.catches(Signal::SIGTERM) && !self.is_npm() && !self.is_shell()
+    }
+
     /// npm catches signals that it does not forward. Its process title is `npm COMMAND`.
     pub(super) fn is_npm(&self) -> bool {
         self.name().split(' ').next() == Some("npm")
@@ -60,14 +66,15 @@ impl Descendant {
 
 /// The program and all processes that it has started, in any process group or session.
 pub(super) struct Tree {
-    port: Port,
+    /// `None` for a worker.
+    port: Option<Port>,
     /// Processes that a script started before `exec kenger run`, such as the reader of its log.
     unrelated: HashSet<ProcessId>,
 }
 
 impl Tree {
     /// Must be called before the program is started.
-    pub(super) fn new(port: Port) -> Self {
+    pub(super) fn new(port: Option<Port>) -> Self {
         let mut tree = Self { port, unrelated: HashSet::new() };
         tree.unrelated = tree.read().iter().map(|process| process.id).collect();
         tree
@@ -83,20 +90,25 @@ impl Tree {
         while let Some((pid, parent)) = parents.pop() {
             for stat in rest.extract_if(.., |stat| stat.ppid == pid) {
                 parents.push((stat.pid, Some(tree.len())));
-                tree.push(Descendant { id: ProcessId::of(&stat), listens: false, parent, stat });
+                tree.push(Descendant { id: ProcessId::of(&stat), serves: false, parent, stat });
             }
         }
         if tree.is_empty() {
             return tree;
         }
 
-        let listeners = listeners::on_port(self.port);
+        let listeners = self.port.map(listeners::on_port);
         for index in (0..tree.len()).rev() {
-            let process = &mut tree[index];
-            process.listens =
-                process.listens || !listeners::sockets_of(process.id.pid).is_disjoint(&listeners);
-            if let Some(parent) = process.parent {
-                tree[parent].listens |= tree[index].listens;
+            let process = &tree[index];
+            let mut ancestors = successors(process.parent, |parent| tree[*parent].parent);
+            tree[index].serves = process.serves
+                || match &listeners {
+                    Some(listeners) => !listeners::sockets_of(process.id.pid).is_disjoint(listeners),
+                    // The children of a worker are its jobs.
+                    None => process.is_worker() && !ancestors.any(|ancestor| tree[ancestor].is_worker()),
+                };
+            if let Some(parent) = tree[index].parent {
+                tree[parent].serves |= tree[index].serves;
             }
         }
         tree

@@ -36,7 +36,7 @@ fn assert_graceful_stop(command: Command, sent: Signal, received: Signal) {
 }
 
 /// Runs the cases concurrently, because they mostly wait. A failure shows the case as the name of its thread.
-fn for_each(cases: &[&str], test: impl Fn(&str) + Sync) {
+pub(super) fn for_each(cases: &[&str], test: impl Fn(&str) + Sync) {
     thread::scope(|scope| {
         for case in cases {
             thread::Builder::new().name((*case).to_owned()).spawn_scoped(scope, || test(case)).unwrap();
