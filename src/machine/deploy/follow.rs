@@ -178,6 +178,7 @@ impl Deployment {
                     None
                 }
             };
+            // Members of earlier releases accept no reports of crashes.
             if self.is_new()
                 && let Some(failure) = startup::crashed_worker(&self.release).await?
             {
@@ -195,7 +196,9 @@ impl Deployment {
     }
 
     async fn fail(&self, registry: &Registry, problem: &str) -> Result<()> {
-        let failure = startup::Failure { unit: self.release.unit(), problem: problem.to_owned() };
+        let worker = registry.crashed_worker(&self.release.version).await;
+        let unit = worker.map_or_else(|| self.release.unit(), |name| self.release.unit().worker(&name));
+        let failure = startup::Failure { unit, problem: problem.to_owned() };
         Err(self.fail_with(registry, &failure).await)
     }
 

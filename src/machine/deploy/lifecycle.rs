@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
+use kenger_types::inventory::worker_name;
 use kenger_types::parse;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,6 @@ use crate::machine::{CommandError, Result};
 /// Unlike dash, it replaces itself with a simple command, which then gets the stop signal.
 pub(super) const SHELL: &str = "/bin/bash";
 const WORKERS_MAX: usize = 32;
-const WORKER_NAME_MAX_BYTES: usize = 32;
 const START_SECONDS: u64 = 60;
 const HANG_SECONDS: u64 = 60;
 const DRAIN_SECONDS: u64 = 300;
@@ -133,18 +133,10 @@ impl CommandFlags {
     }
 }
 
-/// Names are in lower case, so that `QUEUE=mail rake work` is not taken for a worker named `QUEUE`.
 fn worker(text: &str) -> Result<(String, String), String> {
-    let is_name = |name: &str| {
-        (1..=WORKER_NAME_MAX_BYTES).contains(&name.len())
-            && name.chars().all(|char| matches!(char, 'a'..='z' | '0'..='9' | '-' | '_'))
-    };
-    match text.split_once('=') {
-        Some((name, command)) if is_name(name.trim()) => Ok((name.trim().to_owned(), command.to_owned())),
-        _ => Err(format!(
-            "must begin with a name of up to {WORKER_NAME_MAX_BYTES} of a-z, 0-9, - and _, as in 'jobs=rq worker'"
-        )),
-    }
+    let (name, command) = text.split_once('=').unwrap_or_default();
+    let name = worker_name(name.trim()).map_err(|error| format!("{error}, as in 'jobs=rq worker'"))?;
+    Ok((name, command.to_owned()))
 }
 
 fn seconds(text: &str) -> Result<u64, String> {

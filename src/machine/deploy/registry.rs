@@ -152,10 +152,19 @@ impl Registry {
 
     /// Returns whether the reason of a rollout has a code. False if the registry does not respond.
     pub(super) async fn has_reason(&self, rollout: &Rollout, code: &str) -> bool {
+        self.reason(rollout).await.is_some_and(|reason| reason.has(code))
+    }
+
+    async fn reason(&self, rollout: &Rollout) -> Option<Reason> {
         let listed =
             self.client.rollouts_with_details(Some(&self.namespace), Consistency::Linearizable).await;
-        let history = listed.ok().and_then(|mut listed| listed.data.pop());
-        history.and_then(|history| history.extension.reason(rollout)).is_some_and(|reason| reason.has(code))
+        listed.ok()?.data.pop()?.extension.reason(rollout)
+    }
+
+    /// Returns the worker whose crash has ended the last rollout of a version.
+    pub(super) async fn crashed_worker(&self, version: &ServiceVersion) -> Option<String> {
+        let rollout = self.rollouts().await.ok()?.into_iter().find(|rollout| rollout.to == *version)?;
+        Some(self.reason(&rollout).await?.argument("worker")?.text().to_owned())
     }
 
     pub(super) async fn routes(&self) -> Result<Vec<RouteKey>> {

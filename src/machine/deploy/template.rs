@@ -1,4 +1,4 @@
-//! Writes the units of one version: the program under `kenger run`, its spare, and its workers.
+//! Writes the units of one version: the program, its spare and its workers, each under `kenger run`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -18,6 +18,8 @@ use crate::machine::systemd::{self, HIDDEN_DIRECTORIES, quote, quote_argument};
 const LOST: u8 = 119;
 /// After a reboot, a program may need much longer than at its deployment.
 const UNIT_START_TIMEOUT_MIN: Duration = Duration::from_secs(300);
+/// systemd waits this much longer than `kenger run`, which logs what it kills.
+const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// The hooks run as root, so they must not search the application's `PATH`.
 const SYSTEMCTL: &str = "/bin/systemctl";
 pub(super) const ENV: &str = "/usr/bin/env";
@@ -32,7 +34,7 @@ impl Definition {
             self.write(
                 &self.unit.worker(name),
                 &format!("PartOf={}\n", self.unit),
-                &self.worker(name, command),
+                &self.worker(name, command)?,
             )?;
         }
         self.write(&self.unit, "", &(self.server()? + &self.supervision()))?;
@@ -77,16 +79,28 @@ WantedBy=multi-user.target
         Layout::System.write(&unit.file(), &text, Access::Everyone)
     }
 
-    fn server(&self) -> Result<String> {
+    /// Returns the start of a `kenger run` command.
+    fn supervisor(&self, options: impl IntoIterator<Item = String>) -> Result<String> {
         let Unit { namespace, version, .. } = &self.unit;
-        let mut options = vec![format!("--namespace={namespace}"), format!("--version={version}")];
-        options.extend(self.invocation.health_path.as_ref().map(|path| format!("--health-path={path}")));
+        let options =
+            [format!("--namespace={namespace}"), format!("--version={version}")].into_iter().chain(options);
+        let options = options.map(quote_argument).collect::<Vec<_>>().join(" ");
+        Ok(format!(
+            "{} run {options} --members-file=%C/{}/members",
+            quote(systemd::program()?),
+            names::user(namespace)
+        ))
+    }
+
+    fn server(&self) -> Result<String> {
+        let namespace = &self.unit.namespace;
+        let options = self.invocation.health_path.iter().map(|path| format!("--health-path={path}"));
 
         Ok(format!(
             r"Type=notify
 ExecStartPre=-+{NFT} --file {firewall}
-ExecStart={kenger} run {options} \
-    --port=auto --host-file={address} --members-file=%C/{home}/members \
+ExecStart={supervisor} \
+    --port=auto --host-file={address} \
     --notify --exit-when-lost --lost-exit-code={LOST} --drain-max={drain}s --hang-timeout={hang}s \
     -- {command}
 ExecReload=/bin/kill -HUP $MAINPID
@@ -95,10 +109,8 @@ TimeoutStartSec={start}
 SyslogIdentifier={namespace}
 ",
             firewall = Layout::System.firewall().display(),
-            kenger = quote(systemd::program()?),
-            options = options.iter().map(quote_argument).collect::<Vec<_>>().join(" "),
+            supervisor = self.supervisor(options)?,
             address = Layout::System.address().display(),
-            home = names::user(namespace),
             drain = self.lifecycle.drain_timeout().as_secs(),
             hang = self.lifecycle.hang_timeout().as_secs(),
             command = self.command_line(
@@ -125,13 +137,15 @@ RestartSec=1
         )
     }
 
-    fn worker(&self, name: &str, command: &str) -> String {
-        format!(
-            "ExecStart={}\nRestart=always\nRestartSec=3\nSuccessExitStatus=143\nTimeoutStopSec={}\nSyslogIdentifier={}-{name}\n",
+    fn worker(&self, name: &str, command: &str) -> Result<String> {
+        let drain = self.lifecycle.drain_timeout();
+        Ok(format!(
+            "ExecStart={} -- {}\nRestart=always\nRestartSec=3\nSuccessExitStatus=143\nTimeoutStopSec={}\nSyslogIdentifier={}-{name}\n",
+            self.supervisor([format!("--worker={name}"), format!("--drain={}s", drain.as_secs())])?,
             self.command_line([SHELL, "-c", command].map(OsString::from)),
-            self.lifecycle.drain_timeout().as_secs(),
+            (drain + STOP_MARGIN).as_secs(),
             self.unit.namespace
-        )
+        ))
     }
 
     fn command_line(&self, command: impl IntoIterator<Item = OsString>) -> String {

@@ -148,7 +148,11 @@ async fn run_program(command: &[OsString], config: RunConfig, registered_ports: 
         code
     };
     let (code, was_stopped) = Box::pin(supervise(&mut program, &mut signals, service.as_mut(), lost)).await;
-    if code != exit::OK && !was_stopped && lost_exit_code(&config).is_some() {
+    // SIGTERM from elsewhere, such as an operator's `kill`, is no crash.
+    if ![exit::OK, 128 + Signal::SIGTERM as u8].contains(&code)
+        && !was_stopped
+        && lost_exit_code(&config).is_some()
+    {
         report_crash(&client, &config).await;
     }
     code
