@@ -1,6 +1,6 @@
 //! `kenger run`: runs any program as a node. The program needs no code for the registry.
 //!
-//! [`service`] keeps the node registered while the program serves, which [`probe`] and [`listeners`] find out, at an
+//! [`service`] keeps the node registered while the program serves, which [`probe`], [`listeners`] and [`traffic`] find out, at an
 //! [`address`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
 //! stops the rest of its process [`tree`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
 //! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service.
@@ -16,6 +16,7 @@ mod service;
 mod shutdown;
 mod signals;
 pub(crate) mod standing;
+mod traffic;
 mod tree;
 
 use std::ffi::OsString;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::health_check::{HealthCheck, HealthCheckSource};
 use super::listeners::OtherListeners;
 use super::readiness::Readiness;
+use super::traffic::Traffic;
 
 /// The wait after the first failed check. It doubles until [`RECHECK_MAX`].
 const RECHECK_MIN: Duration = Duration::from_millis(50);
@@ -204,7 +205,7 @@ impl Probe {
     }
 
     /// Waits until two checks in a row have had no response, each for half of `limit`. Any status is a response: a restart does not
-    /// repair a database that is down.
+    /// repair a database that is down. A program that moves bytes meanwhile is busy, as with a long export.
     pub(super) async fn until_hung(&self, check: &HealthCheck, limit: Duration) {
         let patience = (limit / 2).max(check.policy.timeout.map_or(CHECK_TIMEOUT, Period::get));
         let responds = async || {
@@ -218,7 +219,11 @@ impl Probe {
 
         loop {
             sleep(HANG_CHECK_INTERVAL.min(patience)).await;
-            if !responds().await && !responds().await {
+            let before = Traffic::on(self.address.port());
+            if !responds().await
+                && !responds().await
+                && !Traffic::on(self.address.port()).has_flowed_since(&before)
+            {
                 return;
             }
         }
