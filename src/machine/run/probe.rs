@@ -182,7 +182,11 @@ impl Probe {
                 "{url} does not respond within {timeout:?}; choose a faster page with --health-path, or allow more time with \
                  `kengerctl policy set NAMESPACE --health-timeout 10s`"
             )),
-            Err(error) if error.is_connect() && address.ip().is_loopback() => {
+            // On this machine, the report says where the program listens, once it does.
+            Err(error)
+                if error.is_connect()
+                    && (address.ip().is_loopback() || UdpSocket::bind((address.ip(), 0)).is_ok()) =>
+            {
                 Err(format!("{address} refuses connections"))
             }
             Err(error) if error.is_connect() => {
