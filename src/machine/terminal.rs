@@ -2,9 +2,12 @@
 
 use std::io::{Write, stderr, stdout};
 
-use kengerctl::shared::plain;
-
 use super::{CommandError, Result};
+
+/// Escapes what a terminal would interpret, but keeps the tabs of stack traces.
+fn plain(text: &str) -> String {
+    text.split('\t').map(kengerctl::shared::plain).collect::<Vec<_>>().join("\t")
+}
 
 pub(crate) fn say(text: &str) {
     let _ = writeln!(stdout(), "{}", plain(text));
