@@ -19,6 +19,8 @@ pub(super) struct Options {
     /// The version gets all requests once it is healthy.
     pub(super) is_immediate: bool,
     pub(super) is_rollback: bool,
+    /// The code has run here, so it needs no migration.
+    pub(super) skips_before: bool,
     /// The version may have lost before.
     pub(super) again: bool,
     /// The rollout of another version is aborted.
@@ -121,7 +123,7 @@ impl Deployment {
             let problem = "was not started, because the command was interrupted".to_owned();
             return Ok(Some(Failure { unit: unit.clone(), problem }));
         }
-        if !self.options.is_rollback
+        if !self.options.skips_before
             && let Some(failure) = one_off::run_before(definition, interrupt).await?
         {
             return Ok(Some(failure));

@@ -74,6 +74,9 @@ pub(crate) struct DeployCommand {
     /// Roll back even if the files of the previous version have changed
     #[arg(long, requires = "rollback", conflicts_with = "program")]
     force: bool,
+    /// See [`Options::skips_before`].
+    #[arg(skip)]
+    skips_before: bool,
 }
 
 #[derive(Args)]
@@ -184,7 +187,8 @@ async fn prepare(
     let RolloutFlags { now, again, replace } = command.rollout;
     let is_immediate =
         now || definition.lifecycle.stop_first || (previous.is_none() && registry.is_abandoned().await?);
-    let options = Options { is_immediate, is_rollback: false, again, replace };
+    let options =
+        Options { is_immediate, is_rollback: false, skips_before: command.skips_before, again, replace };
     if let Some(running) = previous.filter(|_| is_running) {
         check_unchanged(&definition, &running, registry).await?;
         return Ok((definition, running, options));

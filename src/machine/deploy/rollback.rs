@@ -74,7 +74,8 @@ pub(super) async fn begin(
     if let Some(latest) = history.releases.first() {
         show_difference(registry, &latest.version, &version);
     }
-    let options = Options { is_immediate: true, is_rollback: true, again: true, replace: true };
+    let options =
+        Options { is_immediate: true, is_rollback: true, skips_before: true, again: true, replace: true };
     Deployment::begin(registry, &definition, release, options, interrupt).await.map(Some)
 }
 

@@ -26,6 +26,9 @@ pub(crate) struct SetCommand {
     /// A name for the new version [default: the current one with -env1, -env2 and so on]
     #[arg(long, value_parser = version)]
     version: Option<ServiceVersion>,
+    /// Run the command of --before although the files are unchanged, for example for a new database
+    #[arg(long)]
+    migrate: bool,
     #[command(flatten)]
     lifecycle: LifecycleFlags,
     #[command(flatten)]
@@ -33,7 +36,7 @@ pub(crate) struct SetCommand {
 }
 
 pub(super) async fn release(command: SetCommand) -> Result<()> {
-    let SetCommand { namespace, env, variables, version, lifecycle, rollout } = command;
+    let SetCommand { namespace, env, variables, version, migrate, lifecycle, rollout } = command;
     let registry = Registry::new(&namespace)?;
     let current = installed::current(&registry).await?;
     let definition = installed::definition(&current, &registry)?;
@@ -44,7 +47,18 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
             names.join(", ")
         )));
     }
-    if let Some(changes) = current.files.changes() {
+    let changes = current.files.changes();
+    let skips_before = changes.is_none() && !migrate;
+    match current.lifecycle.before {
+        None if migrate => {
+            return Err(CommandError::Usage(format!("--migrate: {namespace} has no --before")));
+        }
+        Some(_) if skips_before => {
+            remark("note: --before does not run for unchanged files, unless you add --migrate");
+        }
+        _ => {}
+    }
+    if let Some(changes) = changes {
         warn(&format!("this also releases the files that have changed since {}: {changes}", current.version));
     }
     let version = match version {
@@ -61,6 +75,7 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         rollout,
         rollback: false,
         force: false,
+        skips_before,
     })
     .await
 }
