@@ -12,8 +12,8 @@ use crate::machine::{CommandError, Result};
 /// The number of versions that a machine keeps for rollbacks.
 const RELEASES_KEPT: usize = 10;
 
-/// Stops the versions on this machine that get no requests, and forgets the oldest.
-pub(super) async fn stop_losers(registry: &Registry) -> Result<()> {
+/// Stops the versions on this machine that get no requests, and forgets the oldest. `deployed` is `None` after a rollback.
+pub(super) async fn stop_losers(registry: &Registry, deployed: Option<&ServiceVersion>) -> Result<()> {
     // They are the last resort while the winner is down.
     if registry.serving().await?.is_empty() {
         return Ok(());
@@ -28,8 +28,11 @@ pub(super) async fn stop_losers(registry: &Registry) -> Result<()> {
             || rollout.is_some_and(|rollout| [&rollout.from, &rollout.to].contains(&version))
     };
 
+    // Later versions belong to the next deployment.
+    let releases = Release::all(&registry.namespace)?;
+    let later = releases.iter().position(|release| Some(&release.version) == deployed).unwrap_or_default();
     let mut stopping = Vec::new();
-    for (age, release) in Release::all(&registry.namespace)?.into_iter().enumerate() {
+    for (age, release) in releases.into_iter().enumerate().skip(later) {
         if is_needed(&release.version) {
             continue;
         }

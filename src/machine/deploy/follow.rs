@@ -84,7 +84,7 @@ impl Deployment {
         let rollout = match stage {
             Stage::Decided(rollout) => rollout.map(|rollout| *rollout),
             Stage::RollingOut(id) => Some(self.watch(registry, id).await?),
-            Stage::AwaitsMachines => return stop_losers(registry).await,
+            Stage::AwaitsMachines => return stop_losers(registry, Some(&self.release.version)).await,
         };
 
         match rollout.filter(|rollout| rollout.state != RolloutState::Done) {
@@ -207,7 +207,7 @@ impl Deployment {
         History::update(registry, |history| history.confirm(version, self.options.is_rollback)).await?;
 
         registry.await_gateways().await?;
-        stop_losers(registry).await?;
+        stop_losers(registry, (!self.options.is_rollback).then_some(version)).await?;
         for host in self.hosts_before.difference(&registry.serving_hosts().await?) {
             warn(&format!("{host} no longer serves {namespace}; run this command there too"));
         }

@@ -30,17 +30,18 @@ mod rollback;
 mod settings;
 mod startup;
 mod template;
+mod turn;
 mod unit;
 
 use std::fs::File;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use kenger_types::{NamespaceName, ServiceVersion, parse};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::machine::layout::Layout;
 use crate::machine::terminal::remark;
 use crate::machine::{self, CommandError, Result, systemd};
 use crate::process::StopSignals;
@@ -51,6 +52,7 @@ use history::History;
 use registry::Registry;
 use release::Release;
 use settings::Settings;
+use turn::lock;
 use unit::Unit;
 
 #[derive(Args)]
@@ -69,7 +71,7 @@ pub(crate) struct DeployCommand {
     #[command(flatten)]
     rollout: RolloutFlags,
     /// Roll back to the previous version now, or to --version. During a rollout, abort it
-    #[arg(long, conflicts_with_all = ["program", "dir", "env", "env_file", "unset", "user", "health_path", "before", "worker"])]
+    #[arg(long, conflicts_with_all = ["program", "dir", "env", "env_file", "unset", "user", "health_path", "before", "worker", "wait"])]
     rollback: bool,
     /// Roll back even if the files of the previous version have changed
     #[arg(long, requires = "rollback", conflicts_with = "program")]
@@ -90,6 +92,9 @@ struct RolloutFlags {
     /// Abort the rollout of another version, if there is one
     #[arg(long)]
     replace: bool,
+    /// Wait until earlier deployments and their rollouts have ended, for at most this time [default: 1h]
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h", value_parser = parse::duration, conflicts_with = "replace")]
+    wait: Option<Duration>,
 }
 
 fn version(text: &str) -> Result<ServiceVersion, String> {
@@ -100,12 +105,26 @@ fn version(text: &str) -> Result<ServiceVersion, String> {
 }
 
 pub(crate) fn run(command: &DeployCommand) -> ExitCode {
-    machine::block_on(deploy(command))
-}
-
-/// Keeps other commands from changing an application until the file is dropped.
-fn lock(namespace: &NamespaceName) -> Result<File> {
-    Layout::System.lock(&format!("deploy of {namespace}"))
+    machine::block_on(async {
+        systemd::require(
+            "start the program with `kenger run --port auto --exit-when-lost` under your supervisor",
+        )?;
+        repair::repair_units().await;
+        let registry = Registry::new(&command.namespace)?;
+        let lock = match &command.version {
+            Some(version) if !command.rollback => {
+                turn::take(&registry, command.rollout.wait, |active| {
+                    [&active.from, &active.to].contains(&version)
+                })
+                .await?
+            }
+            target => match turn::for_rollback(&registry, target.is_some()).await? {
+                Some(lock) => lock,
+                None => return Ok(()),
+            },
+        };
+        Box::pin(deploy(command, registry, lock)).await
+    })
 }
 
 /// Returns a token that Ctrl-C cancels. Unlike a lost terminal, that withdraws a version that has not started yet.
@@ -121,14 +140,8 @@ fn listen_for_interrupt() -> Result<CancellationToken> {
     Ok(interrupt)
 }
 
-async fn deploy(command: &DeployCommand) -> Result<()> {
-    systemd::require(
-        "start the program with `kenger run --port auto --exit-when-lost` under your supervisor",
-    )?;
-    repair::repair_units().await;
-    let registry = Registry::new(&command.namespace)?;
+async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Result<()> {
     let registry = if command.rollback { registry.for_rollback()? } else { registry };
-    let lock = lock(&command.namespace)?;
     let mut stop = StopSignals::listen()?;
     let interrupt = listen_for_interrupt()?;
 
@@ -184,7 +197,7 @@ async fn prepare(
         if is_running { Some(Release::load(&unit)?) } else { installed::find_current(registry).await? };
     let definition = command.settings.resolve(unit, previous.as_ref(), registry).await?;
 
-    let RolloutFlags { now, again, replace } = command.rollout;
+    let RolloutFlags { now, again, replace, .. } = command.rollout;
     let is_immediate =
         now || definition.lifecycle.stop_first || (previous.is_none() && registry.is_abandoned().await?);
     let options =

@@ -268,7 +268,7 @@ impl Registry {
             Some(_) if choice.replace => self.abort().await?,
             Some(active) => {
                 return Err(CommandError::Conflict(format!(
-                    "the rollout of {} has not ended; wait for it, or abort it with --replace",
+                    "the rollout of {} has not ended; wait for it with --wait, or abort it with --replace",
                     active.to.label()
                 )));
             }

@@ -126,7 +126,7 @@ async fn end_canary(registry: &Registry, rollout: &Rollout) -> Result<Option<Ser
         return Ok(Some(from.clone()));
     }
 
-    stop_losers(registry).await?;
+    stop_losers(registry, None).await?;
     warn_of_overwritten_files(registry, to).await?;
     show_difference(registry, to, from);
     // So that the next rollback goes further back.

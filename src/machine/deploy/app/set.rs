@@ -1,13 +1,15 @@
 //! `kenger app set`: deploys the current version's files with other variables, under a new name.
 
 use clap::Args;
+use kenger_types::rollout::Rollout;
 use kenger_types::{NamespaceName, ServiceVersion};
 
 use crate::machine::deploy::lifecycle::LifecycleFlags;
 use crate::machine::deploy::registry::Registry;
 use crate::machine::deploy::release::Release;
 use crate::machine::deploy::settings::{Settings, VariableFlags};
-use crate::machine::deploy::{DeployCommand, RolloutFlags, deploy, installed, version};
+use crate::machine::deploy::unit::Unit;
+use crate::machine::deploy::{DeployCommand, RolloutFlags, deploy, installed, turn, version};
 use crate::machine::terminal::{remark, warn};
 use crate::machine::{CommandError, Result};
 
@@ -38,6 +40,12 @@ pub(crate) struct SetCommand {
 pub(super) async fn release(command: SetCommand) -> Result<()> {
     let SetCommand { namespace, env, variables, version, migrate, lifecycle, rollout } = command;
     let registry = Registry::new(&namespace)?;
+    let joins = |active: &Rollout| match &version {
+        Some(version) => active.to == *version,
+        None => split(&active.to).1 > 0 && !Unit::new(&namespace, &active.to).file().exists(),
+    };
+    let lock = turn::take(&registry, rollout.wait, joins).await?;
+
     let current = installed::current(&registry).await?;
     let definition = installed::definition(&current, &registry)?;
     let names = definition.variable_names();
@@ -68,7 +76,7 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
 
     let settings =
         Settings { dir: Some(current.directory), env, variables, lifecycle, ..Settings::default() };
-    deploy(&DeployCommand {
+    let command = DeployCommand {
         namespace,
         version: Some(version),
         settings,
@@ -76,8 +84,8 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         rollback: false,
         force: false,
         skips_before,
-    })
-    .await
+    };
+    deploy(&command, registry, lock).await
 }
 
 /// Returns the same name on each machine of a loop.
