@@ -53,7 +53,7 @@ impl Deployment {
         }
 
         if self.options.replace && registry.can_start_beside_rollout(version).await? {
-            registry.abort().await?;
+            registry.replace_rollout(version).await?;
         }
         let rollout = if self.rollout.is_some() { self.rollout } else { self.find_rollout(registry).await? };
         Ok(match rollout {

@@ -197,7 +197,10 @@ async fn prepare(
         if is_running { Some(Release::load(&unit)?) } else { installed::find_current(registry).await? };
     let definition = command.settings.resolve(unit, previous.as_ref(), registry).await?;
 
-    let RolloutFlags { now, again, replace, .. } = command.rollout;
+    let RolloutFlags { now, again, mut replace, .. } = command.rollout;
+    if let Some(last) = history.rollouts.first() {
+        replace |= registry.gives_way(last).await?;
+    }
     let is_immediate =
         now || definition.lifecycle.stop_first || (previous.is_none() && registry.is_abandoned().await?);
     let options =

@@ -248,6 +248,27 @@ impl Registry {
         Ok(())
     }
 
+    /// Returns true if a newer version replaces this rollout, as the leader would let it.
+    pub(super) async fn gives_way(&self, rollout: &Rollout) -> Result<bool> {
+        if rollout.state != RolloutState::Blocked || rollout.settings.manual || !rollout.with.is_empty() {
+            return Ok(false);
+        }
+        let policy = self.client.resource::<Policy>(self.namespace.as_str()).await?;
+        Ok(policy.is_some_and(|policy| policy.spec.rollout.is_auto()))
+    }
+
+    /// Replaces the active rollout in one write. An abort could hit this version's own, which the leader may just have started.
+    pub(super) async fn replace_rollout(&self, version: &ServiceVersion) -> Result<()> {
+        let mut request = RolloutRequest::new(self.namespace.clone(), version.clone());
+        request.again = true;
+        request.replace = true;
+        // This fails if the stable version is down.
+        if self.start_or_join(&request).await.is_err() {
+            self.abort().await?;
+        }
+        Ok(())
+    }
+
     /// Returns true if a version can start while the rollout of other versions continues, so that its failure would abort nothing.
     pub(super) async fn can_start_beside_rollout(&self, version: &ServiceVersion) -> Result<bool> {
         let rollouts = self.rollouts().await?;
@@ -262,9 +283,11 @@ impl Registry {
         version: &ServiceVersion,
         choice: RolloutChoice,
     ) -> Result<Option<Revision>> {
+        let defeat = defeat(&self.rollouts().await?, version.as_str());
         match self.active_rollout().await? {
             Some(active) if active.to == *version => return Ok(Some(active.id)),
             Some(active) if active.from == *version => return Ok(None),
+            Some(_) if defeat.is_some() && !choice.again => {}
             Some(_) if choice.replace => self.abort().await?,
             Some(active) => {
                 return Err(CommandError::Conflict(format!(
@@ -278,7 +301,6 @@ impl Registry {
             return Ok(None);
         }
 
-        let defeat = defeat(&self.rollouts().await?, version.as_str());
         if let Some(defeat) = defeat.as_ref().filter(|_| !choice.again) {
             return Err(CommandError::Conflict(format!(
                 "{version} {defeat}; to deploy it anyway, add --again"

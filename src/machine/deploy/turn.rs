@@ -85,7 +85,7 @@ pub(super) async fn take(
 async fn is_free(registry: &Registry, joins: impl Fn(&Rollout) -> bool) -> Result<bool> {
     let mut history = History::read(registry).await?;
     if let Some(active) = history.rollouts.first().filter(|rollout| rollout.state.is_active()) {
-        return Ok(joins(active));
+        return Ok(joins(active) || registry.gives_way(active).await?);
     }
 
     // A version that is starting has no rollout yet.

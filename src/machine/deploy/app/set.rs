@@ -101,7 +101,10 @@ async fn next_version(
 
     // The command was interrupted, or has run on another machine.
     let begun = match rollouts.iter().find(|rollout| rollout.state.is_active()) {
-        Some(active) => Some(active.to.clone()).filter(|canary| !replace || !local.contains(canary)),
+        Some(active) => {
+            let replace = replace || registry.gives_way(active).await?;
+            Some(active.to.clone()).filter(|canary| !replace || !local.contains(canary))
+        }
         None => registry.stable_version().await?.filter(|stable| stable != current),
     };
     if let Some(begun) = begun.filter(|begun| split(begun).0 == base) {
