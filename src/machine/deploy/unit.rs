@@ -157,6 +157,11 @@ impl Unit {
         systemd::systemctl(&["start", "--no-block", &self.to_string()]).await
     }
 
+    /// Returns an id that changes with each start.
+    pub(super) async fn invocation_id(&self) -> Result<String> {
+        systemd::properties(&self.to_string(), ["InvocationID"]).await.map(|[id]| id)
+    }
+
     /// Drains and stops the program and its companions. A reboot starts them again.
     pub(super) async fn suspend(&self) -> Result<()> {
         systemd::systemctl(&["stop", &self.companion("*").to_string(), &self.to_string()]).await

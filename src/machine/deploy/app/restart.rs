@@ -1,5 +1,7 @@
 //! `kenger app restart` and `stop`. During a restart, a spare instance serves, or else the gateways hold the requests.
 
+use std::fs::File;
+
 use clap::Args;
 use kenger_types::{NamespaceName, text};
 
@@ -8,10 +10,10 @@ use crate::machine::deploy::history::History;
 use crate::machine::deploy::lifecycle::LifecycleFlags;
 use crate::machine::deploy::registry::Registry;
 use crate::machine::deploy::release::Release;
-use crate::machine::deploy::unit::UnitState;
+use crate::machine::deploy::unit::{STATE_INTERVAL, UnitState};
 use crate::machine::deploy::{cleanup, deployment, installed, lock, startup};
 use crate::machine::terminal::{say, warn};
-use crate::machine::{Result, inventory, systemd, unix_seconds};
+use crate::machine::{CommandError, Result, inventory, systemd, unix_seconds};
 use crate::process::StopSignals;
 
 #[derive(Args)]
@@ -25,7 +27,7 @@ pub(crate) struct RestartCommand {
 pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     let namespace = &command.namespace;
     let registry = Registry::new(namespace)?;
-    let _lock = lock(namespace)?;
+    let lock = lock(namespace)?;
     cleanup::withdraw_pending(&registry).await?;
     History::update(&registry, History::begin_change).await?;
     let mut release = installed::current(&registry).await?;
@@ -65,10 +67,10 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     if release.lifecycle.stop_first {
         deployment::hold_requests(&registry, &release).await;
         unit.suspend_within(limit).await?;
+        unit.start().await?;
     } else {
-        systemd::systemctl(&["stop", &unit.worker("*").to_string(), &unit.to_string()]).await?;
+        restart_units(&release, lock).await?;
     }
-    unit.start().await?;
     let failure = startup::await_version(&release, true).await?;
 
     // Otherwise the spare keeps serving.
@@ -81,6 +83,33 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     }
     registry.await_gateways().await?;
     say(&format!("{namespace} {version} is running"));
+    Ok(())
+}
+
+/// Restarts each unit as soon as its own requests or jobs have finished. That may take minutes, so the lock is released.
+async fn restart_units(release: &Release, lock: File) -> Result<()> {
+    let main = release.unit();
+    let mut running = Vec::new();
+    for unit in release.lifecycle.workers.keys().map(|name| main.worker(name)).chain([main.clone()]) {
+        if unit.is_running().await? {
+            running.push((unit.invocation_id().await?, unit));
+        }
+    }
+
+    // The workers follow by `PartOf=`.
+    systemd::systemctl(&["restart", "--no-block", &main.to_string()]).await?;
+    drop(lock);
+    for (id, unit) in running {
+        while unit.is_running().await? && unit.invocation_id().await? == id {
+            tokio::time::sleep(STATE_INTERVAL).await;
+        }
+        if !main.is_running().await? {
+            return Err(CommandError::Conflict(format!(
+                "{} was stopped during its restart",
+                release.version
+            )));
+        }
+    }
     Ok(())
 }
 
