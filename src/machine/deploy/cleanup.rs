@@ -14,8 +14,9 @@ const RELEASES_KEPT: usize = 10;
 
 /// Stops the versions on this machine that get no requests, and forgets the oldest. `deployed` is `None` after a rollback.
 pub(super) async fn stop_losers(registry: &Registry, deployed: Option<&ServiceVersion>) -> Result<()> {
+    let releases = Release::all(&registry.namespace)?;
     // They are the last resort while the winner is down.
-    if registry.serving().await?.is_empty() {
+    if releases.first().is_some_and(Release::has_port) && registry.serving().await?.is_empty() {
         return Ok(());
     }
 
@@ -29,7 +30,6 @@ pub(super) async fn stop_losers(registry: &Registry, deployed: Option<&ServiceVe
     };
 
     // Later versions belong to the next deployment.
-    let releases = Release::all(&registry.namespace)?;
     let later = releases.iter().position(|release| Some(&release.version) == deployed).unwrap_or_default();
     let mut stopping = Vec::new();
     for (age, release) in releases.into_iter().enumerate().skip(later) {

@@ -16,6 +16,7 @@ use super::environment::Variable;
 use super::lifecycle::Lifecycle;
 use super::names;
 use super::unit::Unit;
+use crate::machine::{CommandError, Result};
 
 /// Everything that the files of its units contain.
 #[derive(Clone)]
@@ -33,8 +34,8 @@ pub(super) struct Definition {
 /// How the program is started and checked. Stored as JSON.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Invocation {
-    /// From [`find_program`](super::resolve::find_program).
-    pub(super) program: PathBuf,
+    /// From [`find_program`](super::resolve::find_program). `None` if there are only workers.
+    pub(super) program: Option<PathBuf>,
     pub(super) arguments: Vec<OsString>,
     /// The variable `PATH`.
     pub(super) search_path: OsString,
@@ -65,7 +66,7 @@ impl Definition {
         }
 
         for variable in &self.variables {
-            if variable.name == "PORT" {
+            if variable.name == "PORT" && self.has_port() {
                 warnings.push("the program gets its reserved port in PORT, instead of your value".to_owned());
             } else if variable.assignment().contains("${") {
                 warnings.push(format!("${{…}} in the value of {} is not substituted", variable.name));
@@ -108,12 +109,34 @@ impl Definition {
         self.variables.iter().map(|variable| variable.name.as_str()).collect()
     }
 
+    pub(super) fn has_port(&self) -> bool {
+        self.invocation.program.is_some()
+    }
+
+    pub(super) fn words(&self) -> impl Iterator<Item = OsString> {
+        self.invocation.program.iter().map(OsString::from).chain(self.invocation.arguments.clone())
+    }
+
+    /// Rejects settings that would have no effect.
+    pub(super) fn check(&self) -> Result<()> {
+        let settings = self.settings();
+        let port_flags = ["--health-path", "--start-timeout", "--hang-timeout"];
+        let problem = match port_flags.iter().find(|flag| settings.contains_key(**flag)) {
+            _ if self.has_port() => return Ok(()),
+            _ if self.lifecycle.workers.is_empty() => format!(
+                "this machine has no command of {} to reuse; add `-- PROGRAM`, or --worker for a program without a port. \
+                 Variables and workers are not copied from other machines; `kenger app status` lists them there",
+                self.unit.namespace
+            ),
+            Some(flag) => format!("{flag} does not apply to workers; remove it, or add `-- PROGRAM`"),
+            None => return Ok(()),
+        };
+        Err(CommandError::Usage(problem))
+    }
+
     /// Returns the program and its arguments, for a shell.
     pub(super) fn command(&self) -> String {
-        let words = [self.invocation.program.as_os_str()]
-            .into_iter()
-            .chain(self.invocation.arguments.iter().map(OsString::as_os_str));
-        words.map(|word| shell_word(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
+        self.words().map(|word| shell_word(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns what the machines of a version should agree on. Their paths may differ.

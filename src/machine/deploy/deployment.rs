@@ -59,6 +59,13 @@ impl Deployment {
         let hosts_before = registry.serving_hosts().await?;
         let stable_before = registry.stable_version().await?;
 
+        if !definition.has_port() && (!hosts_before.is_empty() || !registry.routes().await?.is_empty()) {
+            return Err(CommandError::Usage(format!(
+                "{} gets requests, which workers cannot serve; add `-- PROGRAM`, or give them another namespace",
+                unit.namespace
+            )));
+        }
+
         let Options { is_immediate, again, replace, .. } = options;
         let rollout = if (is_immediate || replace) && registry.can_start_beside_rollout(version).await? {
             None

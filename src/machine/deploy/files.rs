@@ -35,10 +35,12 @@ pub(super) struct Files(BTreeMap<String, String>);
 
 impl Files {
     /// Reads the program and the files below the directory. Symbolic links in it are not followed.
-    pub(super) fn read(directory: &Path, program: &Path) -> Self {
+    pub(super) fn read(directory: &Path, program: Option<&Path>) -> Self {
         let mut files = Self::default();
         // An update of the system's Python is no change of the application.
-        if !["/usr/bin", "/bin"].iter().any(|system| program.starts_with(system)) {
+        if let Some(program) = program
+            && !["/usr/bin", "/bin"].iter().any(|system| program.starts_with(system))
+        {
             files.add(program);
         }
 
@@ -120,7 +122,7 @@ mod tests {
         let written_at_run_time =
             ["db.sqlite3", "db.sqlite3-wal", "logs/a", "shop/__pycache__/a", ".git/HEAD"];
         written_at_run_time.iter().chain(&["app.py", "shop/views.py"]).for_each(|name| write(name, "1"));
-        let files = Files::read(directory.path(), Path::new("/bin/sh"));
+        let files = Files::read(directory.path(), Some(Path::new("/bin/sh")));
 
         written_at_run_time.iter().chain(&["new.txt"]).for_each(|name| write(name, "2"));
         assert_eq!(files.changes(), None);

@@ -214,6 +214,7 @@ impl Deployment {
 
         let routes: Vec<_> = registry.routes().await?.iter().map(ToString::to_string).collect();
         say(&match routes.is_empty() {
+            true if !self.release.has_port() => format!("{namespace} {version} is running"),
             true => format!(
                 "{namespace} {version} is running; to publish it: kengerctl route set HOST {namespace}"
             ),

@@ -35,7 +35,7 @@ pub(super) fn read(release: &Release) -> Result<(Invocation, Vec<Variable>)> {
         words(&command.replace("$$", "$")).into_iter().skip_while(|word| !word.as_bytes().starts_with(b"/"));
 
     let invocation = Invocation {
-        program: command.next().ok_or_else(edited)?.into(),
+        program: Some(command.next().ok_or_else(edited)?.into()),
         arguments: command.collect(),
         search_path: settings("Environment=")
             .find_map(|line| value(&words(line), "PATH="))

@@ -201,8 +201,11 @@ async fn prepare(
     if let Some(last) = history.rollouts.first() {
         replace |= registry.gives_way(last).await?;
     }
-    let is_immediate =
-        now || definition.lifecycle.stop_first || (previous.is_none() && registry.is_abandoned().await?);
+    let is_comparable = definition.has_port() && previous.as_ref().is_none_or(Release::has_port);
+    let is_immediate = now
+        || !is_comparable
+        || definition.lifecycle.stop_first
+        || (previous.is_none() && registry.is_abandoned().await?);
     let options =
         Options { is_immediate, is_rollback: false, skips_before: command.skips_before, again, replace };
     if let Some(running) = previous.filter(|_| is_running) {
@@ -210,7 +213,7 @@ async fn prepare(
         return Ok((definition, running, options));
     }
 
-    let files = Files::read(&definition.directory, &definition.invocation.program);
+    let files = Files::read(&definition.directory, definition.invocation.program.as_deref());
     let release = Release::new(&definition, files, history.next_time_ms());
     if !is_immediate {
         check_user(&release).await?;

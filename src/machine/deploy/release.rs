@@ -88,6 +88,10 @@ impl Release {
         Unit::new(&self.namespace, &self.version)
     }
 
+    pub(super) fn has_port(&self) -> bool {
+        self.invocation.as_ref().is_none_or(|invocation| invocation.program.is_some())
+    }
+
     pub(super) fn load(unit: &Unit) -> Result<Self> {
         read(&path(&unit.stem))
     }

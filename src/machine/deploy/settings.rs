@@ -39,7 +39,7 @@ pub(super) struct Settings {
     #[command(flatten)]
     pub(super) lifecycle: LifecycleFlags,
     /// The program and its arguments. It must listen on the port in the variable PORT. Without it, the command, variables and
-    /// settings of the current version are reused
+    /// settings of the current version are reused. A first version may have only workers
     #[arg(value_name = "PROGRAM", last = true)]
     pub(super) program: Vec<OsString>,
 }
@@ -69,33 +69,29 @@ impl Settings {
     ) -> Result<Definition> {
         let directory = resolve::directory(self.dir.as_deref())?;
         let mut definition = match (self.program.split_first(), previous) {
-            (Some((program, arguments)), _) => Definition {
+            (None, Some(previous)) => reuse(installed::definition(previous, registry)?, unit, directory)?,
+            (words, _) => Definition {
                 unit,
                 invocation: Invocation {
-                    program: resolve::find_program(program, &directory)?,
-                    arguments: arguments.to_vec(),
+                    program: words
+                        .map(|(program, _)| resolve::find_program(program, &directory))
+                        .transpose()?,
+                    arguments: words.map(|(_, arguments)| arguments.to_vec()).unwrap_or_default(),
                     search_path: env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into()),
                     user: None,
-                    health_path: registry.default_health_path().await?,
+                    health_path: registry.default_health_path().await?.filter(|_| words.is_some()),
                 },
                 directory,
                 variables: Vec::new(),
                 endpoints: registry.endpoints(),
                 lifecycle: Lifecycle::default(),
             },
-            (None, Some(previous)) => reuse(installed::definition(previous, registry)?, unit, directory)?,
-            (None, None) => {
-                return Err(CommandError::Usage(format!(
-                    "this machine has no version of {} whose command could be reused; add `-- PROGRAM`. Variables and workers \
-                     are not copied from other machines either; `kenger app status` lists them there",
-                    unit.namespace
-                )));
-            }
         };
 
         // Always kept, because two instances could corrupt the data.
         definition.lifecycle.stop_first = previous.is_some_and(|previous| previous.lifecycle.stop_first);
         self.apply(&mut definition)?;
+        definition.check()?;
 
         // A unit that cannot be read must not prevent its replacement.
         if let Some(previous) = previous.and_then(|previous| installed::definition(previous, registry).ok()) {
@@ -176,7 +172,9 @@ fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definit
         Ok(relative) if previous.directory.parent().is_some() => directory.join(relative),
         _ => path.to_owned(),
     };
-    let program = resolve::find_program(moved(&previous.invocation.program).as_os_str(), &directory)?;
+    let program = previous.invocation.program.as_deref().map(moved);
+    let program =
+        program.map(|program| resolve::find_program(program.as_os_str(), &directory)).transpose()?;
     let search_path =
         env::join_paths(env::split_paths(&previous.invocation.search_path).map(|entry| moved(&entry)));
     let search_path = search_path.unwrap_or(previous.invocation.search_path);

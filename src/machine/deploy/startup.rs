@@ -102,7 +102,7 @@ async fn start_problem(unit: &Unit, timeout: Duration) -> Result<Option<String>>
                 let problem = if problem.is_empty() { "it has not registered" } else { &problem };
                 return Ok(Some(format!(
                     "was not healthy within {timeout}: {problem}\nIt must listen on $PORT. If it was still starting, raise --start-timeout, or move \
-                     a migration into --before COMMAND."
+                     a migration into --before COMMAND. A program without a port is a --worker."
                 )));
             }
             UnitState::Starting(problem) if problem != shown && !problem.is_empty() => {

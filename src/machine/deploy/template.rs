@@ -23,11 +23,14 @@ const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// The hooks run as root, so they must not search the application's `PATH`.
 const SYSTEMCTL: &str = "/bin/systemctl";
 pub(super) const ENV: &str = "/usr/bin/env";
+const RESTART: &str = "Restart=always\nRestartSec=1\n";
+/// Without a program, the unit only starts and stops the workers.
+const WORKERS_ONLY: &str = "Type=oneshot\nRemainAfterExit=yes\nExecStart=/bin/true\n";
 
 impl Definition {
     pub(super) async fn install(&self) -> Result<()> {
         systemd::install_defaults()?;
-        self.unit.ports().claim(1)?;
+        self.unit.ports().claim(self.has_port().into())?;
         environment::install(&self.unit.environment_file(), &self.variables)?;
 
         for (name, command) in &self.lifecycle.workers {
@@ -37,7 +40,8 @@ impl Definition {
                 &self.worker(name, command)?,
             )?;
         }
-        self.write(&self.unit, "", &(self.server()? + &self.supervision()))?;
+        let main = if self.has_port() { self.server()? + RESTART } else { WORKERS_ONLY.to_owned() };
+        self.write(&self.unit, "", &(main + &self.supervision()))?;
         systemd::systemctl(&["daemon-reload"]).await
     }
 
@@ -113,9 +117,7 @@ SyslogIdentifier={namespace}
             address = Layout::System.address().display(),
             drain = self.lifecycle.drain_timeout().as_secs(),
             hang = self.lifecycle.hang_timeout().as_secs(),
-            command = self.command_line(
-                [self.invocation.program.clone().into()].into_iter().chain(self.invocation.arguments.clone())
-            ),
+            command = self.command_line(self.words()),
             start = self.lifecycle.start_timeout().max(UNIT_START_TIMEOUT_MIN).as_secs(),
         ))
     }
@@ -131,8 +133,6 @@ SyslogIdentifier={namespace}
 ExecStartPost=+/bin/sh -c '{SYSTEMCTL} --quiet is-enabled %n || {SYSTEMCTL} --quiet enable %n'
 ExecStopPost=+/bin/sh -c '[ "$$EXIT_STATUS" != {LOST} ] || {SYSTEMCTL} --quiet disable %n'
 ExecStopPost=+/bin/sh -c '{SYSTEMCTL} --quiet is-enabled %n || {SYSTEMCTL} --no-block stop %n'
-Restart=always
-RestartSec=1
 "#
         )
     }
@@ -197,10 +197,11 @@ RestrictSUIDSGID=yes
             text.push_str("TemporaryFileSystem=/root:ro /home:ro\n");
         }
 
-        let virtual_environment =
-            self.invocation.program.ancestors().nth(2).filter(|root| root.join("pyvenv.cfg").exists());
-        let program = Some(virtual_environment.unwrap_or(&self.invocation.program))
-            .filter(|it| !it.starts_with(&self.directory));
+        let program = self.invocation.program.as_deref();
+        let virtual_environment = program
+            .and_then(|program| program.ancestors().nth(2))
+            .filter(|root| root.join("pyvenv.cfg").exists());
+        let program = virtual_environment.or(program).filter(|path| !path.starts_with(&self.directory));
         for path in [&*self.directory].into_iter().chain(program) {
             if HIDDEN_DIRECTORIES.iter().any(|hidden| path.starts_with(hidden) && path != Path::new(hidden)) {
                 let path = path.to_string_lossy().replace('%', "%%").replace('"', "\\\"");

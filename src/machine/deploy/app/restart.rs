@@ -33,6 +33,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     let mut release = installed::current(&registry).await?;
     command.lifecycle.apply(&mut release.lifecycle);
     let definition = installed::definition(&release, &registry)?;
+    definition.check()?;
     release.invocation = Some(definition.invocation.clone());
 
     let version = &release.version;
@@ -45,7 +46,9 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     let since = unix_seconds();
     let unit = release.unit();
     let spare = unit.spare();
-    let needs_spare = !release.lifecycle.stop_first && matches!(unit.state().await?, UnitState::Ready);
+    let needs_spare = release.has_port()
+        && !release.lifecycle.stop_first
+        && matches!(unit.state().await?, UnitState::Ready);
     if needs_spare {
         start_spare(&definition, &release).await?;
     }

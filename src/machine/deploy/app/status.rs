@@ -100,6 +100,9 @@ async fn health(registry: &Registry, release: &Release) -> Result<String> {
     }
 
     let checked = async {
+        if !release.has_port() {
+            return "started".to_owned();
+        }
         let checked = timeout(LOOKUP_TIMEOUT, node_health(registry, release)).await;
         checked.ok().and_then(Result::ok).unwrap_or_else(|| "running, health unknown".to_owned())
     };
