@@ -21,6 +21,8 @@ const HEARTBEAT_INTERVALS: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(7 * 86_400);
 /// The ports of `--port auto`. They are below Linux's ephemeral range, so no outgoing connection takes one.
 pub(crate) const AUTO_PORTS: RangeInclusive<u16> = 29_000..=29_999;
+/// The metadata by which a node asks the version that it has replaced to keep running.
+pub(crate) const KEEP_ASSETS_KEY: &str = "keep-assets";
 const DRAIN_DEFAULT: Duration = Duration::from_secs(5);
 const TIMEOUTS: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3_600);
 
@@ -121,7 +123,7 @@ impl Program for Run {
             .setting("version")
             .help("Version of the program, for canary release")
             .optional("VERSION", parse::<String>);
-        let meta = r
+        let mut meta = r
             .setting("meta")
             .variable("KENGER_REGISTRY_METADATA")
             .help(
@@ -129,6 +131,10 @@ impl Program for Run {
                  also accepts a table of strings",
             )
             .pairs();
+        let help = "Let the version that this one replaces serve its assets for an hour before exit_when_lost stops it";
+        if r.setting("keep_assets").help(help).switch(false) {
+            meta.push((KEEP_ASSETS_KEY.to_owned(), true.to_string()));
+        }
         let zone = r.setting("zone").help("Availability zone or data center").optional("ZONE", parse);
 
         let (registry, credentials) = registry(r);
@@ -243,7 +249,7 @@ fn worker(r: &mut Reader) -> Option<String> {
                 while its version has not lost";
     let name = r.setting("worker").help(help).optional("NAME", worker_name)?;
     let keys = "port host host_file weight health_path meta zone heartbeat_interval drain_max exit_when_lost \
-                lost_exit_code notify hang_timeout sidecar";
+                lost_exit_code notify hang_timeout sidecar keep_assets";
     for key in keys.split(' ') {
         if r.source(key) == Source::Flag {
             r.wrong(key, "does not apply to a worker; remove it");

@@ -60,7 +60,9 @@ class Site:
 
     def restart(self):
         programs = f"pgrep --uid kenger-app-{self.namespaces[0]}"
-        before = set(self.sh(programs).split())
+        # The replaced version of Wagtail's files keeps serving its assets.
+        replaced = self.sh("find /sys/fs/cgroup -path '*shop-files@v1.service/cgroup.procs' -exec cat {} +")
+        before = set(self.sh(programs).split()) - set(replaced.split())
         self.for_each(manual("applications", "Restart"))
         assert not before & set(self.sh(programs).split())
 

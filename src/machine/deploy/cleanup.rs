@@ -38,6 +38,10 @@ pub(super) async fn stop_losers(registry: &Registry, deployed: Option<&ServiceVe
         }
         let unit = release.unit();
         if unit.is_running().await? {
+            if deployed.is_some() && registry.serves_assets(&release.version).await? {
+                say(&format!("{} serves its assets for another hour (--keep-assets)", release.version));
+                continue;
+            }
             say(&format!("stopping {}", release.version));
             unit.begin_stop().await?;
             stopping.push(release);

@@ -113,6 +113,15 @@ impl Definition {
         self.invocation.program.is_some()
     }
 
+    pub(super) fn is_file_server(&self) -> bool {
+        self.invocation.program.as_ref().is_some_and(|program| program.ends_with("kenger"))
+            && self.invocation.arguments.first().is_some_and(|command| command == "files")
+    }
+
+    pub(super) fn keeps_assets(&self) -> bool {
+        self.lifecycle.keep_assets.unwrap_or(self.is_file_server())
+    }
+
     pub(super) fn words(&self) -> impl Iterator<Item = OsString> {
         self.invocation.program.iter().map(OsString::from).chain(self.invocation.arguments.clone())
     }
@@ -120,8 +129,12 @@ impl Definition {
     /// Rejects settings that would have no effect.
     pub(super) fn check(&self) -> Result<()> {
         let settings = self.settings();
-        let port_flags = ["--health-path", "--start-timeout", "--hang-timeout"];
+        let port_flags = ["--health-path", "--start-timeout", "--hang-timeout", "--keep-assets"];
         let problem = match port_flags.iter().find(|flag| settings.contains_key(**flag)) {
+            _ if self.lifecycle.stop_first && self.lifecycle.keep_assets == Some(true) => {
+                "--keep-assets needs two running versions, which --stop-first forbids; set one to false"
+                    .to_owned()
+            }
             _ if self.has_port() => return Ok(()),
             _ if self.lifecycle.workers.is_empty() => format!(
                 "this machine has no command of {} to reuse; add `-- PROGRAM`, or --worker for a program without a port. \

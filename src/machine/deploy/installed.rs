@@ -13,7 +13,7 @@ use crate::machine::{CommandError, Result};
 /// How long a command waits for the registry if it also works without it.
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the stable version if this machine has it. Otherwise the oldest that starts at boot, which is no canary, or the latest.
+/// Returns the stable version if this machine has it. Otherwise the last good one that starts at boot, or any such, or the latest.
 pub(super) async fn find_current(registry: &Registry) -> Result<Option<Release>> {
     let mut releases = Release::all(&registry.namespace)?;
     if let Ok(Ok(Some(stable))) = tokio::time::timeout(LOOKUP_TIMEOUT, registry.stable_version()).await
@@ -22,12 +22,16 @@ pub(super) async fn find_current(registry: &Registry) -> Result<Option<Release>>
         return Ok(Some(releases.swap_remove(index)));
     }
 
-    while let Some(oldest) = releases.pop() {
-        if releases.is_empty() || oldest.unit().is_enabled().await {
-            return Ok(Some(oldest));
+    let mut current = 0;
+    for (age, release) in releases.iter().enumerate() {
+        if release.unit().is_enabled().await {
+            current = age;
+            if release.outcome.is_good() {
+                break;
+            }
         }
     }
-    Ok(None)
+    Ok(releases.into_iter().nth(current))
 }
 
 pub(super) async fn current(registry: &Registry) -> Result<Release> {

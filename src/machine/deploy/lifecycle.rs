@@ -29,6 +29,7 @@ pub(super) struct Lifecycle {
     /// Commands by name.
     pub(super) workers: BTreeMap<String, String>,
     pub(super) stop_first: bool,
+    pub(super) keep_assets: Option<bool>,
     start_seconds: Option<u64>,
     drain_seconds: Option<u64>,
     hang_seconds: Option<u64>,
@@ -60,6 +61,7 @@ impl Lifecycle {
         let flags = [
             ("before", self.before.clone()),
             ("stop-first", self.stop_first.then(|| "true".to_owned())),
+            ("keep-assets", self.keep_assets.map(|keeps| keeps.to_string())),
             ("start-timeout", time(self.start_seconds)),
             ("drain-timeout", time(self.drain_seconds)),
             ("hang-timeout", time(self.hang_seconds)),
@@ -75,6 +77,10 @@ pub(super) struct LifecycleFlags {
     /// Later commands keep this setting
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse::boolean)]
     stop_first: Option<bool>,
+    /// Keep the replaced version running for an hour, without its workers, so that open pages can load its assets [default: only
+    /// for `kenger files`]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse::boolean)]
+    keep_assets: Option<bool>,
     /// Timeout for the program to pass its health check [default: 1m]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     start_timeout: Option<u64>,
@@ -97,6 +103,7 @@ impl LifecycleFlags {
 
     pub(super) fn apply(&self, lifecycle: &mut Lifecycle) {
         lifecycle.stop_first = self.stop_first.unwrap_or(lifecycle.stop_first);
+        lifecycle.keep_assets = self.keep_assets.or(lifecycle.keep_assets);
         lifecycle.start_seconds = self.start_timeout.or(lifecycle.start_seconds);
         lifecycle.drain_seconds = self.drain_timeout.or(lifecycle.drain_seconds);
         lifecycle.hang_seconds = self.hang_timeout.or(lifecycle.hang_seconds);

@@ -216,15 +216,18 @@ async fn prepare(
     let files = Files::read(&definition.directory, definition.invocation.program.as_deref());
     let release = Release::new(&definition, files, history.next_time_ms());
     if !is_immediate {
-        check_user(&release).await?;
+        check_user(&release, registry).await?;
     }
     Ok((definition, release, options))
 }
 
 /// systemd gives the shared state directory to the user of the unit that starts, which would lock the running version out.
-async fn check_user(new: &Release) -> Result<()> {
+async fn check_user(new: &Release, registry: &Registry) -> Result<()> {
     for Release { version, user, namespace, .. } in Release::all(&new.namespace)? {
-        if user != new.user && Unit::new(&namespace, &version).is_running().await? {
+        if user != new.user
+            && Unit::new(&namespace, &version).is_running().await?
+            && !registry.serves_assets(&version).await?
+        {
             return Err(CommandError::Conflict(format!(
                 "{version} runs as {user}, and would lose its state directory to {}; add `--user {user}`, or change the \
                  user with --now",

@@ -20,7 +20,7 @@ use kengerctl::shared::retry_on_conflict;
 
 use super::names;
 use crate::machine::layout::{Access, Layout, failed, share_with_group};
-use crate::machine::run::standing::defeat;
+use crate::machine::run::standing::{defeat, serves_assets};
 use crate::machine::terminal::warn;
 use crate::machine::{CommandError, Result, TokenFile, systemd};
 
@@ -120,6 +120,10 @@ impl Registry {
 
     pub(super) async fn has_online_node(&self, version: &ServiceVersion) -> Result<bool> {
         Ok(self.online_nodes().await?.iter().any(|node| node.metadata.version() == Some(version.as_str())))
+    }
+
+    pub(super) async fn serves_assets(&self, version: &ServiceVersion) -> Result<bool> {
+        Ok(serves_assets(&self.client, &self.namespace, version.as_str()).await?)
     }
 
     async fn serving_nodes(&self) -> Result<impl Iterator<Item = Node>> {

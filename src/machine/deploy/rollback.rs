@@ -51,7 +51,7 @@ pub(super) async fn begin(
         )));
     }
     let unit = release.unit();
-    if !unit.is_running_after_drain().await?
+    if (!unit.is_running_after_drain().await? || registry.serves_assets(&version).await?)
         && let Some(changes) = release.files.changes()
     {
         let problem = format!("the files of {version} were overwritten in place: {changes}");

@@ -99,6 +99,8 @@ WantedBy=multi-user.target
     fn server(&self) -> Result<String> {
         let namespace = &self.unit.namespace;
         let options = self.invocation.health_path.iter().map(|path| format!("--health-path={path}"));
+        let keeps_assets = self.keeps_assets() && !self.lifecycle.stop_first;
+        let options = options.chain(keeps_assets.then(|| "--keep-assets".to_owned()));
 
         Ok(format!(
             r"Type=notify

@@ -99,6 +99,12 @@ async fn health(registry: &Registry, release: &Release) -> Result<String> {
         return Ok(state.to_owned());
     }
 
+    if unit.is_running().await?
+        && let Ok(Ok(true)) = timeout(LOOKUP_TIMEOUT, registry.serves_assets(&release.version)).await
+    {
+        return Ok("replaced, serves its assets".to_owned());
+    }
+
     let checked = async {
         if !release.has_port() {
             return "started".to_owned();
