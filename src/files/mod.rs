@@ -35,6 +35,9 @@ Examples:
   kenger files --port 8000 /static=static --uploads /media=/var/lib/kenger-app-shop/media
 ";
 
+/// The working directories of earlier versions, one per line. `kenger deploy` sets it.
+pub(crate) const EARLIER_VARIABLE: &str = "KENGER_EARLIER_DIRECTORIES";
+
 /// For downloads that are still in flight after the stop signal. `kenger run` drains the node before it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -49,7 +52,8 @@ pub(crate) struct FilesCommand {
     /// Serve this file of the directory for unknown pages, as a single-page application needs
     #[arg(long, value_name = "FILE")]
     fallback: Option<String>,
-    /// Let browsers cache the files below this path for a year, because their names have a hash; repeatable
+    /// Let browsers cache the files below this path for a year, because their names have a hash. Those of earlier deployed
+    /// versions are served too; repeatable
     #[arg(long, value_name = "/PATH")]
     immutable: Vec<RoutePath>,
     /// Port to listen on

@@ -1,5 +1,6 @@
 //! One directory at one path of the site.
 
+use std::env;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use kenger_types::log::THROTTLED;
 use kenger_types::route::RoutePath;
 use tower_http::services::ServeDir;
 
+use super::EARLIER_VARIABLE;
 use super::root::{Lookup, Root};
 
 #[derive(Debug, Clone)]
@@ -23,6 +25,8 @@ pub(super) struct Mount {
     pub(super) path: RoutePath,
     pub(super) root: Root,
     pub(super) is_uploads: bool,
+    /// The same directory in earlier versions, the latest first.
+    pub(super) earlier: Vec<Root>,
     /// All of the site's directories of uploads. This directory may contain them, or lie in one.
     pub(super) site_uploads: Arc<[Root]>,
 }
@@ -40,20 +44,27 @@ impl Mount {
         let (path, directory) = text.split_once('=').unwrap_or(("/", text));
         let directory = Path::new(directory);
 
-        // Frameworks create theirs with the first upload.
-        let may_appear = is_uploads && directory.is_absolute();
         match directory.read_dir() {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => Err(format!(
                 "this user cannot read {directory:?}; for another application's data, deploy with `--user kenger-app-NAMESPACE`"
             )),
-            Err(error) if !(may_appear && error.kind() == ErrorKind::NotFound) => {
+            Err(error) if error.kind() != ErrorKind::NotFound || (is_uploads && directory.is_relative()) => {
                 Err(format!("cannot serve the directory {directory:?}: {error}"))
             }
             _ => {
                 // A build may replace the working directory with a new one.
-                let directory = std::path::absolute(directory).map_err(|error| error.to_string())?;
-                let root = Root(directory.into());
-                Ok(Self { path: path.parse::<RoutePath>()?, root, is_uploads, site_uploads: Arc::default() })
+                let directory = std::path::absolute(directory)
+                    .map_err(|error| format!("cannot serve the directory {directory:?}: {error}"))?;
+                let path = path.parse::<RoutePath>()?;
+                let earlier =
+                    if is_uploads { Vec::new() } else { in_earlier_versions(&directory).unwrap_or_default() };
+                Ok(Self {
+                    path,
+                    root: Root(directory.into()),
+                    is_uploads,
+                    earlier,
+                    site_uploads: Arc::default(),
+                })
             }
         }
     }
@@ -113,6 +124,17 @@ impl Mount {
             }
         }
     }
+}
+
+fn in_earlier_versions(directory: &Path) -> Option<Vec<Root>> {
+    let relative = directory.strip_prefix(env::current_dir().ok()?).ok()?;
+    Some(
+        env::var(EARLIER_VARIABLE)
+            .ok()?
+            .lines()
+            .map(|earlier| Root(Path::new(earlier).join(relative).into()))
+            .collect(),
+    )
 }
 
 /// Replaces or removes a range that tower-http has mishandled (RFC 9110, sections 14.1.2 and 14.2). Returns true if it did.

@@ -1,11 +1,12 @@
 //! Chooses the response to a request: a file, a redirect to its directory, the fallback, or the page for 404.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-use axum::http::header::{ACCEPT, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, USER_AGENT, X_CONTENT_TYPE_OPTIONS};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
@@ -16,6 +17,7 @@ use super::mount::Mount;
 use super::root::is_hidden;
 
 const NOT_FOUND_PAGE: &str = "/404.html";
+const CHECK_AGENT: &[u8] = b"kenger-rollout-check/";
 /// RFC 8246.
 const IMMUTABLE: &str = "public, max-age=31536000, immutable";
 
@@ -37,6 +39,17 @@ impl Site {
             mounts.push(Mount::parse(".")?);
         }
         mounts.sort_by_key(|mount| Reverse(mount.path.as_str().trim_end_matches('/').len()));
+
+        // Frameworks create their directory with the first upload. A second one for a path may be that of a deleted version.
+        for (index, mount) in mounts.iter().enumerate().filter(|(_, mount)| !mount.is_uploads) {
+            if let Err(error) = mount.root.0.metadata() {
+                let problem = format!("cannot serve the directory {:?}: {error}", mount.root.0);
+                if mounts[..index].iter().all(|other| other.path != mount.path) {
+                    return Err(problem);
+                }
+                eprintln!("warning: {problem}");
+            }
+        }
 
         let uploads: Arc<[_]> =
             mounts.iter().filter(|mount| mount.is_uploads).map(|mount| mount.root.clone()).collect();
@@ -85,10 +98,21 @@ impl Site {
         };
         mounts.retain(|(_, rest)| *rest == file);
 
-        for (mount, _) in &mounts {
+        // Checks must notice that a version lacks its own assets.
+        let is_check =
+            request.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(CHECK_AGENT));
+        let is_immutable = self.immutable.iter().any(|prefix| below(prefix, path).is_some());
+        let mut searched: Vec<_> = mounts.iter().map(|&(mount, _)| Cow::Borrowed(mount)).collect();
+        for &(mount, _) in mounts.iter().filter(|_| is_immutable && !is_check) {
+            searched.extend(
+                mount.earlier.iter().map(|root| Cow::Owned(Mount { root: root.clone(), ..mount.clone() })),
+            );
+        }
+
+        for mount in &searched {
             let Some(mut response) = serve_file(mount, &request, file).await? else { continue };
             let is_found = response.status().is_success() || response.status() == StatusCode::NOT_MODIFIED;
-            if is_found && self.immutable.iter().any(|prefix| below(prefix, path).is_some()) {
+            if is_found && is_immutable {
                 response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE));
             }
             return Ok(response);

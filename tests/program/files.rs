@@ -51,6 +51,7 @@ impl Server {
         command.args(
             arguments.split_whitespace().map(|word| word.replace("$PWD", directory.path().to_str().unwrap())),
         );
+        command.env("KENGER_EARLIER_DIRECTORIES", "deleted\nv1");
         let process = command.current_dir(&directory).kill_on_drop(true).spawn().unwrap();
         eventually("the server listens", async || TcpStream::connect(address).await.is_ok()).await;
         Self { _process: process, directory, address }
@@ -301,5 +302,21 @@ fn a_wrong_directory_or_fallback_prevents_the_start() {
         let output = kenger().args(["files", "--bind=127.0.0.1", "--port=1", argument]).output().unwrap();
         assert_eq!(output.status.code(), Some(EXIT_USAGE), "{argument}");
         assert!(text(&output.stderr).contains(cause), "{argument}: {}", text(&output.stderr));
+    }
+}
+
+#[tokio::test]
+async fn only_immutable_files_come_from_earlier_versions() {
+    let files = "dist/assets/both.js,v1/dist/assets/both.js,v1/dist/assets/old.js,v1/dist/removed.html";
+    let server = Server::start(files, "dist missing --immutable /assets").await;
+
+    server.expect("/assets/both.js", &[], 200, "dist/assets/both.js").await;
+    server.expect("/assets/old.js", &[], 200, "v1/dist/assets/old.js").await;
+    for (path, agent) in [
+        ("/removed.html", "curl"),
+        ("/assets/../removed.html", "curl"),
+        ("/assets/old.js", "kenger-rollout-check/1"),
+    ] {
+        assert_eq!(server.send("GET", path, &[&format!("User-Agent: {agent}")]).await.status, 404, "{path}");
     }
 }

@@ -97,6 +97,9 @@ impl Settings {
         if let Some(previous) = previous.and_then(|previous| installed::definition(previous, registry).ok()) {
             self.warn_of_differences(&previous, &definition);
         }
+        if self.program.is_empty() {
+            warn_of_earlier_directories(&definition)?;
+        }
         Ok(definition)
     }
 
@@ -126,23 +129,33 @@ impl Settings {
 
     fn warn_of_differences(&self, old: &Definition, new: &Definition) {
         let version = &old.unit.version;
-        let kept = new.settings();
-        let dropped = SettingsDifference::between(&old.settings(), &kept).removed;
+        let dropped = SettingsDifference::between(&old.settings(), &new.settings()).removed;
         if !dropped.is_empty() && !self.program.is_empty() {
             warn(&format!(
                 "this drops {} of {version}; a deployment without `-- PROGRAM` keeps them",
                 dropped.join(", ")
             ));
         }
+    }
+}
 
-        let directory = old.directory.display();
-        if self.program.is_empty() {
-            let is_stale = |text: &str| mentions(text, &old.directory) && !mentions(text, &new.directory);
-            for (name, _) in kept.iter().filter(|(_, text)| is_stale(text)) {
-                warn(&format!("{name} still refers to {directory}, the directory of {version}"));
+/// Reused settings keep naming a directory that will be deleted.
+fn warn_of_earlier_directories(new: &Definition) -> Result<()> {
+    let remedy = if new.is_file_server() { "; --immutable serves earlier assets automatically" } else { "" };
+    for Release { directory, version, .. } in Release::all(&new.unit.namespace)? {
+        let sibling = Path::new("..").join(directory.file_name().unwrap_or_default());
+        for (name, text) in new.settings() {
+            if !new.directory.starts_with(&directory)
+                && (mentions(&text, &directory) || mentions(&text, &sibling))
+            {
+                warn(&format!(
+                    "{name} still refers to {}, the directory of {version}{remedy}",
+                    directory.display()
+                ));
             }
         }
     }
+    Ok(())
 }
 
 /// Returns true if the text has this directory, or a path in it.

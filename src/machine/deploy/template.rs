@@ -8,7 +8,9 @@ use super::definition::Definition;
 use super::environment::{self, Variable};
 use super::lifecycle::SHELL;
 use super::names;
+use super::release::Release;
 use super::unit::Unit;
+use crate::files::EARLIER_VARIABLE;
 use crate::machine::Result;
 use crate::machine::firewall::NFT;
 use crate::machine::layout::{Access, Layout};
@@ -113,7 +115,8 @@ ExecReload=/bin/kill -HUP $MAINPID
 SuccessExitStatus={LOST} 143
 TimeoutStartSec={start}
 SyslogIdentifier={namespace}
-",
+{earlier}",
+            earlier = self.earlier_directories()?,
             firewall = Layout::System.firewall().display(),
             supervisor = self.supervisor(options)?,
             address = Layout::System.address().display(),
@@ -121,6 +124,24 @@ SyslogIdentifier={namespace}
             hang = self.lifecycle.hang_timeout().as_secs(),
             command = self.command_line(self.words()),
             start = self.lifecycle.start_timeout().max(UNIT_START_TIMEOUT_MIN).as_secs(),
+        ))
+    }
+
+    /// Shows `kenger files` the directories of the versions that have served.
+    fn earlier_directories(&self) -> Result<String> {
+        if !self.is_file_server() || !self.keeps_assets() {
+            return Ok(String::new());
+        }
+
+        let mut releases = Release::all(&self.unit.namespace)?;
+        releases.retain(|release| release.outcome.is_good() && release.directory != self.directory);
+        let directories: Vec<_> =
+            releases.iter().map(|release| release.directory.to_string_lossy()).collect();
+        let hidden = releases.iter().filter_map(|release| escaped_if_hidden(&release.directory));
+        let mounts: String = hidden.map(|path| format!("BindReadOnlyPaths=\"-{path}\"\n")).collect();
+        Ok(format!(
+            "{mounts}Environment={}\n",
+            quote(format!("{EARLIER_VARIABLE}={}", directories.join("\n")))
         ))
     }
 
@@ -204,14 +225,17 @@ RestrictSUIDSGID=yes
             .and_then(|program| program.ancestors().nth(2))
             .filter(|root| root.join("pyvenv.cfg").exists());
         let program = virtual_environment.or(program).filter(|path| !path.starts_with(&self.directory));
-        for path in [&*self.directory].into_iter().chain(program) {
-            if HIDDEN_DIRECTORIES.iter().any(|hidden| path.starts_with(hidden) && path != Path::new(hidden)) {
-                let path = path.to_string_lossy().replace('%', "%%").replace('"', "\\\"");
-                text.push_str(&format!("BindPaths=\"{path}\"\n"));
-            }
+        for path in [&*self.directory].into_iter().chain(program).filter_map(escaped_if_hidden) {
+            text.push_str(&format!("BindPaths=\"{path}\"\n"));
         }
         text
     }
+}
+
+fn escaped_if_hidden(path: &Path) -> Option<String> {
+    let is_hidden =
+        HIDDEN_DIRECTORIES.iter().any(|hidden| path.starts_with(hidden) && path != Path::new(hidden));
+    is_hidden.then(|| path.to_string_lossy().replace('%', "%%").replace('"', "\\\""))
 }
 
 /// Returns what precedes an application's program in a unit, to give it the variables that affect the loader.
