@@ -65,12 +65,8 @@ impl Definition {
             );
         }
 
-        for variable in &self.variables {
-            if variable.name == "PORT" && self.has_port() {
-                warnings.push("the program gets its reserved port in PORT, instead of your value".to_owned());
-            } else if variable.assignment().contains("${") {
-                warnings.push(format!("${{…}} in the value of {} is not substituted", variable.name));
-            }
+        if self.has_port() && self.variable_names().contains(&"PORT") {
+            warnings.push("the program gets its reserved port in PORT, instead of your value".to_owned());
         }
 
         let user = self.user();

@@ -18,6 +18,8 @@ const SYSTEMD_ESCAPES: &[char] = &['"', '\\', '`', '$'];
 pub(super) struct Variable {
     pub(super) name: String,
     pub(super) value: String,
+    /// The user has written the value just now, and not between single quotes.
+    pub(super) may_expand: bool,
 }
 
 impl Variable {
@@ -33,7 +35,7 @@ impl Variable {
         if value.contains(['\0', '\u{feff}', '\u{fffe}', '\u{ffff}']) {
             return Err(format!("{name} contains a NUL or a byte order mark"));
         }
-        Ok(Self { name: name.to_owned(), value })
+        Ok(Self { name: name.to_owned(), value, may_expand: false })
     }
 
     /// Reads `NAME=VALUE`, or `NAME` for a variable of this process.
@@ -53,10 +55,6 @@ impl Variable {
     /// Returns true if the variable makes programs load other libraries. The commands that a unit runs as root must not get it.
     pub(super) fn affects_loader(&self) -> bool {
         self.name.starts_with("LD_") || self.name == "GCONV_PATH"
-    }
-
-    pub(super) fn assignment(&self) -> String {
-        format!("{}={}", self.name, self.value)
     }
 
     /// Returns a line for `EnvironmentFile=`, see `systemd.exec(5)`.
@@ -146,7 +144,8 @@ fn statement<'a>(text: &'a str, escapes: &[char]) -> Result<(Option<Variable>, &
             (unquoted[..end.unwrap_or(unquoted.len())].trim().to_owned(), after_line)
         }
     };
-    Ok((Some(Variable::new(name, value)?), rest))
+    let may_expand = escapes == DOTENV_ESCAPES && !unquoted.trim_start().starts_with('\'');
+    Ok((Some(Variable { may_expand, ..Variable::new(name, value)? }), rest))
 }
 
 /// Reads a value up to its closing quote, which may be on a later line.
@@ -182,7 +181,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
         let variables = read(file.path()).map_err(|error| error.0)?;
-        Ok(variables.into_iter().map(|Variable { name, value }| (name, value)).collect())
+        Ok(variables.into_iter().map(|Variable { name, value, .. }| (name, value)).collect())
     }
 
     #[test]

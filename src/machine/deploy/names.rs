@@ -31,6 +31,10 @@ pub(super) fn state_directory(namespace: &NamespaceName) -> PathBuf {
     Path::new("/var/lib").join(user(namespace))
 }
 
+pub(super) fn cache_directory(namespace: &NamespaceName) -> PathBuf {
+    Path::new("/var/cache").join(user(namespace))
+}
+
 /// Returns the name of a namespace's user, and of its directories.
 pub(super) fn user(namespace: &NamespaceName) -> String {
     let is_allowed = |char: char| char.is_ascii_alphanumeric() || "_-".contains(char);

@@ -14,7 +14,7 @@ use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
 use super::registry::Registry;
 use super::release::Release;
 use super::unit::Unit;
-use super::{installed, resolve};
+use super::{expansion, installed, names, resolve};
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result};
 
@@ -49,6 +49,9 @@ pub(super) struct VariableFlags {
     /// Set the variables in a file of NAME=VALUE lines. The flag can be repeated
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
+    /// Replace `$NAME` and `${NAME}` in the given values by earlier variables, or by the state and cache directories
+    #[arg(long)]
+    expand_env: bool,
     /// Remove a variable. The flag can be repeated
     #[arg(long, value_name = "NAME")]
     unset: Vec<String>,
@@ -103,14 +106,44 @@ impl Settings {
         Ok(definition)
     }
 
-    fn apply(&self, definition: &mut Definition) -> Result<()> {
-        let mut variables = definition.variables.clone();
+    /// Returns the inherited variables, followed by the given ones.
+    fn read_variables(&self, definition: &Definition) -> Result<Vec<Variable>> {
+        let mut given = Vec::new();
         for file in &self.variables.env_file {
-            variables.extend(environment::read(file)?);
+            given.extend(environment::read(file)?);
         }
         for flag in &self.env {
-            variables.push(Variable::from_flag(flag)?);
+            given.push(Variable { may_expand: flag.contains('='), ..Variable::from_flag(flag)? });
         }
+        if given.is_empty() && self.variables.expand_env {
+            return Err(CommandError::Usage("--expand-env needs variables; add --env-file".to_owned()));
+        }
+
+        let provided = [
+            format!("STATE_DIRECTORY={}", names::state_directory(&definition.unit.namespace).display()),
+            format!("CACHE_DIRECTORY={}", names::cache_directory(&definition.unit.namespace).display()),
+            format!("PATH={}", definition.invocation.search_path.display()),
+        ];
+        let mut known =
+            provided.iter().map(|flag| Variable::from_flag(flag)).collect::<Result<Vec<_>, _>>()?;
+        known.extend(definition.variables.clone());
+        for mut variable in given {
+            let may_expand = std::mem::take(&mut variable.may_expand);
+            if may_expand && self.variables.expand_env {
+                variable.value = expansion::expand(&variable, &known).map_err(CommandError::Usage)?;
+            } else if may_expand && !expansion::references(&variable.value, &known).is_empty() {
+                warn(&format!(
+                    "$… in the value of {} is not substituted without --expand-env",
+                    variable.name
+                ));
+            }
+            known.push(variable);
+        }
+        Ok(known.split_off(provided.len()))
+    }
+
+    fn apply(&self, definition: &mut Definition) -> Result<()> {
+        let mut variables = self.read_variables(definition)?;
         for name in &self.variables.unset {
             if variables.extract_if(.., |variable| variable.name == *name).count() == 0 {
                 warn(&format!("--unset: there is no variable {name:?}"));

@@ -63,7 +63,7 @@ pub(super) async fn remove(command: &RemoveCommand) -> Result<()> {
         retire_namespace(&registry, *purge).await?;
     }
 
-    delete_directory(&Path::new("/var/cache").join(names::user(namespace)))?;
+    delete_directory(&names::cache_directory(namespace))?;
     if *purge {
         delete_directory(&data)?;
         say(&format!("{namespace} is removed from this machine, with its data"));
