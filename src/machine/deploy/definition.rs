@@ -1,10 +1,10 @@
 //! How one version runs: its command, variables and settings.
 
 use std::ffi::OsString;
-use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::{env, fs};
 
 use kenger_types::HealthPath;
 use kenger_types::inventory::{DeploymentRecord, VersionSettings};
@@ -17,6 +17,9 @@ use super::lifecycle::Lifecycle;
 use super::names;
 use super::unit::Unit;
 use crate::machine::{CommandError, Result};
+
+/// Interpreters that version managers install in a home directory.
+const RUNTIMES: [&str; 6] = ["node", "bun", "deno", "python3", "ruby", "java"];
 
 /// Everything that the files of its units contain.
 #[derive(Clone)]
@@ -86,6 +89,31 @@ impl Definition {
             )
         }));
         warnings
+    }
+
+    /// Explains a failure that a runtime of nvm, pyenv or uv may have caused.
+    pub(super) fn hidden_runtime_hint(&self) -> Option<String> {
+        let programs = RUNTIMES.iter().filter_map(|name| {
+            env::split_paths(&self.invocation.search_path)
+                .map(|entry| entry.join(name))
+                .find(|path| path.is_file())
+        });
+        let own = self
+            .invocation
+            .program
+            .iter()
+            .flat_map(|program| [program.with_file_name("python"), program.clone()]);
+        let hidden = own.chain(programs).flat_map(fs::canonicalize).find(|path| {
+            let is_hidden =
+                path.starts_with("/root") || (path.starts_with("/home") && self.invocation.user.is_none());
+            is_hidden && !path.starts_with(&self.directory)
+        })?;
+        Some(format!(
+            "\n{} cannot read the installation of {}. If the application needs it, install it outside /root and /home, \
+             such as in /opt, put that first in PATH, and repeat the command with `-- PROGRAM`.",
+            self.user(),
+            hidden.display()
+        ))
     }
 
     /// Ignores timeouts, and also `PATH` and the members, which may differ between two logins.

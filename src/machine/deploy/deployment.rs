@@ -41,6 +41,8 @@ pub(super) struct Deployment {
     suspended: Vec<Release>,
     /// In Unix seconds.
     log_since: u64,
+    /// Follows the reason why the version has not started.
+    start_hint: String,
 }
 
 impl Deployment {
@@ -94,6 +96,7 @@ impl Deployment {
             snapshot,
             suspended: Vec::new(),
             log_since: unix_seconds(),
+            start_hint: definition.hidden_runtime_hint().unwrap_or_default(),
         };
         if !deployment.is_new() {
             say(&format!("{} {version} runs already, as {unit}", unit.namespace));
@@ -101,7 +104,7 @@ impl Deployment {
         }
         match deployment.start(registry, definition, interrupt).await {
             Ok(None) => Ok(deployment),
-            Ok(Some(failure)) => Err(deployment.fail_with(registry, &failure).await),
+            Ok(Some(failure)) => Err(deployment.fail_to_start(registry, failure).await),
             Err(error) => deployment.withdraw(registry).await.and(Err(error)),
         }
     }
@@ -157,6 +160,11 @@ impl Deployment {
             || !self.release.lifecycle.workers.is_empty()
             || machines::others(&self.hosts_before).is_some();
         self.options.is_immediate || (self.is_new() && has_duties)
+    }
+
+    pub(super) async fn fail_to_start(&self, registry: &Registry, mut failure: Failure) -> CommandError {
+        failure.problem += &self.start_hint;
+        self.fail_with(registry, &failure).await
     }
 
     pub(super) async fn fail_with(&self, registry: &Registry, failure: &Failure) -> CommandError {

@@ -40,7 +40,7 @@ impl Deployment {
     pub(super) async fn establish(&self, registry: &Registry) -> Result<Stage> {
         let version = &self.release.version;
         if let Some(failure) = startup::await_version(&self.release, self.is_new()).await? {
-            return Err(self.fail_with(registry, &failure).await);
+            return Err(self.fail_to_start(registry, failure).await);
         }
         machines::warn_of_separate_data(&self.release, &self.hosts_before)?;
 
