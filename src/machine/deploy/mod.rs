@@ -3,9 +3,10 @@
 //! This command supervises nothing. The leader decides the rollout, `kenger run` stops a version that has lost, and the unit enables
 //! itself once it serves and disables itself once it has lost. Wherever the outcome depends on this process, stop signals wait.
 //!
-//! Modules use each other in one direction: [`environment`], [`files`], [`lifecycle`], [`names`], [`resolve`] ← [`unit`](mod@unit) ←
-//! [`definition`] ← [`template`], [`release`], [`registry`] ← [`cleanup`], [`installed`], [`machines`], [`startup`] ← [`one_off`],
-//! [`repair`], [`settings`] ← [`deployment`] ← [`follow`], [`rollback`] ← [`app`].
+//! Modules use each other in one direction: [`files`], [`lifecycle`], [`names`], [`resolve`] ← [`environment`], [`unit`](mod@unit) ←
+//! [`definition`], [`expansion`], [`recovery`] ← [`release`], [`registry`] ← [`history`], [`template`] ← [`legacy`], [`turn`] ←
+//! [`cleanup`], [`installed`], [`machines`], [`startup`] ← [`one_off`], [`repair`], [`settings`] ← [`deployment`] ← [`follow`],
+//! [`rollback`] ← [`app`].
 
 pub(crate) mod app;
 mod cleanup;
