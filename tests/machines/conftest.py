@@ -1,7 +1,7 @@
 """Gives each test a lab, and prints the machines' logs if it fails."""
 
 import pytest
-from lab import Lab
+from lab import HOST, Lab
 
 
 @pytest.fixture
@@ -12,3 +12,11 @@ def lab(tmp_path, request):
         if request.session.testsfailed > failed_before:
             for machine in lab.machines:
                 print(f"==== {machine.address}\n{machine.journal()}")
+
+
+@pytest.fixture
+def machine(lab):
+    """A server with a route to the shop."""
+    machine = lab.init(lab.add_server())
+    machine.sh(f"kengerctl route set {HOST} shop")
+    return machine

@@ -7,6 +7,7 @@ in 127.77.0.0/24.
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
 import time
@@ -180,6 +181,24 @@ class Lab:
         bodies.update(result["bodies"])
 
 
+class Background:
+    """A script that runs on a machine while the test continues."""
+
+    def __init__(self, machine, script):
+        self.log = machine.lab.directory / f"background-{time.monotonic_ns()}"
+        with self.log.open("w") as log:
+            words = ["docker", "exec", machine.name, "sh", "-ec", script]
+            self.process = machine.lab.spawn(*words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def wait_for(self, text):
+        eventually(f"the script prints {text}", lambda: text in self.log.read_text(), self.log.read_text)
+        return self
+
+    def result(self, code=0):
+        assert code in (None, self.process.wait(PATIENCE_SECONDS)), self.log.read_text()
+        return self.log.read_text()
+
+
 class Machine:
     def __init__(self, lab, number, docker_options):
         self.lab = lab
@@ -222,6 +241,12 @@ class Machine:
 
     def sh(self, script, **options):
         return run("docker", "exec", self.name, "sh", "-ec", script, **options)
+
+    def start(self, script):
+        return Background(self, script)
+
+    def write(self, path, text):
+        self.sh(f"mkdir -p {Path(path).parent}; printf %s {shlex.quote(text)} > {path}")
 
     def json(self, command):
         return json.loads(self.sh(f"kengerctl -q -o json {command}"))

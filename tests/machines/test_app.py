@@ -3,20 +3,12 @@
 import re
 import shlex
 
-import pytest
 from lab import HERE, HOST, eventually, run
 from test_getting_started import QUICK_ROLLOUTS
 
 COMMAND = "-- python3 app.py"
 STATE = "/var/lib/kenger-app-shop"
 SECRET = 'a $b "c" 5% \\n'
-
-
-@pytest.fixture
-def machine(lab):
-    machine = lab.init(lab.add_server())
-    machine.sh(f"kengerctl route set {HOST} shop")
-    return machine
 
 
 def upload(machine, version, mode="good"):

@@ -113,7 +113,7 @@ def what_an_application_gets(machine):
         f"-e PRIVATE={HOME}/private -- {command}"
     )
 
-    # Both commands read the definition back from the unit.
+    # Both commands read the definition back from its record.
     machine.sh("rm /var/lib/kenger-app-echo/report.json; kenger app restart echo")
     printer = "import json, os, sys; print(json.dumps([os.getcwd(), os.environ['LD_BIND_NOW'], *sys.argv[1:]]))"
     printed = machine.sh(f"kenger app run echo -- {shlex.join(['python3', '-c', printer, *ARGUMENTS])}")

@@ -43,7 +43,7 @@ def test_applications_of_the_latest_release(lab, monkeypatch):
         machine.sh(f"kengerctl route set {HOST}/{name} {name}")
         machine.sh(f"cd {upload(machine, name)}; kenger deploy {name} --version v1 {flags}")
     for version in ("v1", "v2"):
-        deploy(machine, version, flags)
+        deploy(machine, version, f"--worker 'jobs=python3 app.py worker' {flags}")
     serves(machine, "v2")
 
     with lab.load(machine, wrapper=["env", "PAGES=/cart /set /reused /untouched"]):
@@ -79,7 +79,8 @@ def inspect(machine):
 def change(machine):
     assert "warning" not in machine.sh("kenger app restart shop")
     machine.sh("kenger deploy shop --rollback")
-    runs(machine, "v1")
+    runs(machine, "v1", "v1:worker-jobs")
+    assert machine.sh("kenger app logs shop --worker jobs").count("finished the last job of v2") == 2
 
     machine.sh(QUICK_ROLLOUTS.replace("shop", "set"))
     assert "done, v1-env1 has replaced v1" in machine.sh("kenger app set set SUFFIX=!")

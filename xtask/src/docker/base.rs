@@ -38,6 +38,13 @@ pub(super) fn with_postgresql(engine: &Engine, cache: &Path) -> Result<String, S
     debian(engine, cache, "postgresql", &[SERVER_PACKAGES, &["python3", "postgresql", "git"]].concat())
 }
 
+/// Returns a server with a job queue, SSH and cron.
+pub(super) fn with_celery(engine: &Engine, cache: &Path) -> Result<String, String> {
+    let packages =
+        ["gunicorn", "python3-celery", "python3-redis", "redis-server", "rsync", "openssh-server", "cron"];
+    debian(engine, cache, "celery", &[SERVER_PACKAGES, &packages].concat())
+}
+
 /// Returns an image that can be used as `rust:…-bookworm`.
 pub(super) fn builder(engine: &Engine, root: &Path, cache: &Path) -> Result<String, String> {
     let debian = debian(engine, cache, "gcc", &["gcc", "libc6-dev"])?;

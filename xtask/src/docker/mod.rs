@@ -53,6 +53,11 @@ pub(crate) fn postgresql_image(target: &Path) -> Result<String, String> {
     base::with_postgresql(&Engine, &cache(target)?)
 }
 
+/// Returns the image in which `tests/machines` runs workers.
+pub(crate) fn celery_image(target: &Path) -> Result<String, String> {
+    base::with_celery(&Engine, &cache(target)?)
+}
+
 fn cache(target: &Path) -> Result<PathBuf, String> {
     let cache = target.join("docker");
     std::fs::create_dir_all(&cache).map_err(|error| format!("{}: {error}", cache.display()))?;

@@ -11,6 +11,8 @@ const TEST_IMAGE: &str = "KENGER_TEST_IMAGE";
 const MACHINE_IMAGE: &str = "KENGER_TEST_MACHINE_IMAGE";
 /// The same with PostgreSQL.
 const POSTGRESQL_IMAGE: &str = "KENGER_TEST_POSTGRESQL_IMAGE";
+/// The same with Celery, SSH and cron.
+const CELERY_IMAGE: &str = "KENGER_TEST_CELERY_IMAGE";
 const TEST_GITEA: &str = "KENGER_TEST_GITEA";
 /// The Debian package of the debug build.
 const TEST_DEB: &str = "KENGER_TEST_DEB";
@@ -42,6 +44,8 @@ impl Suite {
 
         let has_image = self.step("docker image with systemd", |suite| {
             docker::machine_image(&suite.target).map(|name| suite.export(MACHINE_IMAGE, name)).into()
+        }) && self.step("docker image with Celery", |suite| {
+            docker::celery_image(&suite.target).map(|name| suite.export(CELERY_IMAGE, name)).into()
         });
         if has_image && has_packages {
             let mut machines = vec!["--numprocesses=2", "tests/machines"];
