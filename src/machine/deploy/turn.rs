@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kenger_types::NamespaceName;
 use kenger_types::rollout::Rollout;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::history::History;
 use super::registry::Registry;
@@ -18,6 +18,8 @@ use crate::machine::{CommandError, Result, eventually};
 /// Has a file for each waiting command, which that keeps locked.
 const QUEUE_DIRECTORY: &str = "/run/kenger-deploy";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A good rollout may be blocked briefly, as while it waits for requests.
+const BLOCKED_PATIENCE: Duration = Duration::from_secs(60);
 /// Longer than `--before` and a start may take.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3 * 3_600);
 
@@ -55,6 +57,8 @@ pub(super) async fn take(
     let namespace = &registry.namespace;
     let Some(limit) = limit else { return lock(namespace) };
 
+    // A rejected token fails here, instead of at the timeout.
+    registry.read().await?;
     let prefix = format!("{namespace}@");
     fs::create_dir_all(QUEUE_DIRECTORY).map_err(failed(QUEUE_DIRECTORY.as_ref()))?;
     let earlier: Vec<_> = files_in(QUEUE_DIRECTORY, &prefix).flat_map(File::open).collect();
@@ -63,12 +67,13 @@ pub(super) async fn take(
 
     let waiting = async {
         let mut is_announced = false;
+        let mut unblocked_at = Instant::now();
         loop {
-            // Looking first leaves the lock free for other commands.
+            // Looking first leaves the lock free for other commands. An election must not end the wait.
             if earlier.iter().all(|ticket| ticket.try_lock_shared().is_ok())
-                && is_free(registry, &joins).await?
+                && is_free(registry, &joins, &mut unblocked_at).await.unwrap_or(false)
                 && let Ok(lock) = lock(namespace)
-                && is_free(registry, &joins).await?
+                && is_free(registry, &joins, &mut unblocked_at).await.unwrap_or(false)
             {
                 return Ok(lock);
             }
@@ -82,10 +87,17 @@ pub(super) async fn take(
     timeout(limit, waiting).await.unwrap_or(Err(CommandError::Conflict(problem)))
 }
 
-async fn is_free(registry: &Registry, joins: impl Fn(&Rollout) -> bool) -> Result<bool> {
+async fn is_free(
+    registry: &Registry,
+    joins: impl Fn(&Rollout) -> bool,
+    unblocked_at: &mut Instant,
+) -> Result<bool> {
     let mut history = History::read(registry).await?;
     if let Some(active) = history.rollouts.first().filter(|rollout| rollout.state.is_active()) {
-        return Ok(joins(active) || registry.gives_way(active).await?);
+        if !registry.gives_way(active).await? {
+            *unblocked_at = Instant::now();
+        }
+        return Ok(joins(active) || unblocked_at.elapsed() >= BLOCKED_PATIENCE);
     }
 
     // A version that is starting has no rollout yet.
