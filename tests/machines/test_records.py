@@ -79,6 +79,11 @@ def test_old_assets(machine):
     serves(machine, "v4")
     assert [has_chunk(version) for version in ("v1", "v2", "v3")] == [False, True, True]
 
+    # As on a new server, which knows no earlier version.
+    listed = machine.sh("kengerctl backup saved; kenger restore saved --dry-run; kenger app remove shop --yes")
+    machine.sh(re.search(r"kenger deploy shop .*", listed)[0])
+    eventually("the printed command brings the assets back", lambda: has_chunk("v2"))
+
     release("v5", "--keep-assets=false")
     runs(machine, "v5")
     assert not has_chunk("v4")

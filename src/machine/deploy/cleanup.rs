@@ -10,7 +10,7 @@ use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result};
 
 /// The number of versions that a machine keeps for rollbacks.
-const RELEASES_KEPT: usize = 10;
+pub(super) const RELEASES_KEPT: usize = 10;
 
 /// Stops the versions on this machine that get no requests, and forgets the oldest. `deployed` is `None` after a rollback.
 pub(super) async fn stop_losers(registry: &Registry, deployed: Option<&ServiceVersion>) -> Result<()> {

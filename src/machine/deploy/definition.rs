@@ -46,6 +46,9 @@ pub(super) struct Invocation {
     pub(super) user: Option<String>,
     /// `None` for the namespace's path.
     pub(super) health_path: Option<HealthPath>,
+    /// The directories of earlier versions, for `kenger files`.
+    #[serde(default)]
+    pub(super) assets_from: Vec<PathBuf>,
 }
 
 impl Definition {
@@ -206,6 +209,9 @@ impl Definition {
         flags.extend(self.invocation.user.clone().map(|user| ("user", user)));
         flags.extend(self.invocation.health_path.as_ref().map(|path| ("health-path", path.to_string())));
         flags.extend(self.lifecycle.flags());
+        flags.extend(
+            self.invocation.assets_from.iter().map(|path| ("assets-from", path.display().to_string())),
+        );
 
         let flags: Vec<_> =
             flags.iter().map(|(name, value)| format!("--{name}={}", shell_word(value))).collect();

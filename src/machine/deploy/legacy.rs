@@ -37,6 +37,7 @@ pub(super) fn read(release: &Release) -> Result<(Invocation, Vec<Variable>)> {
     let invocation = Invocation {
         program: Some(command.next().ok_or_else(edited)?.into()),
         arguments: command.collect(),
+        assets_from: Vec::new(),
         search_path: settings("Environment=")
             .find_map(|line| value(&words(line), "PATH="))
             .unwrap_or_default(),

@@ -73,7 +73,7 @@ pub(crate) struct DeployCommand {
     #[command(flatten)]
     rollout: RolloutFlags,
     /// Roll back to the previous version now, or to --version. During a rollout, abort it
-    #[arg(long, conflicts_with_all = ["program", "dir", "env", "env_file", "expand_env", "unset", "user", "health_path", "before", "worker", "wait"])]
+    #[arg(long, conflicts_with_all = ["program", "dir", "env", "env_file", "expand_env", "assets_from", "unset", "user", "health_path", "before", "worker", "wait"])]
     rollback: bool,
     /// Roll back even if the files of the previous version have changed
     #[arg(long, requires = "rollback", conflicts_with = "program")]

@@ -50,7 +50,7 @@ pub(super) fn find_program(name: &OsStr, directory: &Path) -> Result<PathBuf> {
 }
 
 /// Paths in units have no escapes for these characters.
-fn check_path(path: PathBuf) -> Result<PathBuf> {
+pub(super) fn check_path(path: PathBuf) -> Result<PathBuf> {
     let is_valid = |text: &str| {
         text.trim_end() == text && !text.contains(|char: char| char.is_control() || char == '\\')
     };

@@ -8,6 +8,7 @@ use clap::Args;
 use kenger_types::HealthPath;
 use kenger_types::inventory::SettingsDifference;
 
+use super::cleanup::RELEASES_KEPT;
 use super::definition::{Definition, Invocation};
 use super::environment::{self, Variable};
 use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
@@ -34,6 +35,9 @@ pub(super) struct Settings {
     /// Path of the health check [default: /, unless the namespace has another one]
     #[arg(long, value_name = "PATH")]
     pub(super) health_path: Option<HealthPath>,
+    /// Directory of an earlier version of `kenger files` that this machine has not run. `kenger restore` prints it
+    #[arg(long, value_name = "DIR")]
+    pub(super) assets_from: Vec<PathBuf>,
     #[command(flatten)]
     pub(super) commands: CommandFlags,
     #[command(flatten)]
@@ -82,6 +86,7 @@ impl Settings {
                     arguments: words.map(|(_, arguments)| arguments.to_vec()).unwrap_or_default(),
                     search_path: env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into()),
                     user: None,
+                    assets_from: Vec::new(),
                     health_path: registry.default_health_path().await?.filter(|_| words.is_some()),
                 },
                 directory,
@@ -95,6 +100,7 @@ impl Settings {
         definition.lifecycle.stop_first = previous.is_some_and(|previous| previous.lifecycle.stop_first);
         self.apply(&mut definition)?;
         definition.check()?;
+        definition.invocation.assets_from = self.earlier_directories(&definition)?;
 
         // A unit that cannot be read must not prevent its replacement.
         if let Some(previous) = previous.and_then(|previous| installed::definition(previous, registry).ok()) {
@@ -104,6 +110,26 @@ impl Settings {
             warn_of_earlier_directories(&definition)?;
         }
         Ok(definition)
+    }
+
+    /// Returns the directories of the versions that have served, here or on a lost server.
+    fn earlier_directories(&self, definition: &Definition) -> Result<Vec<PathBuf>> {
+        if !definition.is_file_server() {
+            let problem = CommandError::Usage("--assets-from applies only to `kenger files`".to_owned());
+            return if self.assets_from.is_empty() { Ok(Vec::new()) } else { Err(problem) };
+        }
+
+        let served =
+            Release::all(&definition.unit.namespace)?.into_iter().filter(|release| release.outcome.is_good());
+        let named = self.assets_from.iter().chain(&definition.invocation.assets_from).cloned();
+        let mut directories = Vec::new();
+        for path in served.map(|release| release.directory).chain(named) {
+            if path != definition.directory && !directories.contains(&path) {
+                directories.push(resolve::check_path(std::path::absolute(path)?)?);
+            }
+        }
+        directories.truncate(RELEASES_KEPT);
+        Ok(directories)
     }
 
     /// Returns the inherited variables, followed by the given ones.

@@ -8,7 +8,6 @@ use super::definition::Definition;
 use super::environment::{self, Variable};
 use super::lifecycle::SHELL;
 use super::names;
-use super::release::Release;
 use super::unit::Unit;
 use crate::files::EARLIER_VARIABLE;
 use crate::machine::Result;
@@ -116,7 +115,7 @@ SuccessExitStatus={LOST} 143
 TimeoutStartSec={start}
 SyslogIdentifier={namespace}
 {earlier}",
-            earlier = self.earlier_directories()?,
+            earlier = self.earlier_directories(),
             firewall = Layout::System.firewall().display(),
             supervisor = self.supervisor(options)?,
             address = Layout::System.address().display(),
@@ -128,21 +127,16 @@ SyslogIdentifier={namespace}
     }
 
     /// Shows `kenger files` the directories of the versions that have served.
-    fn earlier_directories(&self) -> Result<String> {
-        if !self.is_file_server() || !self.keeps_assets() {
-            return Ok(String::new());
+    fn earlier_directories(&self) -> String {
+        let paths = &self.invocation.assets_from;
+        if paths.is_empty() || !self.keeps_assets() {
+            return String::new();
         }
 
-        let mut releases = Release::all(&self.unit.namespace)?;
-        releases.retain(|release| release.outcome.is_good() && release.directory != self.directory);
-        let directories: Vec<_> =
-            releases.iter().map(|release| release.directory.to_string_lossy()).collect();
-        let hidden = releases.iter().filter_map(|release| escaped_if_hidden(&release.directory));
+        let directories: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
+        let hidden = paths.iter().filter_map(|path| escaped_if_hidden(path));
         let mounts: String = hidden.map(|path| format!("BindReadOnlyPaths=\"-{path}\"\n")).collect();
-        Ok(format!(
-            "{mounts}Environment={}\n",
-            quote(format!("{EARLIER_VARIABLE}={}", directories.join("\n")))
-        ))
+        format!("{mounts}Environment={}\n", quote(format!("{EARLIER_VARIABLE}={}", directories.join("\n"))))
     }
 
     fn supervision(&self) -> String {
