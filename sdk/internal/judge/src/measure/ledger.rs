@@ -13,6 +13,7 @@ use super::cohort::{COHORTS, INDEPENDENT};
 use super::meter::SAMPLE_REQUESTS;
 use super::rate::Rate;
 use super::signal::{OVERDUE_BOUND, Signal, requests, settled, successes};
+use super::stall::{self, StallDetector};
 use crate::Arm;
 
 /// Maximum number of gateway processes in one rollout whose reports are kept after they have ended.
@@ -71,8 +72,8 @@ pub(crate) struct Account {
     pub(crate) is_accepted: bool,
     /// Its method changes data.
     pub(crate) is_write: bool,
-    /// The canary's 4xx responses that are left out, because they came in bursts.
-    in_bursts: Counts,
+    /// The canary's counts that are left out: 4xx responses in bursts, and delays while both versions stalled.
+    discounted: Counts,
     previous: Arms,
     before_window: Arms,
 }
@@ -120,15 +121,18 @@ impl Account {
         let mut burst = Counts::ZERO;
         burst.increase(Counter::Requests, count);
         burst.increase(Counter::Ended(Outcome::ClientError), count);
+        self.discount(&burst);
+    }
 
-        self.in_bursts.add(&burst);
+    fn discount(&mut self, counts: &Counts) {
+        self.discounted.add(counts);
         for arms in [&mut self.reported, &mut self.window, &mut self.latest] {
-            arms.canary = arms.canary.since(&burst);
+            arms.canary = arms.canary.since(counts);
         }
     }
 
     fn close(&mut self) {
-        self.reported.canary = self.reported.canary.since(&self.in_bursts);
+        self.reported.canary = self.reported.canary.since(&self.discounted);
         self.latest = self.reported.since(&self.previous);
         self.window = self.reported.since(&self.before_window);
     }
@@ -173,6 +177,7 @@ pub(crate) struct Ledger {
     discarded_baseline: BTreeMap<usize, Counts>,
     discarded_in_step: BTreeMap<usize, Counts>,
     bursts: BTreeMap<usize, BurstDetector>,
+    stall: StallDetector,
     /// The number of observations.
     looks: u32,
     /// The last report of each process, which may be about an earlier step.
@@ -270,6 +275,11 @@ impl Ledger {
         }
         self.accounts().for_each(Account::close);
         self.discount_bursts();
+        if !self.is_catching_up && self.stall.observe(&self.checks) {
+            for account in self.cohorts.values_mut().chain(self.paths.values_mut()) {
+                account.discount(&stall::delays(&account.latest.canary));
+            }
+        }
         self.knows_stable = self
             .paths
             .values()

@@ -11,4 +11,5 @@ pub(crate) mod meter;
 pub(crate) mod observation;
 pub(crate) mod rate;
 pub(crate) mod signal;
+mod stall;
 pub(crate) mod word;
