@@ -123,8 +123,7 @@ impl Gap {
 pub(crate) fn gaps(ledger: &Ledger, options: &RolloutOptions) -> Vec<Gap> {
     let mut gaps = Vec::new();
     let mut inspect = |name: &String, account: &Account, subject: fn(String) -> Subject, chance_max| {
-        let hangs_on_both = account.hangs_on_stable() && account.statuses[Arm::Canary as usize].is_empty();
-        if hangs_on_both
+        if account.hangs_on_both()
             || account.is_accepted
             || requests(&account.reported.canary) == 0.0
             || name == OTHER_PATHS

@@ -109,7 +109,7 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
         _ => STEP,
     };
     let test = Test { ledger, options, standard, is_auto };
-    let has_checks = !options.checks.is_empty();
+    let has_checks = test.usable_checks().next().is_some();
     if let Some(check) = test.failing_check() {
         return Some(Lack::Check(check));
     }
@@ -238,9 +238,15 @@ impl Test<'_> {
         successes(canary) + alike as f64
     }
 
+    /// For the same reason, a check that hangs on both versions leaves the decision to the clients.
+    fn usable_checks(&self) -> impl Iterator<Item = String> {
+        let hangs = |name: &String| self.ledger.checks.get(name).is_some_and(Account::hangs_on_both);
+        check_names(self.options).filter(move |name| !(self.is_auto && hangs(name)))
+    }
+
     fn failing_check(&self) -> Option<String> {
         let passes = |account: &Account| 2.0 * self.passed_checks(account) > settled(&account.window.canary);
-        check_names(self.options).find(|name| !self.ledger.checks.get(name).is_some_and(passes))
+        self.usable_checks().find(|name| !self.ledger.checks.get(name).is_some_and(passes))
     }
 
     /// Returns whether the requests in flight could hide as many bad ones as the margin.

@@ -103,6 +103,10 @@ impl Account {
             && self.reported.stable.get(Counter::SlowerThan(OVERDUE_BOUND)) > 0
     }
 
+    pub(crate) fn hangs_on_both(&self) -> bool {
+        self.hangs_on_stable() && self.statuses[Arm::Canary as usize].is_empty()
+    }
+
     fn open(&mut self) {
         advance(&mut self.previous.canary, &self.reported.canary);
         advance(&mut self.previous.stable, &self.reported.stable);
