@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::step_report::StepReport;
 
+use crate::compare::breadth::FEW_PATHS;
 use crate::compare::gap::{Gap, GapKind};
 use crate::measure::ledger::Ledger;
 use crate::measure::meter::{OTHER_PATHS, without_query};
@@ -44,6 +45,21 @@ impl Diversion {
         }
 
         let paused = self.0.iter().filter(|(name, pause)| pause.seconds_left > 0 && *name != OTHER_PATHS);
-        paused.map(|(name, _)| name.clone()).take(StepReport::PATHS_MAX).collect()
+        let names = paused.flat_map(|(name, _)| self.directory(name).into_iter().chain([name.clone()]));
+        BTreeSet::from_iter(names).into_iter().take(StepReport::PATHS_MAX).collect()
     }
+
+    /// Returns the pattern for a path's directory if more than a few paths in it hold. Each article of a wiki is a separate path,
+    /// and the next one would fail too.
+    fn directory(&self, name: &str) -> Option<String> {
+        let own = parent(name)?;
+        let siblings = self.0.keys().filter(|other| parent(other) == Some(own));
+        (siblings.count() > FEW_PATHS).then(|| format!("{own}/**"))
+    }
+}
+
+/// Paths at the top level have nothing in common, so they have no parent.
+fn parent(name: &str) -> Option<&str> {
+    let (parent, _) = name.trim_end_matches('/').rsplit_once('/')?;
+    parent.contains('/').then_some(parent)
 }

@@ -78,7 +78,7 @@ impl Pace<'_> {
         let patience =
             if gap.is_certain && kind == GapKind::Changed && is_narrow { GRACE_SECONDS } else { GAP_SECONDS };
         let blocks = rollout.state == RolloutState::Blocked
-            || (gap.seconds >= patience && (gap.is_certain || self.is_overdue()));
+            || (gap.seconds >= patience && (gap.is_certain || !is_narrow || self.is_overdue()));
         Some((hold(blocks, &with_statuses), with_counts))
     }
 

@@ -1,6 +1,7 @@
 //! Rollouts in a namespace with automatic rollouts, at the pace for quiet sites.
 
 use kenger_judge::{Arm, Client, DEAD_SECONDS};
+use kenger_types::outcome::Outcome;
 use kenger_types::rollout::RolloutState::{Blocked, Done, RolledBack};
 use kenger_types::rollout_plan::{Checks, estimate};
 use kenger_types::step_report::VersionHealth;
@@ -137,4 +138,28 @@ fn a_redirect_in_flight_on_the_stable_version_is_no_change() {
     let mut attempt = world.begin(Arm::Stable, Client::Check, "GET", "/");
     attempt.record_head(302);
     assert_eq!(world.run(GOAL_SECONDS), Done, "{world}");
+}
+
+#[test]
+fn a_hold_for_several_paths_of_a_directory_diverts_its_other_paths_too() {
+    for (articles, arm) in [(&["tea", "sun"][..], Arm::Canary), (&["tea", "sun", "map"], Arm::Stable)] {
+        let mut world = quiet_site(200, Defect::None, 1);
+        world.gateways.truncate(1);
+        world.run(20);
+        for article in articles {
+            for (arm, status) in [(Arm::Stable, 200), (Arm::Stable, 200), (Arm::Canary, 404)] {
+                let mut attempt = world.begin(arm, Client::Independent, "GET", &format!("/wiki/{article}"));
+                attempt.record_head(status);
+                attempt.finish(Outcome::of_status(status), "127.0.0.1:8080");
+            }
+        }
+        assert_eq!(world.run(80), Blocked, "{world}");
+
+        let route = |path| world.divert(Arm::Canary, Client::Independent, "GET", path).0;
+        assert_eq!(
+            ["/wiki/tea", "/wiki/dog", "/cart"].map(route),
+            [Arm::Stable, arm, Arm::Canary],
+            "{world}"
+        );
+    }
 }
