@@ -43,9 +43,11 @@ async fn a_held_path_is_served_by_the_stable_version_until_a_newer_one_replaces_
         Some(site.namespace().await["rollout"].take()).filter(|rollout| rollout["state"] == "blocked")
     })
     .await;
-    for part in
-        ["POST /upload: v2 returned 403, and v1 returned 200", "rollout accept shop", "rollout abort shop"]
-    {
+    for part in [
+        "POST /upload: v2 returned 403, whereas v1 returned 200",
+        "rollout accept shop",
+        "rollout abort shop",
+    ] {
         assert!(held["reason"].as_str().unwrap().contains(part), "{held}");
     }
 
@@ -69,10 +71,7 @@ async fn an_untested_write_is_named_and_is_a_problem_if_it_then_fails() {
     site.serve("v2", StatusCode::FORBIDDEN).await;
     eventually("the rollout starts", async || site.namespace().await["rollout"].is_object()).await;
     let (code, out, err) = site.cluster.ctl("rollout wait shop").await;
-    assert!(
-        code == 0 && out.contains("no client came: POST /upload") && err.contains(" left)"),
-        "{out}{err}"
-    );
+    assert!(code == 0 && out.contains("public pages: POST /upload") && err.contains(" left)"), "{out}{err}");
 
     let status = async || site.cluster.ctl("cluster status").await.1;
     assert!(!status().await.contains("POST /upload"));

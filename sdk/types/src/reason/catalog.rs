@@ -160,14 +160,14 @@ reasons! {
         "{reason}, and otherwise `kengerctl rollout abort {ns}`",
         "{reason}，否则请运行 `kengerctl rollout abort {ns}`";
     responses(subject: Reason, to: Text, canary: Reason, from: Text, stable: Reason)
-        "{subject}: {to} {canary}, and {from} {stable}",
+        "{subject}: {to} {canary}, whereas {from} {stable}",
         "{subject}：{to} {canary}，而 {from} {stable}";
     checks_differ(check: Text, canary: Reason, from: Text, stable: Reason)
         "checks of {check} {canary}; those on {from} {stable}",
         "对 {check} 的检查{canary}；在 {from} 上的检查{stable}";
     not_tested(summary: Reason, paths: Reason)
-        "{summary}. Not tested, because checks do not log in or write and no client came: {paths}",
-        "{summary}。以下路径未经测试（检查不会登录或写入，期间也没有客户端访问）：{paths}";
+        "{summary}. Not tested by clients or by checks, which only read public pages: {paths}",
+        "{summary}。以下路径未经客户端或检查测试（检查只读取公开页面）：{paths}";
     only_checked(summary: Reason)
         "{summary}. Logins and writes were not tested, because no client came",
         "{summary}。期间没有客户端访问，登录和写入未经测试";

@@ -83,7 +83,7 @@ impl Progress {
             let left = rollout
                 .extension
                 .seconds_left
-                .map(|left| format!(" (at least {} left)", text::age(left.into())));
+                .map(|left| format!(" (about {} left)", text::age(left.into())));
             self.output.remark(&format!("  verdict: {verdict}{}", left.unwrap_or_default()));
             self.printed_at = Instant::now();
         }

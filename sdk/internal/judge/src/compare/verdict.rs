@@ -127,13 +127,14 @@ pub(crate) fn describe(
     if nodes.is_empty() { verdict } else { reason::on_nodes(verdict, canary, quote(&nodes.join(", "))) }
 }
 
-/// Returns, for example, `GET /old: v2 returned 404, and v1 returned 200`, if both have responded. It has no changing numbers.
+/// Returns, for example, `GET /old: v2 returned 404, whereas v1 returned 200`, if their statuses differ. It has no changing numbers.
 pub(crate) fn statuses(ledger: &Ledger, subject: &Subject, canary: &str, stable: &str) -> Option<Reason> {
     if matches!(subject, Subject::Page(_)) {
         return Some(describe(ledger, subject, Signal::SERVER_FAILURES, canary, stable));
     }
 
-    let [own, other] = subject.account(ledger)?.statuses.each_ref().map(|statuses| {
+    let account = subject.account(ledger).filter(|it| it.statuses[0] != it.statuses[1])?;
+    let [own, other] = account.statuses.each_ref().map(|statuses| {
         let statuses = Vec::from_iter(statuses.iter().copied().take(EXAMPLES_MAX));
         (!statuses.is_empty()).then(|| outcome(Outcome::Success, &statuses))
     });

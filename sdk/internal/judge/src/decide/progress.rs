@@ -9,7 +9,7 @@ use super::promotion::Lack;
 use crate::compare::analysis::Analysis;
 use crate::compare::population::Population;
 use crate::compare::verdict::{self, Subject};
-use crate::measure::ledger::Arms;
+use crate::measure::ledger::{Account, Arms};
 use crate::measure::observation::Observation;
 use crate::measure::signal::{Outcomes, Signal, requests, settled, successes};
 
@@ -61,13 +61,21 @@ pub(crate) fn summary(analysis: &Analysis, rollout: &Rollout) -> Reason {
     };
 
     let traffic = verdict::all_paths(ledger);
-    let mut checks = Arms::default();
-    ledger.checks.values().for_each(|account| checks.add(&account.window.canary, &account.window.stable));
 
-    // Without them, an API that has no `/` would seem to have failed all checks.
-    let replayed = ledger.pages_with(PageState::Served).filter(|name| !ledger.checks.contains_key(*name));
+    // An API that has no `/` would seem to have failed most checks.
+    let has_pages = ledger.pages_with(PageState::Served).next().is_some();
+    let is_shown =
+        |it: &Account| !has_pages || successes(&it.reported.canary) + successes(&it.reported.stable) > 0.0;
+    let mut checks = Arms::default();
+    for account in ledger.checks.values().filter(|account| is_shown(account)) {
+        checks.add(&account.window.canary, &account.window.stable);
+    }
+
+    let replayed =
+        ledger.pages_with(PageState::Served).filter(|name| !ledger.checks.get(*name).is_some_and(is_shown));
     let mut served = Counts::ZERO;
-    served.increase(Counter::Accepted, replayed.count() as u64);
+    served.increase(Counter::Requests, replayed.count() as u64);
+    served.increase(Counter::Accepted, served.get(Counter::Requests));
     checks.add(&served, &served);
 
     let traffic = tally(&traffic).map(|[good, total, stable_good, stable_total]| {

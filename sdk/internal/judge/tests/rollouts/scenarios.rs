@@ -493,7 +493,7 @@ fn one_failed_request_of_a_rare_path_holds_until_another_succeeds() {
     let mut untried = shortened(world(Defect::None));
     refund(&mut untried, Arm::Stable, 200);
     expect(&mut untried, 60, Done, "");
-    assert!(untried.verdict.ends_with("no client came: POST /refund"), "{untried}");
+    assert!(untried.verdict.ends_with("public pages: POST /refund"), "{untried}");
 
     let mut failed = shortened(world(Defect::None));
     failed.run(1);
@@ -506,7 +506,7 @@ fn one_failed_request_of_a_rare_path_holds_until_another_succeeds() {
     for (minutes, status) in [(1, 500), (2, 200)] {
         for _ in 0..minutes {
             assert!(failed.options.diverted.contains("POST /refund"));
-            expect(&mut failed, 60, Blocked, "POST /refund: v2 returned 500, and v1 returned 200");
+            expect(&mut failed, 60, Blocked, "POST /refund: v2 returned 500, whereas v1 returned 200");
         }
         assert!(failed.options.diverted.is_empty());
         refund(&mut failed, Arm::Canary, status);
