@@ -28,11 +28,13 @@ const EXPIRY_SECONDS: u32 = 30 * STALE_SECONDS;
 const DOCUMENT_AGE_MIN: Duration = Duration::from_secs(5);
 /// Of `Host`, `Accept` and `Origin`.
 const HEADER_BYTES_MAX: usize = 260;
-/// A word may be a secret from these lengths on: if it looks random, and in any case.
-const RANDOM_SECRET_BYTES_MIN: usize = 6;
+/// A number or a name may be a secret from these lengths on.
+const SECRET_DIGITS_MIN: usize = 6;
 const SECRET_BYTES_MIN: usize = 16;
-/// Parts of the usual names of parameters with credentials.
-const SECRET_PARAMETERS: [&str; 9] = ["token", "key", "secret", "pass", "pw", "sig", "auth", "code", "sess"];
+/// Parts of the usual names of parameters with credentials, and usual names that only contain one.
+const SECRET_PARAMETERS: [&str; 11] =
+    ["token", "key", "secret", "pass", "pw", "sig", "auth", "code", "sess", "otp", "nonce"];
+const PLAIN_PARAMETERS: [&str; 3] = ["keyword", "keywords", "author"];
 
 /// The name under which clients reach a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -190,24 +192,31 @@ impl SafeUrls {
     }
 }
 
-/// Returns whether a response is the same for everybody, and existed before the request or may be cached.
+/// Returns whether a response is the same for all clients, and caches may reuse it without a request (RFC 9111, section 4.2).
+/// A handler that sends a file after its work has `max-age=0` in Express, and `no-cache` in Flask.
 fn is_document(response: &ClientResponse<'_>, now: u32) -> bool {
     let header = |name| str::from_utf8(values(response.head, name).next()?).ok();
     let modified = header("last-modified").and_then(|date| httpdate::parse_http_date(date).ok());
     let is_old =
         modified.is_some_and(|time| time + DOCUMENT_AGE_MIN <= UNIX_EPOCH + Duration::from_secs(now.into()));
-    !response.is_personal() && (is_old || (response.is_reusable && header("etag").is_some()))
+    let is_reusable = response.is_reusable || (is_old && header("cache-control").is_none());
+    !response.is_personal() && is_reusable && (is_old || header("etag").is_some())
 }
 
 /// Errs on the side of a secret: the id of an object or a build looks the same.
 pub(crate) fn may_have_secret(target: &str) -> bool {
-    let is_secret = |(kind, word): (Word, &[u8])| {
-        let is_random = matches!(kind, Word::ShortHash | Word::Hash);
-        word.len() >= if is_random { RANDOM_SECRET_BYTES_MIN } else { SECRET_BYTES_MIN }
+    let is_secret = |(kind, word): (Word, &[u8])| match kind {
+        Word::ShortHash | Word::Hash => true,
+        Word::Number => word.len() >= SECRET_DIGITS_MIN,
+        Word::Name | Word::CamelCase | Word::Version => word.len() >= SECRET_BYTES_MIN,
+    };
+    let names_secret = |name: &str| {
+        !PLAIN_PARAMETERS.contains(&name) && SECRET_PARAMETERS.iter().any(|part| name.contains(part))
     };
     let mut pairs = target.split(['?', ';']).flat_map(|part| url::form_urlencoded::parse(part.as_bytes()));
     pairs.any(|(name, value)| {
-        (!value.is_empty() && SECRET_PARAMETERS.iter().any(|part| name.to_lowercase().contains(part)))
+        (!value.is_empty() && names_secret(&name.to_lowercase()))
+            || value.contains('@')
             || Word::split(name.as_bytes()).chain(Word::split(value.as_bytes())).any(is_secret)
     })
 }

@@ -54,6 +54,9 @@ fn a_document_needs_one_client_but_the_default_headers_of_frameworks_make_none()
         ("Cache-Control: max-age=60", false),
         ("Last-Modified: Sun, 09 Sep 2001 01:46:39 GMT", false),
         (&format!("{OLD}|Cache-Control: no-store"), false),
+        (&format!("{OLD}|Cache-Control: public, max-age=0"), false),
+        (&format!("{OLD}|Cache-Control: no-cache"), false),
+        (&format!("{OLD}|Cache-Control: max-age=60"), true),
         (&format!("{OLD}|Set-Cookie: a=1"), false),
     ] {
         assert_eq!(is_safe("GET /page", 200, headers, &VISITORS[..1]), expected, "{headers}");
@@ -71,6 +74,10 @@ fn no_evidence_admits_a_write_a_redirect_a_stream_or_a_secret() {
         ("GET /confirm/0b9f2c1e-77aa", 200, OLD),
         ("GET /share/qwhxkzjvplmdtrsb", 200, OLD),
         ("GET /invite/x7Kp2q", 200, OLD),
+        ("GET /s/xKqTw", 200, OLD),
+        ("GET /confirm/482913", 200, OLD),
+        ("GET /login?otp=1234", 200, OLD),
+        ("GET /unsubscribe?to=bob%40example.com", 200, OLD),
         ("GET /feed?a=1&apiKey=hunter", 200, OLD),
         ("GET /cart;jsessionid=a", 200, OLD),
     ] {
@@ -81,6 +88,7 @@ fn no_evidence_admits_a_write_a_redirect_a_stream_or_a_secret() {
         "GET /doku.php?id=start",
         "GET /%E6%96%87%E6%A1%A3",
         "GET /keys",
+        "GET /search?keyword=tea&author=bob",
         "GET /?uri=%2Ftravel",
         "GET /rpc/getUsers",
     ] {
