@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::step_report::StepReport;
 
+use super::pace::GAP_SECONDS;
 use crate::compare::breadth::FEW_PATHS;
 use crate::compare::gap::{Gap, GapKind};
 use crate::measure::ledger::Ledger;
@@ -25,10 +26,21 @@ struct Pause {
 
 impl Diversion {
     /// Must be called once a second during a hold. Returns the paths to divert.
-    pub(crate) fn update(&mut self, gaps: &[Gap], ledger: &Ledger) -> BTreeSet<String> {
+    pub(crate) fn update(
+        &mut self,
+        gaps: &[Gap],
+        ledger: &Ledger,
+        diverted: &BTreeSet<String>,
+    ) -> BTreeSet<String> {
         let mut before = std::mem::take(&mut self.0);
         for gap in gaps {
             let Some(name) = gap.subject.name().map(|name| without_query(name)) else { continue };
+            // The hold may have another cause, such as an outage. New failures still get their chance to roll back.
+            let is_new = gap.seconds < GAP_SECONDS && !before.contains_key(name) && !diverted.contains(name);
+            if is_new && gap.kind != GapKind::Changed {
+                continue;
+            }
+
             let pause = self.0.entry(name.to_owned()).or_insert_with(|| {
                 let first = Pause { seconds: FIRST_PAUSE_SECONDS, seconds_left: FIRST_PAUSE_SECONDS };
                 let pause = before.remove(name).unwrap_or(first);

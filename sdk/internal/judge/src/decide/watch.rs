@@ -99,7 +99,8 @@ impl Watch {
         let diverts = seen.rollout.step > 0
             && !seen.stable.online.is_empty()
             && (matches!(finding, Finding::Obstacle(_)) || is_manual_hold);
-        let diverted = self.diversion.update(if diverts { gaps } else { &[] }, &self.analysis.ledger);
+        let holding = if diverts { &gaps[..] } else { &[] };
+        let diverted = self.diversion.update(holding, &self.analysis.ledger, &seen.options.diverted);
 
         let is_on_course = matches!(seen.rollout.state, RolloutState::Waiting | RolloutState::Running)
             && !seen.rollout.settings.manual
