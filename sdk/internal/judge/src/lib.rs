@@ -1,7 +1,7 @@
 //! Decides whether the new version of a service (the *canary*) may replace the stable one. No I/O and no clock.
 //!
 //! Two tests run every second. One looks for evidence that the canary is worse, and rolls it back. The other looks for evidence
-//! that it works, and lets it advance. With neither, the rollout holds, so a blind spot never promotes.
+//! that it works, and lets it advance. With neither, the rollout holds. Neither sees a path that no client or check requests.
 //!
 //! The work has three stages, each of which uses only the earlier ones: `measure`, `compare` and `decide`.
 //!

@@ -165,14 +165,14 @@ impl Pace<'_> {
         let Rollout { step, steps, share, settings, .. } = self.seen.rollout;
         let ledger = &self.analysis.ledger;
         let current = self.duration().saturating_sub(ledger.window_seconds());
+        let full_load = self.full_load_duration(&Coverage::new(ledger));
         if *share == Share::ALL {
-            let full_load = self.full_load_duration(&Coverage::new(ledger));
             return current.max(full_load.saturating_sub(self.full_load_seconds));
         }
 
-        let full_load = self.seen.rollout.is_last_step().then(|| rollout_plan::full_load_seconds(settings));
-        let duration = |share| if share < Share::ALL { settings.step_seconds } else { settings.bake_seconds };
-        steps.iter().skip((*step).into()).map(duration).chain(full_load).fold(current, u32::saturating_add)
+        let last_step = settings.bake_seconds.saturating_sub(rollout_plan::full_load_seconds(settings));
+        let duration = |share| if share < Share::ALL { settings.step_seconds } else { last_step };
+        steps.iter().skip((*step).into()).map(duration).chain([full_load]).fold(current, u32::saturating_add)
     }
 
     fn advance(&self) -> Finding {
