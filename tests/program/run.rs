@@ -221,6 +221,7 @@ async fn a_program_does_not_deregister_its_successor_at_the_same_port() {
     let mut running = Running::start(command);
     running.line("registered");
     service.end().await;
+    running.line("no heartbeats until it serves again");
     let mut successor = service.run(&registry);
     successor.args(["--version", "v2", "--"]).args(service.command());
     let successor = Running::start(successor);

@@ -29,7 +29,7 @@ const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 const ADDRESS_RETRY: Duration = Duration::from_secs(1);
 /// A node that moves keeps its previous address this long, so that gateways have checked the new one.
 const MOVE_OVERLAP: Duration = Duration::from_secs(2);
-/// Interval between looks at the connections of a draining program.
+/// Interval between looks at the sockets of the program.
 const CONNECTIONS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Service<'a> {
@@ -155,6 +155,8 @@ impl<'a> Service<'a> {
             let moved_from = self.registration.replace(registration);
             self.registered = Some(probe.clone());
 
+            // The server of `docker run`, for example, is no descendant.
+            let had_port = self.has_port();
             let passed_check = check.last_known();
             let moved_to = tokio::select! {
                 never = self.kill_when_hung(&probe, &passed_check) => match never {},
@@ -172,12 +174,24 @@ impl<'a> Service<'a> {
             // lose a weight of 0 that an operator has set. If the program does not come back, the node expires.
             self.registration = None;
             let mut moved_check = check.clone();
+            let recovery = async {
+                // A successor may serve on the port meanwhile.
+                while had_port && !self.has_port() {
+                    tokio::time::sleep(CONNECTIONS_INTERVAL).await;
+                }
+                self.until_serving(slice::from_ref(&probe.host), &mut check).await
+            };
             probe = tokio::select! {
                 never = self.kill_when_hung(&probe, &passed_check) => match never {},
-                probe = self.until_serving(slice::from_ref(&probe.host), &mut check) => probe,
+                probe = recovery => probe,
                 probe = self.until_moved(&probe.host, &mut moved_check), if self.config.is_sidecar => probe,
             };
         }
+    }
+
+    /// Returns whether one of the program's processes listens on the port.
+    fn has_port(&self) -> bool {
+        self.tree.read().iter().any(|process| process.serves)
     }
 
     /// A sidecar has no process to watch, and a container that is gone refuses no connections. So it repeats the health check.
