@@ -113,6 +113,10 @@ def test_crashes(machine):
     eventually("the webhook has the problem", lambda: "shop v1 is in a crash loop" in machine.sh("cat /var/tmp/events"))
     serves(machine, "v1")
 
+    deploy(machine, "v2", "--now")
+    assert "the rollback continues" in machine.sh("kenger deploy shop --rollback")
+    serves(machine, "v1")
+
 
 def test_a_long_export_is_no_hang(machine):
     machine.write("/srv/shop/v1/app.py", EXPORTER)

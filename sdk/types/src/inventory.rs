@@ -24,6 +24,8 @@ pub(crate) mod paths {
 
 /// The audit reason of a pause that `kenger deploy` ends once all machines have the new version.
 pub const AWAIT_MACHINES: &str = "kenger-deploy/await-machines";
+/// The audit reason of the changes of `kenger deploy --rollback`.
+pub const ROLLBACK: &str = "kenger-deploy/rollback";
 
 /// The commands of a namespace. Arguments may be secret, so only backups have them.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -40,7 +40,12 @@ impl Deployment {
     pub(super) async fn establish(&self, registry: &Registry) -> Result<Stage> {
         let version = &self.release.version;
         if let Some(failure) = startup::await_version(&self.release, self.is_new()).await? {
-            return Err(self.fail_to_start(registry, failure).await);
+            // A queue that is down must not keep the requests on a broken version.
+            let is_of_worker = failure.unit.to_string() != self.release.unit().to_string();
+            if !(self.options.is_rollback && is_of_worker && self.release.has_port()) {
+                return Err(self.fail_to_start(registry, failure).await);
+            }
+            warn(&format!("the worker {} has crashed, but the rollback continues", failure.unit));
         }
         machines::warn_of_separate_data(&self.release, &self.hosts_before)?;
 

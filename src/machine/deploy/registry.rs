@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kenger_sdk::{Client, Consistency, HistoryQuery, NodeQuery};
 use kenger_types::api::{NamespaceAdd, RolloutRequest, RolloutSelect, SplitSet};
-use kenger_types::inventory::AWAIT_MACHINES;
+use kenger_types::inventory::{AWAIT_MACHINES, ROLLBACK};
 use kenger_types::policy::{Policy, RolloutPolicy};
 use kenger_types::reason::{Reason, code};
 use kenger_types::rollout::{Rollout, RolloutState};
@@ -26,9 +26,6 @@ use crate::machine::{CommandError, Result, TokenFile, systemd};
 
 /// How long gateways get to check a new node, and to apply a change.
 pub(super) const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The audit reason of the changes of `--rollback`.
-const ROLLBACK: &str = "kenger-deploy/rollback";
 
 pub(super) struct Registry {
     pub(super) client: Client,

@@ -1,10 +1,10 @@
 //! `inventory/crash`: rolls a canary back for the crash of a worker, which no gateway can see, and counts all crashes.
 
 use kenger_cluster::state::{
-    Command, NamespaceKey, ResourceWrite, RolloutAction, RolloutReason, SeenRollout,
+    Command, NamespaceKey, ResourceWrite, RolloutAction, RolloutReason, SeenRollout, State,
 };
-use kenger_types::inventory::{CrashReport, worker_name};
-use kenger_types::reason;
+use kenger_types::inventory::{CrashReport, ROLLBACK, worker_name};
+use kenger_types::{Revision, reason};
 
 use super::{Authorized, Result, current_state, inventory, propose, role};
 use crate::api::Api;
@@ -21,7 +21,7 @@ pub(crate) async fn report(
     let state = current_state(api, caller).await?;
 
     let active = state.namespace(&ns).and_then(|namespace| namespace.active_rollout());
-    if let Some(rollout) = active.filter(|rollout| rollout.to == version)
+    if let Some(rollout) = active.filter(|rollout| rollout.to == version && !is_rollback(&state, rollout.id))
         && let Some(worker) = &worker
     {
         let rollback = Command::SteerRollout {
@@ -39,4 +39,10 @@ pub(crate) async fn report(
         inventory::write(api, caller, [ResourceWrite::put(ns.as_str(), &recent)]).await?;
     }
     Ok(())
+}
+
+/// Ending an operator's rollback would return the requests to the version that it leaves.
+fn is_rollback(state: &State, rollout: Revision) -> bool {
+    let client = state.audit().at_revision(rollout).and_then(|record| record.actor.client());
+    client.is_some_and(|client| client.reason.as_deref() == Some(ROLLBACK))
 }
