@@ -303,3 +303,34 @@ fn run(cli: Cli) -> ExitCode {
         Task::ManPages { directory } => man_pages::run(definition(), &directory),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_list_has_ls_and_each_deletion_has_rm() {
+        let program = definition();
+        let mut commands = vec![&program];
+        while let Some(parent) = commands.pop() {
+            commands.extend(parent.get_subcommands());
+            let has = |name: &str| parent.find_subcommand(name).is_some();
+            assert_eq!(has("ls"), has("list"), "{parent}");
+            assert_eq!(has("rm"), ["delete", "remove", "revoke", "forget"].into_iter().any(has), "{parent}");
+        }
+    }
+
+    #[test]
+    fn the_usual_guesses_parse() {
+        for line in [
+            "kenger ctl service ls",
+            "kenger app rollback shop --version v1",
+            "kenger files --listen :8000",
+            "kenger files --listen 8000",
+            "kenger files --listen [::1]:8000",
+            "kenger restore kenger.backup --secret-file secret",
+        ] {
+            definition().try_get_matches_from(line.split(' ')).expect(line);
+        }
+    }
+}

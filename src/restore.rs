@@ -36,7 +36,7 @@ pub(crate) struct RestoreCommand {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Copy of the lost server's /etc/kenger/peer-secret
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, visible_alias = "secret-file", value_name = "FILE")]
     secret: Option<PathBuf>,
     #[command(flatten)]
     options: Options,

@@ -18,8 +18,8 @@ use axum::Router;
 use axum::extract::Request;
 use axum::serve::ListenerExt;
 use clap::Args;
-use kenger_types::Port;
 use kenger_types::route::RoutePath;
+use kenger_types::{Invalid, Port, parse};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -57,15 +57,34 @@ pub(crate) struct FilesCommand {
     #[arg(long, value_name = "/PATH")]
     immutable: Vec<RoutePath>,
     /// Port to listen on
-    #[arg(long, env = "PORT")]
-    port: Port,
+    #[arg(long, env = "PORT", required_unless_present = "listen")]
+    port: Option<Port>,
     /// Address to listen on [default: all]
     #[arg(long, value_name = "ADDRESS")]
     bind: Option<IpAddr>,
+    /// Address and port to listen on, instead of --bind and --port
+    #[arg(long, value_name = "[IP:]PORT", value_parser = listen_address, conflicts_with = "bind")]
+    listen: Option<(Option<IpAddr>, Port)>,
+}
+
+fn listen_address(text: &str) -> Result<(Option<IpAddr>, Port), Invalid> {
+    let (host, port) = text.rsplit_once(':').unwrap_or(("", text));
+    let host = if host.is_empty() { None } else { Some(parse::socket_address(text)?.ip()) };
+    Ok((host, port.parse()?))
 }
 
 pub(crate) fn run(command: FilesCommand) -> ExitCode {
-    let FilesCommand { directories, uploads, fallback, immutable, port, bind } = command;
+    let FilesCommand { directories, uploads, fallback, immutable, port, bind, listen } = command;
+    let (bind, port) = match (listen, port) {
+        (None, Some(port)) => (bind, port),
+        (Some((host, port)), other) if other.is_none_or(|other| other == port) => (host, port),
+        _ => {
+            eprintln!(
+                "kenger: --listen names another port than --port or the variable PORT; remove one of them"
+            );
+            return exit::USAGE.into();
+        }
+    };
     let site = match Site::new([directories, uploads].concat(), fallback.as_deref(), immutable) {
         Ok(site) => Arc::new(site),
         Err(error) => {

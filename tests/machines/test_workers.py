@@ -114,7 +114,7 @@ def test_crashes(machine):
     serves(machine, "v1")
 
     deploy(machine, "v2", "--now")
-    assert "the rollback continues" in machine.sh("kenger deploy shop --rollback")
+    assert "the rollback continues" in machine.sh("kenger app rollback shop")
     serves(machine, "v1")
 
 

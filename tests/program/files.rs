@@ -320,3 +320,18 @@ async fn only_immutable_files_come_from_earlier_versions() {
         assert_eq!(server.send("GET", path, &[&format!("User-Agent: {agent}")]).await.status, 404, "{path}");
     }
 }
+
+#[tokio::test]
+async fn listen_names_the_address_and_must_agree_with_the_variable() {
+    let directory = tempfile::tempdir().unwrap();
+    let address = free_address();
+    let mut command = Command::from(kenger());
+    command.args(["files", "--listen", &address.to_string()]).current_dir(&directory).kill_on_drop(true);
+
+    let conflict = command.env("PORT", "1").output().await.unwrap();
+    assert_eq!(conflict.status.code(), Some(EXIT_USAGE));
+    assert!(text(&conflict.stderr).contains("another port"));
+
+    let _server = command.env_remove("PORT").spawn().unwrap();
+    eventually("the server listens", async || TcpStream::connect(address).await.is_ok()).await;
+}

@@ -40,6 +40,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use kenger_types::rollout::Rollout;
 use kenger_types::{NamespaceName, ServiceVersion, parse};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -83,7 +84,7 @@ pub(crate) struct DeployCommand {
     skips_before: bool,
 }
 
-#[derive(Args)]
+#[derive(Args, Default)]
 struct RolloutFlags {
     /// Give the version all requests once it passes its health check, without a canary phase
     #[arg(long)]
@@ -112,21 +113,32 @@ pub(crate) fn run(command: &DeployCommand) -> ExitCode {
             "start the program with `kenger run --port auto --exit-when-lost` under your supervisor",
         )?;
         repair::repair_units().await;
-        let registry = Registry::new(&command.namespace)?;
-        let lock = match &command.version {
-            Some(version) if !command.rollback => {
-                turn::take(&registry, command.rollout.wait, |active| {
-                    [&active.from, &active.to].contains(&version)
-                })
-                .await?
+        command.execute().await
+    })
+}
+
+impl DeployCommand {
+    fn rollback(namespace: NamespaceName, version: Option<ServiceVersion>, force: bool) -> Self {
+        let settings = Settings::default();
+        let rollout = RolloutFlags::default();
+        Self { namespace, version, settings, rollout, rollback: true, force, skips_before: false }
+    }
+
+    /// Waits for the command's turn, and runs it.
+    async fn execute(&self) -> Result<()> {
+        let registry = Registry::new(&self.namespace)?;
+        let lock = match &self.version {
+            Some(version) if !self.rollback => {
+                let joins = |active: &Rollout| [&active.from, &active.to].contains(&version);
+                turn::take(&registry, self.rollout.wait, joins).await?
             }
             target => match turn::for_rollback(&registry, target.is_some()).await? {
                 Some(lock) => lock,
                 None => return Ok(()),
             },
         };
-        Box::pin(deploy(command, registry, lock)).await
-    })
+        Box::pin(deploy(self, registry, lock)).await
+    }
 }
 
 /// Returns a token that Ctrl-C cancels. Unlike a lost terminal, that withdraws a version that has not started yet.

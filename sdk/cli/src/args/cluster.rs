@@ -47,7 +47,7 @@ pub(crate) struct BackupArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
     /// List the members with their addresses
-    #[command(after_help = "Example: kengerctl member list")]
+    #[command(visible_alias = "ls", after_help = "Example: kengerctl member list")]
     List,
     /// Add a member, and make it a voter once it has caught up
     ///
@@ -75,6 +75,7 @@ pub(crate) enum MemberCommand {
 The member cannot return with its data directory. It can be added again with an empty one.
 
 Example: kengerctl member remove 3")]
+    #[command(visible_alias = "rm")]
     Remove {
         /// Id of the member
         id: MemberId,

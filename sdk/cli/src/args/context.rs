@@ -18,10 +18,10 @@ Example: kengerctl context set prod --endpoints 192.0.2.1:5000 --token-file prod
         name: String,
     },
     /// List the contexts of this user and this machine
-    #[command(after_help = "Example: kengerctl context list")]
+    #[command(visible_alias = "ls", after_help = "Example: kengerctl context list")]
     List,
     /// Delete a context of this user
-    #[command(after_help = "Example: kengerctl context delete prod")]
+    #[command(visible_alias = "rm", after_help = "Example: kengerctl context delete prod")]
     Delete {
         /// Name of the context
         name: String,

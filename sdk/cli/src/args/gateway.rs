@@ -22,6 +22,7 @@ from one that is partitioned and still forwards requests. Make sure that it has 
 that responds to the registry is not removed, and one that reports again reappears.
 
 Example: kengerctl gateway forget edge-1:8081")]
+    #[command(visible_alias = "rm")]
     Forget {
         /// The name in `kengerctl gateway list`
         name: GatewayName,

@@ -102,6 +102,6 @@ mod tests {
                 .collect();
             assert_eq!(names, group.commands, "{help}");
         }
-        assert!(help.contains("[alias: namespace]"), "{help}");
+        assert!(help.contains("namespace, service]"), "{help}");
     }
 }

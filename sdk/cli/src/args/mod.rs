@@ -204,7 +204,7 @@ pub(crate) enum Command {
     #[command(subcommand, arg_required_else_help = true)]
     Acme(AcmeCommand),
     /// Manage namespaces, which are pools of nodes
-    #[command(subcommand, visible_alias = "namespace", arg_required_else_help = true)]
+    #[command(subcommand, visible_aliases = ["namespace", "service"], arg_required_else_help = true)]
     Ns(NsCommand),
     /// Manage nodes, which are instances of services
     #[command(subcommand, arg_required_else_help = true)]

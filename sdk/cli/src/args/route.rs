@@ -17,10 +17,13 @@ pub(crate) enum RouteCommand {
     /// Create a route, or change its target and options
     Set(Box<RouteSetArgs>),
     /// List routes
-    #[command(after_help = "Example: kengerctl route list --ns web")]
+    #[command(visible_alias = "ls", after_help = "Example: kengerctl route list --ns web")]
     List(RouteListArgs),
     /// Delete a route
-    #[command(after_help = "Example: kengerctl route delete shop.example.com/api --wait")]
+    #[command(
+        visible_alias = "rm",
+        after_help = "Example: kengerctl route delete shop.example.com/api --wait"
+    )]
     Delete(RouteDeleteArgs),
     /// Show which route a URL takes and why, the forwarded path, and the certificate
     #[command(after_help = "Example: kengerctl route explain https://shop.example.com/api/cart")]

@@ -17,7 +17,7 @@ pub(crate) enum TokenCommand {
         stale: Stale,
     },
     /// Revoke a token, and end its streams and dashboard sessions
-    #[command(after_help = "Example: kengerctl token revoke shop")]
+    #[command(visible_alias = "rm", after_help = "Example: kengerctl token revoke shop")]
     Revoke {
         /// Name of the token
         name: TokenName,

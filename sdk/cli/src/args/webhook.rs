@@ -19,7 +19,7 @@ pub(crate) enum WebhookCommand {
     #[command(after_help = "Example: kengerctl webhook test")]
     Test,
     /// Delete the webhook
-    #[command(after_help = "Example: kengerctl webhook delete")]
+    #[command(visible_alias = "rm", after_help = "Example: kengerctl webhook delete")]
     Delete,
 }
 

@@ -11,16 +11,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use kenger_types::NamespaceName;
+use kenger_types::{NamespaceName, ServiceVersion};
 
 use super::registry::Registry;
-use super::{installed, one_off, repair, resolve};
+use super::{DeployCommand, installed, one_off, repair, resolve};
 use crate::machine::{self, Result, systemd};
 
 #[derive(Subcommand)]
 pub(crate) enum AppCommand {
     /// List the applications, with their versions and health.
-    #[command(after_help = "Example: kenger app list")]
+    #[command(visible_alias = "ls", after_help = "Example: kenger app list")]
     List,
     /// Show an application's versions, command, variable names, health and rollback target.
     #[command(after_help = "Example: kenger app status shop")]
@@ -43,6 +43,18 @@ pub(crate) enum AppCommand {
     /// Change variables, and roll the result out as a new version.
     #[command(after_help = "Example: kenger app set shop LOG_LEVEL=info --unset DEBUG")]
     Set(Box<set::SetCommand>),
+    /// Roll back to the previous version, or abort a rollout. `kenger deploy --rollback` does the same.
+    #[command(after_help = "Example: kenger app rollback shop")]
+    Rollback {
+        /// The namespace of the application
+        namespace: NamespaceName,
+        /// The version to return to [default: the previous one]
+        #[arg(long, value_parser = super::version)]
+        version: Option<ServiceVersion>,
+        /// Roll back even if the files of that version have changed
+        #[arg(long)]
+        force: bool,
+    },
     /// Run a command with an application's user, directory and variables, and exit with its code.
     #[command(after_help = "Example: kenger app run shop -- .venv/bin/python manage.py createsuperuser")]
     Run {
@@ -56,7 +68,7 @@ pub(crate) enum AppCommand {
         program: Vec<OsString>,
     },
     /// Stop an application, delete its units and variables, and revoke its token.
-    #[command(after_help = "Example: kenger app remove shop")]
+    #[command(visible_alias = "rm", after_help = "Example: kenger app remove shop")]
     Remove(remove::RemoveCommand),
     /// Only repair the units of earlier releases, as each command does first. The package runs it.
     #[command(hide = true)]
@@ -75,6 +87,9 @@ pub(crate) fn run(command: AppCommand) -> ExitCode {
             AppCommand::Restart(command) => restart::restart(&command).await,
             AppCommand::Stop { namespace } => restart::stop(&namespace).await,
             AppCommand::Set(command) => Box::pin(set::release(*command)).await,
+            AppCommand::Rollback { namespace, version, force } => {
+                DeployCommand::rollback(namespace, version, force).execute().await
+            }
             AppCommand::Run { namespace, dir, program } => {
                 program_code = Some(run_program(&namespace, dir, program).await?);
                 Ok(())
