@@ -19,6 +19,7 @@ mod restore;
 mod serve;
 mod settings;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -37,7 +38,8 @@ Exit codes: 0 stopped on request · 64 invalid configuration · 69 address not a
 
 /// Service registry, HTTPS reverse proxy and canary release controller
 #[derive(Parser)]
-#[command(version, about, max_term_width = 100, arg_required_else_help = true, after_help = exit_codes!())]
+#[command(version, about, max_term_width = 100, arg_required_else_help = true)]
+#[command(after_help = format!("{}\n{}", ctl_summary(), exit_codes!()))]
 struct Cli {
     #[command(subcommand)]
     task: Task,
@@ -242,7 +244,41 @@ fn main() -> ExitCode {
     if is_called(CTL_NAME) {
         return kengerctl::main();
     }
-    parse(definition()).map_or_else(|code| code, run)
+    if is_ctl_command() {
+        let ctl = kengerctl::name_examples(kengerctl::Cli::command().name("kenger"), "kenger");
+        return parse(ctl)
+            .map_or_else(|code| code, |cli| kengerctl::run(cli, with_ctl_commands(definition())));
+    }
+    parse(with_ctl_commands(definition())).map_or_else(|code| code, run)
+}
+
+/// Returns whether the arguments are those of `kengerctl`. Without a subcommand, `kenger gateway` runs a gateway.
+fn is_ctl_command() -> bool {
+    let words = Vec::from_iter(std::env::args_os().skip(1).take(2));
+    let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
+    match &words[..] {
+        [first, rest @ ..] if first == "gateway" => !rest.iter().all(is_flag),
+        // Only `kengerctl` has options before the command.
+        [first, _] if is_flag(first) => !["-h", "--help", "-V", "--version"].iter().any(|own| first == own),
+        [first, ..] => kengerctl::Cli::command().find_subcommand(first).is_some(),
+        [] => false,
+    }
+}
+
+/// Adds the commands of `kengerctl`, for suggestions, completions and `kenger help COMMAND`.
+fn with_ctl_commands(kenger: Command) -> Command {
+    let ctl = kengerctl::name_examples(kengerctl::Cli::command(), "kenger");
+    let commands = ctl.get_subcommands().filter(|command| command.get_name() != "gateway");
+    kenger.subcommands(commands.map(|command| command.clone().args(ctl.get_arguments()).hide(true)))
+}
+
+fn ctl_summary() -> String {
+    let groups = kengerctl::COMMAND_GROUPS.iter();
+    let lines = groups.map(|group| format!("  {}: {}\n", group.heading, group.commands.join(", ")));
+    format!(
+        "The commands of kengerctl work too, as in `kenger cluster status`:\n{}",
+        String::from_iter(lines)
+    )
 }
 
 fn definition() -> Command {
@@ -291,7 +327,7 @@ fn run(cli: Cli) -> ExitCode {
         Task::Gateway(args) => gateway::run(&args),
         Task::Run(command) => machine::run::run(&command),
         Task::Files(command) => files::run(command),
-        Task::Ctl(cli) => kengerctl::run(*cli, Cli::command()),
+        Task::Ctl(cli) => kengerctl::run(*cli, with_ctl_commands(definition())),
         Task::Restore(command) => restore::restore(&command),
         Task::Recover(command) => restore::recover(&command),
         Task::Doctor(command) => doctor::run(&command),
@@ -318,6 +354,17 @@ mod tests {
             assert_eq!(has("ls"), has("list"), "{parent}");
             assert_eq!(has("rm"), ["delete", "remove", "revoke", "forget"].into_iter().any(has), "{parent}");
         }
+    }
+
+    #[test]
+    fn the_programs_know_each_others_commands() {
+        let program = definition();
+        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut names =
+            Vec::from_iter(visible.map(Command::get_name).filter(|name| !["ctl", "gateway"].contains(name)));
+        names.sort_unstable();
+        assert_eq!(names, kengerctl::shared::MACHINE_COMMANDS);
+        with_ctl_commands(program).debug_assert();
     }
 
     #[test]

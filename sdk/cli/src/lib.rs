@@ -19,7 +19,7 @@ mod output;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use kenger_types::parse;
 
@@ -34,6 +34,12 @@ pub mod shared {
     pub use crate::command::rollout::Progress as RolloutProgress;
     pub use crate::error::CommandError;
     pub use crate::output::{Table, plain};
+
+    /// The commands that only `kenger` has.
+    pub const MACHINE_COMMANDS: &[&str] = &[
+        "app", "deploy", "dev", "doctor", "files", "init", "invite", "join", "pin", "recover", "restore",
+        "retire", "run", "serve",
+    ];
 }
 
 /// Parses the process's arguments as `kengerctl` and runs the command.
@@ -60,7 +66,7 @@ pub fn matches(mut program: clap::Command) -> Result<ArgMatches, clap::Error> {
             Err(error) => error,
         };
         let Some(ContextValue::String(value)) = error.get(ContextKind::InvalidValue) else {
-            return Err(error);
+            return Err(misplaced_command(&error, &arguments).unwrap_or(error));
         };
 
         // Each turn shortens an argument.
@@ -73,6 +79,19 @@ pub fn matches(mut program: clap::Command) -> Result<ArgMatches, clap::Error> {
         let Some((index, trimmed)) = arguments.iter().enumerate().find_map(trim) else { return Err(error) };
         arguments[index] = trimmed.into();
     }
+}
+
+/// Returns the error for a command of `kenger` that was given to `kengerctl`.
+fn misplaced_command(error: &clap::Error, arguments: &[OsString]) -> Option<clap::Error> {
+    let name = error.get(ContextKind::InvalidSubcommand)?.to_string();
+    let ctl = Cli::command();
+    let mut before = arguments.iter().take_while(|word| **word != *name);
+    let is_nested = before.any(|word| word == "app" || ctl.find_subcommand(word).is_some());
+    let is_misplaced = error.kind() == ErrorKind::InvalidSubcommand
+        && !is_nested
+        && shared::MACHINE_COMMANDS.contains(&&*name);
+    let message = format!("`{name}` acts on this machine; run `kenger {name}` instead\n");
+    is_misplaced.then(|| clap::Error::raw(error.kind(), message))
 }
 
 /// Runs a command and returns its exit code. `program` is the definition of the whole program, for the

@@ -9,6 +9,7 @@ mod fake;
 mod history;
 mod members;
 mod policy;
+mod programs;
 mod promote;
 mod registry;
 mod resources;
