@@ -1,5 +1,6 @@
 //! Generates `docs/commands.md` from the definitions of `kenger` and `kengerctl`, and tests that the page is current.
 
+use std::collections::BTreeMap;
 use std::{env, fs};
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
@@ -11,8 +12,12 @@ const REWRITE_COMMAND: &str = "KENGER_REWRITE_DOCS=1 cargo test -p kenger --bin 
 
 const INTRODUCTION: &str = "\
 [`kenger`](#kenger) sets up machines and runs members, gateways and applications. [`kengerctl`](#kengerctl) manages a running cluster.
+`kenger` accepts those commands too, so `kenger cluster status` is the same as `kengerctl cluster status`.
 The same text is in `--help` and in the man pages. Durations, sizes and lists follow the common
 [value syntax](settings.md#value-syntax).";
+
+/// A link to the first command with each option, by the option's syntax and description.
+type Options = BTreeMap<(String, String), String>;
 
 /// Returns the whole page. Its blocks are separated by blank lines.
 fn page() -> String {
@@ -35,10 +40,11 @@ fn page() -> String {
         client_commands.extend(commands);
     }
 
+    let mut options = Options::new();
     for (program, commands) in [(&kenger, server_commands), (&kengerctl, client_commands)] {
-        blocks.extend(section(program, None));
+        blocks.extend(section(program, None, &mut options));
         for command in commands {
-            blocks.extend(sections(command, program));
+            blocks.extend(sections(command, program, &mut options));
         }
     }
     blocks.join("\n\n") + "\n"
@@ -60,24 +66,28 @@ fn full_name(command: &Command) -> &str {
     command.get_bin_name().unwrap_or(command.get_name())
 }
 
+fn link(command: &Command) -> String {
+    let name = full_name(command);
+    format!("[`{name}`](#{})", name.replace(' ', "-"))
+}
+
 /// Returns a table with a link to the section of each command.
 fn index(heading: &str, commands: &[&Command]) -> String {
     let rows = commands.iter().map(|command| {
-        let name = full_name(command);
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-        (format!("[`{name}`](#{})", name.replace(' ', "-")), about)
+        (link(command), about)
     });
     table(heading, rows)
 }
 
 /// Returns the blocks of a command and of all commands below it.
-fn sections(command: &Command, parent: &Command) -> Vec<String> {
-    let mut blocks = section(command, Some(parent));
-    blocks.extend(subcommands(command).flat_map(|subcommand| sections(subcommand, command)));
+fn sections(command: &Command, parent: &Command, options: &mut Options) -> Vec<String> {
+    let mut blocks = section(command, Some(parent), options);
+    blocks.extend(subcommands(command).flat_map(|subcommand| sections(subcommand, command, options)));
     blocks
 }
 
-fn section(command: &Command, parent: Option<&Command>) -> Vec<String> {
+fn section(command: &Command, parent: Option<&Command>, options: &mut Options) -> Vec<String> {
     let name = full_name(command);
     let level = "#".repeat(name.split(' ').count() + 1);
     let mut blocks = vec![format!("{level} `{name}`")];
@@ -97,8 +107,7 @@ fn section(command: &Command, parent: Option<&Command>) -> Vec<String> {
         .filter(|arg| is_documented(arg) && !is_inherited(arg, parent) && !is_setting(arg, command))
         .collect();
     if !arguments.is_empty() {
-        let heading = if command.has_subcommands() { "option of all its commands" } else { "argument" };
-        blocks.push(table(heading, arguments.into_iter().map(|arg| (syntax(arg), description(arg)))));
+        blocks.push(argument_table(command, &arguments, options));
     }
     if takes_settings(command) {
         let owner =
@@ -109,6 +118,24 @@ fn section(command: &Command, parent: Option<&Command>) -> Vec<String> {
     let notes = command.get_after_long_help().or(command.get_after_help());
     blocks.extend(notes.map(|notes| code_block(&notes.to_string())));
     blocks
+}
+
+/// Returns the table of a command's arguments. An option that an earlier command has too only links to that.
+fn argument_table(command: &Command, arguments: &[&Arg], options: &mut Options) -> String {
+    let own = link(command);
+    let mut rows = Vec::new();
+    let mut repeated = BTreeMap::<_, Vec<_>>::new();
+    for arg in arguments {
+        let first = options.entry((syntax(arg), description(arg))).or_insert_with(|| own.clone());
+        if *first == own || arg.is_positional() {
+            rows.push((syntax(arg), description(arg)));
+        } else {
+            repeated.entry(first.clone()).or_default().push(syntax(arg));
+        }
+    }
+
+    rows.extend(repeated.into_iter().map(|(first, flags)| (flags.join(", "), format!("As for {first}"))));
+    table(if command.has_subcommands() { "option of all its commands" } else { "argument" }, rows.into_iter())
 }
 
 fn is_documented(arg: &Arg) -> bool {
@@ -128,7 +155,7 @@ fn takes_settings(command: &Command) -> bool {
 /// Returns whether `docs/settings.md` has the argument. In the help, settings are under the headings of their groups.
 fn is_setting(arg: &Arg, command: &Command) -> bool {
     takes_settings(command)
-        && arg.get_help_heading().is_some()
+        && arg.get_help_heading().is_some_and(|heading| heading != "Machine")
         && !["config", "check"].contains(&arg.get_id().as_str())
 }
 
@@ -205,6 +232,36 @@ fn the_page_is_current() {
         "docs/commands.md is stale; regenerate it with `{REWRITE_COMMAND}`\n\
          first differing line in the page and in the programs: {difference:#?}"
     );
+}
+
+#[test]
+fn the_reference_has_every_flag_of_the_help() {
+    let page = page();
+    let settings = include_str!("../docs/settings.md");
+    let section_of = |command: &Command| {
+        let (_, rest) = page.split_once(&format!("# `{}`\n", full_name(command))).unwrap();
+        rest.split("\n##").next().unwrap()
+    };
+
+    let programs = [crate::man_pages::without_ctl_commands(crate::definition()), kengerctl::Cli::command()];
+    let mut commands = Vec::from(programs.map(|program| (built(program), String::new())));
+    while let Some((mut command, parents)) = commands.pop() {
+        let text = parents + section_of(&command);
+        for line in command.render_long_help().to_string().lines() {
+            // The name of a flag begins after `  -x, --`, or as many spaces.
+            let Some(flag) = line.get(6..).and_then(|rest| rest.strip_prefix("--")) else { continue };
+            let flag = flag.split([' ', '[']).next().unwrap();
+            let is_listed = [' ', '[', '`'].iter().any(|end| text.contains(&format!("`--{flag}{end}")));
+            let is_setting =
+                text.contains("settings.md#") && settings.contains(&format!("`{}`", flag.replace('-', "_")));
+            assert!(
+                is_listed || is_setting || ["help", "version"].contains(&flag),
+                "{} --{flag}",
+                full_name(&command)
+            );
+        }
+        commands.extend(subcommands(&command).map(|subcommand| (subcommand.clone(), text.clone())));
+    }
 }
 
 #[test]
