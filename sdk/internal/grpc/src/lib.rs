@@ -34,6 +34,12 @@ pub fn frame(message: &[u8]) -> Bytes {
     [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat().into()
 }
 
+/// Returns the only message of a body. It must not be compressed, because our calls offer no encoding.
+pub fn unframe(body: &[u8]) -> Option<&[u8]> {
+    let (length, message) = body.strip_prefix(&[0])?.split_first_chunk()?;
+    (u32::try_from(message.len()) == Ok(u32::from_be_bytes(*length))).then_some(message)
+}
+
 /// Prepares a call of `method`, such as `etcdserverpb.KV/Put`, at an origin such as `http://127.0.0.1:2379`.
 ///
 /// # Errors

@@ -52,6 +52,7 @@ const GRAPH: &[(&str, &[&str])] = &[
         "kenger-gateway",
         &[
             "kenger-atomic-file",
+            "kenger-grpc",
             "kenger-sdk",
             "kenger-judge",
             "kenger-net",
