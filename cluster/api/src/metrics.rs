@@ -17,11 +17,13 @@ use kenger_types::exposition::prometheus_text;
 use kenger_types::problem::Problem;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, NoLabelSet};
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeGaugeValue, EncodeLabelSet, EncodeMetric, NoLabelSet,
+};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
@@ -191,7 +193,7 @@ impl Collector for MemberCollector {
         let has_leader = leadership.leader.is_some();
         gauge(out, "member_has_leader", "1 if this member hears from a leader", u64::from(has_leader))?;
         if has_leader {
-            let lag = leadership.lag.as_secs_f64();
+            let lag = leadership.lag;
             seconds(out, "member_leader_lag", "Time since this member heard from the leader", lag)?;
         }
         encode_raft(out, &stats)?;
@@ -200,23 +202,23 @@ impl Collector for MemberCollector {
         encode_outbox(out, self.member.state().outbox())?;
         let namespaces = self.member.state().namespace_count();
         gauge(out, "namespaces", "Number of namespaces", namespaces)?;
-        gauge(out, "watch_streams", "Open watch streams of this member", count(self.watch_streams.total()))
+        gauge(out, "watch_streams", "Open watch streams of this member", self.watch_streams.total())
     }
 }
 
 fn encode_raft(out: &mut DescriptorEncoder<'_>, stats: &MemberStats) -> fmt::Result {
     gauge(out, "raft_term", "Raft's term", stats.term)?;
-    gauge(out, "raft_voters", "Voting members", count(stats.voters))?;
+    gauge(out, "raft_voters", "Voting members", stats.voters)?;
     if let Some(reachable) = stats.voters_reachable {
         let help = "Voters that have recently responded to this leader, including itself";
-        gauge(out, "raft_voters_reachable", help, count(reachable))?;
+        gauge(out, "raft_voters_reachable", help, reachable)?;
     }
     gauge(out, "raft_last_log_index", "Last stored log index", stats.last_log_index)?;
     gauge(out, "raft_committed_index", "Last log index known to be committed", stats.committed_index)?;
     gauge(out, "raft_applied_index", "Last applied log index", stats.applied_index)?;
     gauge(out, "raft_snapshot_index", "Last log index in the current snapshot", stats.snapshot_index)?;
     gauge(out, "raft_purged_index", "Last purged log index", stats.purged_index)?;
-    gauge(out, "proposals_in_flight", "Writes in progress", count(stats.proposals_in_flight))?;
+    gauge(out, "proposals_in_flight", "Writes in progress", stats.proposals_in_flight)?;
     let help = "Writes that ended with an unknown outcome";
     counter(out, "proposals_unknown", help, stats.proposals_unknown_total)
 }
@@ -255,17 +257,12 @@ fn encode_storage(out: &mut DescriptorEncoder<'_>, stats: &MemberStats) -> fmt::
         "Snapshots built by this member or installed from the leader",
         stats.snapshots_total,
     )?;
-    seconds(
-        out,
-        "snapshot_age",
-        "Time since the last snapshot, or since the start",
-        stats.snapshot_age.as_secs_f64(),
-    )?;
+    seconds(out, "snapshot_age", "Time since the last snapshot, or since the start", stats.snapshot_age)?;
     if let Some(interval) = stats.backup_interval {
-        seconds(out, "backup_interval", "Interval between regular backups", interval.as_secs_f64())?;
+        seconds(out, "backup_interval", "Interval between regular backups", interval)?;
     }
     let help = "Time of the last regular backup (setting backup_dir) since the start, as Unix time; 0 if there was none";
-    seconds(out, "last_backup_time", help, stats.last_backup_ms as f64 / 1_000.0)
+    seconds(out, "last_backup_time", help, Duration::from_millis(stats.last_backup_ms))
 }
 
 fn encode_registry(out: &mut DescriptorEncoder<'_>, stats: &MemberStats) -> fmt::Result {
@@ -276,20 +273,15 @@ fn encode_registry(out: &mut DescriptorEncoder<'_>, stats: &MemberStats) -> fmt:
         out,
         "feed_subscribers",
         "Subscriptions to the feed, including those of sync requests that wait",
-        count(stats.feed.subscribers),
+        stats.feed.subscribers,
     )?;
     gauge(
         out,
         "feed_ring_revisions",
         "Revisions in memory for subscribers that resume",
-        count(stats.feed.ring_revisions),
+        stats.feed.ring_revisions,
     )?;
-    gauge(
-        out,
-        "feed_ring_size_bytes",
-        "Approximate memory of these revisions",
-        count(stats.feed.ring_bytes),
-    )?;
+    gauge(out, "feed_ring_size_bytes", "Approximate memory of these revisions", stats.feed.ring_bytes)?;
     counter(
         out,
         "feed_too_slow",
@@ -300,24 +292,19 @@ fn encode_registry(out: &mut DescriptorEncoder<'_>, stats: &MemberStats) -> fmt:
     counter(out, "feed_replaced", help, stats.feed.replaced_total)?;
     // Only the leader has leases. On followers these metrics are absent, because 0 would look like a fault.
     let Some(leases) = &stats.leases else { return Ok(()) };
-    gauge(out, "leases_online", "Leases of online nodes", count(leases.online))?;
-    gauge(out, "leases_offline", "Leases of offline nodes", count(leases.offline))?;
-    gauge(
-        out,
-        "leases_expiring",
-        "Nodes whose expiry is proposed but not applied yet",
-        count(leases.expiring),
-    )?;
+    gauge(out, "leases_online", "Leases of online nodes", leases.online)?;
+    gauge(out, "leases_offline", "Leases of offline nodes", leases.offline)?;
+    gauge(out, "leases_expiring", "Nodes whose expiry is proposed but not applied yet", leases.expiring)?;
     let help =
         "Time added to all leases since this member became the leader, because it was suspended or too slow";
-    seconds(out, "leases_given_back", help, leases.given_back.as_secs_f64())
+    seconds(out, "leases_given_back", help, leases.given_back)
 }
 
 fn encode_outbox(out: &mut DescriptorEncoder<'_>, outbox: &Outbox) -> fmt::Result {
     if !outbox.is_subscribed() {
         return Ok(());
     }
-    gauge(out, "webhook_queue_events", "Events that wait for delivery", count(outbox.events().len()))?;
+    gauge(out, "webhook_queue_events", "Events that wait for delivery", outbox.events().len())?;
     counter(out, "webhook_queue_overflows", "Events lost because the queue was full", outbox.overflows())
 }
 
@@ -326,21 +313,21 @@ fn upper_bound(bound: Duration) -> f64 {
     if bound == Duration::MAX { f64::INFINITY } else { bound.as_secs_f64() }
 }
 
-fn gauge(out: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> fmt::Result {
-    let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
-    gauge.encode(out.encode_descriptor(name, help, None, gauge.metric_type())?)
+fn gauge(
+    out: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    value: impl EncodeGaugeValue + Copy,
+) -> fmt::Result {
+    out.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
 }
 
-fn seconds(out: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: f64) -> fmt::Result {
-    let gauge = ConstGauge::new(value);
-    gauge.encode(out.encode_descriptor(name, help, Some(&Unit::Seconds), gauge.metric_type())?)
+fn seconds(out: &mut DescriptorEncoder<'_>, name: &str, help: &str, time: Duration) -> fmt::Result {
+    out.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Gauge)?
+        .encode_gauge(&time.as_secs_f64())
 }
 
 fn counter(out: &mut DescriptorEncoder<'_>, name: &str, help: &str, total: u64) -> fmt::Result {
     let counter = ConstCounter::new(total);
     counter.encode(out.encode_descriptor(name, help, None, counter.metric_type())?)
-}
-
-fn count(count: usize) -> u64 {
-    u64::try_from(count).unwrap_or(u64::MAX)
 }

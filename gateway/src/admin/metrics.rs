@@ -13,7 +13,6 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::state::{ListenerLabels, Sources};
@@ -387,14 +386,9 @@ fn add(metric: &mut MetricEncoder<'_>, labels: &impl EncodeLabelSet, total: u64)
 }
 
 fn set(metric: &mut MetricEncoder<'_>, labels: &impl EncodeLabelSet, value: u64) -> fmt::Result {
-    ConstGauge::new(saturated(value)).encode(metric.encode_family(labels)?)
+    metric.encode_family(labels)?.encode_gauge(&value)
 }
 
 fn single(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: u64) -> fmt::Result {
-    let metric = gauge(encoder, name, help)?;
-    ConstGauge::new(saturated(value)).encode(metric)
-}
-
-fn saturated(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
+    gauge(encoder, name, help)?.encode_gauge(&value)
 }

@@ -31,7 +31,7 @@ impl ProblemMetrics {
 impl Collector for ProblemMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Current problems; `kengerctl cluster status` lists them";
-        super::gauge(&mut encoder, "problems", help, self.0.values().sum())?;
+        super::gauge(&mut encoder, "problems", help, self.0.values().sum::<u64>())?;
         if self.0.is_empty() {
             return Ok(());
         }
