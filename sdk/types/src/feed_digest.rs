@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::resource::ResourceKey;
 use crate::schema::describe;
-use crate::{NamespaceId, NodeId, Revision};
+use crate::{NamespaceId, NodeId, Revision, parse};
 
 /// The sum of a checksum for each namespace and each node, in any order. Silent nodes do not count.
 ///
@@ -82,19 +82,7 @@ impl FromStr for FeedDigest {
     }
 }
 
-impl TryFrom<String> for FeedDigest {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<FeedDigest> for String {
-    fn from(digest: FeedDigest) -> Self {
-        digest.to_string()
-    }
-}
+parse::json_string!(FeedDigest);
 
 #[cfg(test)]
 mod tests {

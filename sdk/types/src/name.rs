@@ -45,19 +45,7 @@ macro_rules! text {
             }
         }
 
-        impl TryFrom<String> for $name {
-            type Error = $crate::Invalid;
-
-            fn try_from(text: String) -> Result<Self, $crate::Invalid> {
-                text.parse()
-            }
-        }
-
-        impl From<$name> for String {
-            fn from(value: $name) -> String {
-                value.as_str().to_owned()
-            }
-        }
+        $crate::parse::json_string!($name);
 
         impl AsRef<str> for $name {
             fn as_ref(&self) -> &str {

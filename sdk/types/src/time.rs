@@ -59,19 +59,7 @@ impl FromStr for Timestamp {
     }
 }
 
-impl TryFrom<String> for Timestamp {
-    type Error = Invalid;
-
-    fn try_from(text: String) -> Result<Self, Invalid> {
-        text.parse()
-    }
-}
-
-impl From<Timestamp> for String {
-    fn from(time: Timestamp) -> String {
-        time.to_string()
-    }
-}
+parse::json_string!(Timestamp);
 
 /// The time that a request asks a member to wait for an event: `500ms`, `30s` or `2m`, at most five minutes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -115,16 +103,4 @@ impl FromStr for Wait {
     }
 }
 
-impl TryFrom<String> for Wait {
-    type Error = Invalid;
-
-    fn try_from(text: String) -> Result<Self, Invalid> {
-        text.parse()
-    }
-}
-
-impl From<Wait> for String {
-    fn from(wait: Wait) -> String {
-        wait.to_string()
-    }
-}
+parse::json_string!(Wait);

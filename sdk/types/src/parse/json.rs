@@ -28,3 +28,23 @@ macro_rules! json_scalar {
     )+};
 }
 pub(crate) use json_scalar;
+
+/// Implements the conversions of `#[serde(try_from = "String", into = "String")]` with `FromStr` and `Display`.
+macro_rules! json_string {
+    ($name:ident) => {
+        impl TryFrom<String> for $name {
+            type Error = <Self as std::str::FromStr>::Err;
+
+            fn try_from(text: String) -> Result<Self, Self::Error> {
+                text.parse()
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(value: $name) -> String {
+                value.to_string()
+            }
+        }
+    };
+}
+pub(crate) use json_string;

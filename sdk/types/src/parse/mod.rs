@@ -27,7 +27,7 @@ pub use duration::{duration, seconds};
 pub use file::{
     FILE_MAX_BYTES, decode, line_at, pem, read_bytes, read_bytes_up_to, read_pem, read_text, syntax_error,
 };
-pub(crate) use json::{json_scalar, unquoted};
+pub(crate) use json::{json_scalar, json_string, unquoted};
 pub use lenient::lenient;
 pub use list::{items, list, pairs};
 pub use scalar::{boolean, integer, is_keyword, keyword, size, trim};

@@ -218,19 +218,7 @@ impl FromStr for KeyPrefix {
     }
 }
 
-impl TryFrom<String> for KeyPrefix {
-    type Error = Invalid;
-
-    fn try_from(text: String) -> Result<Self, Invalid> {
-        text.parse()
-    }
-}
-
-impl From<KeyPrefix> for String {
-    fn from(prefix: KeyPrefix) -> String {
-        prefix.to_string()
-    }
-}
+parse::json_string!(KeyPrefix);
 
 impl fmt::Display for KeyPrefix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
