@@ -55,8 +55,12 @@ impl Format {
         Ok(Some(serde_json::from_slice(body)?))
     }
 
-    /// Replaces the file.
+    /// Replaces the file. Creates its directory if necessary.
     pub(crate) fn store(&self, path: &Path, content: &impl Serialize) -> Result<(), CacheError> {
+        if let Some(directory) = path.parent() {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        }
+
         let body = serde_json::to_vec(content)?;
         let mut file = AtomicFile::create(path)?;
         writeln!(file, "{} {:08x}", self.name, crc32c::crc32c(&body))?;
@@ -70,10 +74,4 @@ impl Format {
         let checksum = str::from_utf8(&bytes[..end]).ok()?.strip_prefix(self.name)?.strip_prefix(' ')?;
         Some((u32::from_str_radix(checksum, 16).ok()?, &bytes[end + 1..]))
     }
-}
-
-/// Creates the directory of a cache file.
-pub(crate) fn prepare_directory(path: &Path) -> io::Result<()> {
-    path.parent()
-        .map_or(Ok(()), |directory| fs::DirBuilder::new().recursive(true).mode(0o700).create(directory))
 }

@@ -10,7 +10,7 @@ use kenger_types::{ClusterId, NamespaceName};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::cache_file::{CacheError, Format, prepare_directory};
+use crate::cache_file::{CacheError, Format};
 use crate::routing::{Router, Sample};
 
 const FORMAT: Format = Format { name: "kenger-gateway-history 1" };
@@ -86,7 +86,6 @@ fn store(path: &Path, router: &Router) -> Result<(), CacheError> {
         (name, Sample { paths: sample.paths.snapshot(), urls: sample.urls.clone() })
     });
     let stored: Stored = (cluster_id(router), samples.collect());
-    prepare_directory(path)?;
     FORMAT.store(path, &stored)
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use crate::cache_file::{CacheError, Format, prepare_directory};
+use crate::cache_file::Format;
 use crate::clock::wall_clock_now;
 
 const FORMAT: Format = Format { name: "kenger-gateway-webhook 1" };
@@ -141,10 +141,7 @@ async fn load(file: Option<PathBuf>) -> Memory {
 /// Returns false if it is to be retried.
 async fn store(file: Option<PathBuf>, memory: Memory) -> bool {
     let Some(path) = file else { return true };
-    let write = move || -> Result<(), CacheError> {
-        prepare_directory(&path)?;
-        FORMAT.store(&path, &memory)
-    };
+    let write = move || FORMAT.store(&path, &memory);
     let Ok(Err(error)) = spawn_blocking(write).await else { return true };
     tracing::warn!(target: THROTTLED, %error, "cannot cache the webhook; after a restart, reporting an outage needs the registry");
     false

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::index::{Entry, Index, Key};
 use super::store::CertificateStore;
-use crate::cache_file::{CacheError, Format, prepare_directory};
+use crate::cache_file::{CacheError, Format};
 
 const FORMAT: Format = Format { name: "kenger-gateway-keys 1" };
 const RETRY_WAIT: Duration = Duration::from_secs(10);
@@ -58,6 +58,5 @@ pub(crate) async fn write_on_change(cache_file: PathBuf, store: Arc<CertificateS
 fn write(path: &Path, index: &Index) -> Result<(), CacheError> {
     let cached =
         |entry: &Entry| Cached { certificate: entry.certificate.clone(), key: entry.key.pem.clone() };
-    prepare_directory(path)?;
     FORMAT.store(path, &index.entries.iter().map(cached).collect::<Vec<_>>())
 }

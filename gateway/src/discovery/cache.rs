@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::status::FeedStatus;
-use crate::cache_file::{CacheError, Format, prepare_directory};
+use crate::cache_file::{CacheError, Format};
 use crate::clock::wall_clock_now;
 use crate::routing::{LocalStop, Router};
 
@@ -99,7 +99,6 @@ pub(crate) async fn write_on_change(
 async fn write(path: &Path, router: &Arc<Router>, status: &FeedStatus) -> bool {
     let (target, router) = (path.to_owned(), Arc::clone(router));
     let stored = tokio::task::spawn_blocking(move || {
-        prepare_directory(&target)?;
         let local_stops = router.local_stops();
         match router.copy() {
             Some(copy) => {
