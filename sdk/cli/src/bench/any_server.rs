@@ -83,13 +83,7 @@ async fn run(
         workers.push(Worker { protocol, pace, ..Worker::new(endpoint, requests) });
     }
 
-    let limits = Limits {
-        duration: Some(load.duration),
-        operations: None,
-        per_request: 1,
-        show_progress,
-        title: "requests",
-    };
+    let limits = Limits::timed("requests", load.duration, show_progress);
     let before = members.usage().await;
     let totals = generator::run(&client, workers, &limits).await?;
     let usage = members.usage().await.since(&before);

@@ -41,11 +41,8 @@ pub(super) async fn run(
     }
     let workers = workers(bench, &load, batch)?;
     let limits = Limits {
-        duration: Some(load.duration),
-        operations: None,
         per_request: u64::from(batch),
-        show_progress: bench.show_progress,
-        title: "heartbeats",
+        ..Limits::timed("heartbeats", load.duration, bench.show_progress)
     };
     let before = members.usage().await;
     let totals = generator::run(bench.client, workers, &limits).await?;

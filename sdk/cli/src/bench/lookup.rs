@@ -31,13 +31,7 @@ pub(super) async fn run(
         workers.push(Worker::new(endpoint, std::iter::repeat(request)));
     }
 
-    let limits = Limits {
-        duration: Some(duration),
-        operations: None,
-        per_request: 1,
-        show_progress: bench.show_progress,
-        title: "lookups",
-    };
+    let limits = Limits::timed("lookups", duration, bench.show_progress);
     let before = members.usage().await;
     let totals = generator::run(bench.client, workers, &limits).await?;
     let usage = members.usage().await.since(&before);

@@ -32,13 +32,7 @@ pub(super) async fn run(
         });
         workers.push(Worker::new(endpoint, requests));
     }
-    let limits = Limits {
-        duration: Some(duration),
-        operations: None,
-        per_request: 1,
-        show_progress: bench.show_progress,
-        title: "register",
-    };
+    let limits = Limits::timed("register", duration, bench.show_progress);
     let before = members.usage().await;
     let totals = generator::run(bench.client, workers, &limits).await?;
     let usage = members.usage().await.since(&before);

@@ -73,6 +73,13 @@ pub(crate) struct Limits {
     pub(crate) title: &'static str,
 }
 
+impl Limits {
+    /// Returns the limits of a run that ends after a time, with one operation in each request.
+    pub(crate) fn timed(title: &'static str, duration: Duration, show_progress: bool) -> Self {
+        Self { duration: Some(duration), operations: None, per_request: 1, show_progress, title }
+    }
+}
+
 /// The results of a run.
 pub(crate) struct Totals {
     pub(super) latencies: Latencies,
