@@ -1,6 +1,5 @@
 //! The configuration of a member. The program checks the values when it reads its settings.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -57,7 +56,7 @@ pub enum Founding {
     Never(String),
 }
 
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub struct MemberConfig {
     pub id: MemberId,
     /// All members, with this one. Must be the same on each member, unless this one `joins`.
@@ -70,8 +69,10 @@ pub struct MemberConfig {
     pub data_dir: PathBuf,
     pub store: StoreKind,
     /// Members prove to each other that they know it. Never sent.
+    #[debug(skip)]
     pub peer_secret: PeerSecret,
     /// Also offered and accepted while the secret is rotated.
+    #[debug(skip)]
     pub previous_peer_secret: Option<PeerSecret>,
     pub timing: Timing,
     pub compaction: Compaction,
@@ -94,25 +95,6 @@ impl MemberConfig {
     pub(crate) fn own(&self) -> StaticMember {
         let own = self.members.iter().find(|member| member.id == self.id);
         own.cloned().unwrap_or_else(|| StaticMember { id: self.id, peer: String::new(), api: String::new() })
-    }
-}
-
-/// Leaves out the secret.
-impl fmt::Debug for MemberConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemberConfig")
-            .field("id", &self.id)
-            .field("members", &self.members)
-            .field("joins", &self.joins)
-            .field("founding", &self.founding)
-            .field("bound_api", &self.bound_api)
-            .field("data_dir", &self.data_dir)
-            .field("store", &self.store)
-            .field("timing", &self.timing)
-            .field("compaction", &self.compaction)
-            .field("lease", &self.lease)
-            .field("feed_ring_revisions", &self.feed_ring_revisions)
-            .finish_non_exhaustive()
     }
 }
 

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use derive_more::Deref;
 use kenger_types::latency::{self, Latencies};
 
 /// A number that only grows. One thread adds, any thread may read.
@@ -30,17 +31,9 @@ impl Counter {
 
 /// Aligns a value so that it shares no cache line with its neighbours. 128 bytes, because processors fetch
 /// lines of 64 bytes in pairs.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Deref)]
 #[repr(align(128))]
 pub(crate) struct Padded<T>(T);
-
-impl<T> std::ops::Deref for Padded<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.0
-    }
-}
 
 /// Counts durations by [`latency::bucket`].
 #[derive(Debug)]

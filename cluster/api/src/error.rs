@@ -6,6 +6,7 @@ use axum::Json;
 use axum::http::header::{CONNECTION, ETAG, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use derive_more::Display;
 use kenger_cluster::state::Rejection;
 use kenger_cluster::{MembershipError, ProposeError, ReadError};
 use kenger_types::error::{ErrorDetails, term};
@@ -15,7 +16,8 @@ use kenger_types::{ApiError, ErrorCode, Extended};
 const RETRY_AFTER_SECONDS: &str = "1";
 
 /// An error response.
-#[derive(Debug)]
+#[derive(Debug, Display)]
+#[display("{error}")]
 pub(crate) struct HttpError {
     error: ApiError,
     coded_message: Option<Box<Reason>>,
@@ -129,12 +131,6 @@ impl HttpError {
 
     pub(crate) fn error(&self) -> &ApiError {
         &self.error
-    }
-}
-
-impl fmt::Display for HttpError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.error, f)
     }
 }
 

@@ -166,15 +166,11 @@ fn route_metrics(
 }
 
 /// Reads the state of the member at each request for metrics.
+#[derive(derive_more::Debug)]
+#[debug("MemberCollector")]
 struct MemberCollector {
     member: Member,
     watch_streams: Arc<Quota>,
-}
-
-impl fmt::Debug for MemberCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("MemberCollector")
-    }
 }
 
 impl Collector for MemberCollector {

@@ -13,8 +13,9 @@ use sha2::{Digest, Sha256};
 /// Maximum number of tokens from each source: settings, `api_tokens`, and issued tokens.
 pub const TOKENS_MAX: usize = 1_000;
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, derive_more::Debug)]
 #[serde(try_from = "String", into = "String")]
+#[debug("TokenHash(…)")]
 pub struct TokenHash([u8; 32]);
 
 impl TokenHash {
@@ -67,12 +68,6 @@ impl FromStr for TokenHash {
 impl fmt::LowerHex for TokenHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-impl fmt::Debug for TokenHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TokenHash(…)")
     }
 }
 

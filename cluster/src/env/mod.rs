@@ -38,7 +38,8 @@ pub trait Entropy: Send + Sync {
 }
 
 /// Time, randomness, network, disk and threads.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Env")]
 pub struct Env {
     network: Arc<dyn Network>,
     wall_clock: Arc<dyn WallClock>,
@@ -116,12 +117,6 @@ impl Env {
 impl Network for Env {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         self.network.connect(address)
-    }
-}
-
-impl std::fmt::Debug for Env {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Env")
     }
 }
 

@@ -4,9 +4,9 @@
 //! or a field.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 
+use derive_more::Display;
 use kenger_types::Reason;
 use kenger_types::api::NodeAddress;
 use kenger_types::config::ConfigValue;
@@ -29,7 +29,8 @@ use crate::schema::Schema;
 use crate::since;
 
 /// A command with the time at which the leader proposed it, because `apply` reads no clock.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("{} at {proposed_at_ms}", command.name())]
 pub struct Proposal {
     /// The leader's wall clock in milliseconds since 1970.
     pub proposed_at_ms: u64,
@@ -418,11 +419,5 @@ impl Serialize for Command {
 impl<'de> Deserialize<'de> for Command {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Command::deserialize(deserializer)
-    }
-}
-
-impl fmt::Display for Proposal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}", self.command.name(), self.proposed_at_ms)
     }
 }

@@ -5,9 +5,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
+use derive_more::Display;
 use kenger_types::reason::{Argument, Reason, code};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{NamespaceName, Revision, ServiceVersion, Timestamp};
@@ -21,17 +21,12 @@ pub const EVENTS_MAX: usize = 512;
 const HOLDS_PER_STEP_MAX: usize = 3;
 
 /// Identifies an event. Later events have greater ids.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display("{rollout}-{revision}")]
 pub struct EventId {
     pub revision: Revision,
     /// One revision can abort releases and start another.
     pub rollout: Revision,
-}
-
-impl fmt::Display for EventId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.rollout, self.revision)
-    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

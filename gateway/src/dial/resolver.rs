@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::ffi::CStr;
-use std::fmt;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -33,6 +32,8 @@ const ADDRESSES_MAX: usize = 64;
 type Lookup = Option<Vec<IpAddr>>;
 type LookUp = dyn Fn(&Host) -> Lookup + Send + Sync;
 
+#[derive(derive_more::Debug)]
+#[debug("Resolver {{ .. }}")]
 pub(super) struct Resolver {
     shared: Arc<Shared>,
     /// Lookups run here, and not in the runtimes of the workers.
@@ -67,12 +68,6 @@ struct Name {
     is_unreachable: bool,
     used_at: Instant,
     looked_up: watch::Sender<()>,
-}
-
-impl fmt::Debug for Resolver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Resolver").finish_non_exhaustive()
-    }
 }
 
 impl Resolver {

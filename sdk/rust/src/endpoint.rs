@@ -17,7 +17,8 @@ const PREFIX_MAX_BYTES: usize = 256;
 ///
 /// With a path prefix, as in `https://example.com/registry`, it is a proxy that removes the prefix. A client that has only such
 /// endpoints never connects to a member's own address.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{}", self)]
 pub struct Endpoint {
     /// `HOST:PORT`, with an IPv6 address in brackets, and then the path prefix.
     address: Arc<str>,
@@ -140,12 +141,6 @@ impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_https { "https" } else { "http" };
         write!(f, "{scheme}://{}", self.address)
-    }
-}
-
-impl fmt::Debug for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

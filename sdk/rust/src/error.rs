@@ -1,9 +1,9 @@
 //! Errors of calls to the registry.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use derive_more::Display;
 use kenger_types::reason::{Reason, legacy};
 use kenger_types::{ApiError, ErrorCode};
 use thiserror::Error;
@@ -108,7 +108,8 @@ impl Error {
 }
 
 /// The reason why one endpoint did not carry out a call.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Display)]
+#[display("{endpoint}: {reason}")]
 pub struct EndpointError {
     /// The endpoint that was asked.
     pub endpoint: Endpoint,
@@ -116,12 +117,6 @@ pub struct EndpointError {
     pub code: Option<ErrorCode>,
     /// The reason, for people.
     pub reason: String,
-}
-
-impl fmt::Display for EndpointError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.endpoint, self.reason)
-    }
 }
 
 fn advice(is_repeatable: bool) -> &'static str {

@@ -1,9 +1,9 @@
 //! The configuration store: entries with a key and a typed value.
 
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -15,8 +15,9 @@ use crate::{ConfigId, ConfigKey, Description, Invalid, Revision, Timestamp, pars
 pub const API_TOKENS: &str = "api_tokens";
 
 /// The type of a configuration value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, Display)]
 #[serde(rename_all = "lowercase")]
+#[display("{}", self.as_str())]
 pub enum ValueType {
     /// Text.
     Str,
@@ -50,12 +51,6 @@ impl ValueType {
             ValueType::Bool => "true or false",
             ValueType::Json => "JSON",
         }
-    }
-}
-
-impl fmt::Display for ValueType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -100,7 +101,8 @@ impl ErrorCode {
 }
 
 /// The body of an answer that is not a success.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
+#[display("{message}")]
 pub struct ApiError {
     /// The HTTP status. Clients of the original system read it from the body.
     pub code: u16,
@@ -129,12 +131,6 @@ impl ApiError {
         let field = field.into();
         let message = if field.is_empty() { message.to_string() } else { format!("{field}: {message}") };
         Self { field: Some(field), ..Self::new(ErrorCode::InvalidArgument, message) }
-    }
-}
-
-impl fmt::Display for ApiError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
     }
 }
 

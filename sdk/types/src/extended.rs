@@ -1,8 +1,8 @@
 //! Adds fields to the JSON of a released struct, which cannot gain fields in Rust without breaking its users.
 
 use std::fmt;
-use std::ops::Deref;
 
+use derive_more::Deref;
 use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IntoDeserializer, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, forward_to_deserialize_any};
@@ -12,11 +12,12 @@ use serde_json::{Map, Value};
 ///
 /// In JSON, the fields of both are in one object. Older clients ignore those of `X`, and older members omit them, so
 /// each needs a default.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deref)]
 #[schemars(rename = "{T}With{X}", description = "")]
 pub struct Extended<T, X> {
     /// The released fields.
     #[serde(flatten)]
+    #[deref]
     pub inner: T,
     /// The added fields.
     #[serde(flatten)]
@@ -26,14 +27,6 @@ pub struct Extended<T, X> {
 impl<T, X: Default> From<T> for Extended<T, X> {
     fn from(inner: T) -> Self {
         Self { inner, extension: X::default() }
-    }
-}
-
-impl<T, X> Deref for Extended<T, X> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.inner
     }
 }
 

@@ -1,9 +1,9 @@
 //! A checksum of what a subscriber of the feed has.
 
-use std::fmt;
 use std::iter::Sum;
 use std::str::FromStr;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::resource::ResourceKey;
@@ -15,8 +15,9 @@ use crate::{NamespaceId, NodeId, Revision, parse};
 /// Each change of an object gives it another `mod_revision`. So the sum of `id` and `mod_revision` shows whether a subscriber
 /// has missed or misapplied a change. In JSON it is a text of 16 hexadecimal digits, because a number of this size would not be
 /// exact in JavaScript.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("{_0:016x}")]
 pub struct FeedDigest(u64);
 
 describe!(FeedDigest, "A checksum of the objects that a subscriber must have.", {
@@ -66,12 +67,6 @@ const fn mix(value: u64) -> u64 {
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     value ^ (value >> 31)
-}
-
-impl fmt::Display for FeedDigest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
 }
 
 impl FromStr for FeedDigest {

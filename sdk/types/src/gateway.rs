@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
-use std::ops::Deref;
 use std::time::Duration;
 
+use derive_more::Deref;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -453,12 +453,13 @@ impl fmt::Display for IneffectiveCheck {
 }
 
 /// A [`GatewayReport`] or a [`Gateway`] with its diagnostics. In JSON, the fields of both are in one object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deref)]
 #[non_exhaustive]
 #[schemars(rename = "{T}WithDiagnostics")]
 pub struct WithDiagnostics<T> {
     /// The report or the gateway.
     #[serde(flatten)]
+    #[deref]
     pub inner: T,
     /// Its problems.
     #[serde(flatten)]
@@ -468,14 +469,6 @@ pub struct WithDiagnostics<T> {
 impl<T> From<T> for WithDiagnostics<T> {
     fn from(inner: T) -> Self {
         Self { inner, diagnostics: Diagnostics::default() }
-    }
-}
-
-impl<T> Deref for WithDiagnostics<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.inner
     }
 }
 

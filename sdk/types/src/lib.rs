@@ -73,6 +73,8 @@ pub mod version_check;
 pub mod view;
 pub mod webhook;
 
+use derive_more::{Display, Into};
+
 pub use address::{ForbiddenAddress, Network, check_node_address};
 pub use api::{Envelope, SyncEnvelope};
 pub use error::{ApiError, ErrorCode};
@@ -94,19 +96,7 @@ pub use view::{Namespace, Node, NodeExtension, NodeStatus};
 /// A value was refused. The message gives the value and the rule that it breaks.
 ///
 /// It does not name the field: callers add the JSON path, flag or query parameter that the value came from.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Display, Into)]
 pub struct Invalid(pub String);
 
-impl std::fmt::Display for Invalid {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
 impl std::error::Error for Invalid {}
-
-impl From<Invalid> for String {
-    fn from(error: Invalid) -> String {
-        error.0
-    }
-}

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -13,7 +14,7 @@ use crate::{Invalid, parse};
 macro_rules! bounded {
     ($(#[doc = $doc:literal])* $name:ident, $inner:ty, $read:ident, $what:literal, $min:expr, $max:expr $(, with_unit: $with_unit:path)?) => {
         $(#[doc = $doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
         pub struct $name($inner);
 
         describe!($name, concat!($($doc, "\n"),*), { "type": "integer", "minimum": $min, "maximum": $max });
@@ -96,12 +97,6 @@ macro_rules! bounded {
                     return deserializer.deserialize_any(AnyNumber);
                 }
                 deserializer.$read(AnyNumber)
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.fmt(f)
             }
         }
     };

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use derive_more::{Display, From};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ pub(crate) mod paths {
 }
 
 /// Response of `cluster/problems`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, From)]
 #[non_exhaustive]
 pub struct ProblemList {
     /// Sorted by subject, name and code.
@@ -23,15 +24,10 @@ pub struct ProblemList {
     pub problems: Vec<Problem>,
 }
 
-impl From<Vec<Problem>> for ProblemList {
-    fn from(problems: Vec<Problem>) -> Self {
-        Self { problems }
-    }
-}
-
 /// Something that needs an operator. Subject, name and code identify it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
 #[non_exhaustive]
+#[display("{reason}\n  {remedy}")]
 pub struct Problem {
     /// The kind of thing that has the problem.
     pub subject: Subject,
@@ -97,13 +93,6 @@ fn repeated_advice(reason: &Reason, remedy: &Reason) -> Option<String> {
     let names_command = commands.any(|command| clause.contains(&format!("`{command}`")));
     let is_ended_token = reason.has(code::token_expired) || reason.has(code::token_revoked);
     (names_command || is_ended_token).then(|| clause.to_owned())
-}
-
-/// The text, and the remedy indented in a second line.
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}\n  {}", self.reason, self.remedy)
-    }
 }
 
 impl ClusterStatus {

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::str::FromStr;
 
+use derive_more::From;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{Invalid, parse};
 
 /// A number of bytes. It is read by [`parse::size`], and written with the largest unit that is exact: `10MiB`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, From)]
 #[serde(try_from = "Value", into = "String")]
 pub struct ByteSize(u64);
 
@@ -17,12 +18,6 @@ impl ByteSize {
     /// Returns the number of bytes.
     pub const fn get(self) -> u64 {
         self.0
-    }
-}
-
-impl From<u64> for ByteSize {
-    fn from(bytes: u64) -> Self {
-        Self(bytes)
     }
 }
 

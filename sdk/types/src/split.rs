@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use schemars::{JsonSchema, json_schema};
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -238,14 +239,17 @@ impl TryFrom<BTreeMap<ServiceVersion, Share>> for Shares {
 }
 
 /// A property of a request. As text: `header:NAME`, `cookie:NAME` or `address`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
 #[serde(rename_all = "snake_case")]
 pub enum RequestKey {
     /// The value of this header.
+    #[display("header:{_0}")]
     Header(FieldName),
     /// The value of this cookie.
+    #[display("cookie:{_0}")]
     Cookie(FieldName),
     /// The address of the client.
+    #[display("address")]
     Address,
 }
 
@@ -266,18 +270,9 @@ impl FromStr for RequestKey {
     }
 }
 
-impl fmt::Display for RequestKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Header(name) => write!(f, "header:{name}"),
-            Self::Cookie(name) => write!(f, "cookie:{name}"),
-            Self::Address => f.write_str("address"),
-        }
-    }
-}
-
 /// Sends requests with this value to this version, whatever its share is. As text: `KEY=VALUE=VERSION`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
+#[display("{key}={value}={version}")]
 pub struct SplitRule {
     /// The property to look at.
     pub key: RequestKey,
@@ -302,13 +297,6 @@ impl FromStr for SplitRule {
             value: parse::trim(value).parse()?,
             version: ServiceVersion::from_label(version)?,
         })
-    }
-}
-
-impl fmt::Display for SplitRule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, value, version } = self;
-        write!(f, "{key}={value}={version}")
     }
 }
 

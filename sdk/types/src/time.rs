@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::limits::WAIT_MAX_MS;
@@ -62,8 +63,9 @@ impl FromStr for Timestamp {
 parse::json_string!(Timestamp);
 
 /// The time that a request asks a member to wait for an event: `500ms`, `30s` or `2m`, at most five minutes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("{}ms", _0.as_millis())]
 pub struct Wait(Duration);
 
 describe!(Wait, "A duration such as `500ms`, `30s` or `2m`, at most five minutes.", {
@@ -83,12 +85,6 @@ impl Wait {
     /// Returns the time as a duration.
     pub const fn get(self) -> Duration {
         self.0
-    }
-}
-
-impl fmt::Display for Wait {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}ms", self.0.as_millis())
     }
 }
 

@@ -48,9 +48,12 @@ const PINNED_DIGITS_MIN: usize = 16;
 const ISSUED_SECRET_START: &str = ".kgt_";
 
 /// The SHA-256 of a CA certificate, as 64 hexadecimal digits. It is not secret.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema, derive_more::Debug,
+)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(extend("pattern" = "^[0-9a-fA-F]{64}$"))]
+#[debug("{}", self)]
 pub struct Pin([u8; PIN_BYTES]);
 
 impl Pin {
@@ -95,12 +98,6 @@ parse::json_string!(Pin);
 impl fmt::Display for Pin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-impl fmt::Debug for Pin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

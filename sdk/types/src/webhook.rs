@@ -31,9 +31,10 @@ pub const DELAY_DEFAULT_SECONDS: u32 = 60;
 pub const DELAY_MAX_SECONDS: u32 = 300;
 
 /// Body of `webhook/set`. `Debug` omits all fields.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, derive_more::Debug)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
+#[debug("WebhookSettings {{ .. }}")]
 pub struct WebhookSettings {
     /// Its path and query are secret.
     pub url: String,
@@ -63,12 +64,6 @@ impl WebhookSettings {
     /// Returns [`WebhookSettings::delay_seconds`] or its default.
     pub fn delay(&self) -> Duration {
         Duration::from_secs(self.delay_seconds.unwrap_or(DELAY_DEFAULT_SECONDS).into())
-    }
-}
-
-impl fmt::Debug for WebhookSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("WebhookSettings").finish_non_exhaustive()
     }
 }
 

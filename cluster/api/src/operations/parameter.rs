@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use derive_more::Into;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
 use kenger_types::{Invalid, NamespaceName, parse};
 use schemars::JsonSchema;
@@ -32,7 +33,7 @@ pub(crate) struct ReadQuery {
 }
 
 /// Names of namespaces, separated by commas. Default: all that the token may read.
-#[derive(Debug, Clone, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Deserialize, JsonSchema, Into)]
 #[serde(try_from = "String")]
 pub(crate) struct Namespaces(pub(crate) BTreeSet<NamespaceName>);
 
@@ -48,11 +49,5 @@ impl TryFrom<String> for Namespaces {
             )));
         }
         Ok(Self(names))
-    }
-}
-
-impl From<Namespaces> for BTreeSet<NamespaceName> {
-    fn from(namespaces: Namespaces) -> Self {
-        namespaces.0
     }
 }

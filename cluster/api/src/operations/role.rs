@@ -1,7 +1,8 @@
 //! Roles as types: code that calls an operation without checking its role does not compile.
 
 use std::marker::PhantomData;
-use std::ops::Deref;
+
+use derive_more::Deref;
 
 use crate::access::{Access, Caller};
 use crate::error::HttpError;
@@ -34,20 +35,13 @@ requirements! {
 }
 
 /// A caller that meets the requirement `R`.
-pub(crate) struct Authorized<R>(Caller, PhantomData<R>);
+#[derive(Deref)]
+pub(crate) struct Authorized<R>(#[deref] Caller, PhantomData<R>);
 
 impl<R: Requirement> Authorized<R> {
     pub(crate) fn new(caller: Caller) -> Result<Self, HttpError> {
         R::ACCESS.check(&caller)?;
         Ok(Self(caller, PhantomData))
-    }
-}
-
-impl<R> Deref for Authorized<R> {
-    type Target = Caller;
-
-    fn deref(&self) -> &Caller {
-        &self.0
     }
 }
 

@@ -1,7 +1,6 @@
 //! The messages about starts and data directories.
 
-use std::fmt;
-
+use derive_more::Display;
 use kenger_state::{Schema, since};
 use kenger_types::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize, Serializer};
@@ -10,7 +9,8 @@ use thiserror::Error;
 use crate::storage::Position;
 
 /// Random id of one start of a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Deserialize, Display)]
+#[display("{_0:032x}")]
 pub(crate) struct StartId(pub(super) u128);
 
 /// Gives its message a schema that members of version 0.1 do not know.
@@ -18,12 +18,6 @@ impl Serialize for StartId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         since::needs(Schema::V2);
         serializer.serialize_newtype_struct("StartId", &self.0)
-    }
-}
-
-impl fmt::Display for StartId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
     }
 }
 

@@ -1,12 +1,12 @@
 //! The routing table of one namespace. It is immutable; the router replaces it after each change.
 
 use std::iter;
-use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use derive_more::Deref;
 use kenger_types::policy::Policy;
 use kenger_types::{Revision, ServiceVersion, Share};
 
@@ -27,8 +27,9 @@ use crate::routing::versions::version_traffic::{VersionCounters, VersionSlot};
 pub(crate) type SharedTable = Arc<CurrentTable>;
 
 /// Readers load the table without a lock.
-#[derive(Debug)]
+#[derive(Debug, Deref)]
 pub(crate) struct CurrentTable {
+    #[deref]
     table: ArcSwap<Table>,
     pub(crate) traffic: VersionCounters,
     pub(crate) home: Arc<HomePage>,
@@ -46,14 +47,6 @@ impl CurrentTable {
             history: StableHistory::new(),
             held_requests: AtomicUsize::new(0),
         }
-    }
-}
-
-impl Deref for CurrentTable {
-    type Target = ArcSwap<Table>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.table
     }
 }
 

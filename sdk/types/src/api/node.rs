@@ -1,7 +1,6 @@
 //! Requests that register, change and remove nodes.
 
-use std::fmt;
-
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -93,8 +92,9 @@ impl NodeRegister {
 }
 
 /// Identifies a node by its namespace, host and port. Also the body of `heartbeat` for one node.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema, Display)]
 #[serde(deny_unknown_fields)]
+#[display("{ns}/{}", host.authority(*port))]
 pub struct NodeAddress {
     /// The node's namespace.
     #[serde(alias = "namespace")]
@@ -103,13 +103,6 @@ pub struct NodeAddress {
     pub host: Host,
     /// The node's port.
     pub port: Port,
-}
-
-impl fmt::Display for NodeAddress {
-    /// Writes `web/192.0.2.17:8080`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.ns, self.host.authority(self.port))
-    }
 }
 
 /// Body of `node/deregister`: the service says that it stops.

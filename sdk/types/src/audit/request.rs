@@ -1,9 +1,9 @@
 //! Requests and responses of the audit endpoints.
 
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -25,11 +25,12 @@ pub const PAGE_DEFAULT_ENTRIES: usize = 100;
 pub const PAGE_MAX_ENTRIES: usize = 1_000;
 
 /// The start of a time range.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Display)]
 #[serde(try_from = "String")]
 #[non_exhaustive]
 pub enum Since {
     /// This long ago by the member's clock, so the client's clock does not matter.
+    #[display("{}ms", _0.as_millis())]
     Ago(Duration),
     /// A point in time.
     Time(Timestamp),
@@ -73,15 +74,6 @@ impl TryFrom<String> for Since {
 
     fn try_from(text: String) -> Result<Self, Invalid> {
         text.parse()
-    }
-}
-
-impl fmt::Display for Since {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Since::Ago(age) => write!(f, "{}ms", age.as_millis()),
-            Since::Time(time) => time.fmt(f),
-        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Identifies a certificate chain.
 
-use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,9 @@ use crate::{Invalid, parse};
 
 /// The SHA-256 of a whole chain, as 64 hexadecimal digits. It covers the intermediates, so that gateways fetch a corrected
 /// chain of the same leaf.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema, Display,
+)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(extend("pattern" = "^[0-9a-fA-F]{64}$"))]
 pub struct Fingerprint(Pin);
@@ -36,9 +38,3 @@ impl FromStr for Fingerprint {
 }
 
 parse::json_string!(Fingerprint);
-
-impl fmt::Display for Fingerprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}

@@ -1,17 +1,18 @@
 //! The type of all reasons, and its formats.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Why something has happened, for programs and for people.
 ///
 /// Later releases add codes. If you do not know a code, show the text.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
 #[serde(from = "Unchecked")]
 #[schemars(!from)]
+#[display("{text}")]
 pub struct Reason {
     /// The kind of reason, such as `no_node_online`.
     code: String,
@@ -95,12 +96,6 @@ impl Reason {
             Argument::Reason(reason) => name.len() + reason.bytes(),
         });
         self.code.len() + self.text.len() + args.sum::<usize>()
-    }
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 

@@ -1,6 +1,5 @@
 //! The content of a resource, independent of its kind.
 
-use std::fmt;
 use std::sync::Arc;
 
 use serde::de::Error as _;
@@ -17,7 +16,9 @@ use crate::{Invalid, NamespaceName};
 const REFERENCE_FIELD: &str = "namespace";
 
 /// A JSON object in canonical form: compact, with sorted keys. Equal specs have equal bytes.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+// Omits the content, which may be secret.
+#[debug("Spec({} bytes)", _0.len())]
 pub struct Spec(Arc<str>);
 
 impl Spec {
@@ -158,13 +159,6 @@ impl<'de> Deserialize<'de> for Spec {
 }
 
 describe!(Spec, "The fields of a resource. They depend on its kind.", { "type": "object" });
-
-/// Omits the content, which may be secret.
-impl fmt::Debug for Spec {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Spec({} bytes)", self.0.len())
-    }
-}
 
 #[cfg(test)]
 mod tests {

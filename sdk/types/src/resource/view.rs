@@ -1,7 +1,6 @@
 //! Resources as clients see them.
 
-use std::fmt;
-
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +10,8 @@ use crate::name::{KindName, ResourceName};
 use crate::{Invalid, NamespaceName, Revision, Timestamp};
 
 /// Identifies a resource.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema, Display)]
+#[display("{kind} {name:?}")]
 pub struct ResourceKey {
     /// The kind.
     pub kind: KindName,
@@ -26,12 +26,6 @@ impl ResourceKey {
     /// The name is invalid.
     pub fn of<K: Kind>(name: &str) -> Result<Self, Invalid> {
         Ok(Self { kind: K::NAME.parse()?, name: name.parse()? })
-    }
-}
-
-impl fmt::Display for ResourceKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {:?}", self.kind, self.name)
     }
 }
 

@@ -1,7 +1,9 @@
 //! Finds the route of a request, without allocating: a hash lookup of the host, then a walk down a tree of segments.
 
 use std::collections::HashMap;
-use std::{fmt, ptr};
+use std::ptr;
+
+use derive_more::Display;
 
 use super::host::{DOMAIN_MAX_BYTES, request_host};
 use super::key::RouteKey;
@@ -24,9 +26,10 @@ pub struct RouteTable<T> {
 }
 
 /// Why a request has no route.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display)]
 pub enum MatchError {
     /// No route matches: 404.
+    #[display("no route matches the host and path")]
     NoRoute,
     /// A node could read the path differently than the gateway: 400, with this reason.
     UnsafePath(&'static str),
@@ -165,15 +168,6 @@ impl<'r, T> Match<'_, 'r, T> {
     fn rest(&self, strip_prefix: bool) -> &'r [u8] {
         let rest = if strip_prefix { &self.target[self.prefix_bytes..] } else { self.target };
         rest.split(|byte| *byte == b'#').next().unwrap_or_default()
-    }
-}
-
-impl fmt::Display for MatchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NoRoute => "no route matches the host and path",
-            Self::UnsafePath(reason) => reason,
-        })
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +16,10 @@ pub const INVITATION_MAX_SECONDS: u32 = 24 * 3_600;
 pub const INVITATION_MAX_NAMESPACES: usize = 32;
 
 /// What an invited machine may become.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema, Display)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
+#[display("{}", self.as_str())]
 pub enum MachineRole {
     /// Gets the peer secret and the token of a cluster admin.
     Member,
@@ -35,12 +37,6 @@ impl MachineRole {
             Self::Gateway => "gateway",
             Self::App => "app",
         }
-    }
-}
-
-impl fmt::Display for MachineRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
     }
 }
 

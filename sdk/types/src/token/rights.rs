@@ -1,9 +1,9 @@
 //! What a token allows: a role, limited to namespaces and extended by grants.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,9 +17,10 @@ use crate::{ConfigKey, Invalid, NamespaceName, parse};
 pub const RIGHTS_MAX_BYTES: usize = 8 << 10;
 
 /// A set of operations. `admin` includes all other roles, and all include `read`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
+#[display("{}", self.as_str())]
 pub enum Role {
     /// Read nodes, namespaces, the feed, status and metrics.
     Read,
@@ -45,12 +46,6 @@ impl Role {
             Role::Gateway => "gateway",
             Role::Admin => "admin",
         }
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
     }
 }
 
@@ -180,8 +175,9 @@ impl Rights {
 }
 
 /// The start of configuration keys, written `shop.` or `shop.*`. `*` matches all keys.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("{_0}*")]
 pub struct KeyPrefix(String);
 
 describe!(KeyPrefix, "The start of configuration keys, such as `shop.*`. `*` matches all keys.", |_| string(
@@ -219,9 +215,3 @@ impl FromStr for KeyPrefix {
 }
 
 parse::json_string!(KeyPrefix);
-
-impl fmt::Display for KeyPrefix {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}*", self.0)
-    }
-}
