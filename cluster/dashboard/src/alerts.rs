@@ -1,31 +1,23 @@
-//! The top of each view: the cluster's problems, and hints about the services in the view.
+//! The top of each view: the cluster's problems, and the ineffective health checks of the services in the view.
 
 use std::collections::BTreeSet;
 
+use kenger_types::NamespaceName;
 use kenger_types::gateway::{GatewayStatus, IneffectiveCheck};
 use kenger_types::problem::Problem;
-use kenger_types::{NamespaceName, Share};
 use maud::{Markup, html};
 
-use crate::format::{version_text, with_code};
+use crate::format::with_code;
 use crate::language::Language;
-use crate::model::{Figures, Service, Viewer};
+use crate::model::{Figures, Viewer};
 
 /// Maximum number of problems in one view.
 const PROBLEMS_MAX: usize = 20;
-/// Fewer nodes may fall silent at once by chance.
-const SILENT_MIN: u64 = 2;
 /// Maximum number of ineffective health checks in one view.
 const INEFFECTIVE_CHECKS_MAX: usize = 10;
 
-/// Returns all warnings, the most important first. `services`: the namespaces that may have silent nodes. `only`: the
-/// namespace of the view, if it shows a single one.
-pub(crate) fn alerts(
-    viewer: &Viewer,
-    figures: &Figures,
-    services: &[Service],
-    only: Option<&NamespaceName>,
-) -> Markup {
+/// Returns all warnings, the most important first. `only`: the namespace of the view, if it shows a single one.
+pub(crate) fn alerts(viewer: &Viewer, figures: &Figures, only: Option<&NamespaceName>) -> Markup {
     let language = viewer.language;
     let mut texts: Vec<_> =
         figures.problems.iter().take(PROBLEMS_MAX).map(|it| describe(language, it)).collect();
@@ -36,13 +28,6 @@ pub(crate) fn alerts(
             "`kengerctl cluster status` lists {more} more.",
             "另有 {more} 个问题，见 `kengerctl cluster status`。"
         ));
-    }
-
-    for service in services {
-        match silence(language, service) {
-            Some(text) => texts.push(text),
-            None => texts.extend(lost_versions(language, service)),
-        }
     }
 
     let checks = figures.gateways.iter().flat_map(|gateway| &gateway.diagnostics.ineffective_checks);
@@ -95,37 +80,4 @@ fn describe(language: Language, problem: &Problem) -> String {
         sentence
     });
     say!(language, "{text}. {remedy}.", "{text}。{remedy}。")
-}
-
-/// Returns a warning if at least half of the nodes have stopped their heartbeats: that is rarely their own fault.
-fn silence(language: Language, service: &Service) -> Option<String> {
-    let nodes = service.nodes;
-    let all = nodes.all + nodes.lost;
-    let silent = all - nodes.online;
-    let name = service.name();
-    (silent >= SILENT_MIN && silent * 2 >= all).then(|| {
-        say!(
-            language,
-            "{silent} of {all} nodes of {name} have stopped their heartbeats. Gateways still use those that respond. \
-             Check the connection between these nodes and the members, and their `KENGER_TOKEN`.",
-            "{name} 的 {all} 个节点中有 {silent} 个停止了心跳。网关仍会使用有响应的节点。请检查这些节点到成员的网络连接，以及它们的 `KENGER_TOKEN`。"
-        )
-    })
-}
-
-/// Returns a warning for each version that has a share, and whose last node has stopped its heartbeats.
-fn lost_versions(language: Language, service: &Service) -> impl Iterator<Item = String> {
-    let name = service.name();
-    let split = service.namespace.split.as_ref();
-    let has_share = move |version: &str| split.is_none_or(|split| split.shares.of(version) > Share::NONE);
-    let lost =
-        service.versions.iter().filter(move |(version, nodes)| nodes.online == 0 && has_share(version));
-    lost.map(move |(version, _)| {
-        let version = version_text(version);
-        say!(
-            language,
-            "Version {version} of {name} has lost its last node: no heartbeats. Check its process and its machine.",
-            "{name} 的版本 {version} 失去了最后一个节点：没有心跳。请检查它的进程和机器。"
-        )
-    })
 }

@@ -32,7 +32,7 @@ impl Part {
     }
 }
 
-/// Shows what needs attention. `flagged`: the namespaces that may have silent nodes or a rollout.
+/// Shows what needs attention. `flagged`: the namespaces that have a current rollout.
 pub fn overview(
     viewer: &Viewer,
     figures: &Figures,
@@ -56,7 +56,7 @@ pub fn overview(
     };
 
     vec![
-        Part::new("alerts", alerts(viewer, figures, flagged, None)),
+        cluster_alerts(viewer, figures),
         Part::new("tiles", tiles::of_all(language, figures, totals)),
         Part::new("rollouts", rollout::current(viewer, figures, flagged)),
         Part::new("graphs", traffic::of_all(language, figures, flagged)),
@@ -86,7 +86,7 @@ pub fn namespace(
     let own = figures.changes.iter().filter(|change| change.change.namespace() == service.name());
 
     vec![
-        Part::new("alerts", alerts(viewer, figures, flagged, Some(service.name()))),
+        Part::new("alerts", alerts(viewer, figures, Some(service.name()))),
         Part::new("tiles", tiles::of_service(language, figures, service)),
         Part::new("rollouts", rollout::current(viewer, figures, flagged)),
         Part::new("traffic", flow.render()),
@@ -144,7 +144,7 @@ pub fn history(
 }
 
 fn cluster_alerts(viewer: &Viewer, figures: &Figures) -> Part {
-    Part::new("alerts", alerts(viewer, figures, &[], None))
+    Part::new("alerts", alerts(viewer, figures, None))
 }
 
 #[cfg(test)]

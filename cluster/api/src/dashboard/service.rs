@@ -13,11 +13,10 @@ use kenger_types::limits::REPORT_MAX_NODES;
 use kenger_types::{NamespaceName, NodeId, NodeStatus, Timestamp};
 
 use crate::error::HttpError;
+use crate::problems::lost_nodes;
 
 /// Versions of a namespace, those with the most nodes.
 const VERSIONS_MAX: usize = 20;
-/// Nodes that were removed because of missing heartbeats are shown as lost for this time.
-const LOST_COUNTS_MS: u64 = 600_000;
 const EVENTS_MAX: usize = 100;
 
 pub(super) fn find<'a>(
@@ -82,23 +81,9 @@ pub(super) fn service_with_events(state: &Registry, record: &NamespaceRecord, no
     Service { events, ..service(state, record, now) }
 }
 
-/// Returns the nodes that were removed in the last minutes, because their heartbeats had stopped.
-pub(super) fn lost_nodes<'a>(
-    state: &'a Registry,
-    record: &NamespaceRecord,
-    now: Timestamp,
-) -> impl Iterator<Item = &'a Arc<NodeRecord>> {
-    let is_recent =
-        move |node: &&Arc<NodeRecord>| now.unix_ms().saturating_sub(node.updated_at_ms) < LOST_COUNTS_MS;
-    state.expired_nodes_of(record.id).filter(is_recent)
-}
-
-/// Returns true if the namespace has a rollout that is active or has just ended, or silent nodes.
-pub(super) fn is_flagged(state: &Registry, record: &NamespaceRecord, now: Timestamp) -> bool {
-    let (nodes, online) = state.counts(record.id);
+/// Returns true if the namespace has a rollout that is active or has just ended.
+pub(super) fn is_flagged(record: &NamespaceRecord, now: Timestamp) -> bool {
     record.rollouts.last().is_some_and(|rollout| kenger_page::is_current(rollout, now))
-        || online < nodes
-        || lost_nodes(state, record, now).next().is_some()
 }
 
 pub(super) fn matches(node: &NodeRecord, search: &str) -> bool {

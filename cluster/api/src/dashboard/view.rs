@@ -13,19 +13,19 @@ use kenger_types::resource::Kind;
 use kenger_types::route::Route;
 use kenger_types::{NamespaceName, Node, NodeStatus, Timestamp};
 
-use super::service::{find, is_flagged, lost_nodes, matches, node_uses, service, service_with_events};
+use super::service::{find, is_flagged, matches, node_uses, service, service_with_events};
 use crate::access::{Access, Caller};
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::operations::{audit, gateway, token};
-use crate::problems::is_visible;
+use crate::problems::{is_visible, lost_nodes};
 use crate::wire::query;
 
 const ROWS_PER_PAGE: usize = 50;
 const AUDIT_ENTRIES_PER_PAGE: usize = 25;
 /// The overview lists this many namespaces.
 const BUSIEST_MAX: usize = 10;
-/// A view shows at most this many namespaces with a rollout or with silent nodes.
+/// A view shows at most this many namespaces with a rollout.
 const FLAGGED_MAX: usize = 20;
 const NAMESPACES: &str = "/ui/ns/";
 
@@ -147,8 +147,7 @@ impl Page<'_> {
     /// Returns the namespaces that need attention: active rollouts, then the most recent ones.
     fn flagged(&self) -> Vec<Service> {
         let now = self.viewer.now;
-        let mut flagged: Vec<_> =
-            self.namespaces().filter(|record| is_flagged(self.state, record, now)).collect();
+        let mut flagged: Vec<_> = self.namespaces().filter(|record| is_flagged(record, now)).collect();
         flagged.sort_by_key(|record| {
             (record.active_rollout().is_none(), Reverse(record.rollouts.last().map(|rollout| rollout.id)))
         });

@@ -12,7 +12,7 @@ use kenger_types::reason::code;
 use tokio::time::timeout;
 
 use super::rules::{self, Gateways};
-use super::{crashes, groups};
+use super::{crashes, groups, heartbeats};
 use crate::access::Caller;
 use crate::access::issued::IssuedToken;
 
@@ -61,6 +61,7 @@ impl Sources {
         }
         found.extend(rules::of_namespaces(&state, gateways));
         found.extend(rules::of_releases(&state, gateways));
+        found.extend(state.namespaces().filter_map(|namespace| heartbeats::problem(&state, namespace, now)));
         found.extend(crashes::problems(&state, now));
         found.extend(rules::of_hosts(&state, gateways, now));
 

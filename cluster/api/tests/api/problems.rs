@@ -3,7 +3,7 @@
 use kenger_api::token::Role;
 use kenger_cluster::backup::Schedule;
 use kenger_cluster::problems::ProblemRecord;
-use kenger_cluster::state::{Actor, Command, ResourceWrite};
+use kenger_cluster::state::{Actor, Command, NodeEpoch, ResourceWrite};
 use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason;
 use reqwest::Method;
@@ -122,6 +122,59 @@ async fn a_routed_namespace_needs_a_node_that_one_gateway_can_use() {
     node["weight"] = Value::from(0);
     server.post("/api/upstream/node/weight", node).await.data();
     until_listed(&server, &unserved).await;
+}
+
+/// Registers a node of `web`.
+async fn register(server: &Server, port: u16, version: &str) -> NodeEpoch {
+    let node = json!({
+        "ns": "web", "host": "127.0.0.1", "port": port, "ttl_seconds": 600, "metadata": {"version": version},
+    });
+    let id = server.post("/api/upstream/node/register", node).await.data()["id"].clone();
+    let id = serde_json::from_value(id).unwrap();
+    NodeEpoch { id, epoch: server.member.state().node_by_id(id).unwrap().epoch }
+}
+
+async fn expire(server: &Server, offline: &[NodeEpoch], delete: &[NodeEpoch]) {
+    let command = Command::Expire { offline: offline.to_vec(), delete: delete.to_vec() };
+    server.member.propose(command, Actor::Leader).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_namespace_is_listed_while_half_of_its_nodes_are_silent() {
+    let tokens = vec![token(ADMIN, Role::Admin, &[]), token("shop", Role::Admin, &["shop"])];
+    let server = upgraded(Options { tokens, ..Options::default() }).await;
+    let mut nodes = Vec::new();
+    for port in 1..=4 {
+        nodes.push(register(&server, port, "v1").await);
+    }
+
+    expire(&server, &nodes[..1], &[]).await;
+    assert_eq!(listed(&server, ADMIN).await, [""; 0]);
+
+    expire(&server, &nodes[1..2], &nodes[..1]).await;
+    until_listed(&server, &["heartbeats_stopped web"]).await;
+    until("it is shown", async || page(&server, ADMIN, "en").await.contains("2 of 4 nodes of web")).await;
+    assert_eq!(listed(&server, "shop").await, [""; 0]);
+
+    register(&server, 2, "v1").await;
+    until_listed(&server, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_without_heartbeats_is_listed_until_ten_minutes_after_its_removal() {
+    let server = upgraded(Options::default()).await;
+    register(&server, 1, "v1").await;
+    let last = register(&server, 2, "v2").await;
+
+    expire(&server, &[last], &[]).await;
+    until_listed(&server, &["version_lost web"]).await;
+    until("it is shown", async || page(&server, ADMIN, "zh-CN").await.contains("web 的版本 v2")).await;
+
+    expire(&server, &[], &[last]).await;
+    assert_eq!(listed(&server, ADMIN).await, ["version_lost web"]);
+
+    server.clock.set_offset_ms(11 * 60_000);
+    until_listed(&server, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

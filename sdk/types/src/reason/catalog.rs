@@ -512,6 +512,16 @@ reasons! {
         "no node serves the requests for {ns}: {cause}",
         "没有节点能处理 {ns} 的请求：{cause}";
     no_weighted_node() "none is online with a weight above 0", "没有权重大于 0 的在线节点";
+    heartbeats_stopped(ns: Text, silent: Number, all: Number)
+        "{silent} of {all} nodes of {ns} have stopped their heartbeats; gateways still use those that respond",
+        "{ns} 的 {all} 个节点中有 {silent} 个停止了心跳；网关仍会使用有响应的节点";
+    check_heartbeats()
+        "check the connection between these nodes and the members, and their `KENGER_TOKEN`",
+        "请检查这些节点到成员的网络连接，以及它们的 `KENGER_TOKEN`";
+    version_lost(ns: Text, version: Text)
+        "version {version} of {ns} has lost its last node: no heartbeats",
+        "{ns} 的版本 {version} 失去了最后一个节点：没有心跳";
+    check_process() "check its process and its machine", "请检查它的进程和机器";
     worker_crashed(worker: Text) "its worker {worker} crashed", "其 worker {worker} 崩溃";
     server_crashed() "its server crashed", "其服务进程崩溃";
     crash_loop(ns: Text, version: Text, cause: Reason)
