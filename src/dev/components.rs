@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use kenger_types::text::shell_word;
-use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::directory::Directory;
 use super::error::DevError;
@@ -91,48 +91,18 @@ pub(super) fn plan(directory: &Directory, ports: Ports) -> Result<Vec<Component>
     Ok(components)
 }
 
-/// A member's configuration file (see `kenger serve --help`).
-#[derive(Serialize)]
-struct MemberFile {
-    member_id: u16,
-    listen_api: String,
-    listen_peer: String,
-    data_dir: PathBuf,
-    peer_secret_file: PathBuf,
-    members: Vec<FileMember>,
-    tokens: Vec<FileToken>,
-}
-
-#[derive(Serialize)]
-struct FileMember {
-    id: u16,
-    peer: String,
-    api: String,
-}
-
-#[derive(Serialize)]
-struct FileToken {
-    name: &'static str,
-    role: &'static str,
-    token: &'static str,
-}
-
 fn member(directory: &Directory, ports: Ports, program: &Path, id: u16) -> Result<Component, DevError> {
     let name = format!("member-{id}");
-    let members = (1..=MEMBERS).map(|id| FileMember {
-        id,
-        peer: ports.peer(id).to_string(),
-        api: ports.api(id).to_string(),
+    let members = (1..=MEMBERS).map(|id| json!({ "id": id, "peer": ports.peer(id), "api": ports.api(id) }));
+    let file = json!({
+        "member_id": id,
+        "listen_api": ports.api(id),
+        "listen_peer": ports.peer(id),
+        "data_dir": directory.argument(&name),
+        "peer_secret_file": directory.peer_secret_file().to_string_lossy(),
+        "members": Vec::from_iter(members),
+        "tokens": [{ "name": "dev", "role": "admin", "token": TOKEN }],
     });
-    let file = MemberFile {
-        member_id: id,
-        listen_api: ports.api(id).to_string(),
-        listen_peer: ports.peer(id).to_string(),
-        data_dir: directory.join(&name),
-        peer_secret_file: directory.peer_secret_file(),
-        members: members.collect(),
-        tokens: vec![FileToken { name: "dev", role: "admin", token: TOKEN }],
-    };
     let config = write_toml(directory, &name, &file)?;
     Ok(Component {
         name: format!("member {id}"),
@@ -181,34 +151,16 @@ fn service(
     }
 }
 
-/// The gateway's configuration file (see `kenger gateway --help`).
-#[derive(Serialize)]
-struct GatewayFile {
-    registry: Vec<String>,
-    token: &'static str,
-    pin_file: PathBuf,
-    admin: String,
-    cache_file: PathBuf,
-    shutdown_grace: &'static str,
-    listen: Vec<FileListener>,
-}
-
-#[derive(Serialize)]
-struct FileListener {
-    address: String,
-    namespace: &'static str,
-}
-
 fn gateway(directory: &Directory, ports: Ports, program: &Path) -> Result<Component, DevError> {
-    let file = GatewayFile {
-        registry: registry(ports),
-        token: TOKEN,
-        pin_file: directory.pin_file(),
-        admin: ports.admin().to_string(),
-        cache_file: directory.join("gateway.cache"),
-        shutdown_grace: GATEWAY_GRACE,
-        listen: vec![FileListener { address: ports.gateway().to_string(), namespace: NAMESPACE }],
-    };
+    let file = json!({
+        "registry": registry(ports),
+        "token": TOKEN,
+        "pin_file": directory.pin_file().to_string_lossy(),
+        "admin": ports.admin(),
+        "cache_file": directory.argument("gateway.cache"),
+        "shutdown_grace": GATEWAY_GRACE,
+        "listen": [{ "address": ports.gateway(), "namespace": NAMESPACE }],
+    });
     let config = write_toml(directory, "gateway", &file)?;
     Ok(Component {
         name: "gateway".to_owned(),
@@ -221,7 +173,7 @@ fn gateway(directory: &Directory, ports: Ports, program: &Path) -> Result<Compon
 }
 
 /// Writes a configuration file, readable by its owner only because it has secrets. Returns its path.
-fn write_toml(directory: &Directory, name: &str, file: &impl Serialize) -> Result<String, DevError> {
+fn write_toml(directory: &Directory, name: &str, file: &Value) -> Result<String, DevError> {
     let text = toml::to_string(file).map_err(|error| {
         DevError::Directory(format!("{name}: its configuration cannot be written: {error}"))
     })?;
