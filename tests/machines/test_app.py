@@ -1,4 +1,4 @@
-"""Follows docs/applications.md and docs/deploy.md: an application from its second day to its removal."""
+"""Follows docs/deploy.md: an application from its second day to its removal."""
 
 import re
 import shlex

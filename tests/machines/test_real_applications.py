@@ -63,7 +63,7 @@ class Site:
         # The replaced version of Wagtail's files keeps serving its assets.
         replaced = self.sh("find /sys/fs/cgroup -path '*shop-files@v1.service/cgroup.procs' -exec cat {} +")
         before = set(self.sh(programs).split()) - set(replaced.split())
-        self.for_each(manual("applications", "Restart"))
+        self.for_each(manual("deploy", "Restart"))
         assert not before & set(self.sh(programs).split())
 
     def reboot(self):
@@ -83,7 +83,7 @@ class Site:
         self.machine = self.lab.add_server(*self.docker_options)
         for name in ["kenger.backup", "peer-secret", *files]:
             old.send(f"/{name}", self.machine)
-        output = self.sh(manual("backups", "Restore a lost server"))
+        output = self.sh(manual("recovery", "Restore a lost server"))
         self.sh("\n".join([put_back, *re.findall(r"^  (kenger deploy .*)", output, re.MULTILINE)]))
 
     def is_removed(self):
@@ -105,13 +105,13 @@ def packages(tmp_path):
 
 def test_wagtail(lab, packages):
     site = Site(lab, ["shop", "shop-files"], ["/", "/search/?query=home"], f"--volume={packages}:/opt/packages:ro")
-    site.sh(manual("wagtail", "Prepare"))
+    site.sh(manual("examples", "Prepare"))
     build_wagtail(site, "v1")
-    site.sh(manual("wagtail", "Deploy").replace("--env-file", "--start-timeout 5m --env-file"))
+    site.sh(manual("examples", "Deploy").replace("--env-file", "--start-timeout 5m --env-file"))
     site.shows("release v1")
     site.for_each(f"{QUICK_ROLLOUTS} --health-timeout 10s")
-    site.for_each(manual("applications", "Reboot").replace("1m", "2m"))
-    create_login = manual("wagtail", "Deploy", 1).replace("-- ", f"-- env DJANGO_SUPERUSER_PASSWORD={PASSWORD} ")
+    site.for_each(manual("deploy", "Reboot").replace("1m", "2m"))
+    create_login = manual("examples", "Deploy", 1).replace("-- ", f"-- env DJANGO_SUPERUSER_PASSWORD={PASSWORD} ")
     site.sh(f"{create_login} --noinput --username ann --email ann@example.com")
     upload_image(site, "first")
 
@@ -124,14 +124,14 @@ def test_wagtail(lab, packages):
     site.reboot()
     with site.visitors():
         upload_image(site, "rebooted")
-        site.sh(manual("wagtail", "Back up and restore"))
+        site.sh(manual("examples", "Back up and restore"))
 
-    put_back = f"{manual('wagtail', 'Prepare')}\n{manual('wagtail', 'Back up and restore', 1)}"
+    put_back = f"{manual('examples', 'Prepare')}\n{manual('examples', 'Back up and restore', 1)}"
     site.restore(["shop.sql", "shop.tar"], put_back)
     with site.visitors():
         upload_image(site, "restored")
         assert "release v1" in site.get()
-    site.sh(manual("wagtail", "Remove"))
+    site.sh(manual("examples", "Remove"))
     site.is_removed()
 
 
@@ -147,14 +147,14 @@ def build_wagtail(site, version):
         .venv/bin/wagtail start shop .
         echo '<p>release {version}</p>' >> home/templates/home/welcome_page.html
         echo '.{version} {{ color: red }}' >> shop/static/css/shop.css""")
-    append(site, f"/srv/shop/{version}/shop/settings/production.py", manual("wagtail", "Prepare", 1))
+    append(site, f"/srv/shop/{version}/shop/settings/production.py", manual("examples", "Prepare", 1))
 
 
 def change_and_break_wagtail(site):
     build_wagtail(site, "v2")
     append(site, "/srv/shop/v2/home/models.py", "    motto = models.TextField(null=True)")
     site.sh("cd /srv/shop/v2; .venv/bin/python manage.py makemigrations home; rm -f db.sqlite3")
-    output = site.sh(manual("wagtail", "Release a change"))
+    output = site.sh(manual("examples", "Release a change"))
     assert "Applying home.0003" in output
     assert output.count("done, v2 has replaced v1") == 2
     assert "release v2" in site.get()
@@ -194,7 +194,7 @@ def test_gitea(lab):
     # Links, because a debug build needs seconds to hash the program.
     site.sh("cd /srv/git; ln -s /opt/gitea v1; ln -s /opt/gitea v2")
     site.sh("cd /srv/git; head -c 1M v1/gitea > v3/gitea; chmod +x v3/gitea")
-    password = re.search("password is '(.*)'", site.sh(documented("gitea", "Deploy")))[1]
+    password = re.search("password is '(.*)'", site.sh(documented("examples", "Deploy Gitea")))[1]
     site.shows("Gitea")
     origin = f"https://ann:{password}@{HOST}"
     site.sh(f"""{CURL} --json '{{"name": "notes", "auto_init": true}}' {origin}/api/v1/user/repos""")
@@ -210,7 +210,7 @@ def test_gitea(lab):
         assert re.findall(r"^git +(\S+)", site.sh("kenger app list"), re.MULTILINE) == [version]
 
     push("deployed", "v1")
-    upgrade = manual("gitea", "Upgrade")
+    upgrade = manual("examples", "Upgrade Gitea")
     with site.visitors():
         assert "add --stop-first" in site.sh(f"{upgrade} --stop-first=false", code=76)
         site.sh(upgrade)
@@ -223,9 +223,9 @@ def test_gitea(lab):
     site.reboot()
     with site.visitors():
         push("rebooted", "v1")
-        site.sh(manual("gitea", "Back up and restore"))
+        site.sh(manual("examples", "Back up and restore Gitea"))
 
-    site.restore(["git.tar"], manual("gitea", "Back up and restore", 1))
+    site.restore(["git.tar"], manual("examples", "Back up and restore Gitea", 1))
     with site.visitors():
         push("restored", "v1")
     site.sh("kenger app remove git --purge --yes")
@@ -238,10 +238,10 @@ def test_a_static_site(lab):
         site.sh(f"""mkdir -p /srv/docs/{version}; cd /srv/docs/{version}; mkdir guide static
             echo '<link rel="stylesheet" href="/static/site.css">release {version}' | tee index.html guide/index.html
             echo 'p {{ color: red }}' > static/site.css; echo secret > .env; ln -s /etc/passwd users""")
-    site.sh(documented("static-files", "Static files"))
+    site.sh(documented("examples", "Static files"))
     site.shows("release v1")
     site.for_each(QUICK_ROLLOUTS)
-    site.for_each(manual("applications", "Reboot"))
+    site.for_each(manual("deploy", "Reboot"))
     assert {site.get("/.env"), site.get("/users")} == {"404 Not Found\n"}
 
     with site.visitors():

@@ -47,7 +47,7 @@ def restore(lab, old):
     for path in ("/kenger.backup", "/peer-secret"):
         old.send(path, new)
     upload(new, "r1")
-    commands = re.findall(r"^  (kenger.*)", new.sh(manual("backups", "Restore a lost server")), re.MULTILINE)
+    commands = re.findall(r"^  (kenger.*)", new.sh(manual("recovery", "Restore a lost server")), re.MULTILINE)
     assert "warning" not in new.sh("\n".join(commands))
     values = new.sh("kenger app run shop printenv URL HASH RAW KEY").splitlines()
     assert values == [f"file:{STATE}/db", HASH, "$DB", SECRET]
@@ -148,7 +148,7 @@ def test_two_machines(lab):
 
     first.write("/srv/shop/v1/report.sh", "#!/bin/sh\necho report of $USER with $KEY\n")
     first.sh("chmod +x /srv/shop/v1/report.sh")
-    first.write("/etc/cron.d/shop", manual("automation", "Run a scheduled job").replace("15 3", "* *") + "\n")
+    first.write("/etc/cron.d/shop", manual("examples", "Run a scheduled job").replace("15 3", "* *") + "\n")
     first.sh(QUICK_ROLLOUTS)
     serves(first, "v1")
 
@@ -183,7 +183,7 @@ def release_script(first, second):
         machine.sh(f"mkdir -p ~/.ssh; echo '{key}' > ~/.ssh/authorized_keys; touch -d '2 days ago' /srv/shop/*")
         machine.sh("mkdir /srv/shop/queued")
 
-    first.write("/project/release.sh", manual("automation", "Release with one command"))
+    first.write("/project/release.sh", manual("examples", "Release with one command"))
     first.write("/project/build.sh", "echo v3 good > release.txt")
     first.sh("cd /project; chmod +x build.sh; cp /srv/shop/v1/app.py /srv/shop/v1/report.sh .")
     assert "v3 has replaced v1" in first.sh(f"cd /project; sh release.sh v3 {first.address} {second.address}")

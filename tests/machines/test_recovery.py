@@ -1,4 +1,4 @@
-"""Runs the procedures of docs/backups.md and docs/recovery.md. test_year.py has the full disk."""
+"""Runs the procedures of docs/recovery.md. test_year.py has the full disk."""
 
 import re
 import shlex
@@ -6,8 +6,8 @@ import shlex
 from lab import HOST, eventually, manual
 
 MEMBER_SETTINGS = "/etc/kenger/member.toml"
-BACK_UP = manual("backups", "Backups").splitlines()[0].removeprefix("$ ")
-RESTORE = manual("backups", "Restore a backup")
+BACK_UP = manual("recovery", "Backups").splitlines()[0].removeprefix("$ ")
+RESTORE = manual("recovery", "Restore a backup")
 EMPTY_DIRECTORY = manual("recovery", "Recovery")
 
 
@@ -67,7 +67,7 @@ def periodic_backups(machine):
         return set(machine.sh("ls /var/backups/kenger | grep backup$", code=None).split())
 
     daily = eventually("there is a daily backup", files)
-    settings = manual("backups", "Periodic backups").replace("1h", "1s").replace("48", "2")
+    settings = manual("recovery", "Periodic backups").replace("1h", "1s").replace("48", "2")
     machine.sh(f"echo {shlex.quote(settings)} >> {MEMBER_SETTINGS}; systemctl restart kenger-member")
     eventually("new backups replace it", lambda: not daily & files())
     verify = "kenger restore $(ls /var/backups/kenger/*.backup | tail -1) --dry-run"
@@ -83,7 +83,7 @@ def restore_on_a_new_server(machine):
 
     # As an editor on Windows saves it.
     machine.sh(r"printf '\357\273\277%s\r\n' $(cat peer-secret) > saved; mv saved peer-secret")
-    output = machine.sh(manual("backups", "Restore a lost server"))
+    output = machine.sh(manual("recovery", "Restore a lost server"))
     assert "does not contain" in output
     assert machine.json("node list shop") == []
 
@@ -104,7 +104,7 @@ def restore_and_roll_back(machine):
         assert "later" not in machine.sh("kengerctl ns list")
         assert "cluster/restore" in machine.sh("kengerctl history")
 
-        machine.sh(manual("backups", "Roll back a restore").replace("RESTORED_ID", cluster_id(machine)))
+        machine.sh(manual("recovery", "Roll back a restore").replace("RESTORED_ID", cluster_id(machine)))
         wait_for_health(machine)
         assert "later" in machine.sh("kengerctl ns list")
 
@@ -249,7 +249,7 @@ def all_are_restored(first, second, third):
     second.sh(f"rm kenger.backup; {BACK_UP}")
     for machine in (first, third):
         machine.sh(EMPTY_DIRECTORY)
-    restore = manual("backups", "Members without `init`").splitlines()[0].strip().removeprefix("$ ")
+    restore = manual("recovery", "Members without `init`").splitlines()[0].strip().removeprefix("$ ")
     second.sh(f"systemctl stop kenger-member; {restore} --yes")
     for machine in (first, second, third):
         machine.sh("systemctl start --no-block kenger-member")

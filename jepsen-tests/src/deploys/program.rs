@@ -21,7 +21,7 @@ pub enum Program {
     Fastapi,
     /// A service written with axum, registered by the Rust SDK.
     Axum,
-    /// Java's `HttpServer`, registered by the class in `docs/clients.md`.
+    /// Java's `HttpServer`, registered by the class in `docs/KengerNode.java`.
     Java,
     /// `python3 -m http.server`, registered by `kenger run`.
     Shell,
@@ -188,9 +188,8 @@ fn java_service(directory: &Path) -> Result<PathBuf, String> {
         let path = repository().join(path);
         std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))
     };
-    let (page, service) = (read("docs/clients.md")?, read("jepsen-tests/src/deploys/programs/Service.java")?);
-    let class = page.split("```java\n").nth(1).and_then(|rest| rest.split("```").next());
-    let class = class.ok_or("docs/clients.md has no Java class")?.replace("public class", "class");
+    let service = read("jepsen-tests/src/deploys/programs/Service.java")?;
+    let class = read("docs/KengerNode.java")?.replace("public class", "class");
     // A Java file begins with all its imports.
     let (imports, rest): (Vec<&str>, Vec<&str>) =
         service.lines().chain(class.lines()).partition(|line| line.starts_with("import "));

@@ -203,7 +203,7 @@ def test_a_forked_process_leaves_the_tls_stream_to_its_parent(cluster):
 
 def test_the_examples_of_the_manual_run(cluster):
     register(cluster, "payments", 1)
-    page = (Path(__file__).parents[3] / "docs/sdk-discovery.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[3] / "docs/discovery.md").read_text(encoding="utf-8")
     examples = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     environment = {**os.environ, "KENGER_ENDPOINTS": ",".join(cluster.urls), "KENGER_TOKEN": TOKEN}
     command = [sys.executable, "-c", "\n".join(examples)]

@@ -109,7 +109,7 @@ fn unit_setting<'a>(unit: &'a str, section: &str, key: &str) -> Option<&'a str> 
 
 #[test]
 fn the_documented_units_restart_until_the_address_is_available() {
-    for page in ["operating.md", "clients.md", "zh-CN/operating.md", "zh-CN/clients.md"] {
+    for page in ["machines.md", "clients.md", "zh-CN/machines.md", "zh-CN/clients.md"] {
         let text = read(&format!("docs/{page}"));
         let units: Vec<_> = text.split("```").filter(|block| block.contains("\nExecStart=")).collect();
         assert!(!units.is_empty(), "{page}");

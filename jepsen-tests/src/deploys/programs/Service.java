@@ -1,7 +1,7 @@
 import com.sun.net.httpserver.HttpServer;
 import java.net.InetSocketAddress;
 
-/** Registers with the class KengerNode of docs/clients.md, which the test adds to this file. */
+/** Registers with the class in docs/KengerNode.java, which the test adds to this file. */
 public class Service {
     public static void main(String[] arguments) throws Exception {
         String host = arguments[0], namespace = arguments[2], members = System.getenv("KENGER_ENDPOINTS");
