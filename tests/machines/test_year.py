@@ -12,7 +12,7 @@ from year import MB, Calendar, Disk, Internet
 VALID_DAYS_MIN = 28
 RENEWALS = 5
 TOKEN_TTL = "140d"
-# As docs/tokens.md asks. Clients reread a token file after one second.
+# As docs/access.md asks. Clients reread a token file after one second.
 TOKEN_REREAD_SECONDS = 3
 
 # About twice what a debug build needs.
