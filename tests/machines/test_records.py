@@ -56,6 +56,21 @@ def restore(lab, old):
     serves(new, "r1")
 
 
+def test_a_command_survives_reloads_of_systemd(machine):
+    deploy(machine, "v1", COMMAND)
+    # The command's unit waits for this one, so the reload comes before its start.
+    machine.write("/etc/systemd/system/reload.service", "[Service]\nType=oneshot\nExecStart=systemctl daemon-reload\n")
+    machine.write(
+        "/etc/systemd/system/kenger-app-shop@.service.d/reload.conf",
+        "[Unit]\nWants=reload.service\nAfter=reload.service\n",
+    )
+    machine.sh("systemctl daemon-reload")
+
+    script = shlex.quote("""echo "$STATE_DIRECTORY/db" '100%h \\é' > $STATE_DIRECTORY/seen;\nfalse""")
+    deploy(machine, "v2", f"--before {script}", code=76)
+    assert machine.sh(f"cat {STATE}/seen") == f"{STATE}/db 100%h \\é\n"
+
+
 def test_old_assets(machine):
     def release(version, flags=""):
         machine.write(f"{HOME}/site/{version}/dist/index.html", version)

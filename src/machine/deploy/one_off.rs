@@ -1,10 +1,9 @@
 //! Runs a command once as a transient unit, with a version's user, directory, variables and drop-ins.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::process::{ExitCode, Stdio};
 
 use kenger_types::ServiceVersion;
+use kenger_types::text::shell_word;
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +19,7 @@ use crate::machine::{Result, systemd, unix_seconds};
 use crate::process::StopSignals;
 
 const BEFORE_TIMEOUT: &str = "1h";
+const COMMAND_VARIABLE: &str = "KENGER_COMMAND";
 
 /// Runs the command of `--before`. It logs to the journal, so that a lost terminal does not interrupt a migration. Ctrl-C does.
 pub(super) async fn run_before(
@@ -35,7 +35,7 @@ pub(super) async fn run_before(
     let identifier = format!("--property=SyslogIdentifier={}-before", unit.namespace);
     let options = ["--service-type=oneshot", &timeout, &identifier];
     let mut command =
-        systemd_run(definition, &unit, &options, [SHELL, "-c", script].map(OsString::from).into());
+        systemd_run(definition, &unit, &options, [SHELL, "-c", script].map(String::from).into());
     let problem = tokio::select! {
         output = command.stdin(Stdio::null()).process_group(0).kill_on_drop(true).output() => {
             let output = output?;
@@ -51,7 +51,7 @@ pub(super) async fn run_before(
 }
 
 /// Runs a command with this process's terminal or pipes, and returns its exit code.
-pub(super) async fn run_attached(definition: &Definition, words: Vec<OsString>) -> Result<ExitCode> {
+pub(super) async fn run_attached(definition: &Definition, words: Vec<String>) -> Result<ExitCode> {
     // It belongs to no version, so that a deployment does not stop it.
     let unit = Unit::new(&definition.unit.namespace, &ServiceVersion::none());
     let unit = unit.companion(&format!("run-{}", std::process::id()));
@@ -70,21 +70,22 @@ pub(super) async fn run_attached(definition: &Definition, words: Vec<OsString>) 
     Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::INTERRUPTED).into())
 }
 
-fn systemd_run(definition: &Definition, unit: &Unit, options: &[&str], words: Vec<OsString>) -> Command {
+fn systemd_run(definition: &Definition, unit: &Unit, options: &[&str], words: Vec<String>) -> Command {
     let mut command = Command::new("systemd-run");
     command.args(["--quiet", "--collect", &format!("--unit={unit}")]).args(options);
     // The default description would put the arguments into the journal.
     command.arg(format!("--description=Command of {}", unit.namespace));
 
-    // A transient unit resolves no specifiers, but does substitute variables.
+    // A transient unit resolves no specifiers.
     for setting in definition.sandbox().lines().filter(|line| !line.starts_with('#')) {
         command.arg(format!("--property={}", setting.replace("%%", "%")));
     }
-    command.args(["--", ENV]);
-    let renaming = environment::renaming_option(&definition.variables).map(OsString::from);
-    for word in renaming.into_iter().chain(words).map(OsString::into_vec) {
-        let parts: Vec<_> = word.split(|byte| *byte == b'$').collect();
-        command.arg(OsString::from_vec(parts.join(b"$$".as_slice())));
-    }
+
+    // If another deployment reloads systemd before the unit starts, `$`, `;` and quotes in its arguments get escaped twice (seen in
+    // systemd 252). Variables survive that.
+    let words = environment::renaming_option(&definition.variables).into_iter().chain(words);
+    let line = Vec::from_iter(words.map(|word| shell_word(&word))).join(" ");
+    command.arg(format!("--setenv={COMMAND_VARIABLE}=unset {COMMAND_VARIABLE}; exec {ENV} {line}"));
+    command.args(["--", SHELL, "--norc", "-c", &format!("source <(/usr/bin/printenv {COMMAND_VARIABLE})")]);
     command
 }

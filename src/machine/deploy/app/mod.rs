@@ -6,7 +6,6 @@ mod restart;
 mod set;
 mod status;
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -65,7 +64,7 @@ pub(crate) enum AppCommand {
         dir: Option<PathBuf>,
         /// The program and its arguments
         #[arg(value_name = "PROGRAM", trailing_var_arg = true, required = true)]
-        program: Vec<OsString>,
+        program: Vec<String>,
     },
     /// Stop an application, delete its units and variables, and revoke its token.
     #[command(visible_alias = "rm", after_help = "Example: kenger app remove shop")]
@@ -104,7 +103,7 @@ pub(crate) fn run(command: AppCommand) -> ExitCode {
 async fn run_program(
     namespace: &NamespaceName,
     dir: Option<PathBuf>,
-    program: Vec<OsString>,
+    program: Vec<String>,
 ) -> Result<ExitCode> {
     let registry = Registry::new(namespace)?;
     let mut definition = installed::definition(&installed::current(&registry).await?, &registry)?;
