@@ -140,6 +140,7 @@ def test_an_application_of_workers(machine):
 
     deploy(machine, "v1", f"{flags} -e TOKEN=1")
     assert "the queue is unknown" in deploy(machine, "v2", mode="bad-worker", code=76)
+    assert "worker bot crashed" in deploy(machine, "v2", "--worker 'bot=false | cat'", code=76)
     assert "warning" not in deploy(machine, "v3")
     runs(machine, "v3", "v3:worker-bot")
     assert "finished the last job of v1" in machine.sh("kenger app logs shop")

@@ -159,7 +159,8 @@ ExecStopPost=+/bin/sh -c '{SYSTEMCTL} --quiet is-enabled %n || {SYSTEMCTL} --no-
         Ok(format!(
             "ExecStart={} -- {}\nRestart=always\nRestartSec=3\nSuccessExitStatus=143\nTimeoutStopSec={}\nSyslogIdentifier={}-{name}\n",
             self.supervisor([format!("--worker={name}"), format!("--drain={}s", drain.as_secs())])?,
-            self.command_line([SHELL, "-c", command].map(OsString::from)),
+            // Otherwise `worker | tee log` would never count as crashed.
+            self.command_line([SHELL, "-o", "pipefail", "-c", command].map(OsString::from)),
             (drain + STOP_MARGIN).as_secs(),
             self.unit.namespace
         ))
