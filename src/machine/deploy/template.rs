@@ -141,10 +141,11 @@ SyslogIdentifier={namespace}
 
     fn supervision(&self) -> String {
         // Not by `Wants=` and `After=`: the restart of a crashed server would wait for a worker's job.
-        let start = |name: &String| {
-            format!("ExecStartPost=-+{SYSTEMCTL} --no-block start {}\n", self.unit.worker(name))
-        };
-        let workers: String = self.lifecycle.workers.keys().map(start).collect();
+        let names = self.lifecycle.workers.keys();
+        let mut workers: String = names.map(|name| format!(" {}", self.unit.worker(name))).collect();
+        if !workers.is_empty() {
+            workers = format!("ExecStartPost=-+{SYSTEMCTL} --no-block start{workers}\n");
+        }
         format!(
             r#"{workers}# A version is restarted, also after a reboot, from when it first serves until it loses a rollout.
 ExecStartPost=+/bin/sh -c '{SYSTEMCTL} --quiet is-enabled %n || {SYSTEMCTL} --quiet enable %n'
