@@ -71,6 +71,12 @@ def test_a_command_survives_reloads_of_systemd(machine):
     assert machine.sh(f"cat {STATE}/seen") == f"{STATE}/db 100%h \\é\n"
 
 
+def test_a_push_does_not_migrate_while_another_version_starts(machine):
+    deploy(machine, "v1", COMMAND)
+    machine.start(f"kenger deploy shop --version v2 --dir {upload(machine, 'v2')} -- sleep 99").wait_for("waiting")
+    assert "v2 is still starting" in deploy(machine, "v3", "--before false", code=73)
+
+
 def test_old_assets(machine):
     def release(version, flags=""):
         machine.write(f"{HOME}/site/{version}/dist/index.html", version)

@@ -53,10 +53,10 @@ use deployment::{Deployment, Options};
 use files::Files;
 use history::History;
 use registry::Registry;
-use release::Release;
+use release::{Outcome, Release};
 use settings::Settings;
 use turn::lock;
-use unit::Unit;
+use unit::{Unit, UnitState};
 
 #[derive(Args)]
 #[command(
@@ -215,6 +215,16 @@ async fn prepare(
     if let Some(last) = history.rollouts.first() {
         replace |= registry.gives_way(last).await?;
     }
+    // It has no rollout yet, which would reject this deployment.
+    if let Some(other) = history.releases.first().filter(|other| other.version != *version)
+        && other.outcome == Outcome::Undecided
+        && !(now || replace)
+        && matches!(other.unit().state().await?, UnitState::Starting(_))
+    {
+        let problem = format!("{} is still starting; add --wait, or --replace", other.version);
+        return Err(CommandError::Conflict(problem));
+    }
+
     let is_comparable = definition.has_port() && previous.as_ref().is_none_or(Release::has_port);
     let is_immediate = now
         || !is_comparable
