@@ -83,7 +83,7 @@ def releases(machine):
     assert "was interrupted" in deploy(machine, "v3", f"--before 'sleep 999' {early}", code=76)
     assert "the queue is unknown" in deploy(machine, "v4", mode="bad-worker", code=76)
     runs(machine, "v2", "v2:worker-jobs")
-    assert (status(machine, "variables"), status(machine, "rollback to")) == ("SECRET", "v1")
+    assert (status(machine, "variables"), status(machine, "rollback to")) == ("SECRET", "v1, with --version")
     assert re.search(r"healthy on port \d+; worker jobs: running", machine.sh("kenger app list"))
 
 

@@ -19,6 +19,7 @@ class Model:
         self.good = [("v0", "v0", "")]
         self.is_restored = False
         self.undo = None
+        self.has_just_failed = False
 
     def push(self, *version):
         self.good.append(version)
@@ -41,7 +42,7 @@ class Model:
         if self.undo:
             self.push(*self.undo)
             self.undo = None
-        elif has_target and not self.is_restored:
+        elif has_target and not self.is_restored and not self.has_just_failed:
             self.undo = self.good.pop()
             self.is_restored = True
 
@@ -49,6 +50,7 @@ class Model:
         before = self.state()
         deploy(self.machine, name, f"-e SUFFIX=failed {flags}", mode, code=76)
         assert self.state() == before
+        self.has_just_failed = True
 
     def crash(self, name):
         self.fail(name, "--now", "crashes")
@@ -93,5 +95,6 @@ def test_a_random_sequence(machine):
         print(f"seed {SEED}, step {number}: {step.__name__}")
         if step != model.rollback:
             model.undo = None
+            model.has_just_failed = False
         step(f"v{number}")
         model.check()

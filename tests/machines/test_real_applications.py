@@ -117,7 +117,7 @@ def test_wagtail(lab, packages):
 
     with site.visitors():
         change_and_break_wagtail(site)
-        site.sh("kenger deploy shop --rollback")
+        site.sh("kenger deploy shop --rollback --version v1")
         assert "release v1" in site.get()
         site.restart()
         upload_image(site, "restarted")
@@ -217,7 +217,8 @@ def test_gitea(lab):
         push("changed", "v2")
         assert "starting v2 again" in site.sh(upgrade.replace("v2", "v3"), code=76)
         push("broken", "v2")
-        site.sh("kenger deploy git --rollback")
+        assert "add --version v1" in site.sh("kenger deploy git --rollback")
+        site.sh("kenger deploy git --rollback --version v1")
         site.restart()
         push("restarted", "v1")
     site.reboot()
@@ -251,7 +252,7 @@ def test_a_static_site(lab):
         site.sh(f"{empty_build} | grep -m 1 'blocked before the first step'")
         assert "v4 is rolled back" in site.sh("kenger deploy docs --rollback")
         assert "release v2" in site.get()
-        site.sh("kenger deploy docs --rollback")
+        site.sh("kenger deploy docs --rollback --version v1")
         site.restart()
     site.reboot()
 

@@ -8,7 +8,7 @@ use super::registry::Registry;
 use super::release::{Outcome, Release, Undo};
 use crate::machine::Result;
 
-/// How long a repeated rollback undoes the first one.
+/// How long a repeated rollback undoes the first one, and how long a rollback refers to a deployment that has failed.
 const UNDO_WINDOW_MS: u64 = 600_000;
 
 pub(super) struct History {
@@ -26,6 +26,8 @@ pub(super) enum Plan {
     EndCanary(Box<Rollout>),
     /// This version is the result of a rollback already.
     Stay(ServiceVersion),
+    /// A deployment has just failed, and has put everything back. This earlier version starts only if it is named.
+    Offer(ServiceVersion),
 }
 
 impl History {
@@ -87,9 +89,18 @@ impl History {
     pub(super) fn begin_change(&mut self) {
         self.settle();
         for release in &mut self.releases {
-            if let Outcome::Restored(undo) = &mut release.outcome {
-                *undo = None;
+            match &mut release.outcome {
+                Outcome::Restored(undo) => *undo = None,
+                outcome @ Outcome::Kept { .. } => *outcome = Outcome::Served,
+                _ => {}
             }
+        }
+    }
+
+    /// Records that a deployment has failed, if it has left no release behind.
+    pub(super) fn record_failure(&mut self) {
+        if let Some(latest) = self.releases.first_mut().filter(|latest| latest.outcome == Outcome::Served) {
+            latest.outcome = Outcome::Kept { at_ms: self.now_ms };
         }
     }
 
@@ -133,14 +144,21 @@ impl History {
             return Some(Plan::Start(stable));
         }
 
-        let is_immediate = |undo: &Undo| {
-            undo.rollout == self.rollouts.first().map(|last| last.id)
-                && self.now_ms.abs_diff(latest.started_at_ms) < UNDO_WINDOW_MS
-        };
+        let last = self.rollouts.first();
+        let is_recent = |at_ms| self.now_ms.abs_diff(at_ms) < UNDO_WINDOW_MS;
+        let is_immediate =
+            |undo: &Undo| undo.rollout == last.map(|last| last.id) && is_recent(latest.started_at_ms);
+        let has_just_failed =
+            |last: &Rollout| last.state == RolloutState::RolledBack && is_recent(last.changed_at.unix_ms());
+        let previous =
+            earlier.iter().find(|release| release.outcome.is_good()).map(|release| release.version.clone());
         Some(match &latest.outcome {
             Outcome::Restored(Some(undo)) if is_immediate(undo) => Plan::Start(undo.version.clone()),
             Outcome::Restored(_) => Plan::Stay(latest.version.clone()),
-            _ => Plan::Start(earlier.iter().find(|release| release.outcome.is_good())?.version.clone()),
+            Outcome::Kept { at_ms } if is_recent(*at_ms) => Plan::Offer(previous?),
+            // It may have been deployed on another machine.
+            _ if last.is_some_and(has_just_failed) => Plan::Offer(previous?),
+            _ => Plan::Start(previous?),
         })
     }
 }

@@ -156,6 +156,15 @@ fn listen_for_interrupt() -> Result<CancellationToken> {
 
 async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Result<()> {
     let registry = if command.rollback { registry.for_rollback()? } else { registry };
+    let result = Box::pin(start_and_follow(command, &registry, lock)).await;
+    if !command.rollback && matches!(result, Err(CommandError::RolloutFailed(_) | CommandError::Usage(_))) {
+        // The deployment's error is the one to report.
+        let _ = History::update(&registry, History::record_failure).await;
+    }
+    result
+}
+
+async fn start_and_follow(command: &DeployCommand, registry: &Registry, lock: File) -> Result<()> {
     let mut stop = StopSignals::listen()?;
     let interrupt = listen_for_interrupt()?;
 
@@ -164,11 +173,11 @@ async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Resu
             let (definition, release, options) = tokio::select! {
                 biased;
                 () = stop.next() => return Err(CommandError::Declined),
-                prepared = prepare(command, &registry, version) => prepared?,
+                prepared = prepare(command, registry, version) => prepared?,
             };
-            Deployment::begin(&registry, &definition, release, options, &interrupt).await?
+            Deployment::begin(registry, &definition, release, options, &interrupt).await?
         }
-        _ => match rollback::begin(command, &registry, &interrupt).await? {
+        _ => match rollback::begin(command, registry, &interrupt).await? {
             Some(deployment) => deployment,
             None => return Ok(()),
         },
@@ -176,9 +185,9 @@ async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Resu
 
     let mut stage = None;
     if deployment.needs_this_process() {
-        let established = deployment.establish(&registry).await?;
+        let established = deployment.establish(registry).await?;
         if deployment.options.is_immediate {
-            return deployment.conclude(&registry, established).await;
+            return deployment.conclude(registry, established).await;
         }
         stage = Some(established);
     }
@@ -187,9 +196,9 @@ async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Resu
     let follow = async {
         let stage = match stage {
             Some(stage) => stage,
-            None => deployment.establish(&registry).await?,
+            None => deployment.establish(registry).await?,
         };
-        deployment.conclude(&registry, stage).await
+        deployment.conclude(registry, stage).await
     };
     tokio::select! {
         outcome = follow => outcome,

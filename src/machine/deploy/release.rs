@@ -46,6 +46,8 @@ pub(super) enum Outcome {
     Undecided,
     /// It has become the stable version.
     Served,
+    /// It has remained the stable version, because the next deployment failed at this time.
+    Kept { at_ms: u64 },
     /// A rollback has made it the stable version again.
     Restored(Option<Undo>),
     /// Its rollout was rolled back or aborted.
@@ -64,7 +66,7 @@ pub(super) struct Undo {
 
 impl Outcome {
     pub(super) fn is_good(&self) -> bool {
-        matches!(self, Self::Served | Self::Restored(_))
+        matches!(self, Self::Served | Self::Kept { .. } | Self::Restored(_))
     }
 }
 

@@ -35,6 +35,12 @@ pub(super) async fn begin(
                 ));
                 return Ok(None);
             }
+            Plan::Offer(earlier) => {
+                say(&format!(
+                    "nothing has changed: the last deployment failed, and is rolled back already. To go back further, add --version {earlier}"
+                ));
+                return Ok(None);
+            }
             Plan::Start(version) => version,
             Plan::EndCanary(rollout) => match end_canary(registry, &rollout).await? {
                 Some(version) => version,

@@ -47,7 +47,10 @@ impl History {
         match state {
             _ if !is_watched => {}
             Some(RolloutState::Done) => self.confirm(version, false),
-            _ => drop(self.releases.remove(0)),
+            _ => {
+                self.releases.remove(0);
+                self.record_failure();
+            }
         }
     }
 
@@ -59,7 +62,7 @@ impl History {
                 self.confirm(&version, true);
             }
             Some(Plan::EndCanary(rollout)) => self.releases.retain(|release| release.version != rollout.to),
-            Some(Plan::Stay(_)) | None => {}
+            Some(Plan::Stay(_) | Plan::Offer(_)) | None => {}
         }
     }
 }
@@ -73,6 +76,7 @@ fn a_version_that_failed_returns_only_by_an_immediate_undo() {
         let mut undo = None;
         let mut is_restored = false;
         let mut has_leftovers = false;
+        let mut has_just_failed = false;
 
         for (step, random) in Sha256::digest(seed.to_le_bytes()).into_iter().enumerate() {
             let version: ServiceVersion = format!("v{step}").parse().unwrap();
@@ -84,21 +88,26 @@ fn a_version_that_failed_returns_only_by_an_immediate_undo() {
                     good.push(version);
                     is_restored = false;
                     has_leftovers = false;
+                    has_just_failed = false;
                 }
                 kind @ (2 | 3) => {
                     history.deploy(&version, (kind == 2).then_some(RolloutState::RolledBack), is_watched);
                     has_leftovers |= !is_watched;
+                    has_just_failed = !has_leftovers;
                 }
                 // A failure on another machine.
                 4 => history.roll_out(&version, RolloutState::Aborted),
-                5 => history.now_ms += 2 * UNDO_WINDOW_MS,
+                5 => {
+                    history.now_ms += 2 * UNDO_WINDOW_MS;
+                    has_just_failed = false;
+                }
                 _ => {
                     history.roll_back();
                     let has_cleaned_up = has_leftovers && history.stable.as_ref() == good.last();
                     if let Some(version) = may_return {
                         good.push(version);
                         is_restored = false;
-                    } else if good.len() > 1 && !is_restored && !has_cleaned_up {
+                    } else if good.len() > 1 && !is_restored && !has_cleaned_up && !has_just_failed {
                         undo = good.pop();
                         is_restored = true;
                     }
@@ -125,5 +134,9 @@ fn a_rollback_of_an_earlier_release_or_another_machine_is_not_undone() {
     skipped.deploy(&v2, Some(RolloutState::Done), true);
     skipped.roll_out(&v1, RolloutState::Done);
     skipped.deploy(&v3, Some(RolloutState::Done), true);
-    assert_eq!(skipped.plan(), Some(Plan::Start(v1)));
+    assert_eq!(skipped.plan(), Some(Plan::Start(v1.clone())));
+
+    skipped.roll_out(&v2, RolloutState::RolledBack);
+    skipped.now_ms = skipped.rollouts[0].changed_at.unix_ms();
+    assert_eq!(skipped.plan(), Some(Plan::Offer(v1)));
 }
