@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::header::{ACCEPT, CACHE_CONTROL, USER_AGENT, X_CONTENT_TYPE_OPTIONS};
 use axum::http::request::Parts;
@@ -12,12 +13,15 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use kenger_types::route::RoutePath;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use tokio::time::Instant;
 
 use super::mount::Mount;
 use super::root::is_hidden;
 
 const NOT_FOUND_PAGE: &str = "/404.html";
 const CHECK_AGENT: &[u8] = b"kenger-rollout-check/";
+/// Gateways ask only the version that was replaced last, but open pages may be several releases old.
+const CHUNKS_KEPT: Duration = Duration::from_hours(1);
 /// RFC 8246.
 const IMMUTABLE: &str = "public, max-age=31536000, immutable";
 
@@ -27,6 +31,7 @@ pub(super) struct Site {
     /// Percent-encoded.
     fallback: Option<String>,
     immutable: Vec<RoutePath>,
+    started: Instant,
 }
 
 impl Site {
@@ -68,7 +73,7 @@ impl Site {
             ));
         }
         let fallback = fallback.map(|file| format!("/{}", utf8_percent_encode(file, NON_ALPHANUMERIC)));
-        Ok(Self { mounts, fallback, immutable })
+        Ok(Self { mounts, fallback, immutable, started: Instant::now() })
     }
 
     pub(super) async fn respond(&self, request: Parts) -> Response {
@@ -103,7 +108,8 @@ impl Site {
             request.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(CHECK_AGENT));
         let is_immutable = self.immutable.iter().any(|prefix| below(prefix, path).is_some());
         let mut searched: Vec<_> = mounts.iter().map(|&(mount, _)| Cow::Borrowed(mount)).collect();
-        for &(mount, _) in mounts.iter().filter(|_| is_immutable && !is_check) {
+        let may_be_earlier = is_immutable || (is_chunk(&request) && self.started.elapsed() < CHUNKS_KEPT);
+        for &(mount, _) in mounts.iter().filter(|_| may_be_earlier && !is_check) {
             searched.extend(
                 mount.earlier.iter().map(|root| Cow::Owned(Mount { root: root.clone(), ..mount.clone() })),
             );
@@ -167,6 +173,13 @@ fn below<'a>(prefix: &RoutePath, path: &'a str) -> Option<&'a str> {
 fn is_page(request: &Parts) -> bool {
     !last_segment(request).contains('.')
         || request.headers.get(ACCEPT).is_some_and(|types| types.as_bytes().starts_with(b"text/html"))
+}
+
+/// Returns true for a script or stylesheet whose name may have a hash.
+fn is_chunk(request: &Parts) -> bool {
+    let Some((stem, "js" | "mjs" | "css")) = last_segment(request).rsplit_once('.') else { return false };
+    stem.contains(['-', '.'])
+        && stem.contains(|char: char| char.is_ascii_digit() || char.is_ascii_uppercase())
 }
 
 fn last_segment(request: &Parts) -> &str {

@@ -306,14 +306,17 @@ fn a_wrong_directory_or_fallback_prevents_the_start() {
 }
 
 #[tokio::test]
-async fn only_immutable_files_come_from_earlier_versions() {
+async fn only_immutable_files_and_chunks_come_from_earlier_versions() {
     let files = "dist/assets/both.js,v1/dist/assets/both.js,v1/dist/assets/old.js,v1/dist/removed.html";
     let server = Server::start(files, "dist missing --immutable /assets").await;
 
     server.expect("/assets/both.js", &[], 200, "dist/assets/both.js").await;
+    create(server.directory.path(), "v1/dist/lazy-B3x9Kq1z.js,v1/dist/app.config.js");
+    server.expect("/lazy-B3x9Kq1z.js", &[], 200, "v1/dist/lazy-B3x9Kq1z.js").await;
     server.expect("/assets/old.js", &[], 200, "v1/dist/assets/old.js").await;
     for (path, agent) in [
         ("/removed.html", "curl"),
+        ("/app.config.js", "curl"),
         ("/assets/../removed.html", "curl"),
         ("/assets/old.js", "kenger-rollout-check/1"),
     ] {
