@@ -144,12 +144,12 @@ Exit codes: 0 no problem · 1 a problem, with advice · 64 invalid settings
 
 #[derive(Subcommand)]
 enum Task {
-    /// Set up this machine for production: a member, a gateway, secrets, TLS, services and a context for kengerctl.
+    /// Set up this machine for production: a member, a gateway, secrets, TLS, systemd units and a context for kengerctl.
     ///
     /// It is safe to run again: it creates what is missing, and changes only what its flags name.
     #[command(after_help = INIT_EXAMPLES)]
     Init(Box<machine::init::InitCommand>),
-    /// Start a version of an application as a service, and roll it out.
+    /// Start a version of an application under systemd, and roll it out.
     ///
     /// The program must listen on the port in the variable PORT. The version that loses is stopped automatically, even if
     /// this command is interrupted.

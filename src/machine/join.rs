@@ -18,7 +18,7 @@ use crate::machine::run::address::source_addresses;
 
 #[derive(Args)]
 pub(crate) struct JoinCommand {
-    /// API address of a member, as `kenger invite` prints it. Without it, the services of an earlier join are started
+    /// API address of a member, as `kenger invite` prints it. Without it, the units of an earlier join are started
     #[arg(value_name = "MEMBER", requires = "invitation")]
     member: Option<Endpoint>,
     /// The token from `kenger invite`

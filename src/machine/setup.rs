@@ -26,7 +26,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(90);
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Machine")]
 pub(crate) struct MachineArgs {
-    /// Run member and gateway in this terminal instead of installing services; needs neither systemd nor root
+    /// Run member and gateway in this terminal instead of installing units; needs neither systemd nor root
     #[arg(long)]
     foreground: bool,
     /// Directory for the settings and data of --foreground [default: ~/.local/state/kenger]

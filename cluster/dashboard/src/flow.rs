@@ -119,7 +119,7 @@ fn share_text(language: Language, split: Option<&Arc<Split>>, version: &str) -> 
     let Some(Split { shares, .. }) = split.map(|split| &**split) else { return by_weight.to_owned() };
     let is_listed = shares.iter().any(|(name, _)| name.as_str() == version);
     match shares.of(version) {
-        Share::NONE => language.of("held", "保留").to_owned(),
+        Share::NONE => language.of("standby", "待命").to_owned(),
         share if is_listed => share.to_string(),
         Share::ALL => by_weight.to_owned(),
         share => format!("{share} {by_weight}"),

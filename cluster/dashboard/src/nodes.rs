@@ -105,7 +105,7 @@ pub(crate) fn status(language: Language, listed: &ListedNode, is_used: bool) -> 
         );
     }
     if node.held {
-        return ("held", language.of("held: no share for its version", "保留：其版本没有流量").to_owned());
+        return ("held", language.of("standby: no share for its version", "待命：其版本没有流量").to_owned());
     }
     if node.weight.get() == 0 {
         return ("held", language.of("no requests: weight 0", "没有请求：权重为 0").to_owned());

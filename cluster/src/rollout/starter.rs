@@ -151,7 +151,7 @@ impl Observed {
         let reason = obstacle.to_string();
         let age = before.filter(|(last, _)| *last == reason).map_or(0, |(_, age)| age.wrapping_add(1));
         if age.is_multiple_of(LOG_INTERVALS) {
-            tracing::warn!(namespace = %ns, reason, "a new version is held, and its rollout cannot start yet");
+            tracing::warn!(namespace = %ns, reason, "a new version is on standby, and its rollout cannot start yet");
         }
         self.obstacle = Some((reason, age));
     }

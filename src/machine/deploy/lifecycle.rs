@@ -73,7 +73,7 @@ impl Lifecycle {
 
 #[derive(Args, Default)]
 pub(super) struct LifecycleFlags {
-    /// Stop the running version before the next one starts, for a program that locks its data. Gateways hold requests meanwhile.
+    /// Stop the running version before the next one starts, for a program that locks its data. Requests wait meanwhile.
     /// Later commands keep this setting
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse::boolean)]
     stop_first: Option<bool>,

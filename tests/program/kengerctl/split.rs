@@ -66,11 +66,11 @@ async fn a_split_divides_the_requests_of_a_gateway_among_versions() {
 
     // The operator splits before the new version is deployed.
     let (code, out, err) = cluster.ctl("split set web v1 v2=0% --wait").await;
-    assert_eq!((code, out.contains("v1"), out.contains("held")), (0, true, true), "{out}{err}");
+    assert_eq!((code, out.contains("v1"), out.contains("standby")), (0, true, true), "{out}{err}");
     let (_, out, _) = cluster.ctl(&format!("node register web {v2} -m version=v2 --ttl 600")).await;
-    assert!(out.contains("held"), "{out}");
+    assert!(out.contains("standby"), "{out}");
     let (_, out, _) = cluster.ctl("node list web").await;
-    assert!(out.contains("held"), "{out}");
+    assert!(out.contains("standby"), "{out}");
     assert_eq!(versions(&url, None).await, only("v1"));
 
     cluster.ctl("split set web v1 v2=50% --sticky header:x-user --rule header:x-canary=yes=v2 --wait").await;

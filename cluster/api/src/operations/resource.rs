@@ -115,7 +115,7 @@ fn later_fields(write: &ResourceWrite) -> Option<(Schema, &'static str)> {
                 return Some((Schema::V6, "the policy's `no_replay`"));
             }
             (policy.rollout.has_veto_fields() || policy.timeouts.hold.is_some())
-                .then_some((Schema::V5, "the policy's texts, queries and hold timeout"))
+                .then_some((Schema::V5, "the policy's texts, queries and --hold-timeout"))
         }
         Route::NAME => {
             let route = spec.decode::<Route>().ok()?;

@@ -87,7 +87,7 @@ pub(super) async fn follow_policies(api: &Api, namespaces: &[&NamespaceName]) {
     }
     for ns in namespaces {
         if let Err(error) = api.member().hold_new_versions(ns, None).await {
-            tracing::warn!(target: THROTTLED, %ns, %error, "new versions are not held yet");
+            tracing::warn!(target: THROTTLED, %ns, %error, "new versions are not on standby yet");
             return;
         }
     }

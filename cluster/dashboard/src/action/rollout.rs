@@ -239,7 +239,7 @@ impl Scope<'_> {
         let mut body = RolloutAccept::new(self.ns().clone(), paths.to_vec());
         body.rollout = Some(rollout.id);
 
-        let effect = |name| say!(language, "{name} no longer holds the rollout.", "{name} 不再阻止发布。");
+        let effect = |name| say!(language, "{name} no longer holds the rollout.", "{name} 不再阻塞发布。");
         let plan = Plan {
             effects: paths.iter().map(effect).collect(),
             command: [&words(["rollout", "accept", self.ns().as_str()]), paths].concat(),

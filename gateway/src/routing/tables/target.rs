@@ -498,7 +498,7 @@ impl Target {
         };
         let failure = self.failure(health).map(|failure| failure.to_string());
         let is_held = split.is_some_and(|split| split.position(self.version_name()).is_none());
-        let held = is_held.then(|| "held: the split has no share for its version".to_owned());
+        let held = is_held.then(|| "standby: the split has no share for its version".to_owned());
         let reasons: Vec<_> = [held, silence, failure].into_iter().flatten().collect();
         NodeHealth {
             node: Arc::clone(&self.node),

@@ -203,7 +203,7 @@ pub(crate) enum Command {
     /// Get certificates automatically from Let's Encrypt or another ACME CA
     #[command(subcommand, arg_required_else_help = true)]
     Acme(AcmeCommand),
-    /// Manage namespaces, which are pools of nodes
+    /// Manage namespaces, one for each service
     #[command(subcommand, visible_aliases = ["namespace", "service"], arg_required_else_help = true)]
     Ns(NsCommand),
     /// Manage nodes, which are instances of services

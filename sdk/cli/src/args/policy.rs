@@ -135,7 +135,7 @@ struct TimeoutFlags {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Rollouts, and defaults for `rollout start`")]
 struct RolloutFlags {
-    /// Hold each new version when it registers, and roll it out automatically
+    /// Put each new version on standby when it registers, and roll it out automatically
     #[arg(long, switch = field(parse::boolean))]
     auto_rollout: Option<Value>,
     /// Traffic share of the new version at each step, in percent, ascending to 100
@@ -180,7 +180,7 @@ struct RolloutFlags {
     /// Continue even without traffic if the new version passes its health checks
     #[arg(long, switch = field(parse::boolean))]
     quiet_ok: Option<Value>,
-    /// After a rollout, hold later versions: they get no requests until their rollout
+    /// After a rollout, keep later versions on standby: they get no requests until their rollout
     #[arg(long, switch = field(parse::boolean))]
     hold_new: Option<Value>,
 }

@@ -168,7 +168,7 @@ pub(crate) struct RolloutStartArgs {
     /// Continue even without traffic if the new version passes its health checks
     #[arg(long, switch = parse::boolean)]
     pub(crate) quiet_ok: Option<bool>,
-    /// After this rollout, hold later versions: they get no requests until their rollout
+    /// After this rollout, keep later versions on standby: they get no requests until their rollout
     #[arg(long, switch = parse::boolean)]
     pub(crate) hold_new: Option<bool>,
     /// Retry a version that was rolled back or aborted

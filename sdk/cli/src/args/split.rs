@@ -33,7 +33,7 @@ pub(crate) enum SplitCommand {
 }
 
 const SET_HELP: &str = "\
-Nodes of versions that are not listed are held: they get no requests.
+Nodes of versions that are not listed are on standby: they get no requests.
 
 Examples:
   kengerctl split set web v1=95% v2=5%

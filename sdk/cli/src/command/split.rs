@@ -36,7 +36,9 @@ pub(super) async fn run(client: &Client, command: SplitCommand, output: Output) 
             let released: BTreeSet<_> = held.filter_map(|node| node.metadata.version()).collect();
             if cleared.split.is_none() && !released.is_empty() {
                 let versions = released.into_iter().collect::<Vec<_>>().join(", ");
-                output.remark(&format!("nodes of versions that were held get requests again: {versions}"));
+                output.remark(&format!(
+                    "nodes of versions that were on standby get requests again: {versions}"
+                ));
             }
             gateway::confirm(client, wait, &body.ns, output).await
         }
@@ -170,7 +172,7 @@ impl SplitState {
         for VersionState { version, share, nodes, online } in &self.versions {
             let version = version.label();
             let share = match share {
-                Some(Share::NONE) => "held".to_owned(),
+                Some(Share::NONE) => "standby".to_owned(),
                 Some(share) => share.to_string(),
                 None => OTHER_VERSIONS.to_owned(),
             };

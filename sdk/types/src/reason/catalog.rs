@@ -141,7 +141,7 @@ reasons! {
     unopposed(to: Text, from: Text) "no node of {from} is left, so {to} replaces it", "{from} 已没有节点，由 {to} 取代";
     widened() "hardly any client was in the share of the new version", "几乎没有客户端落入新版本的流量比例";
     superseded() "neither version has a node, and a newer one is running", "两个版本都没有节点，且已有更新的版本在运行";
-    overtaken(newer: Text) "it was on hold, and {newer} is newer", "发布处于挂起状态，且已有更新的版本 {newer}";
+    overtaken(newer: Text) "it was on hold, and {newer} is newer", "发布处于阻塞状态，且已有更新的版本 {newer}";
     replaced() "replaced by another rollout", "被另一次发布取代";
     paused(by: Text) "paused by {by}", "由 {by} 暂停";
     awaiting_machines() "paused until all machines have the new version", "已暂停，等待所有机器部署新版本";

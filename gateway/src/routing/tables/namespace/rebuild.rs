@@ -186,7 +186,7 @@ impl TableUpdate {
         let Self { namespace, changed, logged, ignores_split, .. } = self;
         match ignores_split {
             Some(true) => {
-                tracing::warn!(%namespace, "no version with a share has a node that can serve: held nodes serve");
+                tracing::warn!(%namespace, "no version with a share has a node that can serve: standby nodes serve");
             }
             Some(false) => tracing::info!(%namespace, "the shares of the versions are in effect"),
             None => {}

@@ -190,7 +190,7 @@ fn row(node: &Extended<Node, NodeExtension>, wide: bool, now: Timestamp) -> Vec<
             None if node.extension.not_serving && node.status == NodeStatus::Online => {
                 "not serving".to_owned()
             }
-            None if node.held && node.status == NodeStatus::Online => "held".to_owned(),
+            None if node.held && node.status == NodeStatus::Online => "standby".to_owned(),
             None => node.status.to_string(),
         },
         node.draining_weight.unwrap_or(node.weight).to_string(),

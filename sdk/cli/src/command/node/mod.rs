@@ -69,7 +69,7 @@ async fn register(client: &Client, args: NodeRegisterArgs, output: Output) -> Re
             false => format!(", set by an operator instead of {}", node.registered_weight),
         };
         let (address, ns) = (node.host.authority(node.port), &node.ns);
-        let held = if node.held { "; held: the split has no share for its version" } else { "" };
+        let held = if node.held { "; standby: the split has no share for its version" } else { "" };
         let kind = if node.extension.is_static { "static, " } else { "" };
         format!(
             "{address} registered in {ns:?} ({kind}weight {}{kept}, revision {}){held}",
