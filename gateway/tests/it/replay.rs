@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kenger_gateway::Gateway;
 use kenger_testkit::Poller;
-use kenger_types::outcome::Outcome;
+use kenger_types::outcome::{Counter, Outcome};
 use kenger_types::step_report::PageState::{self, Changed, Failed, Rejected, Served, Untested};
 use serde_json::json;
 use tokio::net::TcpSocket;
@@ -69,6 +69,33 @@ fn a_safe_url_is_requested_once_and_reported_only_by_its_pattern() {
             assert_eq!(served(&report).contains(&"GET /items/*"), !no_replay);
             assert!(!format!("{report:?}").contains("4711"));
         }
+    });
+}
+
+#[test]
+fn the_delay_of_a_check_counts_while_it_lasts() {
+    run(async {
+        let service = || {
+            Service::answering(|request| async move {
+                if request.uri() == "/hangs" {
+                    std::future::pending::<()>().await;
+                }
+                response(200, "ok")
+            })
+        };
+        let stable = service().await;
+        let canary = service().await;
+        let rig = TestGateway::start(nodes(&stable, &canary)).await;
+
+        roll_out(&rig, 0, json!({"options": {"checks": ["/hangs"]}})).await;
+        eventually("a check without an outcome is slow", async || {
+            let checks = step_report(&rig).await.checks;
+            checks.iter().any(|check| {
+                check.stable.get(Counter::SlowerThan(12))
+                    > check.stable.get(Counter::Ended(Outcome::NoResponse))
+            })
+        })
+        .await;
     });
 }
 

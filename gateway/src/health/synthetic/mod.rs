@@ -2,7 +2,7 @@
 //! safe, without credentials. They follow no links.
 //!
 //! A *round* requests one page and some of its assets from one node of each version concurrently. A namespace has one round in
-//! flight, and pauses for at least as long as the round took, so that even a service with a single slow worker remains available.
+//! flight, and pauses for at least as long as the page usually takes, so that even a service with a single slow worker remains available.
 //!
 //! Modules use each other in one direction: [`request`] (one exchange), [`document`] (HTML), [`content`], [`origin`] ← [`pages`] (what to
 //! visit next) ← [`visitor`] (URLs and routes) ← [`assets`] ← [`round`] ← this one (the pace) ← [`supervisor`].
@@ -58,7 +58,7 @@ async fn check_rollout(service: &Service) {
                 let factor = if load.retry_after.is_some() { 2.0 } else { RECOVERY_FACTOR };
                 interval = interval.mul_f64(factor).clamp(ROUND_INTERVAL_MIN, ROUND_INTERVAL_MAX);
 
-                let pause = load.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX).max(began.elapsed());
+                let pause = load.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX).max(load.duration);
                 due = (began + interval.max(ASSET_INTERVAL_MIN * load.assets)).max(Instant::now() + pause);
             }
         }

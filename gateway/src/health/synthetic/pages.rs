@@ -34,6 +34,7 @@ pub(super) struct Page {
     pub(super) origin: OriginSearch,
     pub(super) fingerprints: Option<Fingerprints>,
     pub(super) slowest_success: Duration,
+    pub(super) last_round: Duration,
     pub(super) rounds: usize,
 }
 
@@ -131,6 +132,7 @@ impl Pages {
             origin: OriginSearch::default(),
             fingerprints: None,
             slowest_success: Duration::ZERO,
+            last_round: Duration::MAX,
             rounds: 0,
         });
     }

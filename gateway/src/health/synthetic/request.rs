@@ -2,6 +2,7 @@
 //!
 //! For a gRPC server, the path names a method that is called with an empty message. A TCP node only has to accept the connection.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use kenger_judge::Attempt;
 use kenger_types::HealthPath;
 use kenger_types::outcome::Outcome;
 use kenger_types::policy::{GrpcService, Protocol};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::{Timeouts, UpstreamConfig};
 use crate::dial::Dialer;
@@ -179,7 +180,7 @@ impl<'a> Check<'a> {
 
     /// Returns how the transfer of the response has ended, or `None` if there is no response.
     async fn exchange(&mut self, dialer: &Dialer, config: &UpstreamConfig) -> Option<Outcome> {
-        let Self { endpoint, request, timeouts, .. } = &*self;
+        let Self { endpoint, ref request, timeouts, .. } = *self;
         let tcp = endpoint.connect(dialer, timeouts.connect.min(timeouts.response)).await.ok()?;
         if endpoint.transport.protocol == Protocol::Tcp {
             self.record_status(200);
@@ -189,7 +190,8 @@ impl<'a> Check<'a> {
         let responding = async {
             Connection::open(tcp, &endpoint.transport, &endpoint.host).await?.send(request, config).await
         };
-        let mut response = timeout(timeouts.response, responding).await.ok()?.ok()?;
+        let responding = timeout(timeouts.response, responding);
+        let mut response = count_silence(self.attempt.as_deref_mut(), responding).await.ok()?.ok()?;
         self.headers = Headers::of(&response, request);
         if !response.is_of_call() {
             self.record_status(response.status());
@@ -208,7 +210,8 @@ impl<'a> Check<'a> {
         let began = Instant::now();
         while self.body.len() < BODY_BYTES_MAX && began.elapsed() < STREAM_DURATION_MAX {
             self.end_silence();
-            match timeout(self.timeouts.response, response.read(&mut self.body)).await {
+            let reading = timeout(self.timeouts.response, response.read(&mut self.body));
+            match count_silence(self.attempt.as_deref_mut(), reading).await {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) if response.is_of_call() => {
                     return self.call_outcome(response.grpc_status(), &self.body);
@@ -232,4 +235,18 @@ impl<'a> Check<'a> {
         }
         grpc::outcome(status.map(|code| code.to_string()).as_deref().map(str::as_bytes))
     }
+}
+
+/// Counts a wait while it lasts, as for a client's request. The judge recognizes a stall of both versions by that.
+async fn count_silence<T>(attempt: Option<&mut Attempt>, wait: impl Future<Output = T>) -> T {
+    let began = Instant::now();
+    let mut wait = pin!(wait);
+    let Some(attempt) = attempt else { return wait.await };
+    while let Some(bound) = attempt.next_bound() {
+        match timeout_at(began + bound, &mut wait).await {
+            Ok(result) => return result,
+            Err(_) => attempt.record_silence(bound),
+        }
+    }
+    wait.await
 }

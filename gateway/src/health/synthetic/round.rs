@@ -8,7 +8,7 @@ use kenger_judge::{Attempt, PageResponse};
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::{HealthPath, Reason, reason};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::assets::{Assets, Batch};
 use super::content::{self, Fingerprints};
@@ -31,6 +31,8 @@ const LOADING_ROUNDS_MAX: usize = 5;
 pub(super) struct Load {
     /// The number of assets that the busier version has served.
     pub(super) assets: u32,
+    /// How long the round took, unless the page's previous one was quicker. A pause after a single stall would miss the next one.
+    pub(super) duration: Duration,
     /// Present after a 429.
     pub(super) retry_after: Option<Duration>,
 }
@@ -109,6 +111,7 @@ impl<'a> Round<'a> {
     }
 
     pub(super) async fn run(self, pages: &mut Pages, assets: &mut [Assets; 2]) -> Load {
+        let began = Instant::now();
         let counted = self.visitors.iter().filter(|_| self.is_configured);
         let mut attempts: Vec<_> = counted.map(|visitor| self.begin(visitor, "GET")).collect();
         let replies = self.request(&mut pages.list[self.index], &mut attempts).await;
@@ -127,6 +130,7 @@ impl<'a> Round<'a> {
 
         let page = &mut pages.list[self.index];
         page.rounds += 1;
+        let duration = std::mem::replace(&mut page.last_round, began.elapsed()).min(page.last_round);
         let has_origin =
             !self.is_configured || visits.get(1).is_none_or(|stable| stable.tries(&mut page.origin));
         let is_loading =
@@ -138,6 +142,7 @@ impl<'a> Round<'a> {
         self.active.report_pages(pages.list.iter().map(|page| &page.test));
 
         Load {
+            duration,
             assets: visits.iter().map(|visit| visit.batch.count as u32).max().unwrap_or_default(),
             retry_after: visits.iter().filter_map(Visit::retry_after).max(),
         }
