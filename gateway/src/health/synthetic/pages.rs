@@ -11,9 +11,10 @@ use super::origin::OriginSearch;
 use crate::routing::{SafeUrl, may_have_secret};
 
 const REDIRECTS_MAX: usize = 16;
-/// Configured paths get at least one of this many rounds.
+/// Configured paths get at least one of this many rounds, unless they are so slow that they would use up the time for replays.
 const CONFIGURED_EVERY: usize = 4;
-/// No replay begins after this time, so that slow pages do not delay a rollout for long.
+const SLOW_ROUND: Duration = Duration::from_secs(5);
+/// No replay begins this long after the first, so that slow pages do not delay a rollout for long.
 const REPLAY_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// Why a URL may be requested.
@@ -47,6 +48,7 @@ pub(super) struct Pages {
     has_replays: bool,
     rounds: usize,
     began: Option<Instant>,
+    first_replay_at: Option<Duration>,
 }
 
 impl Pages {
@@ -101,7 +103,7 @@ impl Pages {
     /// Returns the index of the next page. Only configured ones are requested again after the versions have agreed.
     pub(super) fn next(&mut self) -> Option<usize> {
         let now = self.began.get_or_insert_with(Instant::now).elapsed();
-        if now > REPLAY_TIME_MAX {
+        if self.first_replay_at.is_some_and(|first| now > first + REPLAY_TIME_MAX) {
             let late = self
                 .list
                 .iter_mut()
@@ -109,17 +111,21 @@ impl Pages {
             late.for_each(|page| page.test.skip());
         }
 
+        let has_unvisited = self.list.iter().any(|page| page.rounds == 0 && page.test.is_due(now));
         let prefers_configured = self.rounds.is_multiple_of(CONFIGURED_EVERY);
         self.rounds += 1;
         let due = self.list.iter().zip(0..).filter_map(|(page, index)| {
             let is_configured = matches!(page.source, Source::Configured);
-            (is_configured || page.test.is_due(now)).then_some((
-                is_configured != prefers_configured,
-                page.rounds,
-                index,
-            ))
+            let must_wait = has_unvisited && is_configured && page.rounds > 0 && page.last_round > SLOW_ROUND;
+            let order = (must_wait, is_configured != prefers_configured, page.rounds, index);
+            (is_configured || page.test.is_due(now)).then_some(order)
         });
-        due.min().map(|(_, _, index)| index)
+
+        let (.., index) = due.min()?;
+        if matches!(self.list[index].source, Source::Replay(_)) {
+            self.first_replay_at.get_or_insert(now);
+        }
+        Some(index)
     }
 
     fn add(&mut self, path: HealthPath, source: Source) {
@@ -141,4 +147,33 @@ impl Pages {
 /// Reports show only the pattern of a URL that no operator has named.
 fn name(target: &str) -> String {
     Pattern::new(b"GET", target.as_bytes()).as_str().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_configured_page_that_hangs_leaves_time_for_all_replays() {
+        let origin = json!({"host": "a.test", "is_https": false});
+        let urls = ["/a", "/b", "/c", "/d"].map(|target| {
+            let url =
+                json!({"origin": origin, "target": target, "accept": "", "is_file": false, "seen_at": 0});
+            from_value(url).unwrap()
+        });
+        for (seconds, expected) in [(0, [0, 1, 2, 3, 0, 4]), (120, [0, 1, 2, 3, 4, 0])] {
+            let mut pages = Pages::new(&["/".parse().unwrap()]);
+            pages.set_replays(urls.iter());
+            for index in expected {
+                assert_eq!(pages.next(), Some(index), "{seconds} s");
+                let page = &mut pages.list[index];
+                page.rounds += 1;
+                page.last_round = Duration::from_secs(if index == 0 { seconds } else { 0 });
+                page.test.skip();
+                tokio::time::advance(page.last_round).await;
+            }
+        }
+    }
 }
