@@ -144,7 +144,7 @@ def test_pushes_take_turns(lab, machine):
         weigh = f"kengerctl node weight shop 127.0.0.1:{machine.json('node list shop')[0]['port']}"
         machine.sh(f"{weigh} 1000")
         held = push("v4").wait_for("blocked")
-        newer = push("v5").wait_for("step 1")
+        newer = push("v5").wait_for(" step")
         machine.sh(f"{weigh} 100")
         assert "v5 has replaced v3-env1" in newer.result()
         held.result(code=None)
