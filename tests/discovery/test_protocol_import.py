@@ -58,6 +58,12 @@ def test_a_nacos_export_keeps_contents_and_types(cluster, run):
     older = {"PAY/shop.yml": EXPORT["PAY/shop.yml"], ".meta.yml": "PAY.shop~yml.app=shop\r\n"}
     assert run(zipped(older), flag) == ["0 added, 0 replaced, 1 unchanged"]
 
+    # Windows writes the folder's name in its code page.
+    for files, count in [(older, 1), (EXPORT, 2)]:
+        windows = zipped({f"NAME\\{name}": content for name, content in files.items()} | {"NAME\\desktop.ini": ""})
+        for folder in [b"NAME", "配置".encode("gbk")]:
+            assert run(windows.replace(b"NAME", folder), flag) == [f"0 added, 0 replaced, {count} unchanged"]
+
 
 def test_a_consul_export_replaces_only_on_request(cluster, run):
     export = exported(("moved/", b""), ("moved/binary", b"\xff"), ("moved/text", b"a"))

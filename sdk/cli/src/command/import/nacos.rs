@@ -13,8 +13,8 @@ use super::{Entry, FILE_MAX_BYTES, Parsed};
 
 /// Lists the configurations with their types. Only the newer export format has it.
 const METADATA: &str = ".metadata.yml";
-/// The older format's list of application names, and what macOS adds to an archive.
-const IGNORED: [&str; 3] = [".meta.yml", "__MACOSX", ".DS_Store"];
+/// The older format's list of application names, and what macOS and Windows add to an archive.
+const IGNORED: [&str; 5] = [".meta.yml", "__MACOSX", ".DS_Store", "Thumbs.db", "desktop.ini"];
 
 pub(super) fn parse(bytes: &[u8], namespace: &str) -> Parsed<Vec<Entry>> {
     if namespace.is_empty() || namespace.contains('/') {
@@ -24,7 +24,8 @@ pub(super) fn parse(bytes: &[u8], namespace: &str) -> Parsed<Vec<Entry>> {
 
     // An export that was unpacked and packed again may be inside a folder.
     let metadata = files.iter().find(|(name, _)| name.rsplit('/').next() == Some(METADATA));
-    let root = metadata.and_then(|(name, _)| name.strip_suffix(METADATA)).unwrap_or_default();
+    let root = metadata.and_then(|(name, _)| name.strip_suffix(METADATA)).or_else(|| outer_folder(&files));
+    let root = root.unwrap_or_default();
     let types = metadata.map(|(_, yaml)| types(yaml).map_err(|error| format!("{METADATA}: {error}")));
     let mut types = types.transpose()?.unwrap_or_default();
 
@@ -44,10 +45,19 @@ pub(super) fn parse(bytes: &[u8], namespace: &str) -> Parsed<Vec<Entry>> {
     }
 }
 
+/// Returns the path before `GROUP/DATA_ID`, if all files share it.
+fn outer_folder(files: &[(String, Vec<u8>)]) -> Option<&str> {
+    let (first, _) = files.first()?;
+    let folder = &first[..=first.rmatch_indices('/').nth(1)?.0];
+    files.iter().all(|(name, _)| name.starts_with(folder)).then_some(folder)
+}
+
 /// Key and description are those of the members' Nacos adapter.
 fn entry(namespace: &str, name: &str, format: &str, content: &[u8]) -> Parsed<Entry> {
-    if name.split('/').count() != 2 || name.split('/').any(|part| ["", ".", ".."].contains(&part)) {
-        return Err("the name must have the form GROUP/DATA_ID".into());
+    let is_invalid =
+        |part: &str| ["", ".", ".."].contains(&part) || part.contains(char::REPLACEMENT_CHARACTER);
+    if name.split('/').count() != 2 || name.split('/').any(is_invalid) {
+        return Err("the name must be UTF-8, and have the form GROUP/DATA_ID".into());
     }
     let text = str::from_utf8(content).map_err(|error| format!("the content must be UTF-8: {error}"))?;
     Ok(Entry {
@@ -75,9 +85,8 @@ fn unzip(bytes: &[u8]) -> Parsed<Vec<(String, Vec<u8>)>> {
     let mut total_bytes = 0;
     for header in archive.entries() {
         let header = header?;
-        let name = str::from_utf8(header.file_path().as_ref())
-            .map_err(|_| "a file's name is not UTF-8")?
-            .replace('\\', "/");
+        // Windows writes the name of an outer folder in its local code page.
+        let name = String::from_utf8_lossy(header.file_path().as_ref()).replace('\\', "/");
         if name.ends_with('/') || name.split('/').any(|part| IGNORED.contains(&part)) {
             continue;
         }
