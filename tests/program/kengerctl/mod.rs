@@ -128,7 +128,7 @@ async fn a_hung_first_endpoint_is_skipped_soon() {
     // Shorter than the SDK's limit for an endpoint that accepts connections.
     assert!(connected_at.elapsed() < Duration::from_secs(3), "{:?}", connected_at.elapsed());
     assert_eq!((ran.code, ran.err.as_str()), (0, ""));
-    assert_eq!(member.count(), 1);
+    assert_eq!(member.count(), 2, "the write, and a read for the resulting share");
 }
 
 #[tokio::test]

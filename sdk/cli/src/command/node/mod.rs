@@ -92,6 +92,7 @@ async fn set_weight(
         Err(error) => return Err(explained(client, &body.ns, error).await),
         Ok(node) => node,
     };
+    let share = share(client, &node).await.unwrap_or_default();
     output.done(&node, || {
         let whose = match weight {
             OrDefault::Value(_) => format!("registered {}", node.registered_weight),
@@ -100,10 +101,26 @@ async fn set_weight(
         let (address, ns) = (node.host.authority(node.port), &node.ns);
         let (weight, state) = match node.draining_weight {
             Some(weight) => (weight, ", but is draining; `kengerctl node drain --undo` lets it serve"),
-            None => (node.weight, ""),
+            None => (node.weight, share.as_str()),
         };
         format!("{address} in {ns:?} has weight {weight} ({whose}, revision {}){state}", node.mod_revision)
     })
+}
+
+/// Describes what a weight means beside the others, which Nacos and Consul clients register on another scale.
+async fn share(client: &Client, node: &Node) -> Option<String> {
+    let query = NodeQuery { ns: Some(node.ns.clone()), ..NodeQuery::default() };
+    let namespaces = client.namespaces(query.consistency).await.ok()?.data;
+    let split = namespaces.into_iter().find(|namespace| namespace.name == node.ns)?.split;
+    let group = |node: &Node| split.as_ref()?.shares.position(node.metadata.version().unwrap_or_default());
+    let mut peers = client.nodes(&query).await.ok()?.data;
+    peers.retain(|peer| peer.status == NodeStatus::Online && !peer.held && group(peer) == group(node));
+
+    let own = peers.iter().find(|peer| peer.id == node.id)?.weight.get();
+    let total: f64 = peers.iter().map(|peer| f64::from(peer.weight.get())).sum();
+    let percent = 100.0 * f64::from(own) / total.max(1.0);
+    let whose = if split.is_some() { "its version's" } else { "the" };
+    Some(format!(", and gets {percent:.1}% of {whose} traffic ({own} of {total})"))
 }
 
 /// The registry is asked again after this time, so that the user sees what the command waits for.
