@@ -13,7 +13,7 @@ use kenger_types::parse;
 use crate::config::DefaultToken;
 
 const PREFIXES: [&str; 4] = ["/v1/", "/nacos/", "/compat/", "/v3/discovery:"];
-const NACOS_CONFIGS: &str = "/nacos/v1/cs/configs";
+const NACOS_STORES: [&str; 3] = ["/cs/configs", "/cs/config", "/ns/service"];
 const NACOS_LISTENER: &str = "/nacos/v1/cs/configs/listener";
 const NACOS_WAIT_HEADER: &str = "long-pulling-timeout";
 const CONSUL_KV: &str = "/v1/kv/";
@@ -42,7 +42,8 @@ pub(super) fn has(path: &str) -> bool {
 
 /// A repeated publication of a configuration could overwrite a later one. All other writes can be retried.
 pub(super) fn is_idempotent(head: &Parts) -> bool {
-    head.uri.path() != NACOS_CONFIGS && !head.uri.path().starts_with(CONSUL_KV)
+    let path = head.uri.path().trim_end_matches('/');
+    !NACOS_STORES.iter().any(|store| path.ends_with(store)) && !head.uri.path().starts_with(CONSUL_KV)
 }
 
 /// Consul's `agent/health` responds with 503 if a service is critical, which is no failure of the member.
@@ -121,6 +122,8 @@ mod tests {
     #[test]
     fn a_write_of_a_key_is_not_retried() {
         assert!(!is_idempotent(&head("/v1/kv/a?cas=0", &[])));
+        assert!(!is_idempotent(&head("/nacos/v2/cs/config/", &[])));
+        assert!(is_idempotent(&head(NACOS_LISTENER, &[])));
         assert!(is_idempotent(&head("/v1/agent/service/register", &[])));
     }
 
