@@ -7,16 +7,15 @@ use crate::config::Config;
 /// Reserved for listening sockets, health checks, the registry, the admin API and the cache. At most a quarter of the
 /// limit.
 const RESERVED_MAX: u64 = 2_048;
+/// Bounds the memory of forwarded watches.
+const WATCHES_MAX: u64 = 10_000;
 /// Buffered bodies get at most this fraction of the limit.
 const BUFFER_FILES_PART: u64 = 8;
 
 /// Lowers the configured numbers of connections if the system allows fewer, and logs a warning. Returns the number of
 /// files that are reserved for everything else.
 pub(crate) fn limit_connections(config: &mut Config) -> usize {
-    let limit = getrlimit(Resource::RLIMIT_NOFILE).map(|(limit, _)| limit).unwrap_or_else(|error| {
-        tracing::warn!(%error, "the limit of open files cannot be read");
-        u64::MAX
-    });
+    let limit = limit();
     let configured = config.connections_max;
     let buffer = &config.proxy.buffer;
     let buffers = buffer.disk_bytes_max > 0 && (buffer.on_listen || config.has_routes());
@@ -34,6 +33,19 @@ pub(crate) fn limit_connections(config: &mut Config) -> usize {
         );
     }
     reserved(limit)
+}
+
+fn limit() -> u64 {
+    getrlimit(Resource::RLIMIT_NOFILE).map(|(limit, _)| limit).unwrap_or_else(|error| {
+        tracing::warn!(%error, "the limit of open files cannot be read");
+        u64::MAX
+    })
+}
+
+/// Returns the maximum number of forwarded blocking queries and long polls. With two files each, they take at most a quarter of
+/// the limit. These files are not reserved: most gateways forward none, and only a client with a token can keep one waiting.
+pub(crate) fn watches_max() -> usize {
+    (limit() / 8).min(WATCHES_MAX) as usize
 }
 
 fn reserved(limit: u64) -> usize {

@@ -121,14 +121,14 @@ struct OpenConnection {
 /// probes, an orchestrator might restart the gateway. Requests for the registry continue; they have a limit of their own.
 fn make_room(open: &mut Vec<OpenConnection>, max: usize) {
     open.retain(|connection| !connection.task.is_finished());
-    if open.len() < max {
+    let others = (0..open.len()).filter(|index| !open[*index].asks_registry.load(Ordering::Relaxed));
+    if others.clone().count() < max {
         return;
     }
     let idle_first = |index: &usize| {
         let since = open[*index].idle_since.get();
         (since.is_none(), since)
     };
-    let others = (0..open.len()).filter(|index| !open[*index].asks_registry.load(Ordering::Relaxed));
     if let Some(longest) = others.min_by_key(idle_first) {
         open.remove(longest).task.abort();
     }

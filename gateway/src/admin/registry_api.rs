@@ -71,6 +71,8 @@ pub(crate) struct RegistryApi {
     places: Arc<Semaphore>,
     /// Streams take a place for long, so they can have only half of them.
     stream_places: Arc<Semaphore>,
+    /// The blocking queries and long polls of adapters. A client may have one for each key.
+    watches: Arc<Semaphore>,
     large_bodies: Semaphore,
     /// Only programs on this machine can reach the listener.
     is_local: bool,
@@ -122,6 +124,7 @@ impl RegistryApi {
             feed,
             places: Arc::new(Semaphore::new(requests_max)),
             stream_places: Arc::new(Semaphore::new(requests_max / 2)),
+            watches: Arc::new(Semaphore::new(crate::open_files::watches_max())),
             large_bodies: Semaphore::new(LARGE_BODIES_MAX),
             is_local: admin.ip().is_loopback(),
             default_token: None,
@@ -168,7 +171,8 @@ impl RegistryApi {
         // Not earlier: a client that sends its body slowly must not take the place of another one.
         let acquire = |places: &Arc<Semaphore>| Arc::clone(places).try_acquire_owned().map_err(busy);
         let stream_permit = is_stream(&head).then(|| acquire(&self.stream_places)).transpose()?;
-        let permits = (acquire(&self.places)?, stream_permit);
+        let pool = if adapters::wait(&head).is_some() { &self.watches } else { &self.places };
+        let permits = (acquire(pool)?, stream_permit);
         in_progress.store(true, Ordering::Relaxed);
         let place = Place { _permits: permits, in_progress };
         let mut failures = Vec::new();
@@ -297,9 +301,7 @@ fn wait(head: &Parts) -> Option<Duration> {
 fn is_stream(head: &Parts) -> bool {
     let accepts_events =
         head.headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/event-stream"));
-    accepts_events
-        || adapters::wait(head).is_some()
-        || [path::WATCH, path::CONFIG_WATCH].contains(&api_path(head))
+    accepts_events || [path::WATCH, path::CONFIG_WATCH].contains(&api_path(head))
 }
 
 /// Returns the path without the prefix that the web page uses.

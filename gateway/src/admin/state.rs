@@ -27,6 +27,7 @@ pub(crate) struct Admin {
 /// Limits of the admin API. Otherwise its clients, who need no token, could take the files that traffic needs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AdminLimits {
+    /// Excludes the connections with a request for the registry.
     pub(super) connections_max: usize,
     /// Most requests for the registry at the same time, streams included. Each needs a connection to a member, too.
     /// Up to half as many further connections are kept idle.
@@ -34,7 +35,7 @@ pub(crate) struct AdminLimits {
 }
 
 impl AdminLimits {
-    /// Uses eleven sixteenths of the files that are reserved for other things than traffic.
+    /// Uses thirteen sixteenths of the files that are reserved for other things than traffic.
     pub(crate) fn new(reserved_files: usize) -> Self {
         Self { connections_max: reserved_files / 2, registry_requests_max: reserved_files / 8 }
     }
