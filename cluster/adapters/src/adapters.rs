@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use crate::consul::Consul;
 use crate::nacos::{self, Nacos};
-use crate::polled::{Envoy, Prometheus, Traefik};
+use crate::polled::Polled;
 use crate::{balance, checks, dns};
 
 /// The file descriptors that adapters need besides the connections of the API's clients.
@@ -48,10 +48,10 @@ impl Adapter {
     fn handler(self, registry: &Registry) -> Arc<dyn HttpAdapter> {
         match self {
             Self::Consul => Arc::new(Consul::new(registry.clone())),
-            Self::Envoy => Arc::new(Envoy),
+            Self::Envoy => Arc::new(Polled::Envoy),
             Self::Nacos => Arc::new(Nacos::new(registry.clone())),
-            Self::Prometheus => Arc::new(Prometheus),
-            Self::Traefik => Arc::new(Traefik),
+            Self::Prometheus => Arc::new(Polled::Prometheus),
+            Self::Traefik => Arc::new(Polled::Traefik),
         }
     }
 }

@@ -2,16 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use futures_util::future::BoxFuture;
-use kenger_api::adapter::{Freshness, HttpAdapter, Request, Result, View};
+use kenger_api::adapter::{Freshness, Principal, Request, Result, View};
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
 use kenger_types::{ApiError, NamespaceName};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::authenticate;
 use crate::instance::{Instance, instances};
 use crate::{http, names};
 
@@ -27,40 +25,24 @@ struct DiscoveryRequest {
     resource_names: BTreeSet<NamespaceName>,
 }
 
-pub(crate) struct Envoy;
-
-impl HttpAdapter for Envoy {
-    fn path(&self) -> &'static str {
-        "/v3/discovery:endpoints"
+pub(super) async fn serve(principal: &Principal, request: &Request) -> Result<Response> {
+    let DiscoveryRequest { version_info, resource_names } =
+        serde_json::from_slice(&request.body).map_err(|error| ApiError::invalid("", error))?;
+    if resource_names.len() > FILTER_MAX_NAMESPACES {
+        return Err(ApiError::invalid(
+            "resource_names",
+            format!("has more than {FILTER_MAX_NAMESPACES} names"),
+        ));
     }
 
-    fn handle(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
-        Box::pin(async move {
-            let principal = authenticate(&request, &Method::POST, "envoy").await?;
-            let DiscoveryRequest { version_info, resource_names } =
-                serde_json::from_slice(&request.body).map_err(|error| ApiError::invalid("", error))?;
-            if resource_names.len() > FILTER_MAX_NAMESPACES {
-                return Err(ApiError::invalid(
-                    "resource_names",
-                    format!("has more than {FILTER_MAX_NAMESPACES} names"),
-                ));
-            }
-
-            let view = principal.read(Freshness::BestEffort).await?;
-            let resources =
-                resource_names.iter().map(|name| assignment(&view, name)).collect::<Result<Value>>()?;
-            // Not the revision, which changes with every other namespace.
-            let version = names::hash(resources.to_string());
-            if version == version_info {
-                return Ok(StatusCode::NOT_MODIFIED.into_response());
-            }
-            Ok(http::json(&json!({"version_info": version, "type_url": TYPE_URL, "resources": resources})))
-        })
+    let view = principal.read(Freshness::BestEffort).await?;
+    let resources = resource_names.iter().map(|name| assignment(&view, name)).collect::<Result<Value>>()?;
+    // Not the revision, which changes with every other namespace.
+    let version = names::hash(resources.to_string());
+    if version == version_info {
+        return Ok(StatusCode::NOT_MODIFIED.into_response());
     }
-
-    fn render(&self, error: ApiError) -> Response {
-        http::error_text(error)
-    }
+    Ok(http::json(&json!({"version_info": version, "type_url": TYPE_URL, "resources": resources})))
 }
 
 fn assignment(view: &View, name: &NamespaceName) -> Result<Value> {

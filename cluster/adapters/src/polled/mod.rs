@@ -6,16 +6,48 @@ mod traefik;
 
 use axum::http::Method;
 use axum::http::header::AUTHORIZATION;
-use kenger_api::adapter::{Principal, Request, Result, View};
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+use kenger_api::adapter::{HttpAdapter, Principal, Request, Result, View};
 use kenger_cluster::state::NamespaceRecord;
 use kenger_types::{ApiError, ErrorCode, NamespaceName, parse};
 
-use crate::http::{Params, parsed};
-pub(crate) use envoy::Envoy;
-pub(crate) use prometheus::Prometheus;
-pub(crate) use traefik::Traefik;
+use crate::http::{self, Params, parsed};
 
-async fn authenticate(request: &Request, method: &Method, operation: &'static str) -> Result<Principal> {
+pub(crate) enum Polled {
+    Envoy,
+    Prometheus,
+    Traefik,
+}
+
+impl HttpAdapter for Polled {
+    fn path(&self) -> &'static str {
+        match self {
+            Self::Envoy => "/v3/discovery:endpoints",
+            Self::Prometheus => prometheus::PATH,
+            Self::Traefik => "/compat/traefik",
+        }
+    }
+
+    fn handle(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
+        Box::pin(async move {
+            let admit = |method, operation| authenticate(&request, method, operation);
+            match self {
+                Self::Envoy => envoy::serve(&admit(Method::POST, "envoy").await?, &request).await,
+                Self::Prometheus => {
+                    prometheus::serve(&admit(Method::GET, "prometheus").await?, &request).await
+                }
+                Self::Traefik => traefik::serve(&admit(Method::GET, "traefik").await?, &request).await,
+            }
+        })
+    }
+
+    fn render(&self, error: ApiError) -> Response {
+        http::error_text(error)
+    }
+}
+
+async fn authenticate(request: &Request, method: Method, operation: &'static str) -> Result<Principal> {
     // Prometheus 2.42 sends the token without a scheme unless `type` is set.
     let header = request.head.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     let bare_token = header.map(str::trim).filter(|value| !value.contains(' '));

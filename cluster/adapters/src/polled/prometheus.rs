@@ -2,46 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use axum::response::Response;
-use futures_util::future::BoxFuture;
-use kenger_api::adapter::{Freshness, HttpAdapter, Principal, Request, Result};
-use kenger_types::ApiError;
+use kenger_api::adapter::{Freshness, Principal, Request, Result};
 use serde_json::{Value, json};
 
-use super::{authenticate, selected};
+use super::selected;
 use crate::http;
 use crate::instance::{Instance, instances};
 
+pub(super) const PATH: &str = "/compat/prometheus/";
 /// Metadata keys that tell Prometheus how to scrape a node, and their labels.
 const SCRAPE_KEYS: [(&str, &str); 2] =
     [("metrics_path", "__metrics_path__"), ("metrics_scheme", "__scheme__")];
 /// The metadata key for a port other than the node's.
 const PORT_KEY: &str = "metrics_port";
 
-pub(crate) struct Prometheus;
-
-impl HttpAdapter for Prometheus {
-    fn path(&self) -> &'static str {
-        "/compat/prometheus/"
-    }
-
-    fn handle(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
-        Box::pin(async move {
-            let principal = authenticate(&request, &Method::GET, "prometheus").await?;
-            let groups = match request.head.uri.path().strip_prefix(self.path()) {
-                Some("sd") => nodes(&principal, &request).await?,
-                Some("members") => members(&principal).await?,
-                Some("gateways") => gateways(&principal).await?,
-                _ => return Err(http::unsupported_endpoint(&request.head)),
-            };
-            Ok(http::json(&groups.into()))
-        })
-    }
-
-    fn render(&self, error: ApiError) -> Response {
-        http::error_text(error)
-    }
+pub(super) async fn serve(principal: &Principal, request: &Request) -> Result<Response> {
+    let groups = match request.head.uri.path().strip_prefix(PATH) {
+        Some("sd") => nodes(principal, request).await?,
+        Some("members") => members(principal).await?,
+        Some("gateways") => gateways(principal).await?,
+        _ => return Err(http::unsupported_endpoint(&request.head)),
+    };
+    Ok(http::json(&groups.into()))
 }
 
 /// Includes offline nodes: a target that disappears when it breaks raises no alert.

@@ -1,44 +1,22 @@
 //! Traefik's HTTP provider: a weighted service for each namespace. Routers are left to the operator, because a service must not be
 //! able to claim a host.
 
-use axum::http::Method;
 use axum::response::Response;
-use futures_util::future::BoxFuture;
-use kenger_api::adapter::{Freshness, HttpAdapter, Request, Result};
-use kenger_types::ApiError;
+use kenger_api::adapter::{Freshness, Principal, Request, Result};
 use serde_json::{Map, Value, json};
 
-use super::{authenticate, selected};
+use super::selected;
 use crate::http;
 use crate::instance::{Instance, instances};
 
-pub(crate) struct Traefik;
+pub(super) async fn serve(principal: &Principal, request: &Request) -> Result<Response> {
+    let view = principal.read(Freshness::BestEffort).await?;
+    let namespaces = selected(&view, request)?.into_iter();
+    let services: Map<_, _> =
+        namespaces.map(|it| (it.name.to_string(), service(&instances(&view, it)))).collect();
 
-impl HttpAdapter for Traefik {
-    fn path(&self) -> &'static str {
-        "/compat/traefik"
-    }
-
-    fn handle(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
-        Box::pin(async move {
-            let principal = authenticate(&request, &Method::GET, "traefik").await?;
-            let view = principal.read(Freshness::BestEffort).await?;
-            let namespaces = selected(&view, &request)?.into_iter();
-            let services: Map<_, _> =
-                namespaces.map(|it| (it.name.to_string(), service(&instances(&view, it)))).collect();
-
-            // Traefik rejects an empty map of services.
-            Ok(http::json(&if services.is_empty() {
-                json!({})
-            } else {
-                json!({"http": {"services": services}})
-            }))
-        })
-    }
-
-    fn render(&self, error: ApiError) -> Response {
-        http::error_text(error)
-    }
+    // Traefik rejects an empty map of services.
+    Ok(http::json(&if services.is_empty() { json!({}) } else { json!({"http": {"services": services}}) }))
 }
 
 fn service(instances: &[Instance<'_>]) -> Value {
