@@ -1,6 +1,6 @@
 //! Finds nodes by the ids of their services and checks, and lists the tags of a namespace, without parsing all nodes each time.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kenger_api::adapter::{Principal, Registry, View};
@@ -10,7 +10,7 @@ use kenger_types::{Host, NamespaceName, NodeId, Revision};
 
 use crate::node_data::{ConsulOrigin, NodeData};
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Service(String),
     Check(String),
@@ -36,14 +36,11 @@ pub(super) struct Index {
 #[derive(Default)]
 struct Entries {
     revision: Revision,
-    /// With the last revision that had the node.
-    nodes: HashMap<NodeId, (Revision, Arc<Indexed>)>,
-    by_key: HashMap<Key, Vec<Arc<Indexed>>>,
-    by_namespace: HashMap<NamespaceName, BTreeMap<NodeId, Arc<Indexed>>>,
+    nodes: HashMap<NodeId, Indexed>,
+    by_key: BTreeSet<(Key, NodeId)>,
 }
 
 struct Indexed {
-    id: NodeId,
     address: NodeAddress,
     origin: ConsulOrigin,
     keys: Vec<Key>,
@@ -85,7 +82,7 @@ impl Index {
         reach: Reach,
     ) -> Option<Found> {
         let matching = |entries: &Entries, is_meant: &dyn Fn(&Indexed) -> bool| -> Vec<Found> {
-            let all = entries.by_key.get(key).into_iter().flatten();
+            let all = entries.with(key);
             let meant = all.filter(|indexed| is_meant(indexed) && principal.may_write(&indexed.address.ns));
             meant.filter_map(|indexed| indexed.resolve(view)).collect()
         };
@@ -111,83 +108,52 @@ impl Index {
 
     /// Returns the name that a namespace has in Consul, and the tags of all its nodes.
     pub(super) fn services(&self) -> HashMap<NamespaceName, (String, BTreeSet<String>)> {
-        let summary = |nodes: &BTreeMap<NodeId, Arc<Indexed>>| {
-            let tags: BTreeSet<_> = nodes.values().flat_map(|indexed| &indexed.origin.tags).collect();
-            Some((nodes.values().next()?.origin.name.clone(), tags.into_iter().cloned().collect()))
-        };
-        self.current()
-            .by_namespace
-            .iter()
-            .filter_map(|(ns, nodes)| Some((ns.clone(), summary(nodes)?)))
-            .collect()
+        let mut services = HashMap::<_, (String, BTreeSet<_>)>::new();
+        for indexed in self.current().nodes.values() {
+            let (name, tags) = services.entry(indexed.address.ns.clone()).or_default();
+            name.clone_from(&indexed.origin.name);
+            tags.extend(indexed.origin.tags.iter().cloned());
+        }
+        services
     }
 
     /// Returns the namespaces in which any machine has registered this id.
     pub(super) fn namespaces_with(&self, key: &Key) -> BTreeSet<NamespaceName> {
-        self.current()
-            .by_key
-            .get(key)
-            .into_iter()
-            .flatten()
-            .map(|indexed| indexed.address.ns.clone())
-            .collect()
+        self.current().with(key).map(|indexed| indexed.address.ns.clone()).collect()
     }
 
     /// Returns the namespaces in which a machine has registered nodes.
     pub(super) fn namespaces_of(&self, agent: &Host) -> BTreeSet<NamespaceName> {
         let entries = self.current();
-        let own = entries.nodes.values().filter(|(_, indexed)| indexed.origin.agent == *agent);
-        own.map(|(_, indexed)| indexed.address.ns.clone()).collect()
+        let own = entries.nodes.values().filter(|indexed| indexed.origin.agent == *agent);
+        own.map(|indexed| indexed.address.ns.clone()).collect()
     }
 }
 
 impl Entries {
+    fn with(&self, key: &Key) -> impl Iterator<Item = &Indexed> {
+        let ids = self.by_key.range((key.clone(), NodeId(0))..=(key.clone(), NodeId(u64::MAX)));
+        ids.filter_map(|(_, id)| self.nodes.get(id))
+    }
+
     /// Parses only the nodes that have changed.
     fn update(&mut self, view: &View) {
         self.revision = view.revision();
-        for node in view.namespaces().flat_map(|it| view.nodes(it).chain(view.expired_nodes(it))) {
-            if node.declared.opaque.is_none() {
-                continue;
-            }
-            match self.nodes.get_mut(&node.id) {
-                Some((seen, known)) if known.describes(node) => *seen = self.revision,
-                _ => {
-                    self.remove(node.id);
-                    if let Some(indexed) = Indexed::of(node) {
-                        self.insert(indexed.into());
-                    }
-                }
+        let all = view.namespaces().flat_map(|it| view.nodes(it).chain(view.expired_nodes(it)));
+        let (same, changed): (HashMap<_, _>, _) = all
+            .filter(|node| node.declared.opaque.is_some())
+            .map(|node| (node.id, node))
+            .partition(|(id, node)| self.nodes.get(id).is_some_and(|known| known.describes(node)));
+
+        for (id, outdated) in self.nodes.extract_if(|id, _| !same.contains_key(id)) {
+            for key in outdated.keys {
+                self.by_key.remove(&(key, id));
             }
         }
-
-        let gone: Vec<_> =
-            self.nodes.iter().filter(|(_, (seen, _))| *seen != self.revision).map(|(id, _)| *id).collect();
-        gone.into_iter().for_each(|id| self.remove(id));
-    }
-
-    fn insert(&mut self, indexed: Arc<Indexed>) {
-        for key in &indexed.keys {
-            self.by_key.entry(key.clone()).or_default().push(Arc::clone(&indexed));
+        for (id, indexed) in changed.into_iter().filter_map(|(id, node)| Some((id, Indexed::of(node)?))) {
+            self.by_key.extend(indexed.keys.iter().map(|key| (key.clone(), id)));
+            self.nodes.insert(id, indexed);
         }
-        self.by_namespace
-            .entry(indexed.address.ns.clone())
-            .or_default()
-            .insert(indexed.id, Arc::clone(&indexed));
-        self.nodes.insert(indexed.id, (self.revision, indexed));
-    }
-
-    fn remove(&mut self, id: NodeId) {
-        let Some((_, indexed)) = self.nodes.remove(&id) else { return };
-        for key in &indexed.keys {
-            let mut others = self.by_key.remove(key).unwrap_or_default();
-            others.retain(|other| other.id != id);
-            self.by_key.extend((!others.is_empty()).then(|| (key.clone(), others)));
-        }
-
-        let ns = &indexed.address.ns;
-        let mut others = self.by_namespace.remove(ns).unwrap_or_default();
-        others.remove(&id);
-        self.by_namespace.extend((!others.is_empty()).then(|| (ns.clone(), others)));
     }
 }
 
@@ -202,7 +168,7 @@ impl Indexed {
             .map(|check| Key::Check(check.id))
             .chain([Key::Service(origin.id.clone())])
             .collect();
-        Some(Self { id: node.id, address: node.address(), origin, keys, opaque })
+        Some(Self { address: node.address(), origin, keys, opaque })
     }
 
     fn describes(&self, node: &NodeRecord) -> bool {
