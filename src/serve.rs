@@ -169,6 +169,7 @@ impl Server {
             clients,
             api.clone(),
             self.config.discovery.adapters.clone(),
+            self.config.discovery.consul_datacenter.clone(),
         ));
         // Not only with a quorum: systemd would restart a member that waits for the others.
         notify::ready();

@@ -24,7 +24,7 @@ def dig(server, name, kind, *options):
 
 
 class Service:
-    """Responds with its version. `/health` responds with `health`."""
+    """Responds with its version. `/health` responds with `health`, and `/to/URL` redirects."""
 
     def __init__(self, version, host=None, port=0):
         self.version = version
@@ -37,7 +37,11 @@ class Service:
                 is_check = self.path.startswith("/health")
                 if is_check:
                     service.checks.append((self.path, self.headers))
-                self.send_response(service.health if is_check else 200)
+                if self.path.startswith("/to/"):
+                    self.send_response(302)
+                    self.send_header("Location", self.path.removeprefix("/to/"))
+                else:
+                    self.send_response(service.health if is_check else 200)
                 self.send_header("Content-Length", str(len(version)))
                 self.end_headers()
                 self.wfile.write(version.encode())

@@ -1,8 +1,8 @@
 """Consul's protocol, as its clients depend on it."""
 
 import base64
-import http.client
 import json
+import resource
 import signal
 import ssl
 import subprocess
@@ -10,65 +10,13 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import NamedTuple
-from urllib.parse import urlencode
 
 import grpc
 import launcher
 import pytest
 from adapters import AdapterCluster
-from launcher import ADMIN_PORT, ADMIN_TOKEN, TIMEOUT_SECONDS, eventually, new_host
-
-
-class Reply(NamedTuple):
-    status: int
-    body: bytes
-    headers: http.client.HTTPMessage
-
-    @property
-    def json(self):
-        return json.loads(self.body)
-
-    @property
-    def revision(self):
-        return int(self.headers["X-Consul-Index"])
-
-
-class Client:
-    """Each client is another machine, unless it has a `source`."""
-
-    def __init__(self, address, token=ADMIN_TOKEN, source=None):
-        self.address = address
-        self.headers = {"X-Consul-Token": token} if token else {}
-        self.source = source or new_host()
-
-    def send(self, method, path, body=None, **query):
-        """Returns a function that waits for the response."""
-        connection = http.client.HTTPConnection(self.address, None, TIMEOUT_SECONDS, (self.source, 0))
-        body = json.dumps(body) if isinstance(body, dict) else body
-        connection.request(method, f"/v1/{path}?{urlencode(query)}", body, self.headers)
-
-        def receive():
-            response = connection.getresponse()
-            return Reply(response.status, response.read(), response.headers)
-
-        return receive
-
-    def get(self, path, **query):
-        return self.send("GET", path, **query)()
-
-    def put(self, path, body=None, **query):
-        return self.send("PUT", path, body, **query)()
-
-    def delete(self, path, **query):
-        return self.send("DELETE", path, **query)()
-
-    def register(self, name, port, **fields):
-        reply = self.put("agent/service/register", {"Name": name, "ID": f"{name}-{port}", "Port": port, **fields})
-        assert reply.status == 200, reply.body
-
-    def ports(self, name, **query):
-        return sorted(entry["Service"]["Port"] for entry in self.get(f"health/service/{name}", **query).json)
+from consul_wire import Client
+from launcher import ADMIN_PORT, eventually, new_host
 
 
 def test_the_first_responses_after_a_restart_of_all_members_are_true(own_cluster):
@@ -181,7 +129,7 @@ def test_a_service_may_have_a_tag_for_each_of_its_methods(cluster):
 def test_what_an_operator_has_taken_out_is_in_no_list(cluster):
     client = Client(cluster.api)
     for port, version in enumerate(["v1", "v1", "v1", "v2"], 1):
-        client.register("pc-out", port, Meta={"version": version})
+        client.register("pc-out", port, Meta={"version": version}, Check={"TTL": "1h"})
     cluster.ctl("node", "weight", "pc-out", f"{client.source}:2", "0")
     cluster.ctl("node", "drain", "pc-out", f"{client.source}:3")
     cluster.ctl("split", "set", "pc-out", "v1=100")
@@ -260,8 +208,9 @@ def test_the_agent_reports_health_by_status(cluster):
     assert [client.get(path).status for path in paths] == [404, 404]
 
     client.register("pc-health", 2)
+    client.register("pc-health", 1, Check={"TTL": "1h"})
     for status, code in [("passing", 200), ("warning", 429), ("critical", 503)]:
-        client.register("pc-health", 1, Check={"TTL": "1h", "Status": status})
+        client.put("agent/check/update/service:pc-health-1", {"Status": status})
         one, both = (client.get(path) for path in paths)
         assert (one.status, one.json["AggregatedStatus"]) == (code, status)
         assert (both.status, [it["AggregatedStatus"] for it in both.json]) == (code, [status, "passing"])
@@ -270,8 +219,8 @@ def test_the_agent_reports_health_by_status(cluster):
 def test_each_list_has_a_filter(cluster):
     client = Client(cluster.api, cluster.token("pc-filter", "register", "--ns", "pc-filter"))
     other = new_host()
-    client.register("pc-filter", 1, Tags=["blue"], Meta={"env": "a"})
-    client.register("pc-filter", 2, Tags=["green"], Address=other)
+    client.register("pc-filter", 1, Tags=["blue"], Meta={"env": "a"}, Check={"TTL": "1h"})
+    client.register("pc-filter", 2, Tags=["green"], Address=other, Check={"TTL": "1h"})
 
     for path, expression in [
         ("health/service/pc-filter", '"blue" in Service.Tags and Service.Meta.env == a'),
@@ -282,7 +231,7 @@ def test_each_list_has_a_filter(cluster):
         ("agent/services", "env in Meta"),
         ("agent/checks", "ServiceID == `pc-filter-1`"),
     ]:
-        assert (len(client.get(path).json), len(client.get(path, filter=expression).json)) == (2, 1), path
+        assert len(client.get(path).json) > len(client.get(path, filter=expression).json) == 1, path
         assert client.get(path, filter="Unknown == a").status == 400
     assert client.get("catalog/services", filter="ServiceMeta.env == a").json == {"pc-filter": ["blue"]}
 
@@ -374,3 +323,159 @@ def test_kv_has_the_grants_and_history_of_the_configuration(cluster):
     cluster.ctl("undo", str(last))
     [pair] = client.get("kv/team/own/a").json
     assert (pair["Value"], pair["Flags"]) == ("/w==", 1)
+
+
+def test_what_cannot_be_done_is_rejected_by_name_and_defaults_pass(cluster):
+    client = Client(cluster.api)
+    defaults = {"ns": "default", "partition": "", "near": "_agent", "cached": "", "_": "1"}
+    assert client.put("kv/guarded", "kept", **defaults).json is True
+    for name, value in [("ns", "a"), ("partition", "a"), ("peer", "a"), ("acquire", ""), ("release", "a")]:
+        for reply in [client.put("kv/guarded", **{name: value}), client.delete("kv/guarded", **{name: value})]:
+            assert (reply.status, f'"{name}"'.encode() in reply.body) == (501, True)
+    assert client.get("kv/guarded", raw="").body == b"kept"
+
+    unset = {"Kind": "", "Namespace": "default", "Proxy": {"Expose": {}}, "Connect": {"Native": False}}
+    client.register("pc-guard", 1, **unset, Check={"Args": [], "Body": "", "FailuresBeforeCritical": 0})
+    for name, fields in [
+        (b"socketpath", {"SocketPath": "/a"}),
+        (b"namespace", {"Namespace": "a"}),
+        (b"connect", {"Connect": {"SidecarService": {}}}),
+        (b"aliasnode", {"Checks": [{"AliasNode": "a"}]}),
+        (b"osservice", {"Check": {"os_service": "a"}}),
+        (b"exactly one", {"Check": {"HTPP": "a", "Interval": "1s"}}),
+    ]:
+        assert name in client.put("agent/service/register", {"Name": "pc-guard", "Port": 2, **fields}).body
+    assert client.ports("pc-guard") == [1]
+
+
+def test_writers_to_several_data_centers_are_a_problem_until_this_one_is_named(tmp_path):
+    with AdapterCluster(tmp_path, size=1) as cluster:
+        client = Client(cluster.api)
+        client.get("kv/db", dc="west")
+        for name, is_problem in [("east", False), ("", False), ("East", False), ("west", True)]:
+            assert client.put("kv/db", "kept", dc=name).json is True
+            assert ("datacenters_mixed" in str(cluster.call("cluster/problems"))) == is_problem
+
+        cluster.kill_member(0)
+        cluster.flags = ["--consul-datacenter=east"]
+        cluster.start()
+        for send in [client.put, client.delete, client.get]:
+            reply = send("kv/db", dc="west")
+            assert (reply.status, b"No path to datacenter" in reply.body) == (500, True)
+        assert client.get("kv/db", raw="", dc="east").body == client.get("kv/db", raw="").body == b"kept"
+        assert client.get("status/leader", dc="west").status == 500
+        assert client.get("agent/self", dc="west").json["Config"]["Datacenter"] == "east"
+
+
+def test_a_repeated_registration_keeps_a_failed_or_expired_check(cluster):
+    client = Client(cluster.api)
+    for port, ttl in [(1, "1h"), (2, "1s")]:
+        client.register("pc-keep", port, Check={"TTL": ttl})
+    client.put("agent/check/fail/service:pc-keep-1", note="disk full")
+    eventually(lambda: client.ports("pc-keep", passing=1), [])
+
+    for port in [1, 2]:
+        client.register("pc-keep", port, Check={"TTL": "2h", "Status": "passing"})
+    checks = client.get("health/checks/pc-keep").json
+    assert [(check["Status"], check["Output"]) for check in checks] == [("critical", "disk full"), ("critical", "")]
+
+
+def test_a_check_follows_redirects_only_on_its_own_host(cluster):
+    web = cluster.service("v1")
+    broken = cluster.service("v1", host=web.host)
+    foreign = cluster.service("v1")
+    broken.health = 500
+
+    def to(url):
+        return {"HTTP": f"http://{web.address}/to/{url}"}
+
+    good = [to("/health"), to("/to//health"), to(f"http://{foreign.address}/health")]
+    bad = [to(f"http://{broken.address}/health"), to("/to/" * 10 + "/"), to("/health") | {"DisableRedirects": True}]
+    expect_checks(Client(cluster.api, source=web.host), "pc-redirect", good, bad)
+    assert foreign.checks == []
+
+
+def test_a_check_is_critical_after_its_number_of_failures(cluster):
+    web = cluster.service("v1")
+    client = Client(cluster.api, source=web.host)
+    check = {"HTTP": f"http://{web.address}/health", "Interval": "1s", "FailuresBeforeCritical": 3}
+    client.register("pc-streak", 1, Check=check)
+    eventually(lambda: client.ports("pc-streak", passing=1), [1])
+
+    web.checks.clear()
+    web.health = 500
+    eventually(lambda: client.ports("pc-streak", passing=1), [])
+    assert len(web.checks) >= 3
+
+
+def test_a_service_without_a_port_is_listed_and_never_routed(cluster):
+    client = Client(cluster.api)
+    for name, port in [("b", 0), ("a", None), ("b", None)]:
+        client.register("pc-worker", port, ID=name)
+
+    entries = client.get("health/service/pc-worker", passing=1).json
+    assert [(entry["Service"]["ID"], entry["Service"]["Port"]) for entry in entries] == [("a", 0), ("b", 0)]
+    assert [(node["weight"], node["not_serving"]) for node in cluster.nodes("pc-worker").values()] == [(0, True)] * 2
+    assert json.loads(launcher.fetch(cluster.api, "/nacos/v1/ns/instance/list?serviceName=pc-worker"))["hosts"] == []
+
+    client.register("pc-worker", 1, ID="a")
+    client.put("agent/service/deregister/b")
+    assert client.ports("pc-worker") == [1]
+
+
+def test_machines_and_members_have_consuls_fields(cluster):
+    client = Client(cluster.api)
+    host = client.source
+    client.register("pc-machine", 1, tagged_addresses={"wan": {"address": host, "port": 2}})
+    assert client.get("agent/service/pc-machine-1").json["TaggedAddresses"] == {"wan": {"Address": host, "Port": 2}}
+
+    node = client.get(f"catalog/node/{host}").json
+    assert (node["Node"]["TaggedAddresses"], list(node["Services"])) == ({"lan": host, "wan": host}, ["pc-machine-1"])
+    assert [check["CheckID"] for check in client.get(f"health/node/{host}").json] == ["serfHealth"]
+    assert client.get("catalog/node/unknown").json is None
+    assert [entry["Node"] for entry in client.get("catalog/service/consul").json] == cluster.hosts
+
+    own = client.get("agent/self").json
+    assert own["Config"]["Version"]
+    assert own["Member"] in client.get("agent/members").json
+    scoped = Client(cluster.api, cluster.token("pc-machine", "read", "--ns", "pc-nothing"))
+    assert (scoped.get("catalog/nodes").json, scoped.get(f"catalog/node/{host}").json) == ([], None)
+
+
+def test_a_gateway_forwards_hundreds_of_watches_beside_other_requests(cluster):
+    host, gateway = cluster.gateway("pc-watches")
+    client = Client(f"{host}:{ADMIN_PORT}")
+    client.put("kv/watched", "old")
+    index = client.get("kv/watched").revision
+
+    count = min(400, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 8)
+    watches = [client.send("GET", "kv/watched", index=index, raw="") for _ in range(count)]
+    assert client.put("kv/watched", "new").json is True
+    assert {watch().body for watch in watches} == {b"new"}
+    gateway.terminate()
+
+
+def test_an_index_moves_only_with_its_own_records_also_beyond_the_feed(tmp_path):
+    with AdapterCluster(tmp_path, "--feed-ring=16", size=1) as cluster:
+        client = Client(cluster.api)
+        client.put("kv/app/a")
+        client.put("kv/app/b")
+        client.register("web", 1, Meta={"version": "v1"})
+
+        def outrun_the_feed():
+            for number in range(20):
+                client.put("kv/other", str(number))
+
+        for path, query, change in [
+            ("kv/app/", {"recurse": ""}, lambda: client.delete("kv/app/a")),
+            ("kv/missing", {}, lambda: client.put("kv/missing")),
+            ("health/service/web", {}, lambda: cluster.ctl("split", "set", "web", "v1=100")),
+        ]:
+            index = client.get(path, **query).revision
+            outrun_the_feed()
+            assert client.get(path, index=index, wait="50ms", **query).revision == index
+            assert client.get(path, **query).revision == index
+
+            change()
+            outrun_the_feed()
+            assert client.get(path, index=index, **query).revision > index

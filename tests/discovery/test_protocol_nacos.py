@@ -5,6 +5,7 @@ import json
 import re
 import subprocess
 import time
+from contextlib import closing
 
 import pytest
 import requests
@@ -18,8 +19,8 @@ GO_CLIENT = "Nacos-Go-Client:v2.2.7"
 RELAYED = "x-kenger-plaintext-client"
 
 
-def call(cluster, method, path, token=ADMIN_TOKEN, headers=None, member=0, **fields):
-    url = f"{cluster.urls[member]}/nacos/v1/{path}?accessToken={token}"
+def call(cluster, method, path, token=ADMIN_TOKEN, headers=None, member=0, api="v1", **fields):
+    url = f"{cluster.urls[member]}/nacos/{api}/{path}?accessToken={token}"
     return requests.request(method, url, data=fields, headers=headers, timeout=TIMEOUT_SECONDS)
 
 
@@ -296,3 +297,130 @@ def test_a_provider_that_ended_while_its_member_was_down_is_removed_before_its_l
         eventually(lambda: len(cluster.nodes("web")), 1)
         assert listed(cluster, "web", "healthy") == {alive.port: True}
         assert listed(cluster, "firewalled", "healthy") == {81: True}
+
+
+def test_a_request_for_a_beta_or_a_tag_leaves_the_live_configuration(cluster):
+    name = {"dataId": "p-live", "group": "g"}
+    assert call(cluster, "POST", "cs/configs", **name, content="live", tag="", beta="false", appName="a", desc="b").ok
+    for option in ["beta", "tag", "grayName", "delType", "import", "export"]:
+        for method in ["DELETE", "POST", "GET"]:
+            response = call(cluster, method, "cs/configs", **name, content="other", **{option: "true"})
+            assert (response.status_code, f'"{option}"' in response.text) == (501, True)
+    assert call(cluster, "DELETE", "cs/config", api="v2", **name, tag="a").status_code == 501
+    assert call(cluster, "POST", "cs/configs", headers={"betaIps": IP}, **name, content="other").status_code == 501
+
+    with Connection(cluster.hosts[0]) as client:
+        assert client.call("ConfigRemoveRequest", **name, tag="a")["errorCode"] == 501
+        assert not client.call("ConfigPublishRequest", **name, content="b", additionMap={"betaIps": IP})["success"]
+        assert client.call("ConfigQueryRequest", **name, tag="")["content"] == "live"
+
+
+def test_a_drain_outlasts_a_closed_connection_but_not_a_closed_port(cluster):
+    drained, zero, serving = providers = [cluster.service("v1") for _ in range(3)]
+
+    def register_all(client):
+        for provider in providers:
+            assert client.register("p-drain", ip=provider.host, port=provider.port)["success"]
+
+    with Connection(cluster.hosts[0]) as client:
+        register_all(client)
+        cluster.drain("p-drain", drained.host, drained.port)
+        cluster.ctl("node", "weight", "p-drain", zero.address, "0")
+    eventually(lambda: serving.address not in cluster.nodes("p-drain"))
+
+    with Connection(cluster.hosts[1]) as client:
+        register_all(client)
+        assert list(listed(cluster, "p-drain")) == [serving.port]
+    drained.close()
+    eventually(lambda: drained.address not in cluster.nodes("p-drain"))
+
+    with Connection(cluster.hosts[2]) as client:
+        register_all(client)
+        assert set(listed(cluster, "p-drain")) == {drained.port, serving.port}
+
+
+def test_no_registration_changes_the_ratio_that_an_operator_has_set(cluster):
+    def set_weight(weight):
+        return cluster.ctl("node", "weight", "p-ratio", f"{IP}:81", weight)
+
+    def restart_around(change):
+        call(cluster, "DELETE", "ns/instance", serviceName="p-ratio", ip=IP, port=81)
+        change()
+        for port in [82, 81]:
+            register(cluster, "p-ratio", port, weight=100)
+
+    for port in [81, 82]:
+        register(cluster, "p-ratio", port, weight=100)
+    assert "gets 0.9% of the traffic" in set_weight("90")
+    assert "gets 33.3% of the traffic" in set_weight("5000")
+    restart_around(lambda: register(cluster, "p-ratio", 83, weight=1_000))
+    assert node_weights(cluster, "p-ratio") == [5_000, 10_000, 10_000]
+
+    set_weight("default")
+    eventually(lambda: node_weights(cluster, "p-ratio"), [1_000, 1_000, 10_000])
+    set_weight("2000")
+    restart_around(lambda: call(cluster, "DELETE", "ns/instance", serviceName="p-ratio", ip=IP, port=83))
+    register(cluster, "p-ratio", 84, weight=50)
+    assert node_weights(cluster, "p-ratio") == [2_000, 1_000, 500]
+
+
+def test_health_urls_need_no_token_and_readiness_needs_a_leader(cluster, tmp_path):
+    assert call(cluster, "GET", "console/health/readiness", "").text == "OK"
+    assert call(cluster, "GET", "console/health/liveness", "", api="v2").json()["code"] == 0
+    assert call(cluster, "GET", "health", "", api="actuator").json() == {"status": "UP"}
+    assert call(cluster, "GET", "console/server/state", "").json()["standalone_mode"] == "cluster"
+
+    with closing(AdapterCluster(tmp_path)) as alone:
+        alone.start_member(0)
+        eventually(lambda: call(alone, "GET", "console/health/liveness", "").text, "OK")
+        assert call(alone, "GET", "console/health/readiness", "").status_code == 503
+
+
+def test_a_service_has_metadata_and_a_protection_threshold(cluster):
+    token = cluster.token("p-service", "register", "--ns", "p-service", "--read-config", "nacos/")
+
+    def service(method, name="p-service", token=token, **fields):
+        return call(cluster, method, "ns/service", token, serviceName=name, **fields)
+
+    assert [service(method).status_code for method in ["GET", "PUT", "DELETE"]] == [400] * 3
+    assert service("POST", "p-not-own").status_code == 403
+    assert service("POST", "p-not-own", ADMIN_TOKEN).ok
+    assert service("POST", selector='{"type":"label","expression":"a"}').status_code == 501
+    assert service("POST", protectThreshold=0.3, metadata="a=b", selector='{"type":"none"}').text == "ok"
+    assert service("POST").status_code == 400
+    assert service("GET").json().items() >= {"protectThreshold": 0.3, "metadata": {"a": "b"}}.items()
+    assert call(cluster, "GET", "ns/service/list", token).json()["doms"] == ["p-service"]
+
+    for port in [81, 82]:
+        register(cluster, "p-service", port, healthy=port == 81)
+    assert listed(cluster, "p-service", "healthy") == {81: True, 82: False}
+    assert service("PUT", protectThreshold=0.5).ok
+    assert listed(cluster, "p-service", "healthy") == {81: True, 82: True}
+
+    for port in [81, 82]:
+        assert service("DELETE").status_code == 400
+        call(cluster, "DELETE", "ns/instance", serviceName="p-service", ip=IP, port=port)
+    assert (service("DELETE").text, service("GET").status_code) == ("ok", 400)
+
+
+def test_version_2_has_the_operations_of_version_1(cluster):
+    def v2(method, path, code=0, **fields):
+        body = call(cluster, method, path, api="v2", namespaceId="p-v2", **fields).json()
+        assert body["code"] == code, body
+        return body["data"]
+
+    instance = {"serviceName": "web", "ip": IP, "port": 81, "clusterName": "a"}
+    assert v2("POST", "ns/instance", **instance) == v2("PUT", "ns/instance", **instance, weight=2) == "ok"
+    assert v2("GET", "ns/instance", **instance)["weight"] == 2
+    assert [len(v2("GET", "ns/instance/list", serviceName="web", clusterName=name)["hosts"]) for name in "ab"] == [1, 0]
+    assert v2("GET", "ns/service/list") == {"count": 1, "services": ["web"]}
+    assert list(v2("GET", "ns/service", serviceName="web")["clusterMap"]) == ["a"]
+    v2("DELETE", "ns/instance", **instance)
+    v2("GET", "ns/instance", 21_003, **instance)
+
+    name = {"dataId": "a", "group": "g"}
+    assert v2("POST", "cs/config", **name, content="text") is True
+    assert v2("GET", "cs/config", **name) == call(cluster, "GET", "cs/configs", tenant="p-v2", **name).text == "text"
+    v2("DELETE", "cs/config", 10_001, token="wrong", **name)
+    assert v2("DELETE", "cs/config", **name) is True
+    v2("GET", "cs/config", 20_004, **name)

@@ -45,9 +45,9 @@ impl Adapter {
         }
     }
 
-    fn handler(self, registry: &Registry) -> Arc<dyn HttpAdapter> {
+    fn handler(self, registry: &Registry, datacenter: Option<String>) -> Arc<dyn HttpAdapter> {
         match self {
-            Self::Consul => Arc::new(Consul::new(registry.clone())),
+            Self::Consul => Arc::new(Consul::new(registry.clone(), datacenter)),
             Self::Envoy => Arc::new(Polled::Envoy),
             Self::Nacos => Arc::new(Nacos::new(registry.clone())),
             Self::Prometheus => Arc::new(Polled::Prometheus),
@@ -79,10 +79,11 @@ pub struct Listeners {
 }
 
 /// Serves the API and the `enabled` adapters until the member is stopping and all connections are closed.
-pub async fn serve(listeners: Listeners, api: Api, enabled: BTreeSet<Adapter>) {
+/// `datacenter` is the only one that Consul's clients may name.
+pub async fn serve(listeners: Listeners, api: Api, enabled: BTreeSet<Adapter>, datacenter: Option<String>) {
     let registry = Registry::new(api.clone());
     let handlers = Adapter::ALL.map(|adapter| {
-        let handler = adapter.handler(&registry);
+        let handler = adapter.handler(&registry, datacenter.clone());
         if enabled.contains(&adapter) { handler } else { Arc::new(Disabled { adapter, handler }) }
     });
 

@@ -1,6 +1,8 @@
 //! The properties of a node that depend on the other nodes of its namespace: the scale of its weight, and whether it gets HTTP
 //! requests. A registration sets them, and the leader corrects them when the others change.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,19 +22,48 @@ const WRITES_MAX: usize = 32;
 pub(crate) struct Neighbours {
     heaviest: ClientWeight,
     has_http: bool,
+    /// The weights in use, if an operator has set one. It is relative to them, so their scale must not change.
+    pinned: BTreeMap<ClientWeight, Weight>,
 }
 
 impl Neighbours {
-    pub(crate) fn new<'a>(nodes: impl Iterator<Item = &'a Arc<NodeRecord>>) -> Self {
-        nodes.fold(Self::default(), |all, node| Self {
-            heaviest: all.heaviest.max(scaled_weight(node).unwrap_or_default()),
-            has_http: all.has_http || !dubbo::is_application(&node.metadata),
-        })
+    /// `nodes` may be a sample of the namespace.
+    pub(crate) fn new<'a>(
+        view: &View,
+        namespace: &NamespaceRecord,
+        nodes: impl Iterator<Item = &'a Arc<NodeRecord>>,
+    ) -> Self {
+        let mut all = Self::default();
+        for node in nodes {
+            all.heaviest = all.heaviest.max(scaled_weight(node).unwrap_or_default());
+            all.has_http |= !dubbo::is_application(&node.metadata);
+        }
+
+        // An operator's weight returns with a restarted node.
+        let is_set = |node: &&Arc<NodeRecord>| node.weight_override > Some(Weight::ZERO);
+        let known = || view.departed_nodes(namespace.id).filter(is_set).chain(view.nodes(namespace));
+        if known().any(|node| is_set(&node)) {
+            for node in
+                known().filter(|node| node.declared.opaque.is_some() && node.registered_weight > Weight::ZERO)
+            {
+                let weight = node.registered_weight;
+                all.pinned.insert(scaled_weight(node).unwrap_or(weight.into()), weight);
+            }
+        }
+        all
     }
 
     /// Completes the data of a node, and returns its weight.
     pub(crate) fn fit(&self, weight: ClientWeight, metadata: &Metadata, data: &mut NodeData) -> Weight {
-        let scaled = weight.beside(self.heaviest);
+        // The best reference has the same weight, or else was neither capped nor much rounded.
+        let pinned = self
+            .pinned
+            .iter()
+            .max_by_key(|&(&client, &node)| (client == weight, node < Weight::MAX, node, Reverse(client)));
+        let scaled = match pinned {
+            Some((client, node)) => weight.beside(*client, *node),
+            None => weight.beside(self.heaviest.max(Weight::MAX.into()), Weight::MAX),
+        };
         data.weight = (weight != ClientWeight::from(scaled)).then_some(weight);
         data.rpc_only = self.has_http && data.nacos.is_some() && dubbo::is_application(metadata);
         scaled
@@ -41,11 +72,8 @@ impl Neighbours {
 
 /// Avoids parsing the data of most nodes.
 fn scaled_weight(node: &NodeRecord) -> Option<ClientWeight> {
-    node.declared
-        .opaque
-        .as_ref()
-        .filter(|json| json.contains(r#""weight":"#))
-        .and_then(|_| NodeData::of(node).weight)
+    node.declared.opaque.as_ref().filter(|json| json.contains(r#""weight":"#))?;
+    NodeData::of(node).weight
 }
 
 /// Never returns.
@@ -67,7 +95,7 @@ pub(crate) async fn run(registry: Registry) {
 }
 
 fn corrections<'a>(view: &'a View, namespace: &NamespaceRecord) -> Vec<(&'a NodeRecord, Weight, NodeData)> {
-    let neighbours = Neighbours::new(view.nodes(namespace));
+    let neighbours = Neighbours::new(view, namespace, view.nodes(namespace));
     let correction = |node: &'a Arc<NodeRecord>| {
         let mut data = NodeData::of(node);
         let before = (node.registered_weight, data.rpc_only);

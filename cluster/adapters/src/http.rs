@@ -13,7 +13,7 @@ use kenger_types::{ApiError, ErrorCode, parse};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// The parameters of a query string or a form. Unknown ones are ignored.
+/// The parameters of a query string or a form.
 #[derive(Debug, Default)]
 pub(crate) struct Params(Vec<(String, String)>);
 
@@ -31,16 +31,13 @@ impl Params {
         self.0.iter().any(|(key, _)| key == name)
     }
 
-    pub(crate) fn except(&self, names: &[&str]) -> Vec<&(String, String)> {
-        self.0.iter().filter(|(name, _)| !names.contains(&name.as_str())).collect()
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// Returns the values that are not empty.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.0
-            .iter()
-            .filter(move |(key, value)| key == name && !value.is_empty())
-            .map(|(_, value)| value.as_str())
+        self.iter().filter(move |(key, value)| *key == name && !value.is_empty()).map(|(_, value)| value)
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {

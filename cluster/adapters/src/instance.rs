@@ -12,8 +12,7 @@ pub(crate) struct Instance<'a> {
     pub(crate) data: NodeData,
     /// See [`effective_weights`].
     pub(crate) weight: Weight,
-    /// The same share, as a whole number for Nacos's and Consul's clients.
-    pub(crate) listed_weight: u32,
+    listed_weight: u32,
     /// The split has no share for its version.
     lacks_share: bool,
 }
@@ -45,14 +44,24 @@ impl Instance<'_> {
             || self.is_held()
     }
 
+    /// Returns its share as a whole number for Nacos's and Consul's clients; without a share, what it has registered.
+    pub(crate) fn listed_weight(&self) -> u32 {
+        if self.takes_traffic() { self.listed_weight } else { self.client_weight().get().ceil() as u32 }
+    }
+
     pub(crate) fn client_weight(&self) -> ClientWeight {
         self.data.client_weight(self.node)
     }
 }
 
+/// Returns the nodes that clients can connect to.
+pub(crate) fn instances<'a>(view: &'a View, namespace: &NamespaceRecord) -> Vec<Instance<'a>> {
+    with_portless(view, namespace).into_iter().filter(|instance| !instance.data.lacks_port()).collect()
+}
+
 /// Returns the registered nodes, ordered by host and port, and then the persistent ones that have expired, unless they
 /// have asked to be removed after a failure.
-pub(crate) fn instances<'a>(view: &'a View, namespace: &NamespaceRecord) -> Vec<Instance<'a>> {
+pub(crate) fn with_portless<'a>(view: &'a View, namespace: &NamespaceRecord) -> Vec<Instance<'a>> {
     let split = namespace.split.as_deref();
     let instance = |node: &'a NodeRecord| Instance {
         node,

@@ -57,12 +57,21 @@ pub(crate) struct ConsulOrigin {
     pub(crate) agent: Host,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) tags: Vec<String>,
-    /// As the client has sent them. Some frameworks keep their endpoints here.
+    /// Some frameworks keep their endpoints here.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) tagged_addresses: Map<String, Value>,
+    /// The node's port is a placeholder, and only Consul's clients see the node. From schema V6 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) lacks_port: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) tag_override: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) warning_weight: Option<u16>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) maintenance_reason: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Check {
     pub(crate) id: String,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -77,12 +86,20 @@ pub(crate) struct Check {
     /// It was registered on its own, and outlasts a registration of its service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) standalone: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) notes: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) output: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) thresholds: Thresholds,
 }
 
-impl Check {
-    pub(crate) fn new(id: String, probe: Option<Probe>, status: Status) -> Self {
-        Self { id, name: String::new(), probe, status, deregister_after_ms: None, standalone: false }
-    }
+/// The numbers of successes or failures in a row after which a probed check gets each status.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Thresholds {
+    pub(crate) passing: u32,
+    pub(crate) warning: u32,
+    pub(crate) critical: u32,
 }
 
 /// A check that the leader runs. It has no host, because it can only go to the node's own.
@@ -117,11 +134,17 @@ pub(crate) struct HttpProbe {
     pub(crate) head: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) headers: Vec<(String, String)>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) disable_redirects: bool,
+    /// Applies after a redirect from HTTP to HTTPS.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) skip_verify: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Status {
+    #[default]
     Passing,
     Warning,
     /// The node or its machine has said that it does not work.
@@ -160,9 +183,13 @@ impl NodeData {
 
     pub(crate) fn declared(&self) -> Declared {
         Declared {
-            is_not_serving: self.rpc_only || self.is_down(),
+            is_not_serving: self.rpc_only || self.lacks_port() || self.is_down(),
             opaque: serde_json::to_string(self).ok().map(Into::into),
         }
+    }
+
+    pub(crate) fn lacks_port(&self) -> bool {
+        self.consul.as_ref().is_some_and(|origin| origin.lacks_port)
     }
 
     pub(crate) fn is_down(&self) -> bool {

@@ -55,10 +55,10 @@ impl Registration {
         data.metadata = oversized;
 
         let neighbours = principal.peek().and_then(|view| {
-            let nodes = view.nodes(view.namespace(&address.ns).ok()??).take(NEIGHBOURS_MAX);
-            Some(Neighbours::new(
-                nodes.filter(|node| (&node.host, node.port) != (&address.host, address.port)),
-            ))
+            let namespace = view.namespace(&address.ns).ok()??;
+            let others =
+                view.nodes(namespace).filter(|node| (&node.host, node.port) != (&address.host, address.port));
+            Some(Neighbours::new(&view, namespace, others.take(NEIGHBOURS_MAX)))
         });
         let weight = neighbours.unwrap_or_default().fit(weight, &metadata, &mut data);
 
@@ -75,11 +75,6 @@ impl Registration {
     }
 }
 
-/// Reads a weight in Consul's range.
-pub(crate) fn weight(field: &str, weight: f64) -> Result<ClientWeight> {
-    ClientWeight::new(field, weight, u16::MAX)
-}
-
 pub(crate) fn ttl(field: &str, seconds: u64) -> Result<TtlSeconds> {
     TtlSeconds::try_from(i64::try_from(seconds).unwrap_or(i64::MAX))
         .map_err(|error| ApiError::invalid(field, error))
@@ -88,6 +83,11 @@ pub(crate) fn ttl(field: &str, seconds: u64) -> Result<TtlSeconds> {
 /// Also accepts an IPv6 address in brackets.
 pub(crate) fn host(field: &str, text: &str) -> Result<Host> {
     parsed(field, text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text))
+}
+
+/// For a Consul agent, localhost is the service's own machine.
+pub(crate) fn is_own_host(named: &Host, own: &Host) -> bool {
+    named == own || ["localhost", "127.0.0.1", "::1", "0.0.0.0"].contains(&named.as_str())
 }
 
 /// Also accepts values that are not text.

@@ -4,7 +4,7 @@
 //! ours, all are scaled down by the same factor.
 
 use kenger_api::adapter::Result;
-use kenger_types::limits::{WEIGHT_DEFAULT, WEIGHT_MAX};
+use kenger_types::limits::WEIGHT_DEFAULT;
 use kenger_types::{ApiError, Weight};
 use serde::{Deserialize, Serialize};
 
@@ -27,10 +27,10 @@ impl ClientWeight {
         f64::from(self.0) / f64::from(SCALE)
     }
 
-    /// Returns the node's weight in a namespace with this heaviest node. A positive weight stays positive.
-    pub(crate) fn beside(self, heaviest: Self) -> Weight {
-        let top = i64::from(heaviest.max(self).max(Weight::MAX.into()).0);
-        let scaled = (i64::from(self.0) * i64::from(WEIGHT_MAX) + top / 2) / top;
+    /// Returns the node's weight on the scale on which `reference` has `its_weight`. A positive weight stays positive.
+    pub(crate) fn beside(self, reference: Self, its_weight: Weight) -> Weight {
+        let reference = i64::from(reference.0.max(1));
+        let scaled = (i64::from(self.0) * i64::from(its_weight.get()) + reference / 2) / reference;
         Weight::try_from(scaled.max((self.0 > 0).into())).unwrap_or(Weight::MAX)
     }
 }
@@ -57,10 +57,15 @@ mod tests {
     #[test]
     fn weights_are_scaled_and_bounded() {
         let scaled = |value, heaviest| {
-            ClientWeight::new("weight", value, 10_000).ok().map(|it| it.beside(ClientWeight(heaviest)).get())
+            ClientWeight::new("weight", value, 10_000)
+                .ok()
+                .map(|it| it.beside(ClientWeight(heaviest), Weight::MAX).get())
         };
-        assert_eq!([0.0, 0.001, 0.29, 1.0, 100.0].map(|it| scaled(it, 0)), [0, 1, 29, 100, 10_000].map(Some));
+        assert_eq!(
+            [0.0, 0.001, 0.29, 1.0, 100.0].map(|it| scaled(it, 10_000)),
+            [0, 1, 29, 100, 10_000].map(Some)
+        );
         assert_eq!([0.0, 0.01, 1.0, 500.0].map(|it| scaled(it, 50_000)), [0, 1, 20, 10_000].map(Some));
-        assert_eq!([-1.0, 10_000.1, f64::NAN, f64::INFINITY].map(|it| scaled(it, 0)), [None; 4]);
+        assert_eq!([-1.0, 10_000.1, f64::NAN, f64::INFINITY].map(|it| scaled(it, 10_000)), [None; 4]);
     }
 }

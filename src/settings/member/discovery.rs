@@ -11,6 +11,7 @@ use crate::settings::reader::{Reader, is_off, parse};
 #[derive(Debug)]
 pub(crate) struct Discovery {
     pub(crate) adapters: BTreeSet<Adapter>,
+    pub(crate) consul_datacenter: Option<String>,
     /// `HOST:PORT` for Nacos clients from 2.0 on.
     pub(crate) listen_nacos_grpc: Option<String>,
     pub(crate) dns: Option<dns::Config>,
@@ -24,6 +25,11 @@ pub(super) fn read(r: &mut Reader, listen_api: &str) -> Discovery {
         .default_text("off")
         .list("LIST", |text| if is_off(text) { Ok(None) } else { parse(text).map(Some) });
     let adapters: BTreeSet<_> = adapters.into_iter().flatten().collect();
+    let consul_datacenter = r
+        .setting("consul_datacenter")
+        .help("Name of this data center for Consul clients. Requests for another one are rejected. Give all members the same")
+        .default_text("any name is accepted")
+        .optional("NAME", |name| Ok(name.to_ascii_lowercase()));
     let grpc = r
         .setting("listen_nacos_grpc")
         .help("Address for Nacos clients from 2.0 on, if the nacos adapter is on")
@@ -39,7 +45,8 @@ pub(super) fn read(r: &mut Reader, listen_api: &str) -> Discovery {
             &format!("is needed, because {listen_api} has no port {GRPC_PORT_OFFSET} above it"),
         );
     }
-    Discovery { adapters, listen_nacos_grpc, dns: crate::settings::dns::read(r, "listen_dns") }
+    let dns = crate::settings::dns::read(r, "listen_dns");
+    Discovery { adapters, consul_datacenter, listen_nacos_grpc, dns }
 }
 
 pub(super) fn anonymous_access(r: &mut Reader) -> Option<AnonymousAccess> {

@@ -4,7 +4,7 @@
 //! The result of each check is stored with its node, so a new leader continues where the last one has stopped.
 
 pub(crate) mod orphans;
-mod probe;
+pub(crate) mod probe;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::node_data::{Check, NodeData};
+use crate::node_data::{Check, NodeData, Status};
 use crate::registration::PERSISTENT_TTL_SECONDS;
 
 /// Maximum number of probes in flight. Each takes a file descriptor.
@@ -113,6 +113,8 @@ struct Current {
 struct Schedule {
     due_at: HashMap<String, Instant>,
     failing_since: HashMap<String, Instant>,
+    /// Whether the last probe has failed, and how many in a row had that outcome.
+    streaks: HashMap<String, (bool, u32)>,
 }
 
 impl Supervised {
@@ -163,11 +165,11 @@ impl Supervised {
                 if check.status.is_unreachable() { &self.probes.unreachable } else { &self.probes.reachable };
             let _turn = permits.by_namespace.take(node.ns_id).await;
             let _permit = permits.all.acquire().await.ok()?;
-            Some((index, check.status.after(probe::run(&node.host, check.probe.as_ref()?).await)))
+            Some((index, probe::run(&node.host, check.probe.clone()?).await))
         };
         let mut checked = data.clone();
-        for (index, status) in join_all(due.into_iter().map(run)).await.into_iter().flatten() {
-            checked.checks[index].status = status;
+        for (index, result) in join_all(due.into_iter().map(run)).await.into_iter().flatten() {
+            checked.checks[index].status = schedule.record(&data.checks[index], result);
         }
 
         let stored = match has_expired {
@@ -184,6 +186,21 @@ impl Supervised {
 }
 
 impl Schedule {
+    /// Returns the status after a probe. As in Consul, the first result counts immediately.
+    fn record(&mut self, check: &Check, result: Status) -> Status {
+        let has_failed = result.is_failing();
+        let streak = self.streaks.entry(check.id.clone()).or_insert((has_failed, u32::MAX));
+        let count = if streak.0 == has_failed { streak.1.saturating_add(1) } else { 1 };
+        *streak = (has_failed, count);
+
+        match has_failed {
+            false if count >= check.thresholds.passing => result,
+            true if count >= check.thresholds.critical => check.status.after(result),
+            true if count >= check.thresholds.warning && !check.status.is_failing() => Status::Warning,
+            _ => check.status,
+        }
+    }
+
     fn take_due<'a>(&mut self, data: &'a NodeData) -> Vec<(usize, &'a Check)> {
         let now = Instant::now();
         let mut due = Vec::new();
@@ -212,5 +229,25 @@ impl Schedule {
             }
         }
         is_overdue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Status::{Critical, Passing, Warning};
+    use super::*;
+    use crate::node_data::Thresholds;
+
+    #[test]
+    fn only_results_in_a_row_reach_a_threshold() {
+        let thresholds = Thresholds { passing: 2, warning: 2, critical: 3 };
+        let mut check = Check { thresholds, status: Critical, ..Check::default() };
+        let mut schedule = Schedule::default();
+
+        let statuses = [1, 0, 1, 0, 0, 0, 1, 0, 0, 1, 1].map(|is_up| {
+            check.status = schedule.record(&check, if is_up == 1 { Passing } else { Critical });
+            check.status
+        });
+        assert_eq!(statuses[..], [&[Passing; 4][..], &[Warning], &[Critical; 5], &[Passing]].concat());
     }
 }

@@ -1,16 +1,14 @@
 //! Removes Nacos instances whose process has ended while their member was down or hung, so that nobody saw their gRPC
 //! connection close. Their leases would keep them listed for a minute.
 
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use kenger_api::adapter::Registry;
 use kenger_cluster::state::NodeRecord;
-use kenger_types::Weight;
 use tokio::time::{sleep, timeout};
 
-use super::probe;
+use super::probe::is_listening;
 use crate::node_data::NodeData;
 
 /// Maximum number of namespaces that are probed concurrently, each with one connection.
@@ -18,7 +16,6 @@ pub(crate) const PROBES_MAX: usize = 16;
 const TICK: Duration = Duration::from_secs(1);
 /// A connection renews its leases every five seconds.
 const SILENT_TICKS: u64 = 6;
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Never returns.
@@ -36,7 +33,7 @@ pub(crate) async fn run(registry: Registry) {
         for namespace in view.namespaces() {
             let nodes = view.nodes(namespace).map(|node| &**node);
             let (suspects, others): (Vec<_>, _) =
-                nodes.partition(|node| !heard.contains(&node.id) && is_removable(node));
+                nodes.partition(|node| !heard.contains(&node.id) && has_connection(node));
             if !suspects.is_empty() {
                 rounds.push(remove_dead(&registry, suspects, others));
             }
@@ -45,31 +42,24 @@ pub(crate) async fn run(registry: Registry) {
     }
 }
 
-/// A deregistration would end a drain or an operator's weight 0, and such nodes are not listed anyway.
-fn is_removable(node: &NodeRecord) -> bool {
-    !node.is_draining
-        && node.own_weight() > Weight::ZERO
-        && NodeData::of(node).nacos.is_some_and(|origin| origin.connection.is_some())
+fn has_connection(node: &NodeRecord) -> bool {
+    NodeData::of(node).nacos.is_some_and(|origin| origin.connection.is_some())
 }
 
 /// A firewall also refuses connections, so that counts only if another node of the service accepts them.
 async fn remove_dead(registry: &Registry, suspects: Vec<&NodeRecord>, others: Vec<&NodeRecord>) {
-    let connect = |node: &NodeRecord| {
-        let address = node.address();
-        timeout(CONNECT_TIMEOUT, async move { probe::connect(&address.host, address.port).await })
-    };
     let mut dead = Vec::new();
     let mut is_reachable = false;
     let probes = async {
         for node in suspects {
-            match connect(node).await {
-                Ok(Ok(_)) => is_reachable = true,
-                Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => dead.push(node),
-                _ => {}
+            match is_listening(node).await {
+                Some(true) => is_reachable = true,
+                Some(false) => dead.push(node),
+                None => {}
             }
         }
         for node in others {
-            is_reachable = is_reachable || (!dead.is_empty() && matches!(connect(node).await, Ok(Ok(_))));
+            is_reachable = is_reachable || (!dead.is_empty() && is_listening(node).await == Some(true));
         }
     };
     let _ = timeout(NAMESPACE_TIMEOUT, probes).await;

@@ -1,17 +1,18 @@
-//! Runs one TCP, HTTP or gRPC check. It follows no redirect and reads no HTTP body.
+//! Runs one TCP, HTTP or gRPC check. It connects only to the node's own host, and reads no HTTP body.
 
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use axum::body::Body;
-use hyper::header::{CONNECTION, HOST, HeaderValue, USER_AGENT};
-use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
+use axum::body::Bytes;
+use hyper::header::{CONNECTION, LOCATION};
+use hyper::{Method, Request};
+use kenger_cluster::state::NodeRecord;
 use kenger_grpc::Channel;
-use kenger_outbound::{BoxStream, system_roots};
+use kenger_outbound::{BoxStream, HttpClient, system_roots};
 use kenger_tls::Verifier;
 use kenger_types::log::THROTTLED;
 use kenger_types::policy::GRPC_HEALTH_PATH;
@@ -21,46 +22,84 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
+use url::{Position, Url};
 
 use crate::node_data::{HttpProbe, Probe, Status, TlsProbe};
+use crate::registration;
 
+/// As in Consul, the redirects of one check end after this many requests.
+const REQUESTS_MAX: usize = 10;
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 const GRPC_SERVING: i32 = 1;
 /// The rest of a longer reply is ignored. The usual one has two bytes.
 const GRPC_REPLY_MAX_BYTES: usize = 1 << 10;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-pub(super) async fn run(host: &Host, probe: &Probe) -> Status {
-    let deadline = Instant::now() + Duration::from_millis(probe.timeout_ms);
-    let stream = match timeout_at(deadline, connect(host, probe.port)).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return Status::Critical,
-        Ok(Err(_)) | Err(_) => return Status::Unreachable,
-    };
+/// The result of a check, or the probe that follows its redirect.
+type Step = ControlFlow<Status, Probe>;
 
-    match timeout_at(deadline, exchange(Box::new(stream), &host.authority(probe.port), probe)).await {
-        Ok(Ok(status)) => status,
-        Ok(Err(_)) | Err(_) => Status::Critical,
+pub(super) async fn run(host: &Host, mut probe: Probe) -> Status {
+    let deadline = Instant::now() + Duration::from_millis(probe.timeout_ms);
+    for _ in 0..REQUESTS_MAX {
+        let stream = match timeout_at(deadline, connect(host, probe.port)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => break,
+            Ok(Err(_)) | Err(_) => return Status::Unreachable,
+        };
+        match timeout_at(deadline, exchange(Box::new(stream), host, &probe)).await {
+            Ok(Ok(Break(status))) => return status,
+            Ok(Ok(Continue(next))) => probe = next,
+            Ok(Err(_)) | Err(_) => break,
+        }
     }
+    Status::Critical
 }
 
-async fn exchange(mut stream: BoxStream, authority: &str, probe: &Probe) -> Result<Status> {
+async fn exchange(mut stream: BoxStream, host: &Host, probe: &Probe) -> Result<Step> {
+    let origin =
+        format!("{}://{}", if probe.tls.is_some() { "https" } else { "http" }, host.authority(probe.port));
     if let Some(tls) = &probe.tls {
         stream = handshake(stream, tls, probe.grpc.is_some()).await.inspect_err(|error| {
-            tracing::warn!(target: THROTTLED, %error, "the TLS handshake of a check of {authority} failed");
+            tracing::warn!(target: THROTTLED, %error, "the TLS handshake of a check of {origin} failed");
         })?;
     }
     if let Some(service) = &probe.grpc {
-        let scheme = if probe.tls.is_some() { "https" } else { "http" };
-        return grpc_health(stream, &format!("{scheme}://{authority}"), service.clone()).await;
+        return grpc_health(stream, &origin, service.clone()).await.map(Break);
     }
+    let Some(http) = &probe.http else { return Ok(Break(Status::Passing)) };
 
-    let Some(http) = &probe.http else { return Ok(Status::Passing) };
-    Ok(match request(stream, authority, http).await? {
-        StatusCode::TOO_MANY_REQUESTS => Status::Warning,
-        status if status.is_success() || status.is_redirection() => Status::Passing,
-        _ => Status::Critical,
-    })
+    let url = origin + &http.target;
+    let mut request = Request::builder().method(if http.head { Method::HEAD } else { Method::GET }).uri(&url);
+    for (name, value) in &http.headers {
+        request = request.header(name, value);
+    }
+    let request = request.header(CONNECTION, "close").body(Bytes::new())?;
+    let (response, _) = HttpClient::send_over(stream, request).await?;
+    match (response.status().as_u16(), response.headers().get(LOCATION)) {
+        (200..=299, _) => Ok(Break(Status::Passing)),
+        (429, _) => Ok(Break(Status::Warning)),
+        (301..=303 | 307 | 308, Some(location)) if !http.disable_redirects => {
+            redirect(host, probe.clone(), &Url::parse(&url)?.join(str::from_utf8(location.as_bytes())?)?)
+        }
+        _ => Ok(Break(Status::Critical)),
+    }
+}
+
+/// A redirect to another host, such as a login page, passes unseen: no client may make the leader send requests there.
+fn redirect(host: &Host, probe: Probe, url: &Url) -> Result<Step> {
+    let named = registration::host("Location", url.host_str().unwrap_or_default());
+    let Some(server_name) = named.ok().filter(|named| registration::is_own_host(named, host)) else {
+        return Ok(Break(Status::Passing));
+    };
+    let target = url[Position::BeforePath..Position::AfterQuery].to_owned();
+    let skip_verify = probe.http.as_ref().is_some_and(|http| http.skip_verify);
+    Ok(Continue(Probe {
+        port: url.port_or_known_default().unwrap_or_default().to_string().parse()?,
+        http: probe.http.map(|http| HttpProbe { target, ..http }),
+        tls: (url.scheme() == "https").then_some(probe.tls.unwrap_or(TlsProbe { server_name, skip_verify })),
+        ..probe
+    }))
 }
 
 async fn handshake(stream: BoxStream, tls: &TlsProbe, is_http2: bool) -> Result<BoxStream> {
@@ -88,35 +127,17 @@ async fn grpc_health(stream: BoxStream, origin: &str, service: String) -> Result
 }
 
 /// A name may resolve to an address that no node may have.
-pub(super) async fn connect(host: &Host, port: Port) -> io::Result<TcpStream> {
+async fn connect(host: &Host, port: Port) -> io::Result<TcpStream> {
     let addresses = lookup_host((host.as_str(), port.get())).await?;
     let allowed: Vec<SocketAddr> =
         addresses.filter(|address| check_node_address(address.ip()).is_ok()).collect();
     TcpStream::connect(&allowed[..]).await
 }
 
-async fn request(stream: BoxStream, authority: &str, probe: &HttpProbe) -> Result<StatusCode> {
-    let mut request =
-        Request::builder().method(if probe.head { Method::HEAD } else { Method::GET }).uri(&probe.target);
-    for (name, value) in &probe.headers {
-        request = request.header(name, value);
-    }
-    let mut request = request.body(Body::empty())?;
-    let headers = request.headers_mut();
-    headers.entry(HOST).or_insert(authority.parse()?);
-    headers
-        .entry(USER_AGENT)
-        .or_insert(HeaderValue::from_static(concat!("kenger/", env!("CARGO_PKG_VERSION"))));
-    headers.insert(CONNECTION, HeaderValue::from_static("close"));
-
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let connection = async {
-        // The response reports its error.
-        let _ = connection.await;
-        std::future::pending().await
-    };
-    tokio::select! {
-        response = sender.send_request(request) => Ok(response?.status()),
-        never = connection => never,
+/// Returns whether a node's port accepts or refuses connections; `None` if it cannot be reached.
+pub(crate) async fn is_listening(node: &NodeRecord) -> Option<bool> {
+    match timeout_at(Instant::now() + CONNECT_TIMEOUT, connect(&node.host, node.port)).await.ok()? {
+        Ok(_) => Some(true),
+        Err(error) => (error.kind() == io::ErrorKind::ConnectionRefused).then_some(false),
     }
 }

@@ -1,29 +1,41 @@
 //! The agent endpoints that change the services and checks of the client's machine.
 
-use kenger_api::adapter::{Freshness, Result};
+use std::ops::Range;
+
+use kenger_api::adapter::{Freshness, Result, View};
 use kenger_cluster::state::Schema;
+use kenger_types::api::NodeAddress;
 use kenger_types::{ApiError, ErrorCode};
 
 use super::Call;
 use super::definition::{self, CheckDefinition, ServiceDefinition};
 use super::index::{Found, Key, Reach};
-use crate::http;
 use crate::node_data::{NodeData, Probe, Status};
 use crate::registration::Registration;
+use crate::{http, names};
 
 /// A change starts over if the leader has stored the result of a check meanwhile.
 const ATTEMPTS_MAX: usize = 5;
+/// Above the ports that Linux assigns.
+const PLACEHOLDER_PORTS: Range<u16> = 61_000..65_000;
+/// The rest of a check's output, or of the reason for a maintenance, is dropped.
+const NOTE_MAX_CHARS: usize = 1_024;
 
 pub(super) async fn register(call: &Call<'_>) -> Result<()> {
-    let mut registration = definition::read::<ServiceDefinition>(call.body)?.registration(&call.agent)?;
+    let mut registration =
+        definition::read::<ServiceDefinition>("service", call.body)?.registration(&call.agent)?;
     let id = registration.data.consul.as_ref().map(|origin| origin.id.clone()).unwrap_or_default();
     let view = call.principal.read_for_write(Freshness::Linearizable).await?;
-    let before = call.index.find(&view, &call.principal, &call.agent, &Key::Service(id), Reach::Nobody);
+    let before =
+        call.index.find(&view, &call.principal, &call.agent, &Key::Service(id.clone()), Reach::Nobody);
 
+    if registration.data.lacks_port() {
+        registration.address = placeholder(&view, &registration.address, &id, before.as_ref())?;
+    }
     let address = registration.address.clone();
-    if let Some(before) = before.as_ref().filter(|it| it.node.address() == address) {
+    if let Some(before) = before.as_ref().filter(|it| it.node.host == address.host) {
         let keeps_standalone = !call.params.flag("replace-existing-checks")?;
-        definition::carry_over(&mut registration, Registration::of(&before.node), keeps_standalone);
+        definition::carry_over(&mut registration, &before.node, keeps_standalone);
     }
     submit(call, registration).await?;
 
@@ -33,12 +45,30 @@ pub(super) async fn register(call: &Call<'_>) -> Result<()> {
     }
 }
 
-/// A leader of release 0.4 would run a gRPC or TLS check as a plain one, and store it as that.
+/// Chooses a free port for a service without one. The search starts at a hash, so that concurrent ones rarely meet.
+fn placeholder(view: &View, address: &NodeAddress, id: &str, before: Option<&Found>) -> Result<NodeAddress> {
+    let hash = usize::from_str_radix(&names::hash(id)[..4], 16).unwrap_or_default();
+    let count = PLACEHOLDER_PORTS.len();
+    let ports = PLACEHOLDER_PORTS.cycle().skip(hash % count).take(count);
+    let is_free = |address: &NodeAddress| {
+        let holder = view.node(address).or_else(|| view.expired_node(address));
+        holder.is_none_or(|holder| before.is_some_and(|before| before.node.id == holder.id))
+    };
+    ports
+        .filter_map(|port| Some(NodeAddress { port: i64::from(port).try_into().ok()?, ..address.clone() }))
+        .find(is_free)
+        .ok_or_else(|| ApiError::invalid("Port", format!("is required beyond {count} instances on one host")))
+}
+
+/// An older leader would run a gRPC or TLS check as a plain one, or take a placeholder for a port, and store that.
 async fn submit(call: &Call<'_>, registration: Registration) -> Result<()> {
     let is_new = |probe: &Probe| probe.grpc.is_some() || probe.tls.is_some();
     let needs_v5 = registration.data.checks.iter().any(|check| check.probe.as_ref().is_some_and(is_new));
     if needs_v5 && !call.registry.supports(Schema::V5).await {
         return Err(http::unsupported("gRPC and TLS checks until all members run release 0.5"));
+    }
+    if registration.data.lacks_port() && !call.registry.supports(Schema::V6).await {
+        return Err(http::unsupported("services without a port until all members run release 0.6"));
     }
     registration.submit(&call.principal).await
 }
@@ -57,6 +87,10 @@ pub(super) async fn deregister(call: &Call<'_>, id: &str) -> Result<()> {
 pub(super) async fn maintenance(call: &Call<'_>, id: &str) -> Result<()> {
     let enable = call.params.boolean("enable")?.ok_or_else(|| ApiError::invalid("enable", "is required"))?;
     let set = |data: &mut NodeData| {
+        if let Some(origin) = data.consul.as_mut().filter(|_| data.disabled != enable) {
+            let reason = call.params.get("reason").filter(|_| enable).unwrap_or_default();
+            origin.maintenance_reason = reason.chars().take(NOTE_MAX_CHARS).collect();
+        }
         data.disabled = enable;
         Ok(())
     };
@@ -64,12 +98,12 @@ pub(super) async fn maintenance(call: &Call<'_>, id: &str) -> Result<()> {
 }
 
 pub(super) async fn add_check(call: &Call<'_>) -> Result<()> {
-    let check: CheckDefinition = definition::read(call.body)?;
+    let check: CheckDefinition = definition::read("check", call.body)?;
     if check.serviceid.is_empty() {
         return Err(http::unsupported("checks of machines; set ServiceID"));
     }
     let mut registration = Registration::of(&find(call, &Key::Service(check.serviceid.clone())).await?.node);
-    let default_id = check.name().to_owned();
+    let default_id = check.name.clone();
     check.add_to(&mut registration, &default_id)?;
     submit(call, registration).await
 }
@@ -81,16 +115,22 @@ pub(super) async fn remove_check(call: &Call<'_>, id: &str) -> Result<()> {
 }
 
 pub(super) async fn update(call: &Call<'_>, id: &str) -> Result<()> {
-    report(call, id, definition::status(&definition::read::<CheckDefinition>(call.body)?.status)?).await
+    let update: CheckDefinition = definition::read("check", call.body)?;
+    report(call, id, definition::status(&update.status)?, &update.output).await
 }
 
 /// Takes the status of a TTL check. Any status is a heartbeat.
-pub(super) async fn report(call: &Call<'_>, id: &str, status: Status) -> Result<()> {
+pub(super) async fn report(call: &Call<'_>, id: &str, status: Status, output: &str) -> Result<()> {
     let key = Key::Check(id.to_owned());
     let set = |data: &mut NodeData| {
         let check = data.checks.iter_mut().find(|check| check.id == id && check.probe.is_none());
-        check.ok_or_else(|| ApiError::invalid("CheckID", format!("{id:?} is not a TTL check")))?.status =
-            status;
+        let check =
+            check.ok_or_else(|| ApiError::invalid("CheckID", format!("{id:?} is not a TTL check")))?;
+        // An output with the time of day must not turn each heartbeat into a write.
+        if check.status != status || check.output.is_empty() {
+            check.output = output.chars().take(NOTE_MAX_CHARS).collect();
+        }
+        check.status = status;
         Ok(())
     };
     let found = match change(call, &key, set).await {

@@ -9,44 +9,47 @@ use axum::response::Response;
 use kenger_api::adapter::{Result, View};
 use kenger_cluster::read_pool;
 use kenger_cluster::state::NamespaceRecord;
-use kenger_types::NamespaceName;
+use kenger_types::{Host, NamespaceName, parse};
 use serde_json::{Map, Value, json};
 
 use super::Call;
 use super::definition::status;
-use super::entry::{Entry, PASSING, machine};
-use super::query::{Query, Scope, with_index};
-use crate::instance::instances;
+use super::entry::{BUILT_IN, Entry, PASSING, SERVER_PORT, machine, serf_health};
+use super::query::{Query, with_index};
+use super::scope::Scope;
+use crate::instance::with_portless;
 use crate::{http, names};
 
 pub(super) async fn health(call: &Call<'_>, name: &str) -> Result<Response> {
     let only_passing = call.params.flag("passing")?;
-    of_service(call, name, |entry| {
-        let checks = entry.checks();
-        let is_wanted = !only_passing || checks.iter().all(|check| check["Status"] == PASSING);
-        let is_listed = is_wanted && !entry.instance.is_taken_out();
-        is_listed.then(|| json!({"Node": entry.node(), "Service": entry.service(), "Checks": checks}))
+    of_service(call, name, |Entry { host, service, mut checks, is_taken_out, .. }| {
+        checks.insert(0, serf_health(&host));
+        let is_listed =
+            !is_taken_out && (!only_passing || checks.iter().all(|check| check["Status"] == PASSING));
+        is_listed
+            .then(|| json!({"Node": machine(&host, call.datacenter), "Service": service, "Checks": checks}))
     })
     .await
 }
 
 pub(super) async fn checks(call: &Call<'_>, name: &str) -> Result<Response> {
-    of_service(call, name, |entry| entry.checks()).await
+    of_service(call, name, |entry| entry.checks).await
 }
 
 pub(super) async fn service(call: &Call<'_>, name: &str) -> Result<Response> {
-    of_service(call, name, |entry| (!entry.instance.is_taken_out()).then(|| entry.catalog_service())).await
+    of_service(call, name, |entry| (!entry.is_taken_out).then(|| entry.catalog_service(call.datacenter)))
+        .await
 }
 
-pub(super) async fn checks_in_state(call: &Call<'_>, state: &str) -> Result<Response> {
-    if state != "any" {
+/// Lists the checks of one machine, or of all.
+pub(super) async fn checks_in_state(call: &Call<'_>, state: &str, host: Option<&str>) -> Result<Response> {
+    if !["any", "unknown"].contains(&state) {
         status(state)?;
     }
     blocking(call, None, |view| {
-        let checks = view
-            .namespaces()
-            .flat_map(|namespace| entries(call, view, namespace))
-            .flat_map(|entry| entry.checks());
+        let hosts = hosts(call, view).into_iter().filter(|own| host.is_none_or(|host| own.as_str() == host));
+        let checks = hosts.map(|host| serf_health(&host));
+        let checks = checks.chain(on_host(call, view, host).flat_map(|entry| entry.checks));
         call.filter.select(checks.filter(|check| state == "any" || check["Status"] == state))
     })
     .await
@@ -67,52 +70,97 @@ pub(super) async fn services(call: &Call<'_>) -> Result<Response> {
             (if is_current { name } else { namespace.name.to_string() }, json!(tags))
         };
         let listed = view.namespaces().filter(|namespace| view.nodes(namespace).next().is_some());
-        Ok(listed.map(entry).collect::<Map<_, _>>().into())
+        let built_in = servers(call, view).pop().map(|_| (BUILT_IN.to_owned(), json!([])));
+        Ok(listed.map(entry).chain(built_in).collect::<Map<_, _>>().into())
     })
     .await
 }
 
 fn filtered_services(call: &Call<'_>, view: &View) -> Result<Value> {
     let mut services = BTreeMap::<_, BTreeSet<_>>::new();
-    for entry in view.namespaces().flat_map(|namespace| entries(call, view, namespace)) {
-        if call.filter.accepts(&entry.catalog_service())? {
-            services.entry(entry.name().to_owned()).or_default().extend(entry.tags().iter().cloned());
+    for entry in on_host(call, view, None) {
+        if call.filter.accepts(&entry.catalog_service(call.datacenter))? {
+            services
+                .entry(entry.text("Service").to_owned())
+                .or_default()
+                .extend(entry.tags().map(String::from));
         }
     }
     Ok(json!(services))
 }
 
-/// Lists the hosts that have a service.
 pub(super) async fn machines(call: &Call<'_>) -> Result<Response> {
+    let render = |host| machine(&host, call.datacenter);
+    blocking(call, None, |view| call.filter.select(hosts(call, view).into_iter().map(render))).await
+}
+
+/// Describes a machine with its services, which are in a list or `by_id`.
+pub(super) async fn machine_services(call: &Call<'_>, name: &str, by_id: bool) -> Result<Response> {
     blocking(call, None, |view| {
-        let nodes = view.namespaces().flat_map(|namespace| view.nodes(namespace));
-        let hosts: BTreeSet<_> = nodes.map(|node| &node.host).collect();
-        call.filter.select(hosts.into_iter().map(|host| machine(host, call.datacenter())))
+        let Some(host) = hosts(call, view).into_iter().find(|host| host.as_str() == name) else {
+            return Ok(if by_id { Value::Null } else { json!({"Node": null, "Services": null}) });
+        };
+        let entries = on_host(call, view, Some(name)).filter(|entry| !entry.is_taken_out);
+        let mut services = call.filter.select(entries.map(|entry| entry.service))?;
+        if let Some(list) = services.as_array().filter(|_| by_id) {
+            services =
+                list.iter().filter_map(|service| Some((service["ID"].as_str()?, service.clone()))).collect();
+        }
+        Ok(json!({"Node": machine(&host, call.datacenter), "Services": services}))
     })
     .await
 }
 
-pub(super) fn entries<'a>(call: &'a Call<'_>, view: &'a View, namespace: &NamespaceRecord) -> Vec<Entry<'a>> {
-    instances(view, namespace)
-        .into_iter()
-        .map(|instance| Entry { instance, datacenter: call.datacenter() })
-        .collect()
+/// Returns the hosts that have a service.
+pub(super) fn hosts(call: &Call<'_>, view: &View) -> BTreeSet<Host> {
+    let hosts = view.namespaces().flat_map(|namespace| view.nodes(namespace)).map(|node| node.host.clone());
+    hosts.chain(servers(call, view).into_iter().map(|server| server.host)).collect()
+}
+
+/// Returns the members as the built-in service, unless a namespace has its name or the token may not read it.
+pub(super) fn servers(call: &Call<'_>, view: &View) -> Vec<Entry> {
+    let is_visible = BUILT_IN.parse().is_ok_and(|ns| matches!(view.namespace(&ns), Ok(None)));
+    let members = call.principal.members().into_iter().filter(|_| is_visible);
+    let hosts = members.filter_map(|member| Some(parse::split_host_port(&member.api).ok()?.0));
+    hosts.map(|host| Entry::plain(&host, BUILT_IN, BUILT_IN, SERVER_PORT)).collect()
+}
+
+pub(super) fn entries(call: &Call<'_>, view: &View, namespace: &NamespaceRecord) -> Vec<Entry> {
+    let mut all = with_portless(view, namespace);
+    // Placeholder ports have no meaningful order.
+    all.sort_by_cached_key(|one| {
+        Some(one.data.consul.as_ref().filter(|origin| origin.lacks_port)?.id.clone())
+    });
+    all.iter().map(|instance| Entry::new(instance, call.datacenter)).collect()
+}
+
+/// Returns the instances of all services on one host, or on any.
+fn on_host(call: &Call<'_>, view: &View, host: Option<&str>) -> impl Iterator<Item = Entry> {
+    let is_wanted = move |own: &Host| host.is_none_or(|host| own.as_str() == host);
+    view.namespaces()
+        .filter(move |namespace| host.is_none() || view.nodes(namespace).any(|node| is_wanted(&node.host)))
+        .flat_map(|namespace| entries(call, view, namespace))
+        .chain(servers(call, view))
+        .filter(move |entry| is_wanted(&entry.host))
 }
 
 /// Renders the nodes of a service that have all requested tags.
 async fn of_service<I: IntoIterator<Item = Value>>(
     call: &Call<'_>,
     name: &str,
-    render: impl Fn(&Entry<'_>) -> I,
+    render: impl Fn(Entry) -> I,
 ) -> Result<Response> {
     let ns = in_any_case(call, names::namespace("service", &[name])?).await;
-    let has_tags = |entry: &&Entry<'_>| {
-        call.params.all("tag").all(|tag| entry.tags().iter().any(|own| own.eq_ignore_ascii_case(tag)))
+    let has_tags = |entry: &Entry| {
+        call.params.all("tag").all(|tag| entry.tags().any(|own| own.eq_ignore_ascii_case(tag)))
     };
     blocking(call, Some(&ns), |view| {
-        let entries =
-            view.namespace(&ns)?.map(|namespace| entries(call, view, namespace)).unwrap_or_default();
-        call.filter.select(entries.iter().filter(has_tags).flat_map(&render))
+        let entries = match view.namespace(&ns)? {
+            Some(namespace) => entries(call, view, namespace),
+            None if name == BUILT_IN => servers(call, view),
+            None => Vec::new(),
+        };
+        call.filter.select(entries.into_iter().filter(has_tags).flat_map(&render))
     })
     .await
 }
@@ -141,6 +189,6 @@ async fn blocking(
         None => query.read().await?,
     };
     let render = |view: &View| Ok(render(view)?.to_string());
-    let (index, body) = query.block_and_render(call, view, Scope::Nodes(ns), render).await?;
+    let (index, body) = query.block_and_render(view, Scope::Nodes(ns), render).await?;
     Ok(with_index(http::rendered_json(body), index, call.registry))
 }

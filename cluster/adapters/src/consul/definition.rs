@@ -6,18 +6,20 @@ use std::time::Duration;
 use axum::http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use axum::http::{HeaderName, HeaderValue, Uri};
 use kenger_api::adapter::Result;
+use kenger_cluster::state::NodeRecord;
 use kenger_types::api::NodeAddress;
 use kenger_types::limits::TTL_SECONDS_MAX;
 use kenger_types::metadata::VERSION_KEY;
-use kenger_types::{ApiError, Host, Port, parse};
+use kenger_types::{ApiError, Host, NodeStatus, parse};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::http::{self, parsed, unsupported};
-use crate::names;
-use crate::node_data::{Check, ConsulOrigin, HttpProbe, NodeData, Probe, Status, TlsProbe};
+use crate::node_data::{Check, ConsulOrigin, HttpProbe, NodeData, Probe, Status, Thresholds, TlsProbe};
 use crate::registration::{self, Registration};
+use crate::weight::ClientWeight;
+use crate::{names, parameters};
 
 const CHECKS_MAX: usize = 8;
 /// Consul's shortest interval.
@@ -28,8 +30,6 @@ const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
 const TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// Fields whose keys are the user's.
 const MAPS: [&str; 3] = ["meta", "header", "taggedaddresses"];
-const UNSUPPORTED_CHECKS: [&str; 8] =
-    ["args", "script", "scriptargs", "dockercontainerid", "h2ping", "udp", "aliasservice", "body"];
 const ONE_KIND: &str = "needs exactly one of TTL, HTTP, GRPC and TCP";
 
 #[derive(Default, Deserialize)]
@@ -38,21 +38,21 @@ pub(super) struct ServiceDefinition {
     name: String,
     id: String,
     address: String,
-    port: Option<Port>,
+    port: Value,
     tags: Vec<String>,
     taggedaddresses: Map<String, Value>,
     meta: Map<String, Value>,
     weights: Weights,
     check: Option<CheckDefinition>,
     checks: Vec<CheckDefinition>,
-    kind: String,
-    connect: Map<String, Value>,
+    enabletagoverride: bool,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Weights {
     passing: Option<f64>,
+    warning: Option<u16>,
 }
 
 #[derive(Default, Deserialize)]
@@ -60,7 +60,9 @@ struct Weights {
 pub(super) struct CheckDefinition {
     id: String,
     checkid: String,
-    name: String,
+    pub(super) name: String,
+    notes: String,
+    pub(super) output: String,
     pub(super) serviceid: String,
     pub(super) status: String,
     ttl: Value,
@@ -76,41 +78,49 @@ pub(super) struct CheckDefinition {
     interval: Value,
     timeout: Value,
     deregistercriticalserviceafter: Value,
-    #[serde(flatten)]
-    other: Map<String, Value>,
+    disableredirects: bool,
+    successbeforepassing: u32,
+    failuresbeforewarning: u32,
+    failuresbeforecritical: u32,
 }
 
-pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
-    fn normalize(value: Value) -> Value {
-        let field = |(name, value): (String, Value)| {
-            let name = name.replace('_', "").to_ascii_lowercase();
-            let value = if MAPS.contains(&name.as_str()) { value } else { normalize(value) };
-            (name, value)
-        };
-        match value {
-            Value::Object(fields) => fields.into_iter().map(field).collect::<Map<_, _>>().into(),
-            Value::Array(items) => items.into_iter().map(normalize).collect(),
-            other => other,
-        }
+fn normalize(value: Value) -> Value {
+    let field = |(name, value): (String, Value)| {
+        let name = name.replace('_', "").to_ascii_lowercase();
+        let value = if MAPS.contains(&name.as_str()) { value } else { normalize(value) };
+        (name, value)
+    };
+    match value {
+        Value::Object(fields) => fields.into_iter().map(field).collect::<Map<_, _>>().into(),
+        Value::Array(items) => items.into_iter().map(normalize).collect(),
+        other => other,
     }
+}
 
-    http::from_value(&normalize(http::json_value("", body)?))
+/// `kind` is `service` or `check`.
+pub(super) fn read<T: DeserializeOwned>(kind: &str, body: &[u8]) -> Result<T> {
+    let definition = normalize(http::json_value("", body)?);
+    let checks = definition["checks"].as_array().into_iter().flatten().chain([&definition["check"]]);
+    for (kind, fields) in checks.map(|check| ("check", check)).chain([(kind, &definition)]) {
+        let fields = fields.as_object().into_iter().flatten().filter(|(_, value)| is_set(value));
+        parameters::check(
+            kind,
+            fields.map(|(name, value)| (name.as_str(), value.as_str().unwrap_or_default())),
+        )?;
+    }
+    http::from_value(&definition)
 }
 
 impl ServiceDefinition {
     /// Without an address, the service is on the `agent` machine.
     pub(super) fn registration(self, agent: &Host) -> Result<Registration> {
-        if !self.kind.is_empty()
-            || self.connect.get("native").is_some_and(is_set)
-            || self.connect.contains_key("sidecarservice")
-        {
-            return Err(unsupported("Consul Connect"));
-        }
+        let lacks_port = !is_set(&self.port);
+        let port = if lacks_port { u16::MAX.into() } else { self.port };
         let host = if self.address.is_empty() { agent.to_string() } else { self.address };
         let address = NodeAddress {
             ns: names::namespace("Name", &[&self.name])?,
             host: registration::host("Address", &host)?,
-            port: self.port.ok_or_else(|| ApiError::invalid("Port", "is required"))?,
+            port: serde_json::from_value(port).map_err(|error| ApiError::invalid("Port", error))?,
         };
 
         // Clients from before Consul had metadata put it into tags.
@@ -127,11 +137,15 @@ impl ServiceDefinition {
             id: id.clone(),
             agent: agent.clone(),
             tags: self.tags,
-            tagged_addresses: self.taggedaddresses,
+            tagged_addresses: self.taggedaddresses.into_iter().map(tagged_address).collect(),
+            lacks_port,
+            tag_override: self.enabletagoverride,
+            warning_weight: self.weights.warning.filter(|weight| *weight != 1),
+            maintenance_reason: String::new(),
         };
         let mut registration = Registration {
             address,
-            weight: registration::weight("Weights.Passing", self.weights.passing.unwrap_or(1.0))?,
+            weight: ClientWeight::new("Weights.Passing", self.weights.passing.unwrap_or(1.0), u16::MAX)?,
             metadata,
             ttl_seconds: None,
             health_path: None,
@@ -153,28 +167,12 @@ impl ServiceDefinition {
 
 impl CheckDefinition {
     fn is_empty(&self) -> bool {
-        !is_set(&self.ttl)
-            && self.http.is_empty()
-            && self.tcp.is_empty()
-            && self.grpc.is_empty()
-            && self.unsupported_field().is_none()
-    }
-
-    fn unsupported_field(&self) -> Option<&str> {
-        UNSUPPORTED_CHECKS.into_iter().find(|name| self.other.get(*name).is_some_and(is_set))
-    }
-
-    pub(super) fn name(&self) -> &str {
-        &self.name
+        let has_target = [&self.http, &self.tcp, &self.grpc].iter().any(|target| !target.is_empty());
+        !(has_target || is_set(&self.ttl) || is_set(&self.interval))
     }
 
     /// Replaces a check with the same id.
     pub(super) fn add_to(self, registration: &mut Registration, default_id: &str) -> Result<()> {
-        if let Some(field) = self.unsupported_field() {
-            return Err(unsupported(format_args!(
-                "checks with {field:?}; use a TTL, HTTP, gRPC or TCP check"
-            )));
-        }
         let ids = [&self.checkid, &self.id, default_id];
         let id = ids
             .into_iter()
@@ -208,11 +206,18 @@ impl CheckDefinition {
         };
         let deregister_after =
             duration("DeregisterCriticalServiceAfter", &self.deregistercriticalserviceafter)?;
+        let critical = self.failuresbeforecritical;
+        let warning = if self.failuresbeforewarning == 0 { critical } else { self.failuresbeforewarning };
         registration.data.checks.push(Check {
+            id: id.to_owned(),
             name: self.name.clone(),
             deregister_after_ms: deregister_after.map(|after| milliseconds(after.max(DEREGISTER_AFTER_MIN))),
             standalone: !self.serviceid.is_empty(),
-            ..Check::new(id.to_owned(), probe, status)
+            probe,
+            status,
+            notes: self.notes,
+            output: String::new(),
+            thresholds: Thresholds { passing: self.successbeforepassing, warning, critical },
         });
         registration.data.persistent = !registration.data.has_ttl_check();
         if registration.data.checks.len() > CHECKS_MAX {
@@ -240,15 +245,12 @@ impl CheckDefinition {
             _ => return Err(ApiError::invalid("Check", ONE_KIND)),
         };
 
-        // For a Consul agent, localhost is the service's own machine.
         let authority = if authority.starts_with(':') { format!("localhost{authority}") } else { authority };
         let (host, port) =
             parse::split_host_port(&authority).map_err(|error| ApiError::invalid(field, error))?;
-        if host != *own && !["localhost", "127.0.0.1", "::1", "0.0.0.0"].contains(&host.as_str()) {
-            return Err(ApiError::invalid(
-                field,
-                format!("a check must go to the service's own address {own}, not to {host}"),
-            ));
+        if !registration::is_own_host(&host, own) {
+            let what = format!("a check must go to the service's own address {own}, not to {host}");
+            return Err(ApiError::invalid(field, what));
         }
 
         let server_name =
@@ -291,8 +293,16 @@ impl CheckDefinition {
 
         let target =
             url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
-        Ok(HttpProbe { target, head, headers })
+        let skip_verify = self.tlsskipverify;
+        Ok(HttpProbe { target, head, headers, disable_redirects: self.disableredirects, skip_verify })
     }
+}
+
+/// Responses have Consul's spelling of the fields.
+fn tagged_address((tag, fields): (String, Value)) -> (String, Value) {
+    let fields = normalize(fields);
+    let address = fields["address"].as_str().unwrap_or_default();
+    (tag, json!({"Address": address, "Port": fields["port"].as_u64().unwrap_or_default()}))
 }
 
 fn host_and_port(url: &Uri) -> Result<String> {
@@ -305,15 +315,26 @@ fn host_and_port(url: &Uri) -> Result<String> {
     Ok(format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(default_port)))
 }
 
-/// Many clients register again periodically. That must not fail the checks, end a maintenance, or drop a check that was added later.
-pub(super) fn carry_over(registration: &mut Registration, before: Registration, keeps_standalone: bool) {
+/// Many clients register again periodically. That must not change a status, end a maintenance, or drop a check that was added later.
+pub(super) fn carry_over(registration: &mut Registration, node: &NodeRecord, keeps_standalone: bool) {
+    let before = Registration::of(node);
     let data = &mut registration.data;
-    data.disabled = before.data.disabled;
-    for old in before.data.checks {
+    // In Consul, a maintenance is a standalone check.
+    data.disabled = before.data.disabled && keeps_standalone;
+    if let Some((origin, before)) = data.consul.as_mut().zip(before.data.consul).filter(|_| data.disabled) {
+        origin.maintenance_reason = before.maintenance_reason;
+    }
+    for mut old in before.data.checks {
         let is_ttl = old.probe.is_none();
+        if is_ttl && node.status != NodeStatus::Online {
+            old.status = Status::Critical;
+        }
         let has_room = data.checks.len() < CHECKS_MAX && !(is_ttl && data.has_ttl_check());
         match data.checks.iter_mut().find(|check| check.id == old.id) {
-            Some(check) if !is_ttl && check.probe == old.probe => check.status = old.status,
+            Some(check) if is_ttl == check.probe.is_none() => {
+                check.status = old.status;
+                check.output = old.output;
+            }
             None if old.standalone && keeps_standalone && has_room => {
                 registration.ttl_seconds = if is_ttl { before.ttl_seconds } else { registration.ttl_seconds };
                 data.checks.push(old);
@@ -353,17 +374,21 @@ fn milliseconds(duration: Duration) -> u64 {
 
 /// Clients in Go and Java send unset fields with their zero values.
 fn is_set(value: &Value) -> bool {
-    !(value.is_null() || value == "" || value == false || value.as_array().is_some_and(Vec::is_empty))
+    match value {
+        // An empty sidecar asks for the default one.
+        Value::Object(fields) => fields.contains_key("sidecarservice") || fields.values().any(is_set),
+        Value::Array(items) => !items.is_empty(),
+        _ => !(value.is_null() || value == "" || value == false || value == 0),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn registration(body: &Value) -> Result<Registration> {
-        read::<ServiceDefinition>(body.to_string().as_bytes())?.registration(&"127.0.0.9".parse().unwrap())
+        read::<ServiceDefinition>("service", body.to_string().as_bytes())?
+            .registration(&"127.0.0.9".parse().unwrap())
     }
 
     fn with_check(check: &Value) -> Result<Registration> {

@@ -73,7 +73,11 @@ impl Test {
                     self.run(field, rest, MAP_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)))
                 }
                 None if is_map => Some(matches!(self.operator, Operator::IsEmpty) != self.is_negated),
-                None => self.run(&omitted_field(name)?, rest, false),
+                // Consul omits these for an ordinary service. Clients use them to exclude proxies.
+                None if name.ends_with("Kind") => self.run(&"".into(), rest, false),
+                None if name == "Connect" => self.run(&serde_json::json!({}), rest, false),
+                None if name == "Native" => self.run(&false.into(), rest, false),
+                None => None,
             },
         }
     }
@@ -94,15 +98,6 @@ impl Operator {
             (Self::IsEmpty, Value::Object(fields)) => fields.is_empty(),
             _ => return None,
         })
-    }
-}
-
-/// Returns the value that a field of Consul Connect has for an ordinary service. Clients use these to exclude proxies.
-fn omitted_field(name: &str) -> Option<Value> {
-    match name {
-        "Kind" | "ServiceKind" => Some("".into()),
-        "Connect" | "ServiceConnect" => Some(serde_json::json!({"Native": false})),
-        _ => None,
     }
 }
 

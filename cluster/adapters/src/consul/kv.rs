@@ -8,13 +8,14 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use futures_util::future::try_join_all;
 use kenger_api::adapter::{Freshness, Result, View};
 use kenger_cluster::state::ConfigRecord;
-use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
+use kenger_types::api::ConfigAdd;
 use kenger_types::consul_kv::{self, PREFIX};
 use kenger_types::{ApiError, ConfigKey, ErrorCode, Revision};
 use serde_json::{Value, json};
 
 use super::Call;
-use super::query::{Query, Scope, with_index};
+use super::query::{Query, with_index};
+use super::scope::Scope;
 use crate::http;
 
 /// A write starts over if another client creates or deletes the key meanwhile.
@@ -78,7 +79,7 @@ async fn list(call: &Call<'_>, prefix: &ConfigKey) -> Result<Response> {
     // As in Consul, any key wakes a query for an empty prefix. Spring watches its prefixes in turn, and most are empty.
     let watched = if view.configs(prefix)?.is_empty() { PREFIX } else { prefix.as_str() };
     let render = |view: &View| render_list(call, view, prefix);
-    let (index, body) = query.block_and_render(call, view, Scope::Keys(watched), render).await?;
+    let (index, body) = query.block_and_render(view, Scope::Keys(watched), render).await?;
 
     let response =
         if body.is_empty() { StatusCode::NOT_FOUND.into_response() } else { http::rendered_json(body) };
@@ -130,31 +131,15 @@ async fn put(call: &Call<'_>, key: &ConfigKey, cas: Option<Revision>) -> Result<
         .map_err(|error| ApiError::new(ErrorCode::PayloadTooLarge, error.to_string()))?;
 
     for _ in 0..ATTEMPTS_MAX {
-        let before = principal
-            .read_for_write(Freshness::Linearizable)
-            .await?
-            .config(key)?
-            .map(|it| it.description.clone());
-        let description = Some(consul_kv::description(flags, before.as_ref()));
-        let written = match (before, cas) {
-            (None, None | Some(Revision(0))) => {
-                let add = ConfigAdd::new(key.clone(), value.value(), value.value_type());
-                principal.add_config(ConfigAdd { description, ..add }).await
-            }
-            (None, Some(_)) => return Ok(false),
-            (Some(_), if_revision) => {
-                let value_type = Some(value.value_type());
-                let update = ConfigUpdate { value_type, description, if_revision, ..ConfigUpdate::default() };
-                principal
-                    .update_config(ConfigUpdate {
-                        key: Some(key.clone()),
-                        value: Some(value.value()),
-                        ..update
-                    })
-                    .await
-            }
-        };
-        match written {
+        let view = principal.read_for_write(Freshness::Linearizable).await?;
+        let before = view.config(key)?.map(|record| &record.description);
+        if before.is_none() && cas > Some(Revision(0)) {
+            return Ok(false);
+        }
+
+        let mut entry = ConfigAdd::new(key.clone(), value.value(), value.value_type());
+        entry.description = Some(consul_kv::description(flags, before));
+        match principal.put_config(entry, before.is_some(), cas).await {
             Err(ApiError { error: ErrorCode::ConfigExists | ErrorCode::ConfigNotFound, .. }) => {}
             Err(ApiError { error: ErrorCode::RevisionMismatch, .. }) => return Ok(false),
             written => return written.map(|()| true),
@@ -164,10 +149,9 @@ async fn put(call: &Call<'_>, key: &ConfigKey, cas: Option<Revision>) -> Result<
 }
 
 async fn delete(call: &Call<'_>, key: &ConfigKey, if_revision: Option<Revision>) -> Result<bool> {
-    match call.principal.delete_config(ConfigDelete { id: None, key: Some(key.clone()), if_revision }).await {
-        Ok(()) | Err(ApiError { error: ErrorCode::ConfigNotFound, .. }) => Ok(true),
+    match call.principal.delete_config(key.clone(), if_revision).await {
         Err(ApiError { error: ErrorCode::RevisionMismatch, .. }) => Ok(false),
-        Err(error) => Err(error),
+        deleted => deleted.map(|()| true),
     }
 }
 

@@ -2,18 +2,20 @@
 //!
 //! In Consul, each machine has an agent, and ids are unique only per agent. Here, the client's address stands for its agent.
 //!
-//! Modules import each other in one direction: `definition`, `index`, `entry`, `filter` ← `query` ← `agent`, `catalog`, `kv` ←
-//! `agent_reads`.
+//! Modules import each other in one direction: `datacenter`, `definition`, `index`, `entry`, `filter`, `scope` ← `query` ←
+//! `agent`, `catalog`, `kv` ← `agent_reads`.
 
 mod agent;
 mod agent_reads;
 mod catalog;
+mod datacenter;
 mod definition;
 mod entry;
 mod filter;
 mod index;
 mod kv;
 mod query;
+mod scope;
 
 use std::borrow::Cow;
 
@@ -29,19 +31,22 @@ use serde_json::json;
 
 use crate::http::{self, Params};
 use crate::node_data::Status;
+use crate::parameters;
+use datacenter::Datacenter;
+use entry::peer;
 use filter::Filter;
 use index::Index;
+use scope::Changes;
 
 const TOKEN_HEADER: &str = "x-consul-token";
-const DATACENTER_DEFAULT: &str = "dc1";
-/// Ignoring these would return nodes that the client has excluded, or pretend that it holds a lock.
-const UNSUPPORTED_PARAMETERS: [&str; 4] = ["node-meta", "peer", "acquire", "release"];
 
 pub(crate) struct Consul {
     registry: Registry,
     /// Readers hold its lock while they scan it, so heartbeats and writes have another one.
     read_index: Index,
     write_index: Index,
+    changes: Changes,
+    datacenter: Datacenter,
 }
 
 /// An authenticated request.
@@ -49,39 +54,39 @@ struct Call<'a> {
     principal: Principal,
     filter: Filter,
     path: &'a str,
-    params: Params,
+    params: &'a Params,
     body: &'a [u8],
     /// The machine that has sent it.
     agent: Host,
     /// It has come through a gateway on that machine.
     is_local_agent: bool,
+    datacenter: &'a str,
     index: &'a Index,
+    changes: &'a Changes,
     registry: &'a Registry,
 }
 
-impl Call<'_> {
-    /// Kenger has no datacenters, so a client gets the one that it asks for.
-    fn datacenter(&self) -> &str {
-        self.params.get("dc").unwrap_or(DATACENTER_DEFAULT)
-    }
-}
-
 impl Consul {
-    pub(crate) fn new(registry: Registry) -> Self {
-        Self { read_index: Index::new(registry.clone()), write_index: Index::new(registry.clone()), registry }
+    pub(crate) fn new(registry: Registry, datacenter: Option<String>) -> Self {
+        Self {
+            read_index: Index::new(registry.clone()),
+            write_index: Index::new(registry.clone()),
+            changes: Changes::default(),
+            datacenter: Datacenter::new(datacenter),
+            registry,
+        }
     }
 
     async fn serve(&self, request: Request) -> Result<Response> {
         let Request { head, body, connection } = &request;
         let path = head.uri.path().strip_prefix(self.path()).unwrap_or_default();
+        let params = Params::of_query(head);
         // As in Consul, this needs no token: health probes send none. It reveals no address.
         if path == "status/leader" {
-            return Ok(http::json(
-                &self.registry.leader().map(|it| format!("member-{}:8300", it.id)).unwrap_or_default().into(),
-            ));
+            self.datacenter.resolve(path, params.get("dc"))?;
+            return Ok(http::json(&peer(self.registry.leader())));
         }
 
-        let params = Params::of_query(head);
         let token = head.headers.get(TOKEN_HEADER).and_then(|value| value.to_str().ok());
         let token = token.filter(|token| !token.is_empty()).or(params.get("token"));
         let has_token = token.is_some()
@@ -95,9 +100,7 @@ impl Consul {
             }
             authenticated => authenticated?,
         };
-        if let Some(name) = UNSUPPORTED_PARAMETERS.into_iter().find(|name| params.get(name).is_some()) {
-            return Err(http::unsupported(format_args!("the parameter {name:?}")));
-        }
+        parameters::check(&format!("consul/{path}"), params.iter())?;
 
         let is_relayed =
             head.headers.get_all(VIA).iter().any(|via| via.as_bytes().ends_with(b"kenger-gateway"));
@@ -105,7 +108,9 @@ impl Consul {
             principal,
             filter: Filter::parse(params.get("filter").unwrap_or_default())?,
             path,
-            params,
+            params: &params,
+            datacenter: self.datacenter.resolve(path, params.get("dc"))?,
+            changes: &self.changes,
             body,
             agent: connection.sender(&head.headers)?,
             is_local_agent: is_relayed && !head.headers.contains_key(PLAINTEXT_CLIENT),
@@ -113,7 +118,11 @@ impl Consul {
             registry: &self.registry,
         };
         if let ("kv", name) = split(path, 1) {
-            return kv::serve(&call, head, &name).await;
+            let response = kv::serve(&call, head, &name).await?;
+            if let Some(asked) = params.get("dc").filter(|_| head.method != Method::GET) {
+                self.datacenter.note_write(&call.principal, asked);
+            }
+            return Ok(response);
         }
         let routed = match head.method {
             Method::GET => read(&call, path).await,
@@ -128,11 +137,14 @@ async fn read(call: &Call<'_>, path: &str) -> Option<Result<Response>> {
     Some(match split(path, 2) {
         ("health/service", name) => catalog::health(call, &name).await,
         ("health/checks", name) => catalog::checks(call, &name).await,
-        ("health/state", status) => catalog::checks_in_state(call, &status).await,
+        ("health/state", status) => catalog::checks_in_state(call, &status, None).await,
+        ("health/node", host) => catalog::checks_in_state(call, "any", Some(&host)).await,
+        ("catalog/node", host) => catalog::machine_services(call, &host, true).await,
+        ("catalog/node-services", host) => catalog::machine_services(call, &host, false).await,
         ("catalog/service", name) => catalog::service(call, &name).await,
         ("catalog/services", _) => catalog::services(call).await,
         ("catalog/nodes", _) => catalog::machines(call).await,
-        ("catalog/datacenters", _) => Ok(http::json(&json!([call.datacenter()]))),
+        ("catalog/datacenters", _) => Ok(http::json(&json!([call.datacenter]))),
         ("agent/services", _) => agent_reads::services(call).await,
         ("agent/service", id) => agent_reads::service(call, &id).await,
         ("agent/checks", _) => agent_reads::checks(call).await,
@@ -141,24 +153,26 @@ async fn read(call: &Call<'_>, path: &str) -> Option<Result<Response>> {
             ("agent/health/service/name", name) => agent_reads::health_by_name(call, &name).await,
             _ => return None,
         },
-        ("agent/self", _) => Ok(agent_reads::describe(call)),
-        ("status/peers", _) => Ok(http::json(
-            &call.principal.members().iter().map(|it| format!("member-{}:8300", it.id)).collect(),
-        )),
+        ("agent/self", _) => agent_reads::describe(call).await,
+        ("agent/members", _) => agent_reads::members(call).await,
+        ("status/peers", _) => {
+            Ok(http::json(&call.principal.members().into_iter().map(Some).map(peer).collect()))
+        }
         _ => return None,
     })
 }
 
 async fn write(call: &Call<'_>, path: &str) -> Option<Result<()>> {
+    let note = call.params.get("note").unwrap_or_default();
     Some(match split(path, 3) {
         ("agent/service/register", _) => agent::register(call).await,
         ("agent/service/deregister", id) => agent::deregister(call, &id).await,
         ("agent/service/maintenance", id) => agent::maintenance(call, &id).await,
         ("agent/check/register", _) => agent::add_check(call).await,
         ("agent/check/deregister", id) => agent::remove_check(call, &id).await,
-        ("agent/check/pass", id) => agent::report(call, &id, Status::Passing).await,
-        ("agent/check/warn", id) => agent::report(call, &id, Status::Warning).await,
-        ("agent/check/fail", id) => agent::report(call, &id, Status::Critical).await,
+        ("agent/check/pass", id) => agent::report(call, &id, Status::Passing, note).await,
+        ("agent/check/warn", id) => agent::report(call, &id, Status::Warning, note).await,
+        ("agent/check/fail", id) => agent::report(call, &id, Status::Critical, note).await,
         ("agent/check/update", id) => agent::update(call, &id).await,
         _ => return None,
     })

@@ -5,12 +5,13 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::http::HeaderValue;
 use axum::response::Response;
-use kenger_api::adapter::{Freshness, Principal, Registry, Result, View};
+use kenger_api::adapter::{Freshness, Registry, Result, View};
 use kenger_types::{NamespaceName, Revision};
 use tokio::time::Instant;
 
 use super::Call;
 use super::definition::duration;
+use super::scope::Scope;
 
 /// Consul's default and limit for `wait`.
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
@@ -18,17 +19,8 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 /// The parameters that do not affect how a state is rendered.
 const CONTROL_PARAMETERS: [&str; 5] = ["index", "wait", "stale", "consistent", "token"];
 
-/// The changes that wake a query.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Scope<'a> {
-    /// Of one namespace, or of all.
-    Nodes(Option<&'a NamespaceName>),
-    /// Of the configuration keys with this prefix.
-    Keys(&'a str),
-}
-
 pub(super) struct Query<'a> {
-    principal: &'a Principal,
+    call: &'a Call<'a>,
     freshness: Freshness,
     deadline: Instant,
     /// The index of the client's last response.
@@ -36,7 +28,8 @@ pub(super) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    pub(super) fn of(Call { principal, params, .. }: &'a Call<'_>) -> Result<Self> {
+    pub(super) fn of(call: &'a Call<'_>) -> Result<Self> {
+        let params = &call.params;
         let freshness = match (params.has("consistent"), params.has("stale")) {
             (true, _) => Freshness::Linearizable,
             (false, true) => Freshness::Stale,
@@ -44,13 +37,13 @@ impl<'a> Query<'a> {
         };
         let known = params.parsed("index")?.filter(|index| *index > 0).map(Revision);
         let wait = duration("wait", &params.get("wait").into())?.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX);
-        Ok(Self { principal, freshness, deadline: Instant::now() + wait, known })
+        Ok(Self { call, freshness, deadline: Instant::now() + wait, known })
     }
 
     pub(super) async fn read(&self) -> Result<View> {
         match self.known {
-            Some(_) => self.principal.read_for_poll(self.freshness).await,
-            None => self.principal.read(self.freshness).await,
+            Some(_) => self.call.principal.read_for_poll(self.freshness).await,
+            None => self.call.principal.read(self.freshness).await,
         }
     }
 
@@ -58,30 +51,41 @@ impl<'a> Query<'a> {
     pub(super) async fn read_namespace(&self, ns: &NamespaceName) -> Result<View> {
         match self.known {
             Some(_) => self.read().await,
-            None => self.principal.read_namespace(ns, self.freshness).await,
+            None => self.call.principal.read_namespace(ns, self.freshness).await,
         }
     }
 
     /// Waits for a change after the client's index, if it has one. Without a change, the client gets its own index back.
     pub(super) async fn block(&self, view: View, scope: Scope<'_>) -> Result<(Revision, View)> {
-        match self.known {
-            Some(known) => self.after(known, view, scope).await,
-            None => Ok((view.revision(), view)),
-        }
+        let index = |view: &View, at_least| self.call.changes.index(scope, view, at_least);
+        let current = index(&view, Revision(0));
+        let Some(known) = self.known else { return Ok((current, view)) };
+
+        // The feed decides about an index from another member, but has only recent revisions.
+        let since = if known == current { view.revision() } else { known };
+        let (has_changed, view) = self.after(since, view, scope).await?;
+        let latest = index(&view, Revision(known.0.saturating_add((has_changed && known != current).into())));
+        Ok((if has_changed { latest } else { known }, view))
     }
 
     /// As [`Query::block`], and shares the body with equal queries. It must not depend on the client's machine.
     pub(super) async fn block_and_render(
         &self,
-        call: &Call<'_>,
         view: View,
         scope: Scope<'_>,
         render: impl Fn(&View) -> Result<String>,
     ) -> Result<(Revision, Bytes)> {
         let (index, view) = self.block(view, scope).await?;
-        let query = format!("consul {:?}", (call.path, scope, call.params.except(&CONTROL_PARAMETERS)));
-        let rendering = self.principal.render_once(view, query, render).await?;
-        Ok((if Some(index) == self.known { index } else { rendering.revision }, rendering.body))
+        let Call { principal, path, params, changes, .. } = self.call;
+        let params: Vec<_> = params.iter().filter(|(name, _)| !CONTROL_PARAMETERS.contains(name)).collect();
+        let render = |view: &View| {
+            // This may be a later state, which must not pass for unchanged if it is reverted.
+            changes.index(scope, view, Revision(0));
+            render(view)
+        };
+        let rendering =
+            principal.render_once(view, format!("consul {:?}", (path, scope, params)), render).await?;
+        Ok((index, rendering.body))
     }
 
     /// Waits while the state has nothing new for the client.
@@ -102,16 +106,15 @@ impl<'a> Query<'a> {
         Ok(view)
     }
 
-    async fn after(&self, since: Revision, view: View, scope: Scope<'_>) -> Result<(Revision, View)> {
+    async fn after(&self, since: Revision, view: View, scope: Scope<'_>) -> Result<(bool, View)> {
         // A waiting request must not keep an old state in memory.
         drop(view);
         let wait = self.deadline.saturating_duration_since(Instant::now());
         let has_changed = match scope {
-            Scope::Nodes(ns) => self.principal.wait_for_nodes(ns, since, wait).await?,
-            Scope::Keys(prefix) => self.principal.wait_for_keys(prefix, since, wait).await?,
+            Scope::Nodes(ns) => self.call.principal.wait_for_nodes(ns, since, wait).await?,
+            Scope::Keys(prefix) => self.call.principal.wait_for_keys(prefix, since, wait).await?,
         };
-        let view = self.principal.read_for_poll(self.freshness).await?;
-        Ok((if has_changed { view.revision() } else { since }, view))
+        Ok((has_changed, self.call.principal.read_for_poll(self.freshness).await?))
     }
 }
 

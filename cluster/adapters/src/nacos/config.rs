@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use kenger_api::adapter::{Freshness, Principal, Result, View};
-use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
+use kenger_types::api::ConfigAdd;
 use kenger_types::config::ValueType;
 use kenger_types::{ApiError, ConfigKey, Description, ErrorCode, Revision};
 use md5::{Digest, Md5};
@@ -96,6 +96,11 @@ impl ConfigName {
         }))
     }
 
+    pub(super) async fn get(&self, principal: &Principal) -> Result<Content> {
+        let content = self.content(&principal.read(Freshness::BestEffort).await?)?;
+        content.ok_or_else(|| ApiError::new(ErrorCode::ConfigNotFound, "config data not exist"))
+    }
+
     pub(super) async fn publish(&self, principal: &Principal, publication: &Publication<'_>) -> Result<()> {
         let mut attempts = 1;
         loop {
@@ -120,29 +125,14 @@ impl ConfigName {
         let granted = self.dubbo_grant(principal, current.as_ref(), Some(text));
         let principal = granted.as_ref().unwrap_or(principal);
 
-        let Some(current) = current else {
-            return principal
-                .add_config(ConfigAdd {
-                    description,
-                    ..ConfigAdd::new(self.key()?, text.into(), ValueType::Str)
-                })
-                .await;
-        };
-        if cas_md5.is_some_and(|md5| md5 != current.md5) {
-            return Err(ApiError::new(
-                ErrorCode::RevisionMismatch,
-                "casMd5 is not the hash of the current content",
-            ));
+        if cas_md5.zip(current.as_ref()).is_some_and(|(md5, current)| md5 != current.md5) {
+            let message = "casMd5 is not the hash of the current content";
+            return Err(ApiError::new(ErrorCode::RevisionMismatch, message));
         }
-        let update = ConfigUpdate {
-            key: Some(self.key()?),
-            value: Some(text.into()),
-            value_type: Some(ValueType::Str),
-            description,
-            if_revision: (cas_md5.is_some() || granted.is_some()).then_some(current.revision),
-            ..ConfigUpdate::default()
-        };
-        principal.update_config(update).await
+        let entry = ConfigAdd { description, ..ConfigAdd::new(self.key()?, text.into(), ValueType::Str) };
+        let revision = current.map(|current| current.revision);
+        let if_revision = revision.filter(|_| cas_md5.is_some() || granted.is_some());
+        principal.put_config(entry, revision.is_some(), if_revision).await
     }
 
     /// A token that may register an application needs no grant to publish Dubbo's records of it, where it may read them.
@@ -162,15 +152,7 @@ impl ConfigName {
         let current = self.content(&principal.read_for_write(Freshness::Linearizable).await?)?;
         let granted = self.dubbo_grant(principal, current.as_ref(), None);
         let if_revision = granted.as_ref().map(|_| current.map_or(Revision(0), |it| it.revision));
-        match granted
-            .as_ref()
-            .unwrap_or(principal)
-            .delete_config(ConfigDelete { id: None, key: Some(self.key()?), if_revision })
-            .await
-        {
-            Err(error) if error.error != ErrorCode::ConfigNotFound => Err(error),
-            _ => Ok(()),
-        }
+        granted.as_ref().unwrap_or(principal).delete_config(self.key()?, if_revision).await
     }
 }
 
@@ -189,15 +171,4 @@ pub(super) fn changed<'a>(view: &View, listened: &'a [Listened]) -> Result<Vec<&
         changed.extend((current != md5).then_some(name));
     }
     Ok(changed)
-}
-
-/// Rejects a publication that is meant for some clients only, or needs a stored key. `option` returns the value of an option.
-pub(super) fn check_options<'a>(option: impl Fn(&str) -> Option<&'a str>) -> Result<()> {
-    match ["betaIps", "tag", "encryptedDataKey"]
-        .into_iter()
-        .find(|name| option(name).is_some_and(|value| !value.is_empty()))
-    {
-        Some(name) => Err(crate::http::unsupported(format_args!("configurations with {name}"))),
-        None => Ok(()),
-    }
 }

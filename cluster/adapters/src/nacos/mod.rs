@@ -1,6 +1,6 @@
-//! Nacos's naming and configuration services, over HTTP v1 and over the gRPC protocol of clients from 2.0 on.
+//! Nacos's naming and configuration services, over HTTP and over the gRPC protocol of clients from 2.0 on.
 //!
-//! Modules import each other in one direction: `clock`, `listing` ← `service` ← `config`, `naming` ← `http`, `grpc`.
+//! Modules import each other in one direction: `clock`, `listing`, `settings` ← `service` ← `config`, `naming` ← `http`, `grpc`.
 
 mod clock;
 mod config;
@@ -9,6 +9,7 @@ mod http;
 mod listing;
 mod naming;
 mod service;
+mod settings;
 
 pub use grpc::GRPC_PORT_OFFSET;
 pub(crate) use grpc::serve as serve_grpc;

@@ -98,7 +98,7 @@ impl InstanceDefinition {
             timeout_ms: PERSISTENT_CHECK_INTERVAL_MS,
         });
         let status = if self.healthy { Status::Passing } else { Status::Critical };
-        let check = Check::new("nacos".to_owned(), probe, status);
+        let check = Check { id: "nacos".to_owned(), probe, status, ..Check::default() };
         let checks = if self.ephemeral && self.healthy { Vec::new() } else { vec![check] };
 
         // The Python client sends an absent cluster as `None`.

@@ -1,12 +1,13 @@
 //! The name of a service, and its instances as clients read them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_api::adapter::{Freshness, Principal, Result, View};
 use kenger_cluster::state::NodeRecord;
-use kenger_types::{Host, NamespaceName, Port};
+use kenger_types::{ApiError, ErrorCode, Host, NamespaceName, Port};
 use serde::Serialize;
 
+use super::settings::Settings;
 use super::{DEFAULT_GROUP, DEFAULT_TENANT, listing, or_default};
 use crate::instance::Instance;
 use crate::node_data::{NacosOrigin, NodeData};
@@ -70,7 +71,7 @@ pub(super) struct InstanceInfo {
     pub(super) healthy: bool,
     enabled: bool,
     ephemeral: bool,
-    cluster_name: String,
+    pub(super) cluster_name: String,
     service_name: String,
     metadata: BTreeMap<String, String>,
 }
@@ -94,6 +95,17 @@ impl Service {
         format!("{}{GROUP_SEPARATOR}{}", self.group, self.name)
     }
 
+    /// Returns the settings of a service that only its instances have created.
+    pub(super) fn settings(&self) -> Settings {
+        let Self { tenant, group, name, .. } = self.clone();
+        Settings { namespace_id: tenant, group_name: group, name, ephemeral: true, ..Settings::default() }
+    }
+
+    /// In Nacos, all errors about a service have the status 400.
+    pub(super) fn error(&self, error: ErrorCode, what: &str) -> ApiError {
+        ApiError { code: 400, ..ApiError::new(error, format!("service {} {what}", self.grouped_name())) }
+    }
+
     /// Returns the state for [`Service::info`]. A Dubbo interface also depends on the namespaces of its applications.
     pub(super) async fn read(&self, principal: &Principal) -> Result<View> {
         if self.name.starts_with(dubbo::PROVIDERS_PREFIX) {
@@ -110,7 +122,14 @@ impl Service {
             clusters.is_empty() || clusters.split(',').any(|name| name.trim() == it.cluster_name)
         };
         let mut hosts = self.instances(view)?;
-        hosts.retain(|it| (it.healthy || !healthy_only) && is_selected(it));
+        hosts.retain(is_selected);
+
+        let threshold = Settings::of(view, &self.ns).unwrap_or_default().protect_threshold;
+        let enabled = hosts.iter().filter(|host| host.enabled);
+        let healthy = enabled.clone().filter(|host| host.healthy).count();
+        let is_protected = threshold > 0.0 && healthy as f64 / enabled.count() as f64 <= threshold;
+        hosts.iter_mut().for_each(|host| host.healthy |= is_protected);
+        hosts.retain(|host| host.healthy || !healthy_only);
         if !avoid_empty || hosts.iter().any(|it| it.enabled) {
             hosts.retain(|it| it.enabled);
         }
@@ -123,7 +142,7 @@ impl Service {
             last_ref_time: now_ms,
             checksum: "",
             all_ips: false,
-            reach_protection_threshold: false,
+            reach_protection_threshold: is_protected,
             valid: true,
             hosts,
         })
@@ -169,11 +188,7 @@ impl Service {
             instance_id: format!("{}#{}#{cluster}#{service_name}", node.host, node.port),
             ip: node.host.clone(),
             port: node.port,
-            weight: if instance.takes_traffic() {
-                instance.listed_weight.into()
-            } else {
-                instance.client_weight().get().ceil()
-            },
+            weight: instance.listed_weight().into(),
             healthy: instance.is_healthy(),
             enabled,
             ephemeral: !(data.persistent || node.is_static),
@@ -184,7 +199,7 @@ impl Service {
     }
 }
 
-/// Returns the number of services with nodes in a group, and one page of their names. Pages begin with 1.
+/// Returns the number of services with nodes or settings in a group, and one page of their names. Pages begin with 1.
 pub(super) fn list(
     view: &View,
     tenant: &str,
@@ -201,7 +216,9 @@ pub(super) fn list(
         it.tenant == or_default(tenant, DEFAULT_TENANT)
             && [it.group.as_str(), "*"].contains(&or_default(group, DEFAULT_GROUP))
     };
-    let names: Vec<_> = services.filter(is_listed).map(|service| service.name).collect();
+    let created = Settings::all(view).into_iter();
+    let created = created.filter_map(|own| Service::new(&own.namespace_id, &own.group_name, &own.name).ok());
+    let names: BTreeSet<_> = services.chain(created).filter(is_listed).map(|service| service.name).collect();
 
     let skipped = page.saturating_sub(1).saturating_mul(page_size);
     (names.len(), names.into_iter().skip(skipped).take(page_size).collect())

@@ -10,6 +10,8 @@ use kenger_types::api::{
 };
 use kenger_types::cluster::MemberAddress;
 use kenger_types::gateway::{Gateway, WithDiagnostics};
+use kenger_types::problem::{Problem, Subject};
+use kenger_types::reason::Reason;
 use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceName, Revision};
 
 use super::{Rendering, Result, View};
@@ -237,26 +239,40 @@ impl Principal {
         is_due.then(|| Self { caller: self.caller.clone().with_granted_key(key), ..self.clone() })
     }
 
-    pub async fn add_config(&self, request: ConfigAdd) -> Result<()> {
-        self.run(RequestKind::Write, async |caller| config::add(&self.api, caller, request).await)
-            .await
-            .map(drop)
-    }
-
     pub fn check_may_write_key(&self, key: &ConfigKey) -> Result<()> {
         Ok(self.caller.check_write_key(key)?)
     }
 
-    pub async fn update_config(&self, request: ConfigUpdate) -> Result<()> {
-        self.run(RequestKind::Write, async |caller| config::update(&self.api, caller, request).await)
-            .await
-            .map(drop)
+    /// Replaces the entry if it `exists`, and else adds it. Fails if another client has created or deleted it meanwhile.
+    pub async fn put_config(
+        &self,
+        new: ConfigAdd,
+        exists: bool,
+        if_revision: Option<Revision>,
+    ) -> Result<()> {
+        let put = async |caller: &_| {
+            if !exists {
+                return config::add(&self.api, caller, new).await.map(drop);
+            }
+            let ConfigAdd { key, value, value_type, description, .. } = new;
+            let update = ConfigUpdate { description, if_revision, ..ConfigUpdate::default() };
+            let update =
+                ConfigUpdate { key: Some(key), value: Some(value), value_type: Some(value_type), ..update };
+            config::update(&self.api, caller, update).await.map(drop)
+        };
+        self.run(RequestKind::Write, put).await
     }
 
-    pub async fn delete_config(&self, request: ConfigDelete) -> Result<()> {
-        self.run(RequestKind::Write, async |caller| config::delete(&self.api, caller, request).await)
+    /// Also succeeds if there is no such entry.
+    pub async fn delete_config(&self, key: ConfigKey, if_revision: Option<Revision>) -> Result<()> {
+        let request = ConfigDelete { id: None, key: Some(key), if_revision };
+        match self
+            .run(RequestKind::Write, async |caller| config::delete(&self.api, caller, request).await)
             .await
-            .map(drop)
+        {
+            Err(error) if error.error != ErrorCode::ConfigNotFound => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -269,6 +285,12 @@ impl Principal {
     /// no token, or not every member could accept one yet.
     pub async fn ticket(&self) -> Option<String> {
         ticket::issue(self.api.member(), self.caller.token_hash()?).await
+    }
+
+    /// Lists a problem of the caller's token.
+    pub fn raise_problem(&self, reason: Reason, remedy: Reason, lasts: Duration) {
+        let problem = Problem::new(Subject::Token, self.caller.name(), reason, remedy);
+        self.api.member().raise_problem(problem, lasts);
     }
 
     pub fn has_token_of(&self, other: &Self) -> bool {

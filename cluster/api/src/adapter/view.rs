@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kenger_cluster::state::{ConfigRecord, NamespaceRecord, NodeRecord, State};
 use kenger_types::api::NodeAddress;
-use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceName, Revision};
+use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceId, NamespaceName, Revision};
 
 use super::Result;
 use crate::access::Caller;
@@ -20,7 +20,8 @@ impl View {
         Self { state, caller }
     }
 
-    /// Returns the same state with everything readable, to decide what the caller gets. None of it may be sent.
+    /// Returns the same state with everything readable, to decide what the caller gets. Only what describes a
+    /// namespace that the caller may read can be sent.
     pub fn unrestricted(&self) -> Self {
         Self::new(Arc::clone(&self.state), None)
     }
@@ -52,6 +53,11 @@ impl View {
         namespace: &NamespaceRecord,
     ) -> impl Iterator<Item = &Arc<NodeRecord>> + use<'_> {
         self.state.expired_nodes_of(namespace.id)
+    }
+
+    /// Returns the expired nodes of a namespace, and the deregistered ones whose operator's weight is kept.
+    pub fn departed_nodes(&self, id: NamespaceId) -> impl Iterator<Item = &Arc<NodeRecord>> {
+        self.state.departed_nodes_of(id)
     }
 
     /// Returns a registered node.

@@ -203,6 +203,11 @@ impl State {
         self.departed.of(id).filter(|departed| departed.has_expired).map(|departed| &departed.node)
     }
 
+    /// Returns the expired nodes of a namespace, and the deregistered ones whose operator's weight is kept.
+    pub fn departed_nodes_of(&self, id: NamespaceId) -> impl Iterator<Item = &Arc<NodeRecord>> {
+        self.departed.of(id).map(|departed| &departed.node)
+    }
+
     /// Returns the nodes of a namespace that may receive traffic: all online nodes, and also the nodes without heartbeats
     /// (offline or expired) while these have more than half of the namespace's weight, or are all that the stable version has.
     ///

@@ -579,6 +579,12 @@ reasons! {
     correct_client()
         "correct the client's settings and restart it; it may be running without being registered",
         "请修正该客户端的配置并重启；它可能仍在运行，但并未注册";
+    datacenters_mixed(first: Text, second: Text)
+        "Consul clients write keys to the data centers `{first}` and `{second}`, which are the same store here",
+        "Consul 客户端向数据中心 `{first}` 和 `{second}` 写入键，但它们在这里是同一个存储";
+    name_datacenter()
+        "set `consul_datacenter` on all members, so that requests for other data centers are rejected",
+        "请在所有成员上设置 `consul_datacenter`，以拒绝发往其他数据中心的请求";
     webhook_failing(source: Text, cause: Text)
         "the webhook of `{source}` keeps failing: {cause}",
         "通过 `{source}` 设置的 webhook 持续失败：{cause}";

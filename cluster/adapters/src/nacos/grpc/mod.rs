@@ -97,7 +97,7 @@ async fn serve_connection(
         _ = serving => true,
     };
     if has_left {
-        session.deregister_instances().await;
+        executor.0.stopping().run_until_cancelled(Box::pin(session.deregister_instances())).await;
     }
 }
 

@@ -12,12 +12,12 @@ use tonic::Status;
 use super::push::Subscription;
 use super::session::{Session, is_transient};
 use super::wire::{Encoded, Payload};
-use crate::http;
 use crate::nacos::config::{self, ConfigName, Listened, Publication};
 use crate::nacos::http::{LISTEN_MAX_CONFIGS, NO_TOKEN, explain_token};
 use crate::nacos::naming::InstanceDefinition;
 use crate::nacos::service::{self, Service};
 use crate::names::PART_MAX_BYTES;
+use crate::{http, parameters};
 
 /// The error code for a missing configuration.
 const CONFIG_NOT_FOUND: u16 = 300;
@@ -184,6 +184,12 @@ struct Call<'a> {
 impl Call<'_> {
     /// Returns the fields of the response.
     async fn run(self, kind: &str, request: &Value) -> Result<Value> {
+        if kind.starts_with("Config") {
+            let fields =
+                [request, &request["additionMap"]].into_iter().filter_map(Value::as_object).flatten();
+            let options = fields.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)));
+            parameters::check("nacos/cs/", options)?;
+        }
         match kind {
             "InstanceRequest" | "PersistentInstanceRequest" => {
                 self.instance(http::from_value(request)?).await
@@ -279,9 +285,7 @@ impl Call<'_> {
     }
 
     async fn get_config(&self, name: &ConfigName) -> Result<Value> {
-        let content = name.content(&self.principal.read(Freshness::BestEffort).await?)?;
-        let content =
-            content.ok_or_else(|| ApiError::new(ErrorCode::ConfigNotFound, "config data not exist"))?;
+        let content = name.get(&self.principal).await?;
         Ok(json!({
             "content": content.text,
             "md5": content.md5,
@@ -293,16 +297,11 @@ impl Call<'_> {
     }
 
     async fn publish_config(&self, request: &ConfigRequest) -> Result<Value> {
-        let option =
-            |name: &str| request.addition_map.get(name).map(String::as_str).filter(|value| !value.is_empty());
-        config::check_options(option)?;
+        let format = request.addition_map.get("type").map(String::as_str).filter(|format| !format.is_empty());
         let cas_md5 = Some(request.cas_md5.as_str()).filter(|md5| !md5.is_empty());
         request
             .name
-            .publish(
-                &self.principal,
-                &Publication { text: &request.content, format: option("type"), cas_md5 },
-            )
+            .publish(&self.principal, &Publication { text: &request.content, format, cas_md5 })
             .await?;
         Ok(json!({}))
     }

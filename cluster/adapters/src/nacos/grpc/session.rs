@@ -9,14 +9,15 @@ use futures_util::{Stream, StreamExt, stream};
 use kenger_api::adapter::{Connection, Principal, Registry, Result, StreamPermit};
 use kenger_cluster::state::NodeRecord;
 use kenger_types::api::NodeAddress;
-use kenger_types::{ApiError, ErrorCode};
+use kenger_types::{ApiError, ErrorCode, Weight};
 use serde_json::json;
 use tokio::sync::SetOnce;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Status, Streaming};
 
 use super::push::{Outbox, Subscribers, Subscription, lock};
 use super::wire::{Encoded, Payload};
+use crate::checks::probe::is_listening;
 use crate::nacos::service::{self, Selection};
 use crate::node_data::NodeData;
 use crate::registration::Registration;
@@ -38,6 +39,9 @@ const SILENT_TICKS_GONE: u32 = 8;
 const FAILED_TICKS_MAX: u32 = 2;
 /// Time for a client that has reconnected to register again. The Java client needs three seconds.
 const DEREGISTER_DELAY: Duration = Duration::from_secs(5);
+/// After its connection has closed, the port of an instance that is out of service is probed this often, and for this long.
+const PORT_PROBE_INTERVAL: Duration = Duration::from_millis(250);
+const PORT_PROBES_LAST: Duration = Duration::from_secs(120);
 /// A client may call before its stream has arrived.
 const SETUP_WAIT: Duration = Duration::from_secs(1);
 /// A new client waits this long for an election. Its own timeout is three seconds.
@@ -252,28 +256,35 @@ impl Session {
         Ok(())
     }
 
-    /// Deregisters the instances of a client that has left. A draining one goes immediately, so that a
-    /// restarted process is not taken for the same client.
+    /// Deregisters the instances of a client that has left, unless they register through another connection.
+    ///
+    /// That ends a drain and an operator's weight 0, although a load balancer may have closed the connection of a running
+    /// process. So such an instance, which is in no list anyway, stays until its port is closed.
     pub(super) async fn deregister_instances(&self) {
-        let addresses = self.addresses().await;
-        if addresses.is_empty() {
-            return;
-        }
-        self.deregister_own(&addresses, |node| node.is_draining).await;
-        if self.registry.stopping().run_until_cancelled(sleep(DEREGISTER_DELAY)).await.is_some() {
-            self.deregister_own(&addresses, |_| true).await;
-        }
-    }
-
-    /// Skips instances that have registered through another connection. After a failure, the lease lapses.
-    async fn deregister_own(&self, addresses: &[NodeAddress], is_due: fn(&NodeRecord) -> bool) {
         let Some((principal, _)) = self.owner.get() else { return };
-        let Some(view) = principal.peek() else { return };
-        for address in addresses {
-            let Some(node) = view.node(address).filter(|node| is_due(node)) else { continue };
-            if NodeData::of(node).nacos.and_then(|origin| origin.connection) == Some(self.id()) {
-                let _ = Box::pin(principal.deregister(node.address(), Some(node.mod_revision))).await;
+        let left_at = Instant::now();
+        let mut addresses = self.addresses().await;
+        while !addresses.is_empty() && left_at.elapsed() < PORT_PROBES_LAST {
+            for address in std::mem::take(&mut addresses) {
+                let node = principal.peek().and_then(|view| view.node(&address).cloned());
+                let connection = node.as_ref().and_then(|node| NodeData::of(node).nacos?.connection);
+                let is_late = left_at.elapsed() >= DEREGISTER_DELAY;
+                let Some(node) = node.filter(|_| connection == Some(self.id())) else {
+                    // This member may not have applied the registration yet.
+                    addresses.extend((!is_late).then_some(address));
+                    continue;
+                };
+
+                let is_out = node.is_draining || node.weight_override == Some(Weight::ZERO);
+                let is_gone = if is_out { is_listening(&node).await == Some(false) } else { is_late };
+                if is_gone {
+                    // After a failure, the lease lapses.
+                    let _ = principal.deregister(address, Some(node.mod_revision)).await;
+                } else {
+                    addresses.push(address);
+                }
             }
+            sleep(PORT_PROBE_INTERVAL).await;
         }
     }
 }

@@ -1,0 +1,63 @@
+//! What a query depends on, and since when that is unchanged. The state cannot tell, because a deletion leaves no trace in it.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Mutex, PoisonError};
+
+use kenger_api::adapter::View;
+use kenger_types::{NamespaceName, Revision};
+
+/// Beyond this, a random half is forgotten. Their next index is higher than necessary.
+const SCOPES_MAX: usize = 100_000;
+
+/// The changes that wake a query.
+#[derive(Debug, Clone, Copy, Hash)]
+pub(super) enum Scope<'a> {
+    /// Of one namespace, or of all.
+    Nodes(Option<&'a NamespaceName>),
+    /// Of the configuration keys with this prefix.
+    Keys(&'a str),
+}
+
+impl Scope<'_> {
+    /// Returns the revisions of its records; `None` if they depend on the caller's rights.
+    fn revisions(self, view: &View) -> Option<Vec<Revision>> {
+        match self {
+            Self::Nodes(ns) => {
+                let Some(namespace) = view.namespace(ns?).ok()? else { return Some(Vec::new()) };
+                let nodes = view.nodes(namespace).chain(view.expired_nodes(namespace));
+                Some(nodes.map(|node| node.mod_revision).chain([namespace.mod_revision]).collect())
+            }
+            Self::Keys(prefix) => {
+                let prefix = prefix.parse().ok().filter(|prefix| view.config(prefix).is_ok())?;
+                Some(view.configs(&prefix).ok()?.iter().map(|record| record.mod_revision).collect())
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Changes {
+    hasher: RandomState,
+    /// By the hash of a scope: the hash of its content, and the revision at which this member first saw that.
+    seen: Mutex<HashMap<u64, (u64, Revision)>>,
+}
+
+impl Changes {
+    /// Returns an index that stays the same while the scope does. With `at_least`, members converge on a client's index.
+    pub(super) fn index(&self, scope: Scope<'_>, view: &View, at_least: Revision) -> Revision {
+        let Some(revisions) = scope.revisions(view) else { return view.revision() };
+        let current = (self.hasher.hash_one(revisions), view.revision());
+
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        if seen.len() >= SCOPES_MAX {
+            seen.retain(|_, _| fastrand::bool());
+        }
+        let (content, since) = seen.entry(self.hasher.hash_one(scope)).or_insert(current);
+        if *content != current.0 && *since <= view.revision() {
+            (*content, *since) = current;
+        }
+        *since = at_least.min(view.revision()).max(*since);
+        view.revision().min(*since)
+    }
+}
