@@ -2,13 +2,14 @@
 
 import re
 import shlex
+import subprocess
 
 import pytest
 import requests
 from applications import SERVICE, Application, Scenario, build, run_scenario
-from launcher import ADMIN_PORT, ROOT, TIMEOUT_SECONDS, eventually
+from launcher import ADMIN_PORT, ROOT, TIMEOUT_SECONDS, environment, eventually
 
-MANUAL = (ROOT / "docs/from-consul.md").read_text()
+MANUAL = (ROOT / "docs/consul.md").read_text()
 
 
 @pytest.fixture
@@ -60,3 +61,8 @@ def test_go(own_cluster, variables):
 def test_node(own_cluster, variables):
     # A killed provider stays for its TTL.
     run_scenario(own_cluster, Application(build("node-consul"), lambda *_: variables, backoff_seconds=15))
+
+
+def test_java(variables):
+    output = subprocess.check_output(build("java-consul"), env=environment(**variables), timeout=TIMEOUT_SECONDS)
+    assert output.decode().split() == ["81", "shop-1", "[shop-1]", "serfHealth", "[blue]", "passing", "4", "4"]

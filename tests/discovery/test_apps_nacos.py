@@ -8,7 +8,7 @@ import requests
 from applications import SERVICE, Application, build, run_scenario
 from launcher import ROOT, TIMEOUT_SECONDS, eventually
 
-MANUAL = (ROOT / "docs/from-nacos.md").read_text()
+MANUAL = (ROOT / "docs/nacos.md").read_text()
 # The Java client finds a hung server by a health check after 5 s, and subscribes again by a timer of 3 s.
 JAVA_BACKOFF_SECONDS = 8
 

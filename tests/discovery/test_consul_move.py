@@ -1,27 +1,21 @@
-"""Follows docs/from-consul.md with a real Consul: its keys move to Kenger and back."""
+"""Follows docs/consul.md with a real Consul: its keys move to Kenger and back."""
 
 import os
 import re
 import subprocess
 from pathlib import Path
 
-import pytest
 import requests
+from consul_wire import start_consul
 from launcher import ADMIN_TOKEN, BIN_DIR, ROOT, TIMEOUT_SECONDS, environment, eventually, new_host
 
-MANUAL = (ROOT / "docs/from-consul.md").read_text()
+MANUAL = (ROOT / "docs/consul.md").read_text()
 VALUES = {"config/shop/名": "值\r\n".encode(), "binary?flags=7": bytes(range(256)), "folder/": b""}
 
 
 def test_keys_move_in_and_back(own_cluster, tmp_path):
-    program = os.environ.get("KENGER_TEST_CONSUL")
-    if not program:
-        pytest.skip("KENGER_TEST_CONSUL is not set")
-
-    host = new_host()
-    consul = f"{host}:8500"
-    flags = [f"-bind={host}", f"-client={host}", "-hcl=disable_update_check=true"]
-    own_cluster.spawn("consul", program, "agent", "-dev", *flags)
+    consul = start_consul(own_cluster, new_host())
+    program = os.environ["KENGER_TEST_CONSUL"]
     variables = environment(KENGER_TOKEN=ADMIN_TOKEN, KENGER_ENDPOINTS=own_cluster.api, CONSUL_HTTP_ADDR=consul)
     variables["PATH"] = f"{BIN_DIR}:{Path(program).parent}:{os.environ['PATH']}"
 
