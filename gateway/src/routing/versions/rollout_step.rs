@@ -17,13 +17,11 @@ use super::active_rollout::ActiveRollout;
 /// Counts the requests since the step took effect, and judges the canary by them.
 #[derive(Debug)]
 pub(in crate::routing) struct RolloutStep {
-    /// Its state and share can change within the step.
-    pub(in crate::routing) rollout: Arc<Rollout>,
-    options: RolloutOptions,
+    /// The rollout's state and share can change within the step.
+    pub(in crate::routing) active: ActiveRollout,
     began: Instant,
     /// The requests before the step, by version.
     before: BTreeMap<String, VersionTraffic>,
-    pub(in crate::routing) meter: Arc<Meter>,
     analysis: Analysis,
 }
 
@@ -36,43 +34,28 @@ impl RolloutStep {
         before: BTreeMap<String, VersionTraffic>,
         last: Option<Self>,
     ) -> Self {
-        let (meter, analysis) = match last.filter(|last| last.rollout.id == rollout.id) {
-            Some(last) => (last.meter.next_step(rollout.step), last.analysis),
+        let (meter, analysis) = match last.filter(|last| last.active.rollout.id == rollout.id) {
+            Some(last) => (last.active.meter.next_step(rollout.step), last.analysis),
             None => (Meter::new(rollout.id, rollout.step, workers), Analysis::default()),
         };
-        Self {
-            rollout: Arc::clone(rollout),
-            options,
-            began: Instant::now(),
-            before,
-            meter: Arc::new(meter),
-            analysis,
-        }
+        let active = ActiveRollout { rollout: Arc::clone(rollout), options, meter: Arc::new(meter) };
+        Self { active, began: Instant::now(), before, analysis }
     }
 
     /// Returns whether this is the present step of the rollout.
     pub(in crate::routing) fn is_of(&self, rollout: &Rollout) -> bool {
-        (self.rollout.id, self.rollout.step) == (rollout.id, rollout.step)
+        (self.active.rollout.id, self.active.rollout.step) == (rollout.id, rollout.step)
     }
 
     /// Takes a later state of the same step. The options differ if the earlier ones came from a cache of release 0.3.
     pub(in crate::routing) fn update(&mut self, rollout: &Arc<Rollout>, options: RolloutOptions) {
-        self.rollout = Arc::clone(rollout);
-        self.options = options;
-    }
-
-    /// Returns the rollout for the next routing table.
-    pub(in crate::routing) fn active(&self) -> ActiveRollout {
-        ActiveRollout {
-            rollout: Arc::clone(&self.rollout),
-            options: self.options.clone(),
-            meter: Arc::clone(&self.meter),
-        }
+        self.active.rollout = Arc::clone(rollout);
+        self.active.options = options;
     }
 
     /// Returns the outcomes so far, without the health of the versions.
     pub(in crate::routing) fn report(&self) -> StepReport {
-        self.meter.report(self.seconds())
+        self.active.meter.report(self.seconds())
     }
 
     /// Returns the requests in this step for leaders of release 0.3. `now` has those since the start of the gateway, and `users`
@@ -91,20 +74,20 @@ impl RolloutStep {
             step
         };
         StepTraffic {
-            rollout: self.rollout.id,
-            step: self.rollout.step,
+            rollout: self.active.rollout.id,
+            step: self.active.rollout.step,
             seconds: self.seconds(),
-            canary: of(&self.rollout.to),
-            stable: of(&self.rollout.from),
-            canary_users: users(self.rollout.to.as_str()),
-            stable_users: users(self.rollout.from.as_str()),
+            canary: of(&self.active.rollout.to),
+            stable: of(&self.active.rollout.from),
+            canary_users: users(self.active.rollout.to.as_str()),
+            stable_users: users(self.active.rollout.from.as_str()),
             has_stopped: false,
         }
     }
 
     /// Judges the canary by this gateway's requests alone. Must be called once a second. Returns how the canary fails, if it does.
     pub(in crate::routing) fn judge(&mut self) -> Option<Reason> {
-        self.analysis.observe(&self.rollout, &self.options, [(ProcessId(0), self.report())]);
+        self.analysis.observe(&self.active.rollout, &self.active.options, [(ProcessId(0), self.report())]);
         self.analysis.failure()
     }
 

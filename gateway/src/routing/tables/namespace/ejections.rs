@@ -30,7 +30,7 @@ impl ServedNamespace {
     /// otherwise all serving nodes. The new version of a rollout is exempt, because the rollout must see all of its errors.
     /// Readmits the nodes that are in no group.
     fn sibling_groups(&mut self, now: Instant) -> Vec<Vec<&mut Target>> {
-        let canary = self.step.as_ref().map(|step| step.rollout.to.as_str());
+        let canary = self.step.as_ref().map(|step| step.active.rollout.to.as_str());
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for target in self.targets.values_mut() {
             if target.is_serving() && Some(target.version_name()) != canary {

@@ -194,7 +194,7 @@ impl ServedNamespace {
         });
         self.completed = completed.map(|rollout| (Arc::clone(rollout), options.clone()));
         if let Some((rollout, step)) = completed.zip(self.step.as_ref()) {
-            self.table.history.lock().paths.set_version(rollout.to.as_str(), Some(&step.meter));
+            self.table.history.lock().paths.set_version(rollout.to.as_str(), Some(&step.active.meter));
         }
         self.follow_rollout(active, options);
         self.share_history();
@@ -203,7 +203,7 @@ impl ServedNamespace {
     /// Gives the active rollout the history, which a new process may load only after the rollout.
     fn share_history(&self) {
         if let Some(step) = &self.step {
-            step.meter.set_history(&self.table.history.lock().paths);
+            step.active.meter.set_history(&self.table.history.lock().paths);
         }
     }
 
@@ -337,7 +337,7 @@ impl ServedNamespace {
     pub(in crate::routing) fn judge(&mut self) -> Option<(Revision, Reason)> {
         self.share_history();
         let step = self.step.as_mut()?;
-        Some((step.rollout.id, reason::in_namespace(&self.name, step.judge()?)))
+        Some((step.active.rollout.id, reason::in_namespace(&self.name, step.judge()?)))
     }
 
     /// Stops the canary of a rollout from the next [`ServedNamespace::update`] on. Returns the version, unless it is already

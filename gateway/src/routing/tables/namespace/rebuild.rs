@@ -14,7 +14,6 @@ use crate::routing::tables::selection::{Candidate, NoNodeReason, Serving};
 use crate::routing::tables::table::Table;
 use crate::routing::tables::target::{NodeHealth, Target};
 use crate::routing::versions::release::Side;
-use crate::routing::versions::rollout_step::RolloutStep;
 
 /// The share of a new node grows in this many steps.
 const SLOW_START_STEPS: u32 = 20;
@@ -68,7 +67,7 @@ impl ServedNamespace {
         } else {
             Table::unavailable(revision, NoNodeReason::NoSuchNamespace)
         };
-        table.rollout = self.step.as_ref().map(RolloutStep::active);
+        table.rollout = self.step.as_ref().map(|step| step.active.clone());
         table.policy = Arc::clone(&self.policy);
         self.prepare_history(&mut table, &candidates);
         table.hold_timeout = hold_timeout.filter(|_| !is_gap || hold_end.is_some());

@@ -61,8 +61,8 @@ impl ServedNamespace {
     pub(in crate::routing) fn step_report(&self) -> Option<StepReport> {
         let step = self.step.as_ref()?;
         let mut report = step.report();
-        report.canary_health = self.version_health(&step.rollout.to);
-        report.stable_health = self.version_health(&step.rollout.from);
+        report.canary_health = self.version_health(&step.active.rollout.to);
+        report.stable_health = self.version_health(&step.active.rollout.from);
         if let Some(stop) = self.local_stop() {
             report.set_stopped(reason::legacy::resolve(&stop.reason, stop.coded_reason.as_ref()));
         }
