@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_judge::{Assessment, Decision, Finding, Observation, OnlineNode, VersionNodes, Watch, decide};
+use kenger_judge::{Assessment, Decision, Finding, Observation, OnlineNode, Watch, decide};
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::{
     Command, NamespaceKey, NamespaceRecord, RolloutAction, RolloutReason, Schema, SeenRollout, State,
@@ -74,7 +74,7 @@ impl RolloutDriver {
                 let Some(rollout) = namespace.active_rollout() else { continue };
                 let (watch, veto) = watches.entry(namespace.id).or_default();
                 let stable = nodes(&state, namespace, rollout.from.as_str());
-                let has_way_back = !stable.online.is_empty();
+                let has_way_back = !stable.is_empty();
                 let mut assessment = watch.look(Observation {
                     name: &namespace.name,
                     rollout,
@@ -166,12 +166,12 @@ impl RolloutDriver {
 }
 
 /// Returns the online nodes of a version.
-fn nodes(state: &State, namespace: &NamespaceRecord, version: &str) -> VersionNodes {
-    let mut found = VersionNodes::default();
+fn nodes(state: &State, namespace: &NamespaceRecord, version: &str) -> Vec<OnlineNode> {
+    let mut found = Vec::new();
     for node in state.nodes_of(namespace.id) {
         if node.status == NodeStatus::Online && node.metadata.version().unwrap_or_default() == version {
             let address = format!("{}:{}", node.host, node.port);
-            found.online.push(OnlineNode { id: node.id, address, weight: node.weight().get().into() });
+            found.push(OnlineNode { id: node.id, address, weight: node.weight().get().into() });
         }
     }
     found

@@ -17,7 +17,7 @@ pub use decide::coverage::regression;
 pub use decide::decision::{Decision, Finding, decide};
 pub use decide::watch::{Assessment, Watch};
 pub use measure::meter::{Attempt, Client, History, Meter, Pattern, without_query};
-pub use measure::observation::{Observation, OnlineNode, StepReports, VersionNodes};
+pub use measure::observation::{Observation, OnlineNode, StepReports};
 pub use measure::word::Word;
 
 /// One of the two versions in a rollout.

@@ -19,7 +19,7 @@ use crate::compare::analysis::Analysis;
 use crate::compare::verdict::reported;
 use crate::measure::cohort::INDEPENDENT;
 use crate::measure::ledger::Account;
-use crate::measure::observation::{Observation, VersionNodes};
+use crate::measure::observation::{Observation, OnlineNode};
 use crate::measure::signal::{OVERDUE_BOUND, Signal};
 use crate::{Arm, DEAD_SECONDS};
 
@@ -97,7 +97,7 @@ impl Watch {
         let is_manual_hold = seen.rollout.settings.manual
             && gaps.iter().any(|gap| gap.is_certain && gap.seconds >= GAP_SECONDS);
         let diverts = seen.rollout.step > 0
-            && !seen.stable.online.is_empty()
+            && !seen.stable.is_empty()
             && (matches!(finding, Finding::Obstacle(_)) || is_manual_hold);
         let holding = if diverts { &gaps[..] } else { &[] };
         let diverted = self.diversion.update(holding, &self.analysis.ledger, &seen.options.diverted);
@@ -136,7 +136,7 @@ impl Watch {
         self.canary_problem = problem(|report| &report.canary_health);
         self.stable_problem = problem(|report| &report.stable_health);
         self.unreported = if steps.is_empty() { self.unreported + 1 } else { 0 };
-        self.has_had_nodes |= seen.rollout.step > 0 || !seen.canary.online.is_empty();
+        self.has_had_nodes |= seen.rollout.step > 0 || !seen.canary.is_empty();
         self.unregistered += u32::from(!self.has_had_nodes);
         if !steps.is_empty() {
             self.remember_canary_problem(seen);
@@ -144,9 +144,8 @@ impl Watch {
 
         // An operator may pause a rollout in order to replace its nodes.
         let is_down = self.downtime(seen).is_some();
-        let counts = self.has_had_nodes
-            && !seen.stable.online.is_empty()
-            && seen.rollout.state != RolloutState::Paused;
+        let counts =
+            self.has_had_nodes && !seen.stable.is_empty() && seen.rollout.state != RolloutState::Paused;
         self.down = match is_down && counts {
             true => self.down + 1,
             false if seen.rollout.step == 0 => 0,
@@ -168,7 +167,7 @@ impl Watch {
             self.restarts.observe(seen, counts && seen.rollout.step > 0 && self.shared_trouble == 0);
         }
 
-        if !seen.stable.online.is_empty() {
+        if !seen.stable.is_empty() {
             self.stable_gone = 0;
         } else if !steps.is_empty() {
             self.stable_gone = if self.stable_problem.is_some() { self.stable_gone + 1 } else { 0 };
@@ -193,7 +192,7 @@ impl Watch {
         };
 
         let is_vague = VAGUE_PROBLEMS.iter().any(|vague| problem.has(vague));
-        if !is_vague && !seen.canary.online.is_empty() && self.stable_problem.is_none() {
+        if !is_vague && !seen.canary.is_empty() && self.stable_problem.is_none() {
             self.last_canary_problem = Some(problem.clone());
         }
     }
@@ -201,7 +200,7 @@ impl Watch {
     /// Returns why the canary cannot serve. Checks that both versions fail say nothing about it.
     fn downtime(&self, seen: &Observation<'_>) -> Option<Reason> {
         let to = seen.rollout.to.label();
-        if seen.canary.online.is_empty() {
+        if seen.canary.is_empty() {
             return Some(reason::no_node_online(to));
         }
         let problem = self.canary_problem.as_ref().filter(|_| self.stable_problem.is_none())?;
@@ -215,7 +214,7 @@ impl Watch {
         if let Some(failure) = self.failure(seen) {
             // Gateways keep routing to healthy nodes whose heartbeats are missing.
             let is_healthy = self.unreported == 0 && self.stable_problem.is_none();
-            let has_way_back = is_healthy || !seen.stable.online.is_empty();
+            let has_way_back = is_healthy || !seen.stable.is_empty();
             let finding = match has_way_back || mutant::is(Mutant::NoWayBack) {
                 true => Finding::Fails(failure.clone()),
                 false => Finding::Obstacle(reason::no_way_back(to, from)),
@@ -223,7 +222,7 @@ impl Watch {
             return (finding, failure);
         }
         if let Some(downtime) = self.downtime(seen) {
-            let has_died = seen.rollout.step > 0 && seen.canary.online.is_empty();
+            let has_died = seen.rollout.step > 0 && seen.canary.is_empty();
             let finding = hold(has_died || self.down > GRACE_SECONDS, &downtime);
             if self.has_had_nodes || self.unregistered < REGISTRATION_HINT_SECONDS {
                 return (finding, downtime);
@@ -290,7 +289,7 @@ impl Watch {
         let downtime = self.downtime(seen).filter(|_| self.down >= limit)?;
 
         let reason = reason::down_too_long(downtime, limit);
-        match self.last_canary_problem.as_ref().filter(|_| seen.canary.online.is_empty()) {
+        match self.last_canary_problem.as_ref().filter(|_| seen.canary.is_empty()) {
             Some(problem) => Some(reason::last_health_problem(reason, problem.clone())),
             None => Some(reason),
         }
@@ -311,7 +310,7 @@ impl Watch {
         let Observation { name, rollout, .. } = seen;
         let to = rollout.to.label();
         let from = rollout.from.label();
-        if seen.stable.online.is_empty() {
+        if seen.stable.is_empty() {
             return Some(reason::nothing_to_compare(to, from));
         }
         if rollout.settings.manual {
@@ -336,15 +335,15 @@ fn capacity_shortage(seen: &Observation<'_>) -> Option<Reason> {
     let Observation { rollout, canary, stable, .. } = seen;
     let to = rollout.to.label();
     // Checks that both versions fail say nothing about capacity.
-    let usable = |nodes: &VersionNodes| -> Vec<u64> {
+    let usable = |nodes: &[OnlineNode]| -> Vec<u64> {
         match seen.is_ailing(stable) {
-            true => nodes.online.iter().map(|node| node.weight).collect(),
+            true => nodes.iter().map(|node| node.weight).collect(),
             false => seen.healthy(nodes).map(|node| node.weight).collect(),
         }
     };
     let weights = usable(canary);
     let stable_weights = usable(stable);
-    if rollout.step > 0 && 2 * weights.len() <= canary.online.len() {
+    if rollout.step > 0 && 2 * weights.len() <= canary.len() {
         return Some(reason::many_unhealthy(to));
     }
 

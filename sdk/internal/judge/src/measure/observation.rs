@@ -10,12 +10,6 @@ use kenger_types::{NamespaceName, NodeId, ProcessId};
 
 use super::legacy;
 
-/// The online nodes of a version.
-#[derive(Debug, Clone, Default)]
-pub struct VersionNodes {
-    pub online: Vec<OnlineNode>,
-}
-
 #[derive(Debug, Clone)]
 pub struct OnlineNode {
     pub id: NodeId,
@@ -52,8 +46,8 @@ pub struct Observation<'a> {
     /// The policy of the namespace has automatic rollouts.
     pub is_auto: bool,
     pub reports: StepReports,
-    pub canary: VersionNodes,
-    pub stable: VersionNodes,
+    pub canary: Vec<OnlineNode>,
+    pub stable: Vec<OnlineNode>,
 }
 
 impl Observation<'_> {
@@ -72,22 +66,19 @@ impl Observation<'_> {
     }
 
     /// Returns the nodes that at least half of the gateways find healthy.
-    pub(crate) fn healthy<'a>(&self, nodes: &'a VersionNodes) -> impl Iterator<Item = &'a OnlineNode> {
+    pub(crate) fn healthy<'a>(&self, nodes: &'a [OnlineNode]) -> impl Iterator<Item = &'a OnlineNode> {
         let StepReports { unhealthy, reporting, .. } = &self.reports;
-        nodes
-            .online
-            .iter()
-            .filter(|node| unhealthy.get(&node.id).is_none_or(|gateways| 2 * gateways <= *reporting))
+        nodes.iter().filter(|node| unhealthy.get(&node.id).is_none_or(|gateways| 2 * gateways <= *reporting))
     }
 
     /// Returns whether at least half of the nodes are unhealthy.
-    pub(crate) fn is_ailing(&self, nodes: &VersionNodes) -> bool {
-        2 * self.healthy(nodes).count() <= nodes.online.len()
+    pub(crate) fn is_ailing(&self, nodes: &[OnlineNode]) -> bool {
+        2 * self.healthy(nodes).count() <= nodes.len()
     }
 
-    fn legacy_health(&self, nodes: &VersionNodes) -> VersionHealth {
-        let problems = || nodes.online.iter().filter_map(|node| self.reports.legacy_problems.get(&node.id));
-        let healthy = nodes.online.len() - problems().count();
+    fn legacy_health(&self, nodes: &[OnlineNode]) -> VersionHealth {
+        let problems = || nodes.iter().filter_map(|node| self.reports.legacy_problems.get(&node.id));
+        let healthy = nodes.len() - problems().count();
         VersionHealth::new(u32::try_from(healthy).unwrap_or(u32::MAX), problems().next().cloned())
     }
 }

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use kenger_judge::{
-    Arm, Attempt, Client, Decision, Meter, Observation, OnlineNode, Pattern, StepReports, VersionNodes,
-    Watch, decide,
+    Arm, Attempt, Client, Decision, Meter, Observation, OnlineNode, Pattern, StepReports, Watch, decide,
 };
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout::{Evidence, Rollout, RolloutSettings, RolloutState};
@@ -240,8 +239,8 @@ impl<T: Traffic> World<T> {
             is_sticky: self.workload.is_sticky(),
             is_auto: self.is_auto,
             reports,
-            canary: VersionNodes { online: canary.map(node).collect() },
-            stable: VersionNodes { online: stable.map(node).collect() },
+            canary: canary.map(node).collect(),
+            stable: stable.map(node).collect(),
         });
         self.verdict = assessment.verdict.to_string();
         self.changed_paths = assessment.changed_paths;
