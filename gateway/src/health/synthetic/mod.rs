@@ -5,7 +5,7 @@
 //! flight, and pauses for at least as long as the page usually takes, so that even a service with a single slow worker remains available.
 //!
 //! Modules use each other in one direction: [`request`] (one exchange), [`document`] (HTML), [`content`], [`origin`] ← [`pages`] (what to
-//! visit next) ← [`visitor`] (URLs and routes) ← [`assets`] ← [`round`] ← this one (the pace) ← [`supervisor`].
+//! visit next) ← [`visitor`] (URLs and routes) ← [`assets`] ← [`round`] ← this one (tasks and their pace).
 
 mod assets;
 mod content;
@@ -14,20 +14,23 @@ mod origin;
 mod pages;
 mod request;
 mod round;
-mod supervisor;
 mod visitor;
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::rollout_plan::CHECKS_PER_SECOND;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::assets::Assets;
 use self::pages::Pages;
 use self::round::Round;
-pub(crate) use self::supervisor::run_synthetic_checks;
 use self::visitor::Service;
-use crate::routing::Table;
+use crate::config::ProxyConfig;
+use crate::dial::Dialer;
+use crate::routing::{Router, Table};
 
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(1_000 / CHECKS_PER_SECOND as u64);
 /// Each 429 doubles the interval up to this.
@@ -37,6 +40,38 @@ const RECOVERY_FACTOR: f64 = 0.9;
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// Limits the requests for assets to an average of 40 per second and version.
 const ASSET_INTERVAL_MIN: Duration = Duration::from_millis(25);
+
+/// Runs one task for each served namespace whose rollout has checks, until it is dropped or a task panics.
+pub(crate) async fn run_synthetic_checks(router: Arc<Router>, dialer: Arc<Dialer>, config: ProxyConfig) {
+    let mut registry_changed = router.registry_changed();
+    let mut tasks = JoinSet::new();
+    let mut running = BTreeSet::new();
+    loop {
+        for (name, table) in router.tables(has_checks) {
+            if running.insert(name.clone()) {
+                let service = Service {
+                    namespace: name.clone(),
+                    table,
+                    router: Arc::clone(&router),
+                    dialer: Arc::clone(&dialer),
+                    config: config.clone(),
+                };
+                tasks.spawn(async move {
+                    check_rollout(&service).await;
+                    name
+                });
+            }
+        }
+
+        tokio::select! {
+            _ = registry_changed.changed() => {}
+            Some(ended) = tasks.join_next() => {
+                let Ok(name) = ended else { return };
+                running.remove(&name);
+            }
+        }
+    }
+}
 
 /// Sends the checks of the service's current rollout until it ends.
 async fn check_rollout(service: &Service) {
