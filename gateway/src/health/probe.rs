@@ -102,14 +102,14 @@ impl Probe<'_> {
 
         let mut response =
             timeout_at(self.deadline, connection.send(&request, &UpstreamConfig::default())).await??;
-        if response.is_of_call() {
+        if response.is_of_call {
             let body = timeout_at(self.deadline, read_body(&mut response)).await??;
-            return Ok(CheckResult::Grpc(GrpcHealth::of_reply(response.grpc_status(), &body)));
+            return Ok(CheckResult::Grpc(GrpcHealth::of_reply(response.grpc_status, &body)));
         }
 
         // Closing the connection earlier could cause errors in the service.
         let _ = timeout(BODY_TIMEOUT, read_body(&mut response)).await;
-        Ok(CheckResult::Status(response.status()))
+        Ok(CheckResult::Status(response.status))
     }
 }
 

@@ -4,17 +4,14 @@ use std::io::{self, ErrorKind};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::Io;
+use super::{BodyReader, Io, Response};
 use crate::config::UpstreamConfig;
-use crate::head::RequestHead;
+use crate::head::{RequestHead, fields};
 use crate::proxy::{Body, ResponseReader, ResponseRules};
 
 const READ_BYTES: usize = 16 << 10;
 
-pub(in crate::health) struct Response {
-    pub(super) status: u16,
-    pub(super) head: Vec<u8>,
-    pub(super) is_marked_failed: bool,
+pub(super) struct Reader {
     io: Box<dyn Io>,
     received: Vec<u8>,
     /// `None` if only the status line is valid. That is enough for a health check.
@@ -32,30 +29,22 @@ pub(super) async fn send(
     let mut reader = ResponseReader::default();
     let mut received = Vec::with_capacity(READ_BYTES);
     let mut text = Vec::new();
-    while receive(&mut io, &mut received).await? {
+    let mut parsed = None;
+    while parsed.is_none() && receive(&mut io, &mut received).await? {
         // The rules only affect the head for the client, and there is no client.
         let read = reader.read(&received, limits, ResponseRules::OF_UNREADABLE, false, &mut text);
         let Ok((used, head)) = read else { break };
         received.drain(..used);
-        if let Some(head) = head {
-            return Ok(Response {
-                status: head.status,
-                head: text,
-                is_marked_failed: head.is_marked_failed,
-                io,
-                received,
-                body: Some(head.body),
-            });
-        }
+        parsed = head;
     }
-    Ok(Response {
-        status: bare_status(&received)?,
-        head: text,
-        is_marked_failed: false,
-        io,
-        received,
-        body: None,
-    })
+
+    let (status, is_marked_failed, body) = match parsed {
+        Some(head) => (head.status, head.is_marked_failed, Some(head.body)),
+        None => (bare_status(&received)?, false, None),
+    };
+    let headers = fields(&text).map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
+    let body = BodyReader::Http1(Reader { io, received, body });
+    Ok(Response { status, is_marked_failed, is_of_call: false, grpc_status: None, headers, body })
 }
 
 /// Returns the final status of a head that is malformed or incomplete.
@@ -74,7 +63,7 @@ async fn receive(io: &mut Box<dyn Io>, received: &mut Vec<u8>) -> io::Result<boo
     }
 }
 
-impl Response {
+impl Reader {
     pub(super) async fn read(&mut self, data: &mut Vec<u8>) -> io::Result<bool> {
         let body = self.body.as_mut().ok_or(ErrorKind::InvalidData)?;
         if body.is_complete() {

@@ -9,19 +9,17 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::client::SendRequest;
 use http::header::{CONTENT_TYPE, TE};
+use http::response::Parts;
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderValue, Method, Uri};
 use tokio::task::JoinSet;
 
-use super::{Call, Io, Request};
+use super::{BodyReader, Call, Io, Request, Response};
 use crate::config::UpstreamConfig;
+use crate::fault::{OUTCOME_HEADER, is_marked_failed};
 use crate::proxy::{grpc, to_http2_request};
 
-pub(in crate::health) struct Response {
-    pub(super) status: u16,
-    pub(super) is_of_call: bool,
-    pub(super) grpc_status: Option<u8>,
-    pub(super) headers: HeaderMap,
+pub(super) struct Reader {
     body: RecvStream,
     /// Drives the connection until it is dropped.
     _driver: JoinSet<Result<(), h2::Error>>,
@@ -44,19 +42,40 @@ pub(super) async fn send(
     let mut driver = JoinSet::new();
     driver.spawn(connection);
 
-    let Some(call) = &request.call else {
-        return Ok(Response::new(exchange(sender, get, None).await.map_err(io_error)?, false, driver));
+    let (response, is_of_call) = get_or_call(sender, get, request.call.as_ref()).await?;
+    let (Parts { status, headers, .. }, body) = response.into_parts();
+    Ok(Response {
+        status: status.as_u16(),
+        is_marked_failed: headers.get_all(OUTCOME_HEADER).iter().map(AsRef::as_ref).any(is_marked_failed),
+        is_of_call,
+        grpc_status: grpc_status(&headers),
+        headers: headers
+            .iter()
+            .map(|(name, value)| (name.as_str().into(), value.as_bytes().into()))
+            .collect(),
+        body: BodyReader::Http2(Reader { body, _driver: driver }),
+    })
+}
+
+/// Also returns whether the response is that of the call.
+async fn get_or_call(
+    sender: SendRequest<Bytes>,
+    get: http::Request<()>,
+    call: Option<&Call>,
+) -> io::Result<(http::Response<RecvStream>, bool)> {
+    let Some(call) = call else {
+        return Ok((exchange(sender, get, None).await.map_err(io_error)?, false));
     };
     let post = call_head(get.clone(), call).map_err(io::Error::other)?;
     if !call.is_required {
         match exchange(sender.clone(), get, None).await {
             Ok(response) if response.headers().contains_key(grpc::STATUS) => {}
             Err(error) if error.is_reset() && error.is_remote() => {}
-            response => return Ok(Response::new(response.map_err(io_error)?, false, driver)),
+            response => return Ok((response.map_err(io_error)?, false)),
         }
     }
     let response = exchange(sender, post, Some(call.body.clone())).await.map_err(io_error)?;
-    Ok(Response::new(response, true, driver))
+    Ok((response, true))
 }
 
 fn call_head(mut head: http::Request<()>, call: &Call) -> http::Result<http::Request<()>> {
@@ -83,30 +102,15 @@ async fn exchange(
     response.await
 }
 
-impl Response {
-    fn new(
-        response: http::Response<RecvStream>,
-        is_of_call: bool,
-        driver: JoinSet<Result<(), h2::Error>>,
-    ) -> Self {
-        let (head, body) = response.into_parts();
-        Self {
-            status: head.status.as_u16(),
-            is_of_call,
-            grpc_status: grpc_status(&head.headers),
-            headers: head.headers,
-            body,
-            _driver: driver,
-        }
-    }
-
-    pub(super) async fn read(&mut self, data: &mut Vec<u8>) -> io::Result<bool> {
+impl Reader {
+    /// Sets the gRPC `status` from the trailers.
+    pub(super) async fn read(&mut self, data: &mut Vec<u8>, status: &mut Option<u8>) -> io::Result<bool> {
         // A reset may follow a trailers-only response (RFC 9113, section 8.1).
-        if self.grpc_status.is_some() {
+        if status.is_some() {
             return Ok(false);
         }
         let Some(bytes) = self.body.data().await.transpose().map_err(io_error)? else {
-            self.grpc_status = self.body.trailers().await.map_err(io_error)?.as_ref().and_then(grpc_status);
+            *status = self.body.trailers().await.map_err(io_error)?.as_ref().and_then(grpc_status);
             return Ok(false);
         };
 

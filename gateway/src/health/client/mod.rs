@@ -17,8 +17,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::config::UpstreamConfig;
 use crate::dial::Transport;
-use crate::fault::{OUTCOME_HEADER, is_marked_failed};
-use crate::head::{RequestHead, values};
+use crate::head::RequestHead;
 
 trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
 
@@ -87,73 +86,43 @@ impl<'a> Connection<'a> {
     /// `InvalidData` if the node speaks another protocol.
     pub(super) async fn send(self, request: &Request, limits: &UpstreamConfig) -> io::Result<Response> {
         let protocol = self.transport.protocol;
-        Ok(if protocol.is_http2() {
-            Response::Http2(Box::pin(http2::send(self.io, request, protocol.is_tls(), limits)).await?)
+        if protocol.is_http2() {
+            Box::pin(http2::send(self.io, request, protocol.is_tls(), limits)).await
         } else {
-            Response::Http1(http1::send(self.io, &request.head, limits).await?)
-        })
+            http1::send(self.io, &request.head, limits).await
+        }
     }
 }
 
 /// Dropping it closes the connection.
-pub(super) enum Response {
-    Http1(http1::Response),
-    Http2(http2::Response),
+pub(super) struct Response {
+    pub(super) status: u16,
+    pub(super) is_marked_failed: bool,
+    /// It responds to the request's [`Call`].
+    pub(super) is_of_call: bool,
+    /// Known once the body has ended.
+    pub(super) grpc_status: Option<u8>,
+    headers: Vec<(Vec<u8>, Vec<u8>)>,
+    body: BodyReader,
+}
+
+enum BodyReader {
+    Http1(http1::Reader),
+    Http2(http2::Reader),
 }
 
 impl Response {
-    pub(super) fn status(&self) -> u16 {
-        match self {
-            Self::Http1(response) => response.status,
-            Self::Http2(response) => response.status,
-        }
-    }
-
-    /// Returns the first value of a header, whose name must be in lower case.
-    pub(super) fn header<'a>(&'a self, name: &'a str) -> Option<&'a [u8]> {
-        match self {
-            Self::Http1(response) => values(&response.head, name).next(),
-            Self::Http2(response) => response.headers.get(name).map(AsRef::as_ref),
-        }
-    }
-
-    /// Of several values, browsers use the last.
-    pub(super) fn content_type(&self) -> Option<&[u8]> {
-        match self {
-            Self::Http1(response) => values(&response.head, "content-type").last(),
-            Self::Http2(response) => {
-                response.headers.get_all("content-type").iter().next_back().map(AsRef::as_ref)
-            }
-        }
-    }
-
-    pub(super) fn is_marked_failed(&self) -> bool {
-        match self {
-            Self::Http1(response) => response.is_marked_failed,
-            Self::Http2(response) => {
-                response.headers.get_all(OUTCOME_HEADER).iter().map(AsRef::as_ref).any(is_marked_failed)
-            }
-        }
-    }
-
-    /// Returns whether it responds to the request's [`Call`].
-    pub(super) fn is_of_call(&self) -> bool {
-        matches!(self, Self::Http2(response) if response.is_of_call)
-    }
-
-    /// Known once the body has ended.
-    pub(super) fn grpc_status(&self) -> Option<u8> {
-        match self {
-            Self::Http1(_) => None,
-            Self::Http2(response) => response.grpc_status,
-        }
+    /// Returns the values of a header.
+    pub(super) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+        let matching = self.headers.iter().filter(move |(own, _)| own.eq_ignore_ascii_case(name.as_bytes()));
+        matching.map(|(_, value)| value.as_slice())
     }
 
     /// Appends the next part of the body to `data`. Returns `false` once the body is complete.
     pub(super) async fn read(&mut self, data: &mut Vec<u8>) -> io::Result<bool> {
-        match self {
-            Self::Http1(response) => response.read(data).await,
-            Self::Http2(response) => response.read(data).await,
+        match &mut self.body {
+            BodyReader::Http1(reader) => reader.read(data).await,
+            BodyReader::Http2(reader) => reader.read(data, &mut self.grpc_status).await,
         }
     }
 }

@@ -82,23 +82,24 @@ pub(super) struct Headers {
 
 impl Headers {
     fn of(response: &Response, request: &Request) -> Self {
-        let text = |name| response.header(name).and_then(|value| str::from_utf8(value).ok());
+        let text = |name| response.values(name).next().and_then(|value| str::from_utf8(value).ok());
         let date = |name| httpdate::parse_http_date(text(name)?).ok();
         // Seconds or a date (RFC 9110, section 10.2.3).
         let seconds = text("retry-after").and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
         let retry_after = seconds.or_else(|| date("retry-after")?.duration_since(date("date")?).ok());
-        let content_type = response.content_type().unwrap_or_default();
+        // Of several values, browsers use the last.
+        let content_type = response.values("content-type").last().unwrap_or_default();
 
         Self {
-            is_html: is_html_for_asset(response.status(), content_type),
+            is_html: is_html_for_asset(response.status, content_type),
             content_type: content_type.to_vec(),
-            type_options: response.header("x-content-type-options").unwrap_or_default().to_vec(),
-            is_marked_failed: response.is_marked_failed(),
-            sets_cookie: response.header("set-cookie").is_some(),
+            type_options: response.values("x-content-type-options").next().unwrap_or_default().to_vec(),
+            is_marked_failed: response.is_marked_failed,
+            sets_cookie: response.values("set-cookie").next().is_some(),
             allows_caller: request
                 .head
                 .values("origin")
-                .zip(response.header("access-control-allow-origin"))
+                .zip(response.values("access-control-allow-origin").next())
                 .any(|(own, allowed)| allowed == own || allowed == b"*"),
             location: text("location").map(str::to_owned),
             retry_after: retry_after.unwrap_or_default(),
@@ -193,15 +194,15 @@ impl<'a> Check<'a> {
         let responding = timeout(timeouts.response, responding);
         let mut response = count_silence(self.attempt.as_deref_mut(), responding).await.ok()?.ok()?;
         self.headers = Headers::of(&response, request);
-        if !response.is_of_call() {
-            self.record_status(response.status());
+        if !response.is_of_call {
+            self.record_status(response.status);
             return Some(self.read_body(&mut response).await);
         }
 
         // A head with status 200 would count as a success, whatever `grpc-status` follows.
         let outcome = self.read_body(&mut response).await;
-        if !matches!(outcome, Outcome::ServerError | Outcome::ClientError) || response.status() != 200 {
-            self.record_status(response.status());
+        if !matches!(outcome, Outcome::ServerError | Outcome::ClientError) || response.status != 200 {
+            self.record_status(response.status);
         }
         Some(outcome)
     }
@@ -213,11 +214,11 @@ impl<'a> Check<'a> {
             let reading = timeout(self.timeouts.response, response.read(&mut self.body));
             match count_silence(self.attempt.as_deref_mut(), reading).await {
                 Ok(Ok(true)) => {}
-                Ok(Ok(false)) if response.is_of_call() => {
-                    return self.call_outcome(response.grpc_status(), &self.body);
+                Ok(Ok(false)) if response.is_of_call => {
+                    return self.call_outcome(response.grpc_status, &self.body);
                 }
                 Ok(Ok(false)) => {
-                    self.is_whole = response.header("content-encoding").is_none();
+                    self.is_whole = response.values("content-encoding").next().is_none();
                     break;
                 }
                 Ok(Err(_)) => return Outcome::BrokenBody,
