@@ -6,14 +6,14 @@ use std::sync::Arc;
 use kenger_judge::Client;
 use kenger_types::rollout::Rollout;
 use kenger_types::split::{RequestKey, SplitRule};
-use kenger_types::{FieldName, ServiceVersion, Share, Split};
+use kenger_types::{ServiceVersion, Share, Split};
 use sha2::{Digest, Sha256};
 
 use super::assignment::Assignment;
 use super::release::{Release, Side};
 use super::skew::{SkewProtection, VersionPin};
 use crate::clock::unix_now;
-use crate::head::{RequestHead, X_REAL_IP};
+use crate::head::{RequestHead, X_REAL_IP, values};
 use crate::routing::nodes::affinity::Session;
 
 /// The version that a request shall get.
@@ -61,33 +61,16 @@ impl Choice {
     }
 }
 
-/// The part of a request that identifies its user.
-#[derive(Debug)]
-enum Key {
-    /// The value of the header with this name, in lower case.
-    Header(String),
-    Cookie(FieldName),
-}
-
-impl Key {
-    fn new(key: &RequestKey) -> Self {
-        match key {
-            RequestKey::Header(name) => Self::Header(name.as_str().to_ascii_lowercase()),
-            RequestKey::Cookie(name) => Self::Cookie(name.clone()),
-            RequestKey::Address => Self::Header(X_REAL_IP.to_owned()),
+/// Returns the value of a key in a request. An empty one counts as missing.
+fn key_value<'a>(key: &'a RequestKey, head: &'a RequestHead) -> Option<&'a [u8]> {
+    let value = match key {
+        RequestKey::Header(name) => values(head.as_bytes(), name.as_str()).next(),
+        RequestKey::Cookie(name) => {
+            head.cookies().find_map(|pair| pair.strip_prefix(name.as_str().as_bytes())?.strip_prefix(b"="))
         }
-    }
-
-    /// Returns the value in a request. An empty one counts as missing.
-    fn value<'a>(&'a self, head: &'a RequestHead) -> Option<&'a [u8]> {
-        let value = match self {
-            Key::Header(name) => head.values(name).next(),
-            Key::Cookie(name) => head
-                .cookies()
-                .find_map(|pair| pair.strip_prefix(name.as_str().as_bytes())?.strip_prefix(b"=")),
-        };
-        value.filter(|value| !value.is_empty())
-    }
+        RequestKey::Address => head.values(X_REAL_IP).next(),
+    };
+    value.filter(|value| !value.is_empty())
 }
 
 /// A split, prepared for the tables of its namespace.
@@ -163,8 +146,8 @@ fn from_end(place: u16) -> u16 {
 /// Chooses the versions of requests.
 #[derive(Debug)]
 pub(crate) struct Chooser {
-    rules: Vec<(Key, SplitRule)>,
-    sticky: Option<Key>,
+    rules: Vec<SplitRule>,
+    sticky: Option<RequestKey>,
     salt: u64,
     pub(in crate::routing) release: Option<Release>,
     canary: Option<Canary>,
@@ -172,13 +155,7 @@ pub(crate) struct Chooser {
 
 impl Chooser {
     fn new(split: &Split, canary: Option<Canary>, release: Option<Release>) -> Self {
-        Self {
-            rules: split.rules.iter().map(|rule| (Key::new(&rule.key), rule.clone())).collect(),
-            sticky: split.sticky.as_ref().map(Key::new),
-            salt: split.salt,
-            canary,
-            release,
-        }
+        Self { rules: split.rules.clone(), sticky: split.sticky.clone(), salt: split.salt, canary, release }
     }
 
     /// Returns whether the new version of the last rollout has the whole share.
@@ -195,16 +172,15 @@ impl Chooser {
         skew: Option<&SkewProtection>,
         random: &mut fastrand::Rng,
     ) -> (Choice, Option<VersionPin>) {
-        let matches =
-            |(key, rule): &&(Key, SplitRule)| key.value(head) == Some(rule.value.as_str().as_bytes());
-        if let Some((_, rule)) = self.rules.iter().find(matches) {
+        let matches = |rule: &&SplitRule| key_value(&rule.key, head) == Some(rule.value.as_str().as_bytes());
+        if let Some(rule) = self.rules.iter().find(matches) {
             return (Choice::Version(rule.version.clone()), None);
         }
         if let Some((side, place)) = self.release.as_ref().and_then(|release| release.read(head)) {
             return (Choice::Released(side, place), None);
         }
 
-        let user = self.sticky.as_ref().and_then(|sticky| sticky.value(head));
+        let user = self.sticky.as_ref().and_then(|sticky| key_value(sticky, head));
         let place = user.map(|user| place(self.salt, user));
         let Some(canary) = self.canary.filter(|canary| canary.is_active || skew.is_some()) else {
             let place = place.or_else(|| Some(session?.place(self.salt)));
