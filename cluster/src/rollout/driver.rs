@@ -44,19 +44,16 @@ struct Release<'a> {
 impl RolloutDriver {
     /// Runs until `stop` is cancelled.
     pub(crate) async fn run(self, lead: Receiver<Option<LeadTerm>>, stop: CancellationToken) {
-        let mut watched = None;
+        let mut known_term = None;
+        let mut watches = BTreeMap::new();
         while stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
             let term = *lead.borrow();
-            let Some(term) = term else {
-                watched = None;
-                continue;
-            };
             // Another leader may have seen other reports meanwhile.
-            let (_, watches) = match watched.take().filter(|(known, _)| *known == term) {
-                Some(known) => watched.insert(known),
-                None => watched.insert((term, BTreeMap::new())),
-            };
-            self.look(term, watches).await;
+            if std::mem::replace(&mut known_term, term) != term {
+                watches.clear();
+            }
+            let Some(term) = term else { continue };
+            self.look(term, &mut watches).await;
         }
     }
 
