@@ -119,9 +119,8 @@ async fn serve(
     sends_traffic: bool,
 ) -> Result<(), DevError> {
     let started = Instant::now();
-    let progress = terminal::Progress::new();
     for stage in [Stage::Members, Stage::Services, Stage::Gateway] {
-        progress.show(stage.goal());
+        let _spinner = terminal::progress(stage.goal());
         for component in components.iter().filter(|component| component.stage == stage) {
             processes.start(component.clone())?;
         }
@@ -131,7 +130,6 @@ async fn serve(
             (component, status) = processes.next_end() => return Err(ended_early(&component, status)),
         }
     }
-    progress.done();
     let leader = ready::leader(ports, pin_file).await;
     terminal::welcome(processes, ports, leader, started.elapsed());
 

@@ -14,34 +14,17 @@ use super::processes::Processes;
 
 const SPINNER_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The line that shows the current stage of the start.
-pub(super) struct Progress {
-    /// Absent if standard error is no terminal. Then each stage is a line of its own.
-    bar: Option<ProgressBar>,
-}
-
-impl Progress {
-    pub(super) fn new() -> Self {
-        let bar = std::io::stderr().is_terminal().then(ProgressBar::new_spinner);
-        if let Some(bar) = &bar {
-            bar.enable_steady_tick(SPINNER_INTERVAL);
-        }
-        Self { bar }
+/// Shows a stage of the start. On a terminal, it returns a spinner that clears its line when it is dropped.
+pub(super) fn progress(waiting_for: &str) -> Option<ProgressBar> {
+    let text = format!("waiting for {waiting_for} …");
+    if !std::io::stderr().is_terminal() {
+        eprintln!("{text}");
+        return None;
     }
 
-    pub(super) fn show(&self, waiting_for: &str) {
-        let text = format!("waiting for {waiting_for} …");
-        match &self.bar {
-            Some(bar) => bar.set_message(text),
-            None => eprintln!("{text}"),
-        }
-    }
-
-    pub(super) fn done(&self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
-        }
-    }
+    let spinner = ProgressBar::new_spinner().with_message(text);
+    spinner.enable_steady_tick(SPINNER_INTERVAL);
+    Some(spinner)
 }
 
 /// Lists the processes, and commands to try.
