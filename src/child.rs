@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::Signal;
-use nix::unistd::{getpid, getppid};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, getpid, getppid};
 
 /// Settings in the user's shell would override the configuration files of a [`managed`] process.
 const SETTINGS_PREFIX: &str = "KENGER_";
@@ -27,6 +27,12 @@ pub(crate) fn managed(program: impl AsRef<Path>, signal: Signal) -> tokio::proce
     command.process_group(0);
     end_with_parent(&mut command, signal);
     command.into()
+}
+
+/// Sends SIGTERM, unless the process was waited for: its id may belong to another process by now.
+pub(crate) fn terminate(process: &tokio::process::Child) -> io::Result<()> {
+    let Some(pid) = process.id() else { return Ok(()) };
+    Ok(kill(Pid::from_raw(pid.cast_signed()), Signal::SIGTERM)?)
 }
 
 /// Makes the kernel send `signal` to the process when this program ends, also after SIGKILL. The command must be started on

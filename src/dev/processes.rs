@@ -6,10 +6,9 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 use super::components::{Component, Stage};
 use super::error::DevError;
@@ -45,7 +44,8 @@ impl Processes {
         let failed = |error| DevError::Io { doing: format!("starting {}", component.name), error };
         let log =
             OpenOptions::new().create(true).append(true).mode(0o600).open(&component.log).map_err(failed)?;
-        let mut command = command(&component);
+        let mut command = child::managed(&component.program, Signal::SIGKILL);
+        command.args(&component.arguments).kill_on_drop(true);
         if self.verbose {
             command.stdout(Stdio::piped()).stderr(Stdio::piped());
         } else {
@@ -110,11 +110,8 @@ impl Process {
     }
 
     async fn stop(&mut self) {
-        // Without an id the process was waited for, and the id may belong to another process by now.
-        if let Some(pid) = self.child.id().and_then(|pid| i32::try_from(pid).ok()) {
-            // Fails if the process has ended in the meantime.
-            let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
-        }
+        // Fails if the process has ended in the meantime.
+        let _ = child::terminate(&self.child);
         if tokio::time::timeout(STOP_TIMEOUT, self.wait()).await.is_err() {
             let name = &self.component.name;
             eprintln!("{name} did not stop within {} seconds; killing it", STOP_TIMEOUT.as_secs());
@@ -127,12 +124,6 @@ impl Process {
         let _ = self.child.kill().await;
         self.has_ended = true;
     }
-}
-
-fn command(component: &Component) -> Command {
-    let mut command = child::managed(&component.program, Signal::SIGKILL);
-    command.args(&component.arguments).kill_on_drop(true);
-    command
 }
 
 /// Copies the output of a process to its log, and to the terminal with the name before each line.

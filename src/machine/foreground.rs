@@ -1,16 +1,11 @@
 //! Runs member and gateway as child processes, on a machine without systemd or root. Their logs go to standard error.
 
 use std::cell::RefCell;
-use std::io;
 use std::path::PathBuf;
-use std::pin::pin;
-use std::process::ExitStatus;
 use std::time::Duration;
 
 use kengerctl::context::Contexts;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use tokio::process::Child;
+use nix::sys::signal::Signal;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -128,17 +123,22 @@ async fn keep_running(layout: &Layout, service: Service, stop: CancellationToken
         let mut command = child::managed(&program, Signal::SIGTERM);
         let mut process = command.arg(subcommand).arg("--config").arg(layout.settings(service)).spawn()?;
 
-        let moved = pin!(async {
+        let moved = async {
             while service != Service::Member || network::address(layout) == address {
                 tokio::time::sleep(TICK).await;
             }
-        });
-        let Some(status) = stop.run_until_cancelled(exit_status(&mut process, moved)).await.flatten() else {
-            terminate(&mut process).await?;
-            continue;
+        };
+        let status = tokio::select! {
+            biased;
+            status = process.wait() => status?,
+            _ = stop.run_until_cancelled(moved) => {
+                child::terminate(&process)?;
+                // Both services bound their graceful shutdown themselves.
+                process.wait().await?;
+                continue;
+            }
         };
 
-        let status = status?;
         let name = service.name();
         let is_final =
             [exit::USAGE, exit::UNAVAILABLE, exit::IO].map(i32::from).map(Some).contains(&status.code());
@@ -149,23 +149,4 @@ async fn keep_running(layout: &Layout, service: Service, stop: CancellationToken
         stop.run_until_cancelled(tokio::time::sleep(TICK)).await;
     }
     Ok(())
-}
-
-/// Returns `None` if `interruption` comes first.
-async fn exit_status(
-    process: &mut Child,
-    interruption: impl Future<Output = ()>,
-) -> Option<io::Result<ExitStatus>> {
-    tokio::select! {
-        status = process.wait() => Some(status),
-        () = interruption => None,
-    }
-}
-
-/// Both services bound their graceful shutdown themselves.
-async fn terminate(process: &mut Child) -> io::Result<ExitStatus> {
-    if let Some(pid) = process.id() {
-        kill(Pid::from_raw(pid.cast_signed()), Signal::SIGTERM)?;
-    }
-    process.wait().await
 }
