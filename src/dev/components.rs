@@ -78,8 +78,7 @@ impl Component {
 
 /// Returns all components, and writes their configuration files.
 pub(super) fn plan(directory: &Directory, ports: Ports) -> Result<Vec<Component>, DevError> {
-    let program = env::current_exe()
-        .map_err(|error| DevError::Io { doing: "finding the path of this program".to_owned(), error })?;
+    let program = env::current_exe().map_err(DevError::io("finding the path of this program"))?;
     let mut components = Vec::new();
     for id in 1..=MEMBERS {
         components.push(member(directory, ports, &program, id)?);

@@ -32,18 +32,14 @@ impl Directory {
     /// # Errors
     /// The directory cannot be used, is in use, or belongs to a system with other ports.
     pub(super) fn open(path: Option<&Path>, ports: Ports) -> Result<Self, DevError> {
-        let temporary = match path {
-            Some(_) => None,
+        let (path, temporary) = match path {
+            Some(path) => (create(path).map_err(DevError::io(path.display()))?, None),
             None => {
                 let private = Permissions::from_mode(0o700);
                 let made = tempfile::Builder::new().prefix("kenger-dev-").permissions(private).tempdir();
-                Some(made.map_err(|error| failed("creating a temporary directory", error))?)
+                let temporary = made.map_err(DevError::io("creating a temporary directory"))?;
+                (temporary.path().to_path_buf(), Some(temporary))
             }
-        };
-        let path = match (path, &temporary) {
-            (Some(path), _) => create(path).map_err(|error| failed(&path.display().to_string(), error))?,
-            (None, Some(temporary)) => temporary.path().to_path_buf(),
-            (None, None) => return Err(DevError::Directory("there is no directory to use".to_owned())),
         };
         let lock = lock(&path)?;
         let directory = Self { path, temporary, _lock: lock };
@@ -80,7 +76,7 @@ impl Directory {
         let path = self.join(name);
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
         let written = file.and_then(|mut file| writeln!(file, "{}", contents.trim_end()));
-        written.map_err(|error| failed(&path.display().to_string(), error))?;
+        written.map_err(DevError::io(path.display()))?;
         Ok(path)
     }
 
@@ -108,7 +104,7 @@ impl Directory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.write_private(PORT_BASE_FILE, &ports.base().to_string()).map(drop)
             }
-            Err(error) => Err(failed(PORT_BASE_FILE, error)),
+            Err(error) => Err(DevError::io(PORT_BASE_FILE)(error)),
         }
     }
 }
@@ -121,20 +117,16 @@ fn create(path: &Path) -> io::Result<PathBuf> {
 
 fn lock(path: &Path) -> Result<File, DevError> {
     let file = path.join(LOCK_FILE);
-    let name = file.display().to_string();
+    let failed = DevError::io(file.display());
     let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&file);
-    let file = opened.map_err(|error| failed(&name, error))?;
+    let file = opened.map_err(&failed)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             Err(DevError::Directory(format!("another `kenger dev` runs in {}", path.display())))
         }
-        Err(TryLockError::Error(error)) => Err(failed(&name, error)),
+        Err(TryLockError::Error(error)) => Err(failed(error)),
     }
-}
-
-fn failed(doing: &str, error: io::Error) -> DevError {
-    DevError::Io { doing: doing.to_owned(), error }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Errors of `kenger dev`, for the person at the terminal.
 
+use std::fmt::Display;
 use std::io;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -25,6 +26,10 @@ pub(super) enum DevError {
 }
 
 impl DevError {
+    pub(super) fn io(doing: impl Display) -> impl Fn(io::Error) -> Self {
+        move |error| Self::Io { doing: doing.to_string(), error }
+    }
+
     pub(super) fn exit_code(&self) -> u8 {
         match self {
             Self::PortsTaken { .. } => exit::UNAVAILABLE,

@@ -58,11 +58,8 @@ pub(crate) fn run(args: &DevArgs) -> ExitCode {
     // One thread only: the kernel kills the processes when the thread that started them ends, and the main thread
     // lives as long as this program.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(run_system(args)),
-        Err(error) => Err(DevError::Io { doing: "starting the runtime".to_owned(), error }),
-    };
-    match outcome {
+    let runtime = runtime.map_err(DevError::io("starting the runtime"));
+    match runtime.and_then(|runtime| runtime.block_on(run_system(args))) {
         Ok(()) => ExitCode::from(exit::OK),
         Err(error) => {
             eprintln!("error: {error}");
@@ -72,8 +69,7 @@ pub(crate) fn run(args: &DevArgs) -> ExitCode {
 }
 
 async fn run_system(args: &DevArgs) -> Result<(), DevError> {
-    let mut stop = StopSignals::listen()
-        .map_err(|error| DevError::Io { doing: "listening for signals".to_owned(), error })?;
+    let mut stop = StopSignals::listen().map_err(DevError::io("listening for signals"))?;
     let ports = Ports::new(args.port_base);
     ports.check_free()?;
     let directory = Directory::open(args.data_dir.as_deref(), ports)?;
@@ -86,12 +82,9 @@ async fn run_system(args: &DevArgs) -> Result<(), DevError> {
         () = stop.next() => Ok(()),
     };
     eprintln!("\nstopping …");
-    let stopped = tokio::select! {
-        () = processes.stop() => true,
-        () = stop.next() => false,
-    };
-    if !stopped {
-        processes.kill().await;
+    tokio::select! {
+        () = processes.stop() => {}
+        () = stop.next() => processes.kill().await,
     }
     if let Some(message) = directory.close(reason_to_keep(&outcome, ports).as_deref()) {
         eprintln!("{message}");

@@ -22,12 +22,7 @@ pub(super) async fn wait(stage: Stage, ports: Ports, pin_file: &Path) {
 
 /// Returns the leader, if a member knows it.
 pub(super) async fn leader(ports: Ports, pin_file: &Path) -> Option<MemberId> {
-    client(pin_file, (1..=MEMBERS).map(|id| ports.api(id).to_string()))?
-        .cluster_status()
-        .await
-        .ok()?
-        .data
-        .leader_id
+    client(ports, pin_file, 1..=MEMBERS)?.cluster_status().await.ok()?.data.leader_id
 }
 
 async fn is_ready(stage: Stage, ports: Ports, pin_file: &Path) -> bool {
@@ -40,7 +35,7 @@ async fn is_ready(stage: Stage, ports: Ports, pin_file: &Path) -> bool {
 
 async fn members_are_ready(ports: Ports, pin_file: &Path) -> bool {
     for id in 1..=MEMBERS {
-        let Some(client) = client(pin_file, [ports.api(id).to_string()]) else { return false };
+        let Some(client) = client(ports, pin_file, [id]) else { return false };
         if client.readyz(client.preferred()).await.is_err() {
             return false;
         }
@@ -57,15 +52,15 @@ async fn services_are_registered(ports: Ports, pin_file: &Path) -> Option<bool> 
         }
     }
     let query = NodeQuery { ns: Some(NAMESPACE.parse().ok()?), ..NodeQuery::default() };
-    let nodes =
-        client(pin_file, (1..=MEMBERS).map(|id| ports.api(id).to_string()))?.nodes(&query).await.ok()?.data;
+    let nodes = client(ports, pin_file, 1..=MEMBERS)?.nodes(&query).await.ok()?.data;
     let online =
         |port: u16| nodes.iter().any(|node| node.port.get() == port && node.status == NodeStatus::Online);
     Some((0..).take(SERVICES.len()).all(|index| online(ports.service(index).port())))
 }
 
 /// Returns `None` until the pin file exists.
-fn client(pin_file: &Path, endpoints: impl IntoIterator<Item = String>) -> Option<Client> {
+fn client(ports: Ports, pin_file: &Path, members: impl IntoIterator<Item = u16>) -> Option<Client> {
+    let endpoints = members.into_iter().map(|id| ports.api(id).to_string());
     let builder = Client::builder().endpoints(endpoints).token(TOKEN).attempt_timeout(ATTEMPT_TIMEOUT);
     builder.pin_file(pin_file).timeout(ATTEMPT_TIMEOUT).build().ok()
 }
