@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::convert::Infallible;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::io::{self, IsTerminal};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kenger_types::log::THROTTLED;
 use tracing::callsite::Identifier;
-use tracing::field::{Field, Visit};
+use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -83,24 +83,15 @@ impl<S: Subscriber> Layer<S> for Throttle {
                 false
             }
             Entry::Vacant(entry) => {
-                let mut message = Message::default();
-                event.record(&mut message);
-                entry.insert(Repeated { first_message: message.0, unwritten: 0 });
+                let mut first_message = String::new();
+                event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+                    if field.name() == "message" {
+                        first_message = format!("{value:?}");
+                    }
+                });
+                entry.insert(Repeated { first_message, unwritten: 0 });
                 true
             }
-        }
-    }
-}
-
-/// The message of an event, without its other fields.
-#[derive(Default)]
-struct Message(String);
-
-impl Visit for Message {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        if field.name() == "message" {
-            // Writing to a string does not fail.
-            let _ = write!(self.0, "{value:?}");
         }
     }
 }
