@@ -20,18 +20,8 @@ pub(super) struct Join {
     id: MemberId,
     /// The address at which the other members reach this one.
     peer: String,
-    way: Way,
-}
-
-/// The relation of this member to the cluster.
-#[derive(Clone, Copy)]
-enum Way {
-    /// The cluster does not know this member.
-    Add,
-    /// The cluster knows a member at this address. Its data directory is lost.
-    Replace,
-    /// The data directory already belongs to a cluster.
-    Return,
+    /// The request that makes this member a voter.
+    change: MemberChange,
 }
 
 /// The outcome of an attempt to join.
@@ -48,20 +38,25 @@ impl Join {
         let mut contact = Contact::new(cluster, member).map_err(ServeError::Join)?;
         let peer = member.members.first().map(|own| own.peer.clone()).unwrap_or_default();
         let mut others = Vec::new();
-        let (id, way) = match Member::joined_as(&Env::system(), &member.data_dir)? {
-            Some((id, _)) => (id, Way::Return),
+        let (id, change) = match Member::joined_as(&Env::system(), &member.data_dir)? {
+            Some((id, _)) => (id, MemberChange::Promote(id)),
             None => {
                 others = members(&mut contact).await?;
                 let highest = others.iter().map(|other| other.id.0).max().unwrap_or(0);
-                let lost =
-                    others.iter().position(|other| other.peer == peer).map(|place| others.remove(place));
-                lost.map_or((MemberId(highest + 1), Way::Add), |lost| (lost.id, Way::Replace))
+                if let Some(index) = others.iter().position(|other| other.peer == peer) {
+                    // The cluster knows a member at this address. Its data directory is lost.
+                    let id = others.remove(index).id;
+                    (id, MemberChange::Replace { id, peer: Some(peer.clone()) })
+                } else {
+                    let id = MemberId(highest + 1);
+                    (id, MemberChange::Add { id, peer: peer.clone(), learner: false })
+                }
             }
         };
         member.id = id;
         member.members.iter_mut().for_each(|own| own.id = id);
         member.members.extend(others);
-        Ok(Self { contact, id, peer, way })
+        Ok(Self { contact, id, peer, change })
     }
 
     /// Asks the cluster to add this member, until it votes.
@@ -120,9 +115,9 @@ impl Join {
         if cluster.may_have_old_members {
             member.expect_old_peers();
         }
-        Ok(ControlFlow::Continue(match self.contact.change_members(route, self.change()).await {
+        Ok(ControlFlow::Continue(match self.contact.change_members(route, self.change.clone()).await {
             Ok(MemberProgress { step: MemberStep::Done, .. }) => {
-                if !matches!(self.way, Way::Return) {
+                if !matches!(self.change, MemberChange::Promote(_)) {
                     tracing::info!(member = %self.id, "this member votes");
                 }
                 return Ok(ControlFlow::Break(Joined::Voting));
@@ -131,14 +126,6 @@ impl Join {
             Ok(_) => "copying all data".to_owned(),
             Err(error) => error.to_string(),
         }))
-    }
-
-    fn change(&self) -> MemberChange {
-        match self.way {
-            Way::Add => MemberChange::Add { id: self.id, peer: self.peer.clone(), learner: false },
-            Way::Replace => MemberChange::Replace { id: self.id, peer: Some(self.peer.clone()) },
-            Way::Return => MemberChange::Promote(self.id),
-        }
     }
 }
 
