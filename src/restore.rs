@@ -151,11 +151,10 @@ fn report(
     command: &str,
     work: impl FnOnce(MemberConfig) -> Result<(), Problem>,
 ) -> ExitCode {
-    let config = match settings.load_or_exit(command) {
-        Ok(loaded) => loaded.config.member,
-        Err(code) => return code,
-    };
-    finish(command, work(config))
+    match settings.load_or_exit(command) {
+        Ok(loaded) => finish(command, work(loaded.config.member)),
+        Err(code) => code,
+    }
 }
 
 fn finish(command: &str, done: Result<(), Problem>) -> ExitCode {
@@ -171,12 +170,10 @@ fn finish(command: &str, done: Result<(), Problem>) -> ExitCode {
 /// Reads a backup and prints a summary.
 fn describe(file: &Path) -> Result<BackupFile, Problem> {
     let backup = BackupFile::read(&Env::system(), file)?;
-    print(&[
-        ("backup", format!("{}, {} bytes, checksum verified", file.display(), backup.bytes())),
-        ("cluster", backup.cluster().to_string()),
-        ("written", format!("{} by member {}", time(backup.written_at_ms()), backup.member())),
-        ("content", content(backup.state())),
-    ])?;
+    print("backup", format!("{}, {} bytes, checksum verified", file.display(), backup.bytes()))?;
+    print("cluster", backup.cluster())?;
+    print("written", format!("{} by member {}", time(backup.written_at_ms()), backup.member()))?;
+    print("content", content(backup.state()))?;
     Ok(backup)
 }
 
@@ -201,7 +198,7 @@ fn restore_to(file: &Path, options: &Options, config: &MemberConfig) -> Result<(
     // Reading the store writes to it.
     if options.dry_run {
         print_open(backup.state(), AS_OF_DRY_RUN)?;
-    } else if running.is_empty() {
+    } else if running.is_none() {
         close_access(&env, &mut backup, config)?;
     }
     print_inheritance(config, backup.state())?;
@@ -217,22 +214,20 @@ fn restore_to(file: &Path, options: &Options, config: &MemberConfig) -> Result<(
             data_dir.display()
         ))?;
     }
-    let others = ids(members.iter().map(|member| member.id).filter(|other| other != id));
-    let stop_first = format!("stop all members first; of the others, these still run: {running}");
-    if options.dry_run {
-        return if running.is_empty() { Ok(()) } else { print_line(&format!("\n{stop_first}.")) };
+    if let Some(running) = running {
+        let why = format!("stop all members first; of the others, these still run: {running}");
+        return if options.dry_run { print_line(&format!("\n{why}.")) } else { Err(Problem::Refused(why)) };
     }
-    if !running.is_empty() {
-        return Err(Problem::Refused(stop_first));
+    if options.dry_run {
+        return Ok(());
     }
     if used {
         confirm("restore the backup", options.yes)?;
     }
     print_moved(block_on(backup::restore(&env, backup, data_dir, config.store))??.as_deref())?;
-    let others = if others.is_empty() {
-        format!("Start member {id} now.")
-    } else {
-        format!("Start all members now, the others ({others}) with empty data directories.")
+    let others = match ids(members.iter().map(|member| member.id).filter(|other| other != id)) {
+        None => format!("Start member {id} now."),
+        Some(others) => format!("Start all members now, the others ({others}) with empty data directories."),
     };
     print_line(&format!(
         "\nThe backup is in {}. {others} They form a new cluster, which replaces the old one: gateways and services follow \
@@ -246,20 +241,20 @@ fn close_access(env: &Env, backup: &mut BackupFile, config: &MemberConfig) -> Re
     ReplacedState::check_unused(env, &config.data_dir)?;
     let read = block_on(ReplacedState::read(env, backup, &config.data_dir, config.store))?;
     if let Err(error) = &read {
-        print(&[("warning", format!("the revocations in the data directory cannot be read: {error}"))])?;
+        print("warning", format!("the revocations in the data directory cannot be read: {error}"))?;
     }
 
     let replaced = read.as_ref().ok().and_then(Option::as_ref);
     let closed = prepare(backup, replaced, now()).map_err(|error| Problem::Refused(error.to_string()))?;
-    closed.into_iter().try_for_each(|line| print(&[("closed", line)]))?;
+    closed.into_iter().try_for_each(|line| print("closed", line))?;
 
     let is_newer = replaced.is_some_and(ReplacedState::is_newer);
     print_open(backup.state(), if is_newer { AS_OF_DIRECTORY } else { AS_OF_BACKUP })
 }
 
 fn print_open(state: &State, advice: &str) -> Result<(), Problem> {
-    open_access(state, now()).into_iter().try_for_each(|line| print(&[("open", line)]))?;
-    print(&[("access", advice.to_owned())])
+    open_access(state, now()).into_iter().try_for_each(|line| print("open", line))?;
+    print("access", advice)
 }
 
 fn now() -> Timestamp {
@@ -291,16 +286,11 @@ fn recover_in(options: &Options, config: &MemberConfig) -> Result<(), Problem> {
     let Survivor { member, cluster, last, running, lost, .. } = &survivor;
     let written =
         survivor.last_write_at_ms.map_or_else(String::new, |at| format!(", last write at {}", time(at)));
-    print(&[
-        ("member", format!("{member} of cluster {cluster}")),
-        ("last entry", format!("{last}{written}")),
-        ("content", content(survivor.state())),
-        (
-            "running",
-            if running.is_empty() { "no other member".to_owned() } else { ids(running.iter().copied()) },
-        ),
-        ("silent", if lost.is_empty() { "none".to_owned() } else { ids(lost.iter().copied()) }),
-    ])?;
+    print("member", format!("{member} of cluster {cluster}"))?;
+    print("last entry", format!("{last}{written}"))?;
+    print("content", content(survivor.state()))?;
+    print("running", ids(running.iter().copied()).as_deref().unwrap_or("no other member"))?;
+    print("silent", ids(lost.iter().copied()).as_deref().unwrap_or("none"))?;
     print_open(survivor.state(), AS_OF_SURVIVOR)?;
     print_inheritance(config, survivor.state())?;
     if survivor.has_majority {
@@ -324,13 +314,10 @@ fn recover_in(options: &Options, config: &MemberConfig) -> Result<(), Problem> {
 
 /// If `root` runs the command, the member must still be able to use the files in its data directory.
 fn act_as_owner(data_dir: &Path) -> Result<(), Problem> {
-    match fs::metadata(data_dir) {
-        Ok(owner) if geteuid().is_root() => {
-            setegid(owner.gid().into())
-                .and_then(|()| seteuid(owner.uid().into()))
-                .map_err(io::Error::from)?;
-        }
-        _ => {}
+    if geteuid().is_root()
+        && let Ok(owner) = fs::metadata(data_dir)
+    {
+        setegid(owner.gid().into()).and_then(|()| seteuid(owner.uid().into())).map_err(io::Error::from)?;
     }
     Ok(())
 }
@@ -349,13 +336,12 @@ fn time(unix_ms: u64) -> String {
     Timestamp::from_unix_ms(unix_ms).to_string()
 }
 
-fn ids(members: impl Iterator<Item = MemberId>) -> String {
-    let members: Vec<_> = members.map(|id| format!("member {id}")).collect();
-    members.join(", ")
+fn ids(members: impl Iterator<Item = MemberId>) -> Option<String> {
+    members.map(|id| format!("member {id}")).reduce(|list, next| format!("{list}, {next}"))
 }
 
-fn print(rows: &[(&str, String)]) -> Result<(), Problem> {
-    rows.iter().try_for_each(|(title, value)| print_line(&format!("{title:10}  {value}")))
+fn print(title: &str, value: impl Display) -> Result<(), Problem> {
+    print_line(&format!("{title:10}  {value}"))
 }
 
 fn print_inheritance(config: &MemberConfig, state: &State) -> Result<(), Problem> {
@@ -368,7 +354,7 @@ fn print_inheritance(config: &MemberConfig, state: &State) -> Result<(), Problem
              set `previous_peer_secret` to the old secret before the first start"
         }
     };
-    print(&[("CA", outcome.to_owned())])
+    print("CA", outcome)
 }
 
 /// Compares the pins with those that the member has last published. A backup may bring back a retired CA.
