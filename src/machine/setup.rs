@@ -214,10 +214,7 @@ impl Setup<'_> {
                 false => Err(CommandError::Unavailable("it does not vote yet".to_owned())),
             }
         });
-        match voting.await {
-            Ok(client) => Ok(client),
-            Err(error) => Err(self.not_ready(Service::Member, started, &error).await),
-        }
+        self.explain(Service::Member, started, voting.await).await
     }
 
     /// Writes the gateway's settings, and returns whether they have changed.
@@ -255,13 +252,10 @@ impl Setup<'_> {
                 true => Ok(()),
                 false => Err(CommandError::Unavailable("it has not reached the registry".to_owned())),
             });
-        match ready.await {
-            Ok(()) => Ok(()),
-            Err(error) => Err(self.not_ready(Service::Gateway, started, &error).await),
-        }
+        self.explain(Service::Gateway, started, ready.await).await
     }
 
-    /// Starts a service unless it runs, and returns the time for [`Self::not_ready`].
+    /// Starts a service unless it runs, and returns the time for [`Self::explain`].
     async fn start(&self, service: Service, reloads: bool) -> Result<u64> {
         let now = super::unix_seconds();
         if let Some(children) = self.children {
@@ -271,22 +265,22 @@ impl Setup<'_> {
 
         let unit = systemd::unit(service);
         systemd::systemctl(&["enable", &unit]).await?;
-        match systemd::systemctl(&[if reloads { "reload-or-restart" } else { "start" }, &unit]).await {
-            Ok(()) => Ok(now),
-            Err(error) => Err(self.not_ready(service, now, &error).await),
-        }
+        let started = systemd::systemctl(&[if reloads { "reload-or-restart" } else { "start" }, &unit]).await;
+        self.explain(service, now, started.map(|()| now)).await
     }
 
-    async fn not_ready(&self, service: Service, since: u64, cause: &CommandError) -> CommandError {
+    /// Adds the service's log to the error of its start.
+    async fn explain<T>(&self, service: Service, since: u64, result: Result<T>) -> Result<T> {
+        let Err(cause) = result else { return result };
         let log = match self.children {
             Some(_) => String::new(),
             None => systemd::log_tail(&systemd::unit(service), since).await,
         };
-        CommandError::Unavailable(format!(
+        Err(CommandError::Unavailable(format!(
             "the {} is not ready: {}{log}\nRun this command again once the cause is fixed.",
             service.name(),
             cause.describe().0
-        ))
+        )))
     }
 
     /// Records where other machines reach this one, and closes its ports at all other addresses.
@@ -311,15 +305,9 @@ impl Setup<'_> {
         }
         if self.layout.has(Service::Member) {
             let port = self.ports()?.api;
-            row("dashboard", &format!("http://{}/", self.local_endpoint()?));
-            row(
-                "",
-                &format!(
-                    "from your computer: ssh -L {port}:{} {}",
-                    self.local_endpoint()?,
-                    super::host_name()
-                ),
-            );
+            let endpoint = self.local_endpoint()?;
+            row("dashboard", &format!("http://{endpoint}/"));
+            row("", &format!("from your computer: ssh -L {port}:{endpoint} {}", super::host_name()));
             row("", &format!("log in with the token in {}", path(self.layout.admin_token())));
             row("backups", &format!("daily in {}", path(self.layout.backups())));
             row(
