@@ -26,12 +26,9 @@ pub(crate) async fn record(client: &Client, record: &DeploymentRecord) {
         }
         // The members have an earlier release, or the variables are too large.
         Err(CommandError::Registry(error)) if error.code().is_some() => {
-            warn_of_failure("backups will lack the values of the variables", Err(error.into()));
+            warn_of_failure("backups will lack the values of the variables", Err(error));
             let line = CommandRecord::new(ns.clone(), [(version.clone(), command.clone())].into());
-            warn_of_failure(
-                "backups will lack this command",
-                client.record_command(&line).await.map_err(Into::into),
-            );
+            warn_of_failure("backups will lack this command", client.record_command(&line).await);
         }
         Err(error) => warn_of_failure("backups will lack this version", Err(error)),
     }
@@ -48,10 +45,7 @@ pub(crate) fn describe(difference: &SettingsDifference) -> Option<String> {
 
 pub(crate) async fn forget(client: &Client, namespace: &NamespaceName) {
     let record = CommandRecord::new(namespace.clone(), [].into());
-    warn_of_failure(
-        "backups will keep its command",
-        client.record_command(&record).await.map_err(Into::into),
-    );
+    warn_of_failure("backups will keep its command", client.record_command(&record).await);
 }
 
 pub(super) async fn claim_tokens(layout: &Layout, cluster: &Client) {
@@ -86,8 +80,8 @@ pub(super) fn namespaces(layout: &Layout) -> Vec<NamespaceName> {
     files.filter_map(|file| file.file_name().to_str()?.strip_suffix(".token")?.parse().ok()).collect()
 }
 
-fn warn_of_failure(consequence: &str, result: Result<()>) {
-    match result {
+fn warn_of_failure(consequence: &str, result: Result<(), impl Into<CommandError>>) {
+    match result.map_err(Into::<CommandError>::into) {
         Ok(()) => {}
         // A member of an earlier release.
         Err(CommandError::Registry(error)) if error.code() == Some(ErrorCode::PathNotFound) => {}

@@ -252,10 +252,8 @@ impl Parts {
 
 /// Stops the applications, and then the gateway that finishes their requests.
 async fn stop_serving() -> Result<()> {
-    for pattern in ["kenger-app-*.service", "kenger-gateway.service"] {
-        stop_for_good(pattern).await?;
-    }
-    Ok(())
+    stop_for_good("kenger-app-*.service").await?;
+    stop_for_good("kenger-gateway.service").await
 }
 
 async fn stop_for_good(pattern: &str) -> Result<()> {
