@@ -1,4 +1,4 @@
-//! The token that `kenger gateway` and `kenger run` send to the registry, and the CAs that they trust.
+//! The token that `kenger gateway` and `kenger run` send to the registry, the CAs that they trust, and the members that they know.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use kenger_types::parse;
 use kenger_types::trust::{self, variable};
 
 use super::reader::source::{Content, Source, Value};
-use super::reader::{Reader, non_empty};
+use super::reader::{Reader, is_off, non_empty};
 
 /// Reads the settings, whose variables start with `prefix`. Of a value and its file, the source with the higher
 /// precedence wins; within one source, the value does.
@@ -57,6 +57,13 @@ pub(super) fn read(r: &mut Reader, prefix: &str, token_help: &'static str) -> Cr
     }
     set(r, "ca_file", &mut credentials, |it| it.ca_file = ca_file);
     credentials
+}
+
+pub(super) fn members_file(r: &mut Reader) -> Option<PathBuf> {
+    let help = "File that keeps the addresses of all members. With it, members that are not listed in registry are \
+                learned from the cluster and used too";
+    let path = r.setting("members_file").help(help).optional("FILE", non_empty);
+    path.filter(|path| !is_off(path)).map(PathBuf::from)
 }
 
 /// Gives a gateway without a token the one in the variables of all clients. Release 0.3 ignored them, so they never

@@ -120,13 +120,7 @@ fn registry(r: &mut Reader, config: &mut Config) {
     } else {
         fall_back_to_shared_endpoints(r, config);
     }
-    config.registry.members_file = r
-        .setting("members_file")
-        .help("File that keeps the addresses of all members. With it, members that are not listed in registry are \
-             learned from the cluster and used too")
-        .optional("FILE", non_empty)
-        .filter(|path| !is_off(path))
-        .map(PathBuf::from);
+    config.registry.members_file = credentials::members_file(r);
     config.registry.credentials = credentials::read(
         r,
         Gateway::PREFIX,

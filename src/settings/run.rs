@@ -14,7 +14,7 @@ use kenger_types::{HealthPath, Host, Metadata, NamespaceName, Port, Weight, Zone
 use super::credentials;
 use super::program::Program;
 use super::reader::source::Source;
-use super::reader::{Reader, duration, is_off, non_empty, parse};
+use super::reader::{Reader, duration, parse};
 
 const REGISTRY_DEFAULT: &str = "http://127.0.0.1:5000";
 const HEARTBEAT_INTERVALS: RangeInclusive<Duration> =
@@ -138,15 +138,7 @@ impl Program for Run {
         let zone = r.setting("zone").help("Availability zone or data center").optional("ZONE", parse);
 
         let (registry, credentials) = registry(r);
-        let members_file = r
-            .setting("members_file")
-            .help(
-                "File that keeps the addresses of all members. With it, members that are not listed in registry are \
-                 learned from the cluster and used too",
-            )
-            .optional("FILE", non_empty)
-            .filter(|path| !is_off(path))
-            .map(PathBuf::from);
+        let members_file = credentials::members_file(r);
         let heartbeat_interval = r
             .setting("heartbeat_interval")
             .help("Interval between heartbeats")
