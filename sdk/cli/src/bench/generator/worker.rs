@@ -1,6 +1,7 @@
 //! Runs many connections at the same time, for a duration or a number of operations.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -113,27 +114,17 @@ pub(crate) async fn run(
         tasks.spawn_local_on(work(connection, worker, deadline, Arc::clone(&done)), &local);
     }
     let mut totals = Totals::new()?;
-    let progress = Progress::new(limits, began, Arc::clone(&done));
-    local
-        .run_until(async {
-            let drawing = progress.draw();
-            tokio::pin!(drawing);
-            loop {
-                tokio::select! {
-                    task = tasks.join_next() => match task {
-                        Some(Ok(Ok(part))) => totals.add(part)?,
-                        Some(Ok(Err(error))) => return Err(error),
-                        Some(Err(error)) => return Err(CommandError::Other(error.to_string())),
-                        None => return Ok(()),
-                    },
-                    () = &mut drawing => {}
-                }
-            }
-        })
-        .await?;
-    totals.elapsed = began.elapsed();
-    progress.clear();
-    Ok(totals)
+    let collect = async {
+        while let Some(part) = tasks.join_next().await {
+            totals.add(part.map_err(|error| CommandError::Other(error.to_string()))??)?;
+        }
+        Ok::<_, CommandError>(began.elapsed())
+    };
+    let elapsed = tokio::select! {
+        elapsed = local.run_until(collect) => elapsed?,
+        never = draw_progress(limits, began, &done), if limits.show_progress => match never {},
+    };
+    Ok(Totals { elapsed, ..totals })
 }
 
 impl Totals {
@@ -207,51 +198,18 @@ async fn work(
     Ok(totals)
 }
 
-/// A progress bar on standard error.
-struct Progress {
-    bar: Option<ProgressBar>,
-    began: Instant,
-    duration: Option<Duration>,
-    per_request: u64,
-    done: Arc<AtomicU64>,
-}
-
-impl Progress {
-    fn new(limits: &Limits, began: Instant, done: Arc<AtomicU64>) -> Self {
-        let total = match (limits.operations, limits.duration) {
-            (Some(operations), _) => operations,
-            (None, duration) => u64::try_from(duration.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
-        };
-        let bar = limits.show_progress.then(|| {
-            let bar = ProgressBar::new(total);
-            let style = ProgressStyle::with_template("{prefix} [{bar:30}] {msg}")
-                .map(|style| style.progress_chars("=> "));
-            bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-            bar.set_prefix(limits.title);
-            bar
-        });
-        let duration = if limits.operations.is_some() { None } else { limits.duration };
-        Self { bar, began, duration, per_request: limits.per_request, done }
-    }
-
-    /// Redraws the bar until it is dropped.
-    async fn draw(&self) {
-        let Some(bar) = &self.bar else { return std::future::pending().await };
-        loop {
-            tokio::time::sleep(PROGRESS_INTERVAL).await;
-            let done = self.done.load(Ordering::Relaxed) * self.per_request;
-            let elapsed = self.began.elapsed();
-            bar.set_position(match self.duration {
-                Some(_) => u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
-                None => done,
-            });
-            bar.set_message(format!("{done} done, {:.0}/s", done as f64 / elapsed.as_secs_f64()));
-        }
-    }
-
-    fn clear(&self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
-        }
+/// Redraws a progress bar on standard error until the future is dropped, which clears the bar.
+async fn draw_progress(limits: &Limits, began: Instant, done: &AtomicU64) -> Infallible {
+    let total = limits.operations.unwrap_or(limits.duration.unwrap_or_default().as_millis() as u64);
+    let bar = ProgressBar::new(total);
+    let style = ProgressStyle::with_template("{prefix} [{bar:30}] {msg}");
+    bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> "));
+    bar.set_prefix(limits.title);
+    loop {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let done = done.load(Ordering::Relaxed) * limits.per_request;
+        let elapsed = began.elapsed();
+        bar.set_position(if limits.operations.is_some() { done } else { elapsed.as_millis() as u64 });
+        bar.set_message(format!("{done} done, {:.0}/s", done as f64 / elapsed.as_secs_f64()));
     }
 }
