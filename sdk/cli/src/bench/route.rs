@@ -5,12 +5,12 @@
 //! previous routing table. Each gateway gets requests over one connection without pauses, but only during a
 //! change.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::{join_all, try_join};
 use http_body_util::Empty;
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
@@ -78,13 +78,13 @@ async fn measure(bench: &Bench<'_>, members: &Members<'_>, load: Load) -> Result
     // Gateways are still busy with the nodes that were just registered, so the first change counts
     // separately.
     let mut burst = Results::new()?;
-    probes = change_and_restore(bench, &old, probes, &mut burst).await?;
+    change_and_restore(bench, &old, &mut probes, &mut burst).await?;
 
     let before = members.usage().await;
     let began = Instant::now();
     let mut results = Results { failed: burst.failed, ..Results::new()? };
     for _ in 0..load.changes {
-        probes = change_and_restore(bench, &old, probes, &mut results).await?;
+        change_and_restore(bench, &old, &mut probes, &mut results).await?;
     }
     let elapsed = began.elapsed();
     let usage = members.usage().await.since(&before);
@@ -125,39 +125,27 @@ impl Results {
     }
 }
 
-/// Measures one change, then restores the weight.
+/// Sets the weight of `old` to 0 while all gateways get requests, then restores the weight.
 async fn change_and_restore(
     bench: &Bench<'_>,
     old: &NodeAddress,
-    mut probes: Vec<GatewayProbe>,
+    probes: &mut [GatewayProbe],
     results: &mut Results,
-) -> Result<Vec<GatewayProbe>, CommandError> {
-    for probe in &mut probes {
+) -> Result<(), CommandError> {
+    for probe in &mut *probes {
         probe.wait_for_old_service().await?;
     }
-    let probes = change(bench, old, probes, results).await?;
-    set_weight(bench, old, OLD_WEIGHT).await?;
-    Ok(probes)
-}
 
-/// Sets the weight of `old` to 0 while all gateways get requests.
-async fn change(
-    bench: &Bench<'_>,
-    old: &NodeAddress,
-    probes: Vec<GatewayProbe>,
-    results: &mut Results,
-) -> Result<Vec<GatewayProbe>, CommandError> {
-    let acknowledged = Rc::new(Cell::new(None));
-    let mut asking = JoinSet::new();
-    for probe in probes {
-        asking.spawn_local(probe.ask(Rc::clone(&acknowledged)));
-    }
-    set_weight(bench, old, 0).await?;
-    let at = Instant::now();
-    acknowledged.set(Some(at));
-    let mut probes = Vec::with_capacity(asking.len());
-    while let Some(ended) = asking.join_next().await {
-        let (probe, answers) = ended.map_err(|error| CommandError::Other(error.to_string()))?;
+    let is_acknowledged = Cell::new(false);
+    let change = async {
+        set_weight(bench, old, 0).await?;
+        is_acknowledged.set(true);
+        Ok::<_, CommandError>(Instant::now())
+    };
+    let asking = join_all(probes.iter_mut().map(|probe| probe.ask(&is_acknowledged)));
+    let (at, by_gateway) = try_join(change, async { Ok(asking.await) }).await?;
+
+    for answers in by_gateway {
         let late = answers.last_by_old.map_or(Duration::ZERO, |sent| sent.saturating_duration_since(at));
         results.requests += answers.requests;
         results.at_once += u64::from(late.is_zero());
@@ -165,9 +153,8 @@ async fn change(
         for reason in answers.failed {
             *results.failed.entry(reason).or_default() += 1;
         }
-        probes.push(probe);
     }
-    Ok(probes)
+    set_weight(bench, old, OLD_WEIGHT).await
 }
 
 /// The connection to one gateway.
@@ -210,44 +197,38 @@ impl GatewayProbe {
     }
 
     /// Sends requests until the gateway has applied the change.
-    async fn ask(mut self, acknowledged: Rc<Cell<Option<Instant>>>) -> (Self, GatewayAnswers) {
-        let answers = RefCell::new(GatewayAnswers::default());
+    async fn ask(&mut self, is_acknowledged: &Cell<bool>) -> GatewayAnswers {
+        let mut answers = GatewayAnswers::default();
         let asking = async {
             let mut in_a_row = 0;
             while in_a_row < ANSWERS_TO_SETTLE {
                 let sent = Instant::now();
                 let outcome = self.connection.send(self.request.clone()).await;
-                let is_acknowledged = acknowledged.get().is_some();
-                let has_failed = {
-                    let mut answers = answers.borrow_mut();
-                    answers.requests += 1;
-                    match outcome {
-                        Outcome::Answered(OLD) => {
-                            answers.last_by_old = Some(sent);
-                            in_a_row = 0;
-                        }
-                        Outcome::Answered(NEW) => in_a_row += u32::from(is_acknowledged),
-                        Outcome::Answered(status) => {
-                            answers.failed.push(format!("HTTP {status} from a gateway"));
-                        }
-                        Outcome::Grpc(status) => {
-                            answers.failed.push(format!("a gateway: gRPC status {status}"));
-                        }
-                        Outcome::Broken(reason) => answers.failed.push(format!("a gateway: {reason}")),
+                answers.requests += 1;
+                match outcome {
+                    Outcome::Answered(OLD) => {
+                        answers.last_by_old = Some(sent);
+                        in_a_row = 0;
                     }
-                    matches!(outcome, Outcome::Broken(_) | Outcome::Answered(400..))
-                };
-                if has_failed {
+                    Outcome::Answered(NEW) => in_a_row += u32::from(is_acknowledged.get()),
+                    Outcome::Answered(status) => {
+                        answers.failed.push(format!("HTTP {status} from a gateway"));
+                    }
+                    Outcome::Grpc(status) => {
+                        answers.failed.push(format!("a gateway: gRPC status {status}"));
+                    }
+                    Outcome::Broken(reason) => answers.failed.push(format!("a gateway: {reason}")),
+                }
+                if matches!(outcome, Outcome::Broken(_) | Outcome::Answered(400..)) {
                     tokio::time::sleep(PAUSE).await;
                 }
             }
         };
         let settled = tokio::time::timeout(TIMEOUT, asking).await;
-        let mut answers = answers.into_inner();
         if settled.is_err() {
             answers.failed.push(format!("a gateway did not apply the change within {} s", TIMEOUT.as_secs()));
         }
-        (self, answers)
+        answers
     }
 }
 
