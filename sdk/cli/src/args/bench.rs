@@ -65,77 +65,22 @@ pub(crate) enum ClusterBench {
     },
     /// Measure heartbeats
     #[command(after_help = "Example: kengerctl bench heartbeat --nodes 10000 --batch 100")]
-    Heartbeat {
-        /// Number of connections, each with one request at a time
-        #[arg(long, default_value_t = 64, value_parser = connections)]
-        connections: usize,
-        /// Number of nodes
-        #[arg(long, default_value_t = 1_000, value_parser = nodes)]
-        nodes: u32,
-        /// Number of nodes in one request
-        #[arg(long, default_value_t = 1, value_parser = batch)]
-        batch: u32,
-        /// Heartbeats per second, over all connections [default: as many as possible]
-        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-        rate: Option<u32>,
-        /// Duration of the measurement, at most 10 minutes
-        #[arg(long, default_value = "10s", value_parser = duration)]
-        duration: Duration,
-        /// Use the nodes of an earlier `bench load` with at least as many nodes, and keep them
-        #[arg(long)]
-        registered: bool,
-    },
+    Heartbeat(HeartbeatArgs),
     /// Measure reads of a service's nodes
     #[command(after_help = "Example: kengerctl bench lookup --nodes 100 --stale")]
     Lookup(LookupArgs),
     /// Measure the time from the acknowledgement of a change until subscribers receive it
     #[command(after_help = "Example: kengerctl bench watch --watchers 100")]
-    Watch {
-        /// Number of subscribers, spread over the members
-        #[arg(long, default_value_t = 10, value_parser = connections)]
-        watchers: usize,
-        /// Number of changes, one after the other
-        #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
-        changes: u32,
-        /// Subscribe at the leader, as gateways do
-        #[arg(long)]
-        from_leader: bool,
-    },
+    Watch(WatchBenchArgs),
     /// Measure the time from the acknowledgement of a change until gateways route by it
     ///
     /// Starts two services in this process, whose weights change in turn. The gateways must run on this
     /// machine and serve the namespace given by `--ns`, which must not exist yet.
     #[command(after_help = "Example: kengerctl bench route --ns edge --gateways http://127.0.0.1:18080")]
-    Route {
-        /// Addresses of the gateways
-        #[arg(long, required = true, value_parser = parse::list::<Endpoint>, value_name = "URL,…")]
-        gateways: Vec<List<Endpoint>>,
-        /// Number of further nodes in the namespace, which have the weight 0
-        #[arg(long, default_value_t = 1_000, value_parser = nodes)]
-        nodes: u32,
-        /// Number of changes, one after the other
-        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-        changes: u32,
-    },
+    Route(RouteBenchArgs),
     /// Fill the cluster with nodes, for measurements of memory and restarts
     #[command(after_help = "Example: kengerctl bench load --nodes 10000")]
-    Load {
-        /// Number of nodes
-        #[arg(long, default_value_t = 100_000, value_parser = nodes)]
-        nodes: u32,
-        /// Number of connections, each with one request at a time
-        #[arg(long, default_value_t = 64, value_parser = connections)]
-        clients: usize,
-        /// Time until the nodes go offline; they get no heartbeats
-        #[arg(long, default_value = "1d", value_name = "TIME")]
-        ttl: TtlSeconds,
-        /// Give each node different metadata, so that members cannot share its memory
-        #[arg(long)]
-        unique_metadata: bool,
-        /// Only delete the nodes of an earlier `bench load`
-        #[arg(long)]
-        cleanup: bool,
-    },
+    Load(LoadArgs),
 }
 
 #[derive(Debug, Args)]
@@ -152,6 +97,73 @@ pub(crate) struct LookupArgs {
     /// Measure stale reads instead of linearizable ones
     #[arg(long)]
     pub(crate) stale: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct HeartbeatArgs {
+    /// Number of connections, each with one request at a time
+    #[arg(long, default_value_t = 64, value_parser = connections)]
+    pub(crate) connections: usize,
+    /// Number of nodes
+    #[arg(long, default_value_t = 1_000, value_parser = nodes)]
+    pub(crate) nodes: u32,
+    /// Number of nodes in one request
+    #[arg(long, default_value_t = 1, value_parser = batch)]
+    pub(crate) batch: u32,
+    /// Heartbeats per second, over all connections [default: as many as possible]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rate: Option<u32>,
+    /// Duration of the measurement, at most 10 minutes
+    #[arg(long, default_value = "10s", value_parser = duration)]
+    pub(crate) duration: Duration,
+    /// Use the nodes of an earlier `bench load` with at least as many nodes, and keep them
+    #[arg(long)]
+    pub(crate) registered: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WatchBenchArgs {
+    /// Number of subscribers, spread over the members
+    #[arg(long, default_value_t = 10, value_parser = connections)]
+    pub(crate) watchers: usize,
+    /// Number of changes, one after the other
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) changes: u32,
+    /// Subscribe at the leader, as gateways do
+    #[arg(long)]
+    pub(crate) from_leader: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RouteBenchArgs {
+    /// Addresses of the gateways
+    #[arg(long, required = true, value_parser = parse::list::<Endpoint>, value_name = "URL,…")]
+    pub(crate) gateways: Vec<List<Endpoint>>,
+    /// Number of further nodes in the namespace, which have the weight 0
+    #[arg(long, default_value_t = 1_000, value_parser = nodes)]
+    pub(crate) nodes: u32,
+    /// Number of changes, one after the other
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) changes: u32,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LoadArgs {
+    /// Number of nodes
+    #[arg(long, default_value_t = 100_000, value_parser = nodes)]
+    pub(crate) nodes: u32,
+    /// Number of connections, each with one request at a time
+    #[arg(long, default_value_t = 64, value_parser = connections)]
+    pub(crate) clients: usize,
+    /// Time until the nodes go offline; they get no heartbeats
+    #[arg(long, default_value = "1d", value_name = "TIME")]
+    pub(crate) ttl: TtlSeconds,
+    /// Give each node different metadata, so that members cannot share its memory
+    #[arg(long)]
+    pub(crate) unique_metadata: bool,
+    /// Only delete the nodes of an earlier `bench load`
+    #[arg(long)]
+    pub(crate) cleanup: bool,
 }
 
 #[derive(Debug, Args)]

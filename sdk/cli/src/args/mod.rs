@@ -36,8 +36,8 @@ use crate::output::{Format, Output};
 
 pub(crate) use audit::{HistoryArgs, UndoArgs};
 pub(crate) use bench::{
-    BenchArgs, BenchCommand, BenchOptions, CONNECTIONS_MAX, ClusterBench, GrpcArgs, HttpArgs, LookupArgs,
-    ServerLoad,
+    BenchArgs, BenchCommand, BenchOptions, CONNECTIONS_MAX, ClusterBench, GrpcArgs, HeartbeatArgs, HttpArgs,
+    LoadArgs, LookupArgs, RouteBenchArgs, ServerLoad, WatchBenchArgs,
 };
 pub(crate) use certificate::{AcmeCommand, AcmeEnableArgs, CertAddArgs, CertCommand};
 pub(crate) use cluster::{BackupArgs, ClusterCommand, MemberCommand};

@@ -9,28 +9,16 @@ use super::context::Bench;
 use super::generator::{self, Limits, Members, Pace, PreparedRequest, Report, RequestBuilder, Worker};
 use super::load::{self, FILL_CLIENTS};
 use super::workload;
+use crate::args::HeartbeatArgs;
 use crate::error::CommandError;
 
 /// Limit on the requests that are prepared before the measurement. Each connection repeats its share of them.
 const PREPARED_MAX: u32 = 200_000;
 
-/// The parameters of the benchmark.
-pub(super) struct Load {
-    pub(super) connections: usize,
-    pub(super) nodes: u32,
-    /// The number of nodes in one request.
-    pub(super) batch: u32,
-    /// Heartbeats per second over all connections.
-    pub(super) rate: Option<u32>,
-    pub(super) duration: Duration,
-    /// The nodes are registered already, by an earlier benchmark.
-    pub(super) registered: bool,
-}
-
 pub(super) async fn run(
     bench: &Bench<'_>,
     members: &Members<'_>,
-    load: Load,
+    load: HeartbeatArgs,
 ) -> Result<Report, CommandError> {
     let batch = load.batch.min(load.nodes);
     if !load.registered {
@@ -57,7 +45,7 @@ pub(super) async fn run(
 }
 
 /// Gives each connection its own nodes, for which it sends heartbeats in turn.
-fn workers(bench: &Bench<'_>, load: &Load, batch: u32) -> Result<Vec<Worker>, CommandError> {
+fn workers(bench: &Bench<'_>, load: &HeartbeatArgs, batch: u32) -> Result<Vec<Worker>, CommandError> {
     let requests = (load.nodes / batch).clamp(1, PREPARED_MAX);
     let connections = load.connections.min(requests as usize);
     let pace = load.rate.map_or(Pace::Unlimited, |rate| {

@@ -7,6 +7,7 @@ use kenger_types::api::{NodeRegister, path};
 use super::context::Bench;
 use super::generator::{self, Limits, Members, Report, RequestBuilder, Totals, Worker};
 use super::workload;
+use crate::args::LoadArgs;
 use crate::error::CommandError;
 
 /// The number of connections that register nodes before another benchmark.
@@ -15,16 +16,12 @@ pub(super) const FILL_CLIENTS: usize = 64;
 pub(super) async fn run(
     bench: &Bench<'_>,
     members: &Members<'_>,
-    nodes: u32,
-    clients: usize,
-    ttl_seconds: u32,
-    has_unique_metadata: bool,
+    LoadArgs { nodes, clients, ttl, unique_metadata, .. }: LoadArgs,
 ) -> Result<Report, CommandError> {
     let before = members.usage().await;
     let ns = bench.ns.clone();
-    let registration =
-        if has_unique_metadata { workload::unique_registration } else { workload::registration };
-    let totals = fill(bench, nodes, clients, move |n| registration(&ns, n, Some(ttl_seconds))).await?;
+    let registration = if unique_metadata { workload::unique_registration } else { workload::registration };
+    let totals = fill(bench, nodes, clients, move |n| registration(&ns, n, Some(ttl.get()))).await?;
     let usage = members.usage().await.since(&before);
     let mut report = Report::of_run("load", &totals, 1, &usage);
     report.setting = BTreeMap::from([("nodes", u64::from(nodes)), ("clients", clients as u64)]);

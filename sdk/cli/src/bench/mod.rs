@@ -17,7 +17,7 @@ mod workload;
 
 use kenger_sdk::{Client, Consistency, Credentials};
 
-use crate::args::{BenchArgs, BenchCommand, BenchOptions, ClusterBench};
+use crate::args::{BenchArgs, BenchCommand, BenchOptions, ClusterBench, HeartbeatArgs, LoadArgs};
 use crate::error::CommandError;
 use crate::output::{self, Output};
 use context::Bench;
@@ -44,7 +44,7 @@ pub(crate) async fn run(
         BenchCommand::Cluster(command) => command,
     };
     let bench = Bench { client, credentials, ns, output, show_progress };
-    if matches!(command, ClusterBench::Load { cleanup: true, .. }) {
+    if matches!(command, ClusterBench::Load(LoadArgs { cleanup: true, .. })) {
         let deleted = bench.clean_up().await?;
         let what_happened = if deleted { "deleted" } else { "does not exist; nothing to delete" };
         return output.done(&serde_json::json!({ "ns": bench.ns, "deleted": deleted }), || {
@@ -55,19 +55,28 @@ pub(crate) async fn run(
     // The first request, so that a wrong token or a missing leader is one error and not thousands of failed
     // operations.
     let created = match command {
-        ClusterBench::Heartbeat { registered: true, .. } => {
+        ClusterBench::Heartbeat(HeartbeatArgs { registered: true, .. }) => {
             client.namespaces(Consistency::Linearizable).await?;
             None
         }
-        ClusterBench::Load { .. } => bench.create_namespace(true).await?,
+        ClusterBench::Load(_) => bench.create_namespace(true).await?,
         // The namespace must be new, also with `--keep`: existing nodes would falsify the result.
-        ClusterBench::Register { .. } | ClusterBench::Lookup(_) | ClusterBench::Route { .. } => {
+        ClusterBench::Register { .. } | ClusterBench::Lookup(_) | ClusterBench::Route(_) => {
             bench.create_namespace(false).await?
         }
-        ClusterBench::Heartbeat { .. } | ClusterBench::Watch { .. } => bench.create_namespace(keep).await?,
+        ClusterBench::Heartbeat(_) | ClusterBench::Watch(_) => bench.create_namespace(keep).await?,
     };
-    let keeps_nodes = keep || matches!(command, ClusterBench::Load { .. });
-    let report = measure(&bench, command, &members).await;
+    let keeps_nodes = keep || matches!(command, ClusterBench::Load(_));
+    let report = match command {
+        ClusterBench::Register { clients, duration } => {
+            register::run(&bench, &members, clients, duration).await
+        }
+        ClusterBench::Heartbeat(args) => heartbeat::run(&bench, &members, args).await,
+        ClusterBench::Lookup(args) => lookup::run(&bench, &members, args).await,
+        ClusterBench::Watch(args) => watch::run(&bench, &members, args).await,
+        ClusterBench::Route(args) => route::run(&bench, &members, args).await,
+        ClusterBench::Load(args) => load::run(&bench, &members, args).await,
+    };
     if let Some(created) = created
         && !keeps_nodes
         && let Err(error) = bench.delete_namespace(created).await
@@ -86,31 +95,5 @@ fn show(report: &Report, output: Output) -> Result<(), CommandError> {
         failed => Err(CommandError::Other(format!(
             "{failed} operations failed; the report covers only the successful ones"
         ))),
-    }
-}
-
-async fn measure(
-    bench: &Bench<'_>,
-    command: ClusterBench,
-    members: &Members<'_>,
-) -> Result<Report, CommandError> {
-    match command {
-        ClusterBench::Register { clients, duration } => {
-            register::run(bench, members, clients, duration).await
-        }
-        ClusterBench::Heartbeat { connections, nodes, batch, rate, duration, registered } => {
-            let load = heartbeat::Load { connections, nodes, batch, rate, duration, registered };
-            heartbeat::run(bench, members, load).await
-        }
-        ClusterBench::Lookup(args) => lookup::run(bench, members, args).await,
-        ClusterBench::Watch { watchers, changes, from_leader } => {
-            watch::run(bench, members, watch::Load { watchers, changes, from_leader }).await
-        }
-        ClusterBench::Route { gateways, nodes, changes } => {
-            route::run(bench, members, route::Load { gateways: gateways.concat(), nodes, changes }).await
-        }
-        ClusterBench::Load { nodes, clients, ttl, unique_metadata, .. } => {
-            load::run(bench, members, nodes, clients, ttl.get(), unique_metadata).await
-        }
     }
 }

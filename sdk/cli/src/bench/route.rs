@@ -30,6 +30,7 @@ use super::generator::{
 };
 use super::load::{self, FILL_CLIENTS};
 use super::workload;
+use crate::args::RouteBenchArgs;
 use crate::error::CommandError;
 
 /// The path at which the two services answer with different statuses. At other paths, such as that of the
@@ -50,23 +51,19 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause after an answer that neither service gave.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The parameters of the benchmark.
-pub(super) struct Load {
-    pub(super) gateways: Vec<Endpoint>,
-    /// The number of further nodes, which have the weight 0.
-    pub(super) nodes: u32,
-    pub(super) changes: u32,
-}
-
 pub(super) async fn run(
     bench: &Bench<'_>,
     members: &Members<'_>,
-    load: Load,
+    load: RouteBenchArgs,
 ) -> Result<Report, CommandError> {
     LocalSet::new().run_until(measure(bench, members, load)).await
 }
 
-async fn measure(bench: &Bench<'_>, members: &Members<'_>, load: Load) -> Result<Report, CommandError> {
+async fn measure(
+    bench: &Bench<'_>,
+    members: &Members<'_>,
+    load: RouteBenchArgs,
+) -> Result<Report, CommandError> {
     // Dropping the set stops the services.
     let mut services = JoinSet::new();
     let old = register(bench, serve(OLD, &mut services).await?, OLD_WEIGHT).await?;
@@ -74,7 +71,7 @@ async fn measure(bench: &Bench<'_>, members: &Members<'_>, load: Load) -> Result
     fill(bench, load.nodes).await?;
 
     let mut probes: Vec<GatewayProbe> =
-        load.gateways.iter().map(GatewayProbe::new).collect::<Result<_, _>>()?;
+        load.gateways.iter().flatten().map(GatewayProbe::new).collect::<Result<_, _>>()?;
     // Gateways are still busy with the nodes that were just registered, so the first change counts
     // separately.
     let mut burst = Results::new()?;
@@ -98,7 +95,7 @@ async fn measure(bench: &Bench<'_>, members: &Members<'_>, load: Load) -> Result
         results.failed,
     );
     report.setting = BTreeMap::from([
-        ("gateways", load.gateways.len() as u64),
+        ("gateways", probes.len() as u64),
         ("nodes", u64::from(load.nodes) + 2),
         ("changes", u64::from(load.changes)),
     ]);

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::context::Bench;
 use super::generator::{Members, Report, latencies};
 use super::workload;
+use crate::args::WatchBenchArgs;
 use crate::error::CommandError;
 
 /// The time limit for a subscription, and for the events that are late.
@@ -21,13 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const QUEUED_MAX: usize = 1_024;
 /// The time to live of the changed node, which gets no heartbeats.
 const TTL_SECONDS: u32 = 3_600;
-
-/// The parameters of the benchmark.
-pub(super) struct Load {
-    pub(super) watchers: usize,
-    pub(super) changes: u32,
-    pub(super) from_leader: bool,
-}
 
 /// An event at a subscriber.
 struct Arrival {
@@ -38,7 +32,7 @@ struct Arrival {
 pub(super) async fn run(
     bench: &Bench<'_>,
     members: &Members<'_>,
-    load: Load,
+    load: WatchBenchArgs,
 ) -> Result<Report, CommandError> {
     let node = workload::registration(&bench.ns, 0, Some(TTL_SECONDS))?;
     let base = bench.client.register(&node).await?.mod_revision;
@@ -111,7 +105,11 @@ pub(super) async fn run(
 }
 
 /// Connects the subscribers, spread over the members.
-async fn subscribe(bench: &Bench<'_>, load: &Load, base: Revision) -> Result<Vec<Watch>, CommandError> {
+async fn subscribe(
+    bench: &Bench<'_>,
+    load: &WatchBenchArgs,
+    base: Revision,
+) -> Result<Vec<Watch>, CommandError> {
     let endpoints = bench.client.endpoints();
     let mut watches = Vec::with_capacity(load.watchers);
     for n in 0..load.watchers {
