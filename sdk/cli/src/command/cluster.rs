@@ -119,7 +119,7 @@ fn text(status: &Status, wide: bool) -> String {
     }
     let mut table = Table::new(&titles);
     for member in &status.members {
-        table.row(row(member, wide, status.member_id));
+        table.row(row(member, status.member_id));
     }
     text + &table.render()
 }
@@ -137,10 +137,11 @@ fn checksum(status: &ClusterStatus) -> String {
     format!("checksum  {checksum:08x} on {same} of {} members at revision {revision}\n", status.members.len())
 }
 
-fn row(member: &MemberStatus, wide: bool, answered: MemberId) -> Vec<String> {
+fn row(member: &MemberStatus, answered: MemberId) -> Vec<String> {
     let number = |value: Option<u64>| value.map_or_else(String::new, |value| value.to_string());
     let asked = if member.id == answered { " (asked)" } else { "" };
-    let mut row = vec![
+    let sync = member.disk.and_then(|disk| disk.sync_micros);
+    vec![
         member.id.to_string(),
         format!("{}{asked}", member.role),
         member.api.clone(),
@@ -148,22 +149,16 @@ fn row(member: &MemberStatus, wide: bool, answered: MemberId) -> Vec<String> {
         number(member.lag),
         member.uptime_seconds.map_or_else(String::new, age),
         member.version.clone().unwrap_or_default(),
-    ];
-    let sync = member.disk.and_then(|disk| disk.sync_micros);
-    if wide {
-        row.extend([
-            member.peer.clone(),
-            if member.voter { "yes" } else { "no" }.to_owned(),
-            number(member.term),
-            number(member.last_log_index),
-            number(member.applied_index),
-            member.disk_bytes.map_or_else(String::new, bytes),
-            member
-                .disk
-                .filter(|disk| disk.total_bytes > 0)
-                .map_or_else(String::new, |disk| bytes(disk.free_bytes)),
-            sync.map_or_else(String::new, |micros| format!("{:.1} ms", micros as f64 / 1_000.0)),
-        ]);
-    }
-    row
+        member.peer.clone(),
+        if member.voter { "yes" } else { "no" }.to_owned(),
+        number(member.term),
+        number(member.last_log_index),
+        number(member.applied_index),
+        member.disk_bytes.map_or_else(String::new, bytes),
+        member
+            .disk
+            .filter(|disk| disk.total_bytes > 0)
+            .map_or_else(String::new, |disk| bytes(disk.free_bytes)),
+        sync.map_or_else(String::new, |micros| format!("{:.1} ms", micros as f64 / 1_000.0)),
+    ]
 }

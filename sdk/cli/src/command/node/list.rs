@@ -159,13 +159,10 @@ fn text(nodes: &[Listed], with_namespace: bool, wide: bool) -> String {
     let now = clock::now();
     for Listed { node, gateway } in nodes {
         let mut row = match node {
-            Entry::Known(node) => row(node, wide, now),
-            Entry::Unknown(node) => {
-                let mut row = vec![String::new(); columns_of_registry];
-                row[0] = node.host.authority(node.port);
-                row
-            }
+            Entry::Known(node) => row(node, now),
+            Entry::Unknown(node) => vec![node.host.authority(node.port)],
         };
+        row.resize(columns_of_registry, String::new());
         if with_namespace {
             let (Entry::Known(Extended { inner: Node { ns, .. }, .. })
             | Entry::Unknown(NodeAddress { ns, .. })) = node;
@@ -182,8 +179,8 @@ fn text(nodes: &[Listed], with_namespace: bool, wide: bool) -> String {
     table.render()
 }
 
-fn row(node: &Extended<Node, NodeExtension>, wide: bool, now: Timestamp) -> Vec<String> {
-    let mut row = vec![
+fn row(node: &Extended<Node, NodeExtension>, now: Timestamp) -> Vec<String> {
+    vec![
         node.host.authority(node.port),
         match node.draining_weight {
             Some(_) => "draining".to_owned(),
@@ -201,18 +198,13 @@ fn row(node: &Extended<Node, NodeExtension>, wide: bool, now: Timestamp) -> Vec<
             false => node.last_heartbeat.map_or_else(String::new, |heard| since(heard, now)),
         },
         since(node.created_at, now),
-    ];
-    if wide {
-        row.extend([
-            node.id.to_string(),
-            node.mod_revision.to_string(),
-            node.ttl_seconds.map_or_else(String::new, |ttl| format!("{ttl}s")),
-            node.zone.as_ref().map_or_else(String::new, ToString::to_string),
-            node.health_path.as_ref().map_or_else(String::new, ToString::to_string),
-            node.metadata.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","),
-        ]);
-    }
-    row
+        node.id.to_string(),
+        node.mod_revision.to_string(),
+        node.ttl_seconds.map_or_else(String::new, |ttl| format!("{ttl}s")),
+        node.zone.as_ref().map_or_else(String::new, ToString::to_string),
+        node.health_path.as_ref().map_or_else(String::new, ToString::to_string),
+        node.metadata.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","),
+    ]
 }
 
 /// Cuts long versions, which would widen all rows.
