@@ -96,11 +96,8 @@ async fn list(client: &Client, key: Option<String>, stale: bool, output: Output)
     let answer = client.config(&query).await?;
     remark_staleness(&answer, stale, output);
     let entries = &answer.data.items;
-    if entries.is_empty() && !output.is_json() {
-        output.remark("there are no such entries; `config set KEY VALUE` adds one");
-        return Ok(());
-    }
-    output.answer(entries, || table(entries, output.is_wide()))
+    let if_empty = "there are no such entries; `config set KEY VALUE` adds one";
+    output.list(entries, if_empty, || table(entries, output.is_wide()))
 }
 
 fn table(entries: &[ConfigEntry], wide: bool) -> String {

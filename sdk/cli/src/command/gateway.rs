@@ -48,11 +48,8 @@ async fn forget(client: &Client, name: GatewayName, force: bool, output: Output)
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     let gateways = client.gateways_with_diagnostics().await?;
-    if gateways.is_empty() && !output.is_json() {
-        output.remark("the registry knows no gateways; they report within ten seconds after their start");
-        return Ok(());
-    }
-    output.answer(&gateways, || text(&gateways))?;
+    let if_empty = "the registry knows no gateways; they report within ten seconds after their start";
+    output.list(&gateways, if_empty, || text(&gateways))?;
 
     for gateway in &gateways {
         if let Some(rejection) = gateway.diagnostics.rejection() {

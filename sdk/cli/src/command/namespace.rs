@@ -38,13 +38,9 @@ pub(super) async fn run(client: &Client, command: NsCommand, output: Output) -> 
 async fn list(client: &Client, stale: bool, output: Output) -> Result<(), CommandError> {
     let answer = client.namespaces(consistency(stale)).await?;
     remark_staleness(&answer, stale, output);
-    if answer.data.is_empty() && !output.is_json() {
-        output.remark(
-            "there are no namespaces; `ns add NAME` creates one, and so does the first node that registers",
-        );
-        return Ok(());
-    }
-    output.answer(&answer.data, || text(&answer.data, output.is_wide()))
+    let if_empty =
+        "there are no namespaces; `ns add NAME` creates one, and so does the first node that registers";
+    output.list(&answer.data, if_empty, || text(&answer.data, output.is_wide()))
 }
 
 fn text(namespaces: &[Namespace], wide: bool) -> String {

@@ -135,10 +135,6 @@ async fn show(client: &Client, ns: Option<NamespaceName>, output: Output) -> Res
         }
         None => client.resources::<PolicyFields>().await?,
     };
-    if policies.is_empty() && !output.is_json() {
-        output.remark("no policy is set; the gateways' settings and the built-in rollout defaults apply");
-        return Ok(());
-    }
 
     let titles = ["NAMESPACE", "FIELD", "VALUE", ">REVISION"];
     let mut table = Table::new(if output.is_wide() { &titles } else { &titles[..3] });
@@ -150,7 +146,8 @@ async fn show(client: &Client, ns: Option<NamespaceName>, output: Output) -> Res
             }
         }
     }
-    output.answer(&policies, || table.render())
+    let if_empty = "no policy is set; the gateways' settings and the built-in rollout defaults apply";
+    output.list(&policies, if_empty, || table.render())
 }
 
 fn text(value: &Value) -> String {

@@ -124,12 +124,9 @@ async fn show(
             shown.push(SplitState::fetch(client, namespace, consistency(stale)).await?);
         }
     }
-    if shown.is_empty() && !output.is_json() {
-        let subject = ns.map_or_else(|| "no namespace".to_owned(), |ns| format!("the namespace {ns:?}"));
-        output.remark(&format!("{subject} has {} split", if subject == "no namespace" { "a" } else { "no" }));
-        return Ok(());
-    }
-    output.answer(&shown, || shown.iter().map(SplitState::text).collect::<Vec<_>>().join("\n"))
+    let if_empty =
+        ns.map_or("no namespace has a split".to_owned(), |ns| format!("the namespace {ns:?} has no split"));
+    output.list(&shown, &if_empty, || shown.iter().map(SplitState::text).collect::<Vec<_>>().join("\n"))
 }
 
 /// The split of a namespace with the nodes of each version.

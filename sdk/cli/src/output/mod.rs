@@ -64,6 +64,20 @@ impl Output {
         if self.is_json() { self.json(data) } else { write(&plain(&text())) }
     }
 
+    /// As [`Self::answer`], but remarks `if_empty` instead of writing a table without rows.
+    pub(crate) fn list(
+        self,
+        items: &[impl Serialize],
+        if_empty: &str,
+        text: impl FnOnce() -> String,
+    ) -> Result<(), CommandError> {
+        if items.is_empty() && !self.is_json() {
+            self.remark(if_empty);
+            return Ok(());
+        }
+        self.answer(&items, text)
+    }
+
     /// Writes the result of a change: `data` as JSON, or a sentence. `--quiet` suppresses the sentence.
     pub(crate) fn done(
         self,

@@ -42,11 +42,7 @@ pub(super) async fn run(client: &Client, args: NodeListArgs, output: Output) -> 
     if query.status.is_none() && query.version.is_none() {
         listed.extend(view.into_iter().flat_map(|view| view.unknown_to_registry(query.ns.as_ref())));
     }
-    if listed.is_empty() && !output.is_json() {
-        output.remark(&nothing_found(&query));
-        return Ok(());
-    }
-    output.answer(&listed, || text(&listed, query.ns.is_none(), output.is_wide()))
+    output.list(&listed, &nothing_found(&query), || text(&listed, query.ns.is_none(), output.is_wide()))
 }
 
 /// A row of the list.

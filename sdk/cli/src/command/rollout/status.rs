@@ -140,11 +140,8 @@ pub(super) async fn list(
     let answer = client.rollouts_with_details(ns, consistency(stale)).await?;
     remark_staleness(&answer, stale, output);
     let found = answer.data;
-    if found.is_empty() && !output.is_json() {
-        output.remark("there was no rollout yet; `rollout start` begins one");
-        return Ok(());
-    }
-    output.answer(&found, || {
+    let if_empty = "there was no rollout yet; `rollout start` begins one";
+    output.list(&found, if_empty, || {
         let mut table =
             Table::new(&["NAMESPACE", "FROM", "TO", "STATE", ">SHARE", ">STARTED", "BY", "REASON"]);
         let now = clock::now();

@@ -31,10 +31,6 @@ pub(super) async fn run(client: &Client, command: RouteCommand, output: Output) 
 async fn list(client: &Client, args: RouteListArgs, output: Output) -> Result<(), CommandError> {
     let mut routes = view::fetch(client, args.group.as_ref(), args.stale.stale, output).await?;
     routes.retain(|_, listed| args.ns.is_none() || listed.route.namespace == args.ns);
-    if routes.is_empty() && !output.is_json() {
-        output.remark("no routes; `kengerctl route set HOST NAMESPACE` creates one");
-        return Ok(());
-    }
 
     let titles = ["ROUTE", "TARGET", "OPTIONS", ">REVISION"];
     let mut table = Table::new(if output.is_wide() { &titles } else { &titles[..3] });
@@ -48,7 +44,8 @@ async fn list(client: &Client, args: RouteListArgs, output: Output) -> Result<()
     }
 
     let resources: Vec<_> = routes.values().map(|listed| &listed.resource).collect();
-    output.answer(&resources, || table.render())
+    let if_empty = "no routes; `kengerctl route set HOST NAMESPACE` creates one";
+    output.list(&resources, if_empty, || table.render())
 }
 
 async fn delete(client: &Client, args: RouteDeleteArgs, output: Output) -> Result<(), CommandError> {
