@@ -1,5 +1,7 @@
 //! The command `watch`. Writes a line for each change until it is interrupted.
 
+use std::collections::BTreeSet;
+
 use kenger_sdk::{Client, DisconnectReason, Disconnected, Error, WatchEvent, WatchOptions};
 use kenger_types::config::ConfigChange;
 use kenger_types::feed::{Change, ChangeEvent, NodeCause, SnapshotEvent};
@@ -43,16 +45,32 @@ pub(super) async fn follow(
     }
     let (namespaces, is_config) = (options.namespaces.clone(), options.config);
     let mut watch = client.watch(options)?;
-    let mut connection = Connection::default();
+    // An error is repeated only after the connection has worked again.
+    let mut reported = BTreeSet::new();
     let mut changes_left = revisions.unwrap_or(u64::MAX);
     while changes_left > 0 {
         match watch.next().await {
-            WatchEvent::Connected(connected) => connection.connected(&connected.endpoint.to_string(), output),
+            WatchEvent::Connected(connected) => {
+                reported.clear();
+                output.remark(&format!("watching {}", connected.endpoint));
+            }
             WatchEvent::Bookmark(_) => {}
             WatchEvent::ClusterReplaced { before, now } => {
                 output.remark(&format!("cluster {now} has replaced cluster {before}"));
             }
-            WatchEvent::Disconnected(disconnected) => connection.disconnected(&disconnected, output)?,
+            // Each member would refuse the request for the same reason, so the command ends. A server without the
+            // path is not a member (a gateway's admin API, for example), and the watch tries the other endpoints.
+            WatchEvent::Disconnected(Disconnected { endpoint, reason, .. }) => match reason {
+                DisconnectReason::Refused(error) if error.error != ErrorCode::PathNotFound => {
+                    return Err(Error::Refused { endpoint, error }.into());
+                }
+                reason => {
+                    let report = format!("{endpoint}: {reason}; trying again");
+                    if reported.insert(report.clone()) {
+                        output.remark(&report);
+                    }
+                }
+            },
             WatchEvent::Snapshot(snapshot) => {
                 if output.is_json() {
                     output.line(&Line::Snapshot(&snapshot), String::new)?;
@@ -77,9 +95,7 @@ pub(super) async fn follow(
             // Only the configuration has changed, which this watch does not follow.
             WatchEvent::Change(event) if event.changes.is_empty() && event.config.is_empty() => {}
             WatchEvent::Change(event) => {
-                for line in lines(&event, output.is_json()) {
-                    output.line(&Line::Change(&event), || line)?;
-                }
+                output.line(&Line::Change(&event), || lines(&event).join("\n"))?;
                 changes_left -= 1;
             }
         }
@@ -87,14 +103,10 @@ pub(super) async fn follow(
     Ok(())
 }
 
-/// Formats each change as a line. JSON output has a single line for the whole event.
-fn lines(event: &ChangeEvent, json: bool) -> Vec<String> {
-    if json {
-        vec![String::new()]
-    } else {
-        let config = event.config.iter().map(|change| config_line(event.revision, change));
-        event.changes.iter().map(|change| line(event.revision, change)).chain(config).collect()
-    }
+/// Formats each change as a line.
+fn lines(event: &ChangeEvent) -> Vec<String> {
+    let config = event.config.iter().map(|change| config_line(event.revision, change));
+    event.changes.iter().map(|change| line(event.revision, change)).chain(config).collect()
 }
 
 fn line(revision: Revision, change: &Change) -> String {
@@ -143,35 +155,5 @@ fn cause_text(cause: NodeCause) -> &'static str {
         NodeCause::Expired => "expired",
         NodeCause::Returned => "returned",
         NodeCause::NamespaceRenamed => "namespace renamed",
-    }
-}
-
-/// Reports the state of the connection. Repeats an error only after the connection has worked again.
-#[derive(Default)]
-struct Connection {
-    reported: Vec<String>,
-}
-
-impl Connection {
-    fn connected(&mut self, endpoint: &str, output: Output) {
-        self.reported.clear();
-        output.remark(&format!("watching {endpoint}"));
-    }
-
-    fn disconnected(&mut self, disconnected: &Disconnected, output: Output) -> Result<(), CommandError> {
-        // Each member would refuse the request for the same reason, so the command ends. A server without the
-        // path is not a member (a gateway's admin API, for example), and the watch tries the other endpoints.
-        if let DisconnectReason::Refused(error) = &disconnected.reason
-            && !matches!(error.error, ErrorCode::PathNotFound)
-        {
-            let (endpoint, error) = (disconnected.endpoint.clone(), error.clone());
-            return Err(CommandError::Registry(Error::Refused { endpoint, error }));
-        }
-        let report = format!("{}: {}; trying again", disconnected.endpoint, disconnected.reason);
-        if !self.reported.contains(&report) {
-            output.remark(&report);
-            self.reported.push(report);
-        }
-        Ok(())
     }
 }
