@@ -89,7 +89,7 @@ pub(crate) async fn run(
 
 /// Writes the report. Fails if operations have failed.
 fn show(report: &Report, output: Output) -> Result<(), CommandError> {
-    output.answer(report, || report.text())?;
+    output.answer(report, || report.to_string())?;
     match report.failed.values().sum::<u64>() {
         0 => Ok(()),
         failed => Err(CommandError::Other(format!(

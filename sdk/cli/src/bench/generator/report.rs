@@ -1,7 +1,7 @@
 //! The report of a benchmark, as text or JSON.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -64,33 +64,11 @@ pub(crate) struct MemberCost {
     cpu_us_per_operation: Option<f64>,
 }
 
-impl Quantiles {
-    pub(crate) fn of(latencies: &Latencies) -> Self {
-        let ms = |us: u64| us as f64 / 1_000.0;
-        Self {
-            mean: latencies.mean() / 1_000.0,
-            p50: ms(latencies.value_at_quantile(0.5)),
-            p90: ms(latencies.value_at_quantile(0.9)),
-            p99: ms(latencies.value_at_quantile(0.99)),
-            p999: ms(latencies.value_at_quantile(0.999)),
-            max: ms(latencies.max()),
-        }
-    }
-}
-
 impl Report {
     /// Creates the report of a run with `per_request` operations in each request.
     pub(crate) fn of_run(bench: &'static str, totals: &Totals, per_request: u64, usage: &Usage) -> Self {
-        let operations = totals.succeeded * per_request;
-        Self::new(
-            bench,
-            operations,
-            totals.elapsed,
-            "request",
-            &totals.latencies,
-            usage,
-            totals.failed.clone(),
-        )
+        let Totals { latencies, succeeded, failed, elapsed } = totals;
+        Self::new(bench, succeeded * per_request, *elapsed, "request", latencies, usage, failed.clone())
     }
 
     /// Creates a report from separate results.
@@ -104,6 +82,7 @@ impl Report {
         failed: BTreeMap<String, u64>,
     ) -> Self {
         let seconds = elapsed.as_secs_f64();
+        let ms = |us: u64| us as f64 / 1_000.0;
         Self {
             bench,
             setting: BTreeMap::new(),
@@ -112,21 +91,22 @@ impl Report {
             per_second: operations as f64 / seconds,
             failed,
             latency_of,
-            latency_ms: Quantiles::of(latencies),
+            latency_ms: Quantiles {
+                mean: latencies.mean() / 1_000.0,
+                p50: ms(latencies.value_at_quantile(0.5)),
+                p90: ms(latencies.value_at_quantile(0.9)),
+                p99: ms(latencies.value_at_quantile(0.99)),
+                p999: ms(latencies.value_at_quantile(0.999)),
+                max: ms(latencies.max()),
+            },
             members: costs(usage, operations, seconds),
             also: BTreeMap::new(),
         }
     }
+}
 
-    /// Formats the report for people.
-    pub(crate) fn text(&self) -> String {
-        let mut text = String::new();
-        // Writing to a String does not fail.
-        let _ = self.write(&mut text);
-        text
-    }
-
-    fn write(&self, out: &mut String) -> std::fmt::Result {
+impl fmt::Display for Report {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let setting: Vec<String> =
             self.setting.iter().map(|(name, value)| format!("{name} {value}")).collect();
         writeln!(out, "{}: {}", self.bench, setting.join(", "))?;
