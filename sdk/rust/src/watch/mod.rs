@@ -19,10 +19,11 @@ use std::time::Duration;
 use kenger_types::feed::FeedExtension;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
 use kenger_types::resource::{Kind, Resource};
-use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
+use kenger_types::{ClusterId, Extended, Revision};
 use tokio::time::Instant;
 
 pub use event::{Connected, DisconnectReason, Disconnected, WatchEvent};
+pub use stream::WatchOptions;
 
 use crate::backoff::Backoff;
 use crate::{Client, Endpoint, Error};
@@ -45,32 +46,6 @@ const FAILURES_AFTER_DELIVERY: u32 = 2;
 /// searches for another leader.
 const OVERDUE_AFTER: Duration = Duration::from_secs(6);
 
-/// The parameters of [`Client::watch`]. By default a watch starts with a snapshot of all namespaces.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct WatchOptions {
-    /// Only these namespaces, at most 256
-    /// ([`FILTER_MAX_NAMESPACES`]). Empty: all.
-    pub namespaces: Vec<NamespaceName>,
-    /// Prefers the leader, which sends changes before the other members do. While the leader cannot be
-    /// reached, the watch uses another member and searches for the leader every two seconds.
-    pub from_leader: bool,
-    /// The last revision that the caller has. The feed then continues after it instead of starting with a
-    /// snapshot.
-    pub last_revision: Option<Revision>,
-    /// The cluster of `last_revision`. The watch ignores members of other clusters, unless their cluster has
-    /// replaced this one. `None`: the first cluster that answers.
-    pub expected_cluster: Option<ClusterId>,
-    /// Accepts members without a leader, which may be behind.
-    pub stale: bool,
-    /// Follows the configuration instead of namespaces and nodes
-    /// ([`ChangeEvent::config`](kenger_types::feed::ChangeEvent::config)). The token must be valid for it.
-    pub config: bool,
-    /// Names a gateway, so that the registry knows who routes by the feed.
-    pub gateway: Option<(ProcessId, GatewayName)>,
-    /// Seeds the random waits between attempts, for reproducible tests.
-    pub seed: Option<u64>,
-}
-
 impl Client {
     /// Follows the change feed. Connects when [`Watch::next`] is called.
     ///
@@ -92,27 +67,19 @@ impl Client {
     /// # Errors
     /// [`Error::Config`] if there are more than 256 namespaces.
     pub fn watch(&self, options: WatchOptions) -> Result<Watch, Error> {
-        let WatchOptions {
-            namespaces,
-            from_leader,
-            last_revision,
-            expected_cluster,
-            stale,
-            config,
-            gateway,
-            seed,
-        } = options;
+        let namespaces = &options.namespaces;
         if namespaces.len() > FILTER_MAX_NAMESPACES {
             return Err(Error::Config(format!(
                 "a watch can have at most {FILTER_MAX_NAMESPACES} namespaces, not {}",
                 namespaces.len()
             )));
         }
+        let is_filtered = options.config || !namespaces.is_empty();
         Ok(Watch {
-            cursor: Cursor::new(expected_cluster, last_revision, config || !namespaces.is_empty()),
-            attempts: Attempts::new(self.order(), from_leader),
-            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX, seed),
-            request: stream::Request::new(&namespaces, config, stale, gateway.as_ref()),
+            cursor: Cursor::new(options.expected_cluster, options.last_revision, is_filtered),
+            attempts: Attempts::new(self.order(), options.from_leader),
+            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX, options.seed),
+            request: stream::Request { options, kinds: Vec::new() },
             resources: KnownResources::default(),
             client: self.clone(),
             state: State::Choosing,

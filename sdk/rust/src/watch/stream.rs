@@ -29,39 +29,44 @@ const EVENT_MAX_BYTES: usize = 256 << 20;
 /// The part of an error response that is read for its message.
 const REFUSAL_MAX_BYTES: usize = 64 << 10;
 
+/// The parameters of [`Client::watch`](crate::Client::watch). By default a watch starts with a snapshot of all namespaces.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WatchOptions {
+    /// Only these namespaces, at most 256
+    /// ([`FILTER_MAX_NAMESPACES`](kenger_types::limits::FILTER_MAX_NAMESPACES)). Empty: all.
+    pub namespaces: Vec<NamespaceName>,
+    /// Prefers the leader, which sends changes before the other members do. While the leader cannot be
+    /// reached, the watch uses another member and searches for the leader every two seconds.
+    pub from_leader: bool,
+    /// The last revision that the caller has. The feed then continues after it instead of starting with a
+    /// snapshot.
+    pub last_revision: Option<Revision>,
+    /// The cluster of `last_revision`. The watch ignores members of other clusters, unless their cluster has
+    /// replaced this one. `None`: the first cluster that answers.
+    pub expected_cluster: Option<ClusterId>,
+    /// Accepts members without a leader, which may be behind.
+    pub stale: bool,
+    /// Follows the configuration instead of namespaces and nodes
+    /// ([`ChangeEvent::config`](kenger_types::feed::ChangeEvent::config)). The token must be valid for it.
+    pub config: bool,
+    /// Names a gateway, so that the registry knows who routes by the feed.
+    pub gateway: Option<(ProcessId, GatewayName)>,
+    /// Seeds the random waits between attempts, for reproducible tests.
+    pub seed: Option<u64>,
+}
+
 /// The parameters that all requests of a watch share.
 #[derive(Debug, Clone)]
 pub(super) struct Request {
-    path: &'static str,
-    query: Vec<(&'static str, String)>,
-    /// Accept a member without a leader. Has no effect on requests for the leader's feed.
-    stale: bool,
-    /// The value of the header [`header::GATEWAY`].
-    gateway: Option<HeaderValue>,
+    pub(super) options: WatchOptions,
     /// The kinds of resources to follow.
     pub(super) kinds: Vec<&'static str>,
 }
 
 impl Request {
-    pub(super) fn new(
-        namespaces: &[NamespaceName],
-        config: bool,
-        stale: bool,
-        gateway: Option<&(ProcessId, GatewayName)>,
-    ) -> Self {
-        let mut query = Vec::new();
-        if !namespaces.is_empty() {
-            let names: Vec<&str> = namespaces.iter().map(AsRef::as_ref).collect();
-            query.push(("ns", names.join(",")));
-        }
-        let value = |(process, name): &(ProcessId, GatewayName)| format!("{process} {name}").try_into().ok();
-        let path = if config { path::CONFIG_WATCH } else { path::WATCH };
-        Self { path, query, stale, gateway: gateway.and_then(value), kinds: Vec::new() }
-    }
-
     /// Returns true if this attempt accepts a member that is behind.
     pub(super) fn is_stale(&self, attempt: &Attempt) -> bool {
-        self.stale && !attempt.from_leader
+        self.options.stale && !attempt.from_leader
     }
 
     /// Builds the request of one attempt. The feed continues after the revision `after` of `cluster`.
@@ -71,7 +76,12 @@ impl Request {
         cluster: Option<ClusterId>,
         after: Option<Revision>,
     ) -> RequestBuilder {
-        let mut request = RequestBuilder::new(Method::GET, &attempt.endpoint, self.path).query(&self.query);
+        let path = if self.options.config { path::CONFIG_WATCH } else { path::WATCH };
+        let mut request = RequestBuilder::new(Method::GET, &attempt.endpoint, path);
+        let names: Vec<&str> = self.options.namespaces.iter().map(AsRef::as_ref).collect();
+        if !names.is_empty() {
+            request = request.query(&[("ns", names.join(","))]);
+        }
         if attempt.from_leader {
             request = request.query(&[("from", "leader")]);
         }
@@ -81,7 +91,9 @@ impl Request {
         if let Some(cluster) = cluster {
             request = request.header(header::CLUSTER, cluster.to_string());
         }
-        if let Some(gateway) = &self.gateway {
+        if let Some((process, name)) = &self.options.gateway
+            && let Ok(gateway) = HeaderValue::try_from(format!("{process} {name}"))
+        {
             request = request.header(header::GATEWAY, gateway);
         }
         if !self.kinds.is_empty() {
