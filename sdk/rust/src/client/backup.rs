@@ -10,7 +10,7 @@ use kenger_types::api::{header, path};
 use tokio::time::timeout;
 
 use super::answer::{AttemptError, check_response};
-use super::failures::Failures;
+use super::failures::{Failures, into_error};
 use super::{Client, Consistency};
 use crate::transport::{Chunks, RequestBuilder, TransportError, TransportResponse};
 use crate::{Endpoint, EndpointError, Error};
@@ -43,10 +43,10 @@ impl Client {
                 Err(AttemptError::Refused(error, reason)) => {
                     return Err(Error::refused(endpoint, error, reason));
                 }
-                Err(error) => failures.push(&endpoint, error),
+                Err(error) => failures.push((endpoint, error)),
             }
         }
-        Err(failures.into_error(self.endpoints()))
+        Err(into_error(failures, self.endpoints()))
     }
 
     async fn open_backup(

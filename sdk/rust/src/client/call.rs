@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::answer::{AttemptError, RawAnswer, check_response};
-use super::failures::Failures;
+use super::failures::{Failures, into_error};
 use super::{Answer, Client, Consistency};
 use crate::transport::{AnyTransport, RequestBuilder, SendError, TransportResponse};
 use crate::{Endpoint, EndpointError, Error};
@@ -130,7 +130,7 @@ impl Client {
                 Repeat::Never => match self.first_to_answer(&order, deadline).await {
                     Ok(endpoint) => endpoint.clone(),
                     Err(unreachable) => {
-                        failures.append(unreachable);
+                        failures.extend(unreachable);
                         break;
                     }
                 },
@@ -157,7 +157,7 @@ impl Client {
                             return Err(CallError { error, after_unknown: true });
                         }
                     }
-                    failures.push(endpoint, AttemptError::Unknown(code, reason));
+                    failures.push((endpoint.clone(), AttemptError::Unknown(code, reason)));
                 }
                 Err(AttemptError::Refused(error, reason)) => {
                     self.inner.endpoints.prefer(endpoint);
@@ -170,7 +170,7 @@ impl Client {
                     | AttemptError::Unexpected(_)),
                 ) => {
                     self.inner.endpoints.avoid(endpoint);
-                    failures.push(endpoint, error);
+                    failures.push((endpoint.clone(), error));
                 }
             }
             tracing::debug!(%endpoint, path = call.path, "call failed, trying the next endpoint");
@@ -179,22 +179,15 @@ impl Client {
             Some(failure) => {
                 CallError { error: Error::OutcomeUnknown { failure, repeatable: true }, after_unknown: true }
             }
-            None => CallError { error: failures.into_error(self.endpoints()), after_unknown: false },
+            None => CallError { error: into_error(failures, self.endpoints()), after_unknown: false },
         })
     }
 
     /// Sends a read to one endpoint.
     pub(super) async fn send_to(&self, endpoint: &Endpoint, call: &Call) -> Result<RawAnswer, Error> {
-        let endpoint = endpoint.clone();
-        self.exchange(&endpoint, call, self.inner.timeout).await.map_err(|error| match error {
-            AttemptError::NotDone(code, reason) | AttemptError::Unknown(code, reason) => {
-                Error::Unavailable { failures: vec![EndpointError { endpoint, code, reason }] }
-            }
-            AttemptError::Untrusted(reason) => {
-                Error::Untrusted { failures: vec![EndpointError { endpoint, code: None, reason }] }
-            }
-            AttemptError::Refused(error, reason) => Error::refused(endpoint, error, reason),
-            AttemptError::Unexpected(reason) => Error::Unexpected { endpoint, reason },
+        self.exchange(endpoint, call, self.inner.timeout).await.map_err(|error| match error {
+            AttemptError::Refused(error, reason) => Error::refused(endpoint.clone(), error, reason),
+            error => into_error(vec![(endpoint.clone(), error)], std::slice::from_ref(endpoint)),
         })
     }
 

@@ -4,42 +4,31 @@ use super::answer::AttemptError;
 use crate::{Endpoint, EndpointError, Error};
 
 /// The attempts that did not carry out a call.
-#[derive(Default)]
-pub(super) struct Failures(Vec<(Endpoint, AttemptError)>);
+pub(super) type Failures = Vec<(Endpoint, AttemptError)>;
 
-impl Failures {
-    pub(super) fn push(&mut self, endpoint: &Endpoint, error: AttemptError) {
-        self.0.push((endpoint.clone(), error));
-    }
-
-    pub(super) fn append(&mut self, other: Self) {
-        self.0.extend(other.0);
-    }
-
-    /// The error is retryable, unless all endpoints have the same lasting problem. A member that is down does not
-    /// hide a wrong pin. Only a configured endpoint can show one: a learned address may be outdated.
-    pub(super) fn into_error(self, configured: &[Endpoint]) -> Error {
-        let all = |is: fn(&AttemptError) -> bool| self.0.iter().all(|(_, error)| is(error));
-        let is_unanswered = all(|error| {
-            matches!(
-                error,
-                AttemptError::Untrusted(_) | AttemptError::NotDone(None, _) | AttemptError::Unknown(None, _)
-            )
+/// The error is retryable, unless all endpoints have the same lasting problem. A member that is down does not
+/// hide a wrong pin. Only a configured endpoint can show one: a learned address may be outdated.
+pub(super) fn into_error(attempts: Failures, configured: &[Endpoint]) -> Error {
+    let all = |is: fn(&AttemptError) -> bool| attempts.iter().all(|(_, error)| is(error));
+    let is_unanswered = all(|error| {
+        matches!(
+            error,
+            AttemptError::Untrusted(_) | AttemptError::NotDone(None, _) | AttemptError::Unknown(None, _)
+        )
+    });
+    let is_untrusted = is_unanswered
+        && attempts.iter().any(|(endpoint, error)| {
+            matches!(error, AttemptError::Untrusted(_)) && configured.contains(endpoint)
         });
-        let is_untrusted = is_unanswered
-            && self.0.iter().any(|(endpoint, error)| {
-                matches!(error, AttemptError::Untrusted(_)) && configured.contains(endpoint)
-            });
-        let is_unexpected = all(|error| matches!(error, AttemptError::Unexpected(_)));
+    let is_unexpected = all(|error| matches!(error, AttemptError::Unexpected(_)));
 
-        let failures: Vec<_> = self.0.into_iter().map(describe).collect();
-        match failures.last().cloned() {
-            Some(_) if is_untrusted => Error::Untrusted { failures },
-            Some(EndpointError { endpoint, reason, .. }) if is_unexpected => {
-                Error::Unexpected { endpoint, reason }
-            }
-            _ => Error::Unavailable { failures },
+    let failures: Vec<_> = attempts.into_iter().map(describe).collect();
+    match failures.last().cloned() {
+        Some(_) if is_untrusted => Error::Untrusted { failures },
+        Some(EndpointError { endpoint, reason, .. }) if is_unexpected => {
+            Error::Unexpected { endpoint, reason }
         }
+        _ => Error::Unavailable { failures },
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::Client;
 use super::answer::AttemptError;
 use super::call::exchange;
-use super::failures::Failures;
+use super::failures::{Failures, into_error};
 use crate::transport::{RequestBuilder, SendError};
 use crate::{Endpoint, Error};
 
@@ -32,7 +32,7 @@ impl Client {
     pub async fn prefer_responsive(&self) -> Result<(), Error> {
         let order = self.order();
         let first = self.first_to_answer(&order, Instant::now() + SEARCH_TIMEOUT).await;
-        self.inner.endpoints.prefer(first.map_err(|failures| failures.into_error(self.endpoints()))?);
+        self.inner.endpoints.prefer(first.map_err(|failures| into_error(failures, self.endpoints()))?);
         Ok(())
     }
 
@@ -62,7 +62,7 @@ impl Client {
             tokio::select! {
                 Some(probed) = probes.next() => match probed {
                     Ok(endpoint) => return Ok(endpoint),
-                    Err((endpoint, error)) => failures.push(endpoint, error),
+                    Err((endpoint, error)) => failures.push((endpoint.clone(), error)),
                 },
                 () = sleep(PROBE_TIMEOUT), if order.len() > 0 => {}
             }
