@@ -1,9 +1,7 @@
 //! Metrics for Prometheus. Only admins can create label values: labels are known paths, status codes,
 //! the names of certificates, and the namespaces and versions of rollouts.
 
-mod certificates;
-mod problems;
-mod rollouts;
+mod scrape;
 
 use std::fmt;
 use std::sync::Arc;
@@ -31,9 +29,6 @@ use tokio::sync::watch;
 
 use crate::access::{Caller, Quota};
 use crate::tls::TlsMetrics;
-use certificates::CertificateMetrics;
-use problems::ProblemMetrics;
-use rollouts::RolloutMetrics;
 
 /// Label of all paths that do not exist.
 const UNMATCHED: &str = "unmatched";
@@ -145,9 +140,9 @@ impl Metrics {
     pub(crate) async fn render(&self, member: &Member, caller: &Caller) -> Result<String, fmt::Error> {
         // A registered collector can neither wait for the list of gateways nor know the caller.
         let mut per_scrape = Registry::with_prefix("kenger");
-        per_scrape.register_collector(Box::new(CertificateMetrics::collect(member).await));
-        per_scrape.register_collector(Box::new(RolloutMetrics::collect(member, caller)));
-        per_scrape.register_collector(Box::new(ProblemMetrics::collect(&self.problems.borrow(), caller)));
+        scrape::add_certificates(&mut per_scrape, member).await;
+        scrape::add_rollouts(&mut per_scrape, member, caller);
+        scrape::add_problems(&mut per_scrape, &self.problems.borrow(), caller);
 
         let mut text = String::new();
         text::encode_registry(&mut text, &self.registry)?;
