@@ -30,9 +30,6 @@ use tokio::sync::watch;
 use crate::access::{Caller, Quota};
 use crate::tls::TlsMetrics;
 
-/// Label of all paths that do not exist.
-const UNMATCHED: &str = "unmatched";
-
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RequestLabels {
     route: &'static str,
@@ -49,7 +46,6 @@ pub(crate) struct Metrics {
     requests: Family<RequestLabels, Counter>,
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
     connections: Gauge,
-    unmatched: RouteMetrics,
     pub(crate) webhook: WebhookMetrics,
     /// The last list. A scrape must not wait for other members.
     problems: watch::Sender<Vec<Problem>>,
@@ -107,17 +103,8 @@ impl Metrics {
         );
         registry.register_collector(Box::new(MemberCollector { member, watch_streams }));
         tls.register(&mut registry);
-        let unmatched = route_metrics(UNMATCHED, &requests, &durations);
         let webhook = register_webhook(&mut registry);
-        Self {
-            registry,
-            requests,
-            durations,
-            connections,
-            unmatched,
-            webhook,
-            problems: watch::Sender::default(),
-        }
+        Self { registry, requests, durations, connections, webhook, problems: watch::Sender::default() }
     }
 
     pub(crate) fn set_problems(&self, problems: Vec<Problem>) {
@@ -125,11 +112,8 @@ impl Metrics {
     }
 
     pub(crate) fn route(&self, route: &'static str) -> RouteMetrics {
-        route_metrics(route, &self.requests, &self.durations)
-    }
-
-    pub(crate) fn unmatched(&self) -> &RouteMetrics {
-        &self.unmatched
+        let duration = self.durations.get_or_create_owned(&RouteLabels { route });
+        RouteMetrics { route, requests: self.requests.clone(), duration }
     }
 
     pub(crate) fn connections(&self) -> &Gauge {
@@ -149,15 +133,6 @@ impl Metrics {
         text::encode_registry(&mut text, &per_scrape)?;
         Ok(prometheus_text(&text))
     }
-}
-
-fn route_metrics(
-    route: &'static str,
-    requests: &Family<RequestLabels, Counter>,
-    durations: &Family<RouteLabels, Histogram, fn() -> Histogram>,
-) -> RouteMetrics {
-    let duration = durations.get_or_create_owned(&RouteLabels { route });
-    RouteMetrics { route, requests: requests.clone(), duration }
 }
 
 /// Reads the state of the member at each request for metrics.

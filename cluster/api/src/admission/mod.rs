@@ -57,9 +57,10 @@ impl Admission {
 
     /// Admits requests for paths that do not exist, so that a wrong token gets the same response on every path.
     pub(crate) fn unmatched(api: &Api) -> Self {
-        let (path, metrics) = ("an unknown path", api.metrics().unmatched().clone());
-        let (access, kind) = (Access::Role(Role::Read), RequestKind::Probe);
-        Self { api: api.clone(), path, access, kind, metrics }
+        Self {
+            path: "an unknown path",
+            ..Self::new(api, "unmatched", Access::Role(Role::Read), RequestKind::Probe)
+        }
     }
 
     fn is_pooled(&self) -> bool {
