@@ -69,21 +69,22 @@ impl Default for ApiConfig {
 }
 
 /// The API of one member. Clones share their state.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Deref)]
 pub struct Api(Arc<Shared>);
 
-struct Shared {
+/// The parts of an [`Api`].
+pub struct Shared {
     member: Member,
     config: Sender<Arc<ApiConfig>>,
     /// For all ports of clients together, because they share the limit of open files.
-    connections: ConnectionLimit,
-    limits: RequestLimits,
-    metrics: Metrics,
-    tls: Arc<Tls>,
-    stopping: CancellationToken,
-    authenticator: Arc<Authenticator>,
-    latest_figures: LatestFigures,
-    renderings: Renderings,
+    pub(crate) connections: ConnectionLimit,
+    pub(crate) limits: RequestLimits,
+    pub(crate) metrics: Metrics,
+    pub(crate) tls: Arc<Tls>,
+    pub(crate) stopping: CancellationToken,
+    pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) latest_figures: LatestFigures,
+    pub(crate) renderings: Renderings,
     /// Before, the state may be empty or far behind. Only tracked for adapters.
     has_been_ready: AtomicBool,
 }
@@ -134,38 +135,9 @@ impl Api {
         Arc::clone(&self.0.config.borrow())
     }
 
-    pub(crate) fn authenticator(&self) -> &Arc<Authenticator> {
-        &self.0.authenticator
-    }
-
-    pub(crate) fn tls(&self) -> &Tls {
-        &self.0.tls
-    }
-
     /// Notifies after each [`reconfigure`](Self::reconfigure).
     pub(crate) fn reconfigurations(&self) -> Receiver<Arc<ApiConfig>> {
         self.0.config.subscribe()
-    }
-
-    pub(crate) fn connections(&self) -> &ConnectionLimit {
-        &self.0.connections
-    }
-
-    pub(crate) fn limits(&self) -> &RequestLimits {
-        &self.0.limits
-    }
-
-    pub(crate) fn metrics(&self) -> &Metrics {
-        &self.0.metrics
-    }
-
-    /// Returns the figures that the web page shows.
-    pub(crate) fn latest_figures(&self) -> &LatestFigures {
-        &self.0.latest_figures
-    }
-
-    pub(crate) fn renderings(&self) -> &Renderings {
-        &self.0.renderings
     }
 
     pub(crate) fn has_been_ready(&self) -> bool {
@@ -174,10 +146,6 @@ impl Api {
 
     pub(crate) fn set_has_been_ready(&self) {
         self.0.has_been_ready.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn stopping(&self) -> &CancellationToken {
-        &self.0.stopping
     }
 
     /// Prepares a read. Unless it may be `stale`, waits until this member has applied every write that was

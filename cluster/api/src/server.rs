@@ -107,11 +107,11 @@ pub async fn serve(listener: impl Listener, api: Api) {
 pub async fn serve_with_adapters(listener: impl Listener, api: Api, adapters: Vec<Arc<dyn HttpAdapter>>) {
     let router = routes::router(api.clone(), adapters);
     let _collecting = AbortOnDropHandle::new(tokio::spawn(dashboard::collect(api.clone())));
-    let authenticator = Arc::clone(api.authenticator());
+    let authenticator = Arc::clone(&api.authenticator);
     let _replicating =
         AbortOnDropHandle::new(tokio::spawn(async move { authenticator.sessions().replicate().await }));
     let _expiring = AbortOnDropHandle::new(tokio::spawn(record_expiries(api.member().clone())));
-    api.tls().load_certificate(api.config().certificate.clone()).await;
+    api.tls.load_certificate(api.config().certificate.clone()).await;
     let _following = AbortOnDropHandle::new(tokio::spawn(follow_tls_settings(api.clone())));
 
     let of_connections = api.clone();
@@ -140,8 +140,7 @@ async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     let is_local = listener.is_local();
     let connections = TaskTracker::new();
     let aborting = CancellationToken::new();
-    while let Some(accepted) =
-        api.stopping().run_until_cancelled(accept(&mut listener, api.connections())).await
+    while let Some(accepted) = api.stopping.run_until_cancelled(accept(&mut listener, &api.connections)).await
     {
         let (stream, address, place) = accepted;
         let is_same_machine = listener.local_ip(&stream) == Some(address.ip());
@@ -159,13 +158,13 @@ async fn accept_all<F: Future<Output = ()> + Send + 'static>(
                 let security = Arc::new(security);
                 serve(stream, Client { address, is_local, is_same_machine, activity, security }).await;
             });
-            api.metrics().connections().inc();
+            api.metrics.connections().inc();
             tokio::select! {
                 () = api.member().read_pool().host(connection) => {}
                 () = open.activity.closing() => {}
                 () = aborting.cancelled() => {}
             }
-            api.metrics().connections().dec();
+            api.metrics.connections().dec();
         });
     }
     drop(listener);
@@ -183,14 +182,14 @@ async fn follow_tls_settings(api: Api) {
         loop {
             let files = settings.borrow_and_update().certificate.clone();
             let has_files = files.is_some();
-            api.tls().load_certificate(files).await;
+            api.tls.load_certificate(files).await;
             tokio::select! {
                 _ = settings.changed() => {}
                 () = sleep(CERTIFICATE_POLL_INTERVAL), if has_files => {}
             }
         }
     };
-    tokio::join!(reload_certificate, api.tls().follow_mode(api.member()));
+    tokio::join!(reload_certificate, api.tls.follow_mode(api.member()));
 }
 
 async fn accept<L: Listener>(listener: &mut L, limit: &ConnectionLimit) -> (L::Stream, SocketAddr, Place) {
@@ -232,17 +231,17 @@ async fn handshake(
     api: &Api,
     protocol: Protocol,
 ) -> Option<(BoxStream, Security)> {
-    let accepting = timeout(HEAD_READ_MAX, api.tls().accept(stream, protocol));
-    let accepted = api.stopping().run_until_cancelled(accepting).await?.ok()?;
+    let accepting = timeout(HEAD_READ_MAX, api.tls.accept(stream, protocol));
+    let accepted = api.stopping.run_until_cancelled(accepting).await?.ok()?;
     accepted.inspect_err(|error| tracing::debug!(%error, "a connection ended before its first request")).ok()
 }
 
 async fn connection(stream: BoxStream, client: Client, router: Router, api: Api) {
-    let stopping = api.stopping().clone();
+    let stopping = api.stopping.clone();
     let forbidden = {
         let api = api.clone();
         let security = Arc::clone(&client.security);
-        async move { api.tls().forbids(&security, api.member()).await }
+        async move { api.tls.forbids(&security, api.member()).await }
     };
 
     // A client that still receives a long response is not idle.

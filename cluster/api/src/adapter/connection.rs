@@ -62,7 +62,7 @@ impl Connection {
 
         let token = token.map(|token| token.trim().as_bytes());
         self.admit(
-            self.api.authenticator().authenticate_token(token, headers, anonymous).await,
+            self.api.authenticator.authenticate_token(token, headers, anonymous).await,
             headers,
             operation,
         )
@@ -76,7 +76,7 @@ impl Connection {
         operation: &'static str,
     ) -> Result<Principal> {
         match token.filter(|token| token.starts_with(ticket::PREFIX)) {
-            Some(ticket) => self.admit(self.api.authenticator().by_ticket(ticket).await, headers, operation),
+            Some(ticket) => self.admit(self.api.authenticator.by_ticket(ticket).await, headers, operation),
             None => self.authenticate(token, headers, operation).await,
         }
     }
@@ -126,7 +126,7 @@ impl Connection {
     /// # Errors
     /// It is too large or too slow, or other bodies take all memory.
     pub async fn receive(&self, body: Body) -> Result<(Bytes, BodyMemory)> {
-        let mut reservation = self.api.limits().reserve_adapter_body();
+        let mut reservation = self.api.limits.reserve_adapter_body();
         let bytes = body::read_in_time(body, BODY_MAX_BYTES, &mut reservation).await?;
         if bytes.len() > UNPOOLED_BODY_MAX_BYTES {
             read_pool::enter().await;
@@ -137,8 +137,8 @@ impl Connection {
     /// Returns when the connection must be closed: the member is stopping, or its TLS settings forbid the connection now.
     pub async fn must_close(&self) {
         tokio::select! {
-            () = self.api.stopping().cancelled() => {}
-            () = self.api.tls().forbids(&self.client.security, self.api.member()) => {}
+            () = self.api.stopping.cancelled() => {}
+            () = self.api.tls.forbids(&self.client.security, self.api.member()) => {}
         }
     }
 }

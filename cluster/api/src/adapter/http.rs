@@ -41,7 +41,7 @@ pub struct Request {
 
 pub(crate) fn mount(router: Router<Api>, api: &Api, adapter: Arc<dyn HttpAdapter>) -> Router<Api> {
     let path = adapter.path();
-    let metrics = api.metrics().route(path);
+    let metrics = api.metrics.route(path);
     let handler = async move |State(api): State<Api>, Extension(client): Extension<Client>, request| {
         let started = Instant::now();
         let handled = AssertUnwindSafe(handle(api, client, &*adapter, request)).catch_unwind().await;
@@ -68,7 +68,7 @@ async fn handle(
     let (mut head, body) = request.into_parts();
     proxied::mark_default_nginx(head.version, &mut head.headers);
     host::check(head.version, &head.headers)?;
-    if api.authenticator().is_open() {
+    if api.authenticator.is_open() {
         if client.is_local {
             host::check_is_local(&head.headers)?;
             host::check_is_direct(&head.headers)?;

@@ -71,7 +71,7 @@ impl Principal {
     /// can neither delay it nor use up its limit.
     pub async fn read_for_write(&self, freshness: Freshness) -> Result<View> {
         let view = self.view(RequestKind::Heartbeat, freshness).await?;
-        self.api.authenticator().verify(&self.caller)?;
+        self.api.authenticator.verify(&self.caller)?;
         Ok(view)
     }
 
@@ -120,9 +120,9 @@ impl Principal {
 
         let _in_use = client.activity.in_use();
         let latest = || render(&View::new(api.member().state(), Some(caller.clone())));
-        let rendering = api.renderings().get(caller, query, view.revision(), latest).await?;
+        let rendering = api.renderings.get(caller, query, view.revision(), latest).await?;
         // The later state may have ended the token.
-        api.authenticator().verify(caller)?;
+        api.authenticator.verify(caller)?;
         Ok(rendering)
     }
 
@@ -298,13 +298,13 @@ impl Principal {
     }
 
     pub fn reserve_stream(&self) -> Result<StreamPermit> {
-        let reservation = self.api.limits().reserve_watch_stream(&self.caller)?;
+        let reservation = self.api.limits.reserve_watch_stream(&self.caller)?;
         Ok(StreamPermit { _reservation: reservation, _in_use: self.client.activity.in_use() })
     }
 
     /// Waits until the token is revoked, changed or expired.
     pub async fn ended(&self) -> ApiError {
-        self.api.authenticator().watch(self.caller.clone()).ended().await.into()
+        self.api.authenticator.watch(self.caller.clone()).ended().await.into()
     }
 
     /// Does for an operation what `admission` does for a request to the API.
@@ -317,7 +317,7 @@ impl Principal {
         let authorized = Authorized::new(caller.clone())?;
         // Boxed, so that adapters can keep many connections with small futures.
         let limited = Box::pin(async {
-            within_limits(api.limits(), kind, caller, client, operation(&authorized)).await?
+            within_limits(&api.limits, kind, caller, client, operation(&authorized)).await?
         });
 
         if matches!(kind, RequestKind::Read | RequestKind::Poll) {

@@ -72,7 +72,7 @@ impl Registry {
     }
 
     pub fn stopping(&self) -> &CancellationToken {
-        self.0.stopping()
+        &self.0.stopping
     }
 
     /// Returns true if all members can read the data of this schema.

@@ -52,7 +52,7 @@ pub(crate) struct Admission {
 
 impl Admission {
     pub(crate) fn new(api: &Api, path: &'static str, access: Access, kind: RequestKind) -> Self {
-        Self { api: api.clone(), path, access, kind, metrics: api.metrics().route(path) }
+        Self { api: api.clone(), path, access, kind, metrics: api.metrics.route(path) }
     }
 
     /// Admits requests for paths that do not exist, so that a wrong token gets the same response on every path.
@@ -109,7 +109,7 @@ async fn admit(Guarded { admission, serve }: Guarded, request: Request) -> Respo
 async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> Result<Response, HttpError> {
     let Admission { api, path, access, kind, .. } = admission;
     let client = &request.extensions().get::<Client>().cloned().ok_or_else(HttpError::internal)?;
-    let is_open = api.authenticator().is_open();
+    let is_open = api.authenticator.is_open();
     proxied::mark_default_nginx(request.version(), request.headers_mut());
     host::check(request.version(), request.headers())?;
     if is_open && client.is_local {
@@ -152,7 +152,7 @@ async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> R
         caller.check_config()?;
     }
     let is_config_write = *access == Access::Config && *kind == RequestKind::Write;
-    let mut body_memory = api.limits().reserve_body(&caller);
+    let mut body_memory = api.limits.reserve_body(&caller);
     if request.method() == Method::POST
         && matches!(kind, RequestKind::Heartbeat | RequestKind::Write | RequestKind::Poll)
     {
@@ -167,7 +167,7 @@ async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> R
 
     let is_read = request.method().is_safe();
     let serving = serve(api.clone(), caller.clone(), request).map(IntoResponse::into_response);
-    let handler = pin!(within_limits(api.limits(), *kind, &caller, client, serving));
+    let handler = pin!(within_limits(&api.limits, *kind, &caller, client, serving));
     let response =
         if is_read { revocation::guard_read(api, &caller, *kind, handler).await? } else { handler.await? };
     if needed == Some(Role::Admin) || is_config_write {
@@ -183,7 +183,7 @@ async fn authenticate(
     session: Option<&SessionSecret>,
     role: Role,
 ) -> Result<Caller, HttpError> {
-    let caller = admission.api.authenticator().authenticate(headers, session).await;
+    let caller = admission.api.authenticator.authenticate(headers, session).await;
     let caller =
         caller.inspect_err(|error| rejection::note_token(&admission.api, client, admission.path, error))?;
     caller.check_role(role)?;

@@ -30,7 +30,7 @@ pub(crate) fn check(
         if let Some(caller) = caller {
             client.security.presence.get_or_init(|| {
                 let user_agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
-                api.tls().clients.connect(
+                api.tls.clients.connect(
                     channel,
                     address,
                     caller.token_hash().map(|_| caller.name()),
@@ -47,7 +47,7 @@ pub(crate) fn check(
         return Ok(());
     };
     record(Channel::Plaintext, sender);
-    api.tls().metrics.plaintext_requests.inc();
+    api.tls.metrics.plaintext_requests.inc();
 
     if TlsMode::of(&api.member().state()).required {
         tracing::warn!(target: kenger_types::log::THROTTLED, "rejected a plaintext request of {sender}: TLS is required");

@@ -16,13 +16,13 @@ pub(crate) async fn check_before_write(
     }
 
     if !api.member().is_ready() {
-        let _permit = api.limits().reserve(kind, caller)?;
+        let _permit = api.limits.reserve(kind, caller)?;
         Box::pin(api.member().read_barrier()).await?;
     }
     if caller.expires() {
-        api.authenticator().require_cluster_time().await?;
+        api.authenticator.require_cluster_time().await?;
     }
-    api.authenticator().verify(caller)
+    api.authenticator.verify(caller)
 }
 
 /// Cancels a long poll when its token ends, and withholds a response that was read from a later state than the
@@ -34,7 +34,7 @@ pub(crate) async fn guard_read<T>(
     handler: impl Future<Output = Result<T, HttpError>>,
 ) -> Result<T, HttpError> {
     let response = if kind == RequestKind::Poll {
-        let mut watch = api.authenticator().watch(caller.clone());
+        let mut watch = api.authenticator.watch(caller.clone());
         tokio::select! {
             biased;
             error = watch.ended() => return Err(error),
@@ -49,7 +49,7 @@ pub(crate) async fn guard_read<T>(
         api.member().learn_cluster_time().await;
     }
     if caller.is_revocable() {
-        api.authenticator().verify(caller)?;
+        api.authenticator.verify(caller)?;
     }
     Ok(response)
 }

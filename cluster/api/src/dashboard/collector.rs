@@ -49,7 +49,7 @@ struct Collector {
 impl Collector {
     async fn run(&mut self) {
         let api = self.api.clone();
-        let (latest, mut leadership) = (api.latest_figures(), api.member().leadership_changes());
+        let (latest, mut leadership) = (&api.latest_figures, api.member().leadership_changes());
         let mut feed = self.subscribe();
         let (mut measured_at, mut measure_at, mut publish_at) = (self.started, self.started, self.started);
         loop {
@@ -101,7 +101,7 @@ impl Collector {
 
     /// It parses all routes, so it is skipped without a viewer.
     fn list_certificates(&mut self) {
-        if self.api.latest_figures().has_viewers() {
+        if self.api.latest_figures.has_viewers() {
             let member = self.api.member();
             self.figures.certificates =
                 Arc::new(certificates::list(&member.state(), &self.figures.gateways, member.wall_clock()));
@@ -110,7 +110,7 @@ impl Collector {
 
     /// Asks the leader and the other members. Without a response, the traffic is unknown.
     async fn measure(&mut self) {
-        let (member, has_viewers) = (self.api.member().clone(), self.api.latest_figures().has_viewers());
+        let (member, has_viewers) = (self.api.member().clone(), self.api.latest_figures.has_viewers());
         // It reads the size of the data directory, and asks all members.
         let cluster = OptionFuture::from(has_viewers.then(|| member.cluster_status_without_clocks()));
         let reports = OptionFuture::from(has_viewers.then(|| member.own_reports(REPORT_TIMEOUT)));

@@ -55,10 +55,10 @@ pub(crate) async fn show(
     let view = View::parse(&uri)?;
     let viewer = viewer(&api, &caller, &headers);
     if wants_events(&headers) {
-        let held = (api.limits().reserve_watch_stream(&caller)?, client.activity.in_use());
+        let held = (api.limits.reserve_watch_stream(&caller)?, client.activity.in_use());
         return Ok(PartStream::new(&api, caller, viewer, view, held).into_response());
     }
-    let figures = view::visible(&api, &caller, api.latest_figures().get().await);
+    let figures = view::visible(&api, &caller, api.latest_figures.get().await);
     let parts = view.parts(&api, &caller, &viewer, &figures)?;
     Ok(document(HTML, kenger_page::document(&viewer, &figures, view.tab, view.subtitle(), &parts, true)))
 }
@@ -77,7 +77,7 @@ pub(crate) async fn action(
     };
 
     let viewer = viewer(&api, &caller, &head.headers);
-    let figures = view::visible(&api, &caller, api.latest_figures().get().await);
+    let figures = view::visible(&api, &caller, api.latest_figures.get().await);
     let Preview { tab, title, part } = preview(&api.member().state(), &caller, &viewer, &figures, &fields)?;
     Ok(document(HTML, kenger_page::document(&viewer, &figures, tab, Some(&title), &[part], false)))
 }

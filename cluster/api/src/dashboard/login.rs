@@ -25,7 +25,7 @@ pub(crate) async fn login(
     }
     let Some(token) = caller.token_hash() else { return Ok(with_cookie(None)) };
 
-    let session = api.authenticator().sessions().log_in(caller.name(), &token).await;
+    let session = api.authenticator.sessions().log_in(caller.name(), &token).await;
     let is_secure = cookie::is_secure(&headers, client.security.is_tls);
     Ok(with_cookie(cookie::set_session(Some(&session), api.member().cluster_id(), is_secure)))
 }
@@ -42,7 +42,7 @@ pub(crate) async fn logout(
 
     let cluster = api.member().cluster_id();
     for session in cookie::sessions(&headers, cluster) {
-        api.authenticator().log_out(&session).await;
+        api.authenticator.log_out(&session).await;
     }
     with_cookie(cookie::set_session(None, cluster, cookie::is_secure(&headers, client.security.is_tls)))
 }

@@ -43,8 +43,8 @@ impl PartStream {
         view: View,
         held: (Reservation, InUse),
     ) -> Self {
-        let figures = api.latest_figures().subscribe();
-        let caller_watch = api.authenticator().watch(caller.clone());
+        let figures = api.latest_figures.subscribe();
+        let caller_watch = api.authenticator.watch(caller.clone());
         let (api, sent, event_due) = (api.clone(), BTreeMap::new(), Instant::now());
         Self { api, caller, viewer, view, figures, caller_watch, sent, event_due, _held: held }
     }
@@ -66,7 +66,7 @@ impl PartStream {
             }
             tokio::select! {
                 biased;
-                () = self.api.stopping().cancelled() => return None,
+                () = self.api.stopping.cancelled() => return None,
                 _ = self.caller_watch.ended() => return None,
                 changed = self.figures.changed() => changed.ok()?,
                 () = tokio::time::sleep_until(self.event_due) => {}

@@ -29,9 +29,9 @@ pub(crate) async fn download(
     caller: &Authorized<role::ClusterAdmin>,
     query: ReadQuery,
 ) -> Result<At<File>> {
-    let turn = api.limits().backup_turn().await;
+    let turn = api.limits.backup_turn().await;
     let At { revision, leader_lag, value } = cluster::backup(api, caller, query).await?;
-    let caller = api.authenticator().watch(Caller::clone(caller));
+    let caller = api.authenticator.watch(Caller::clone(caller));
     Ok(At { revision, leader_lag, value: stream(value, caller, turn).await? })
 }
 

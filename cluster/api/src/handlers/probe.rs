@@ -36,7 +36,7 @@ pub(crate) async fn join_hint(api: &Api, _: &Authorized<role::Anyone>, _: Ignore
 
 /// Reports whether the member has caught up with a leader.
 pub(crate) async fn ready(api: &Api, _: &Authorized<role::Anyone>, _: Ignored) -> Result<Readiness> {
-    if api.stopping().is_cancelled() {
+    if api.stopping.is_cancelled() {
         return Err(HttpError::new(ErrorCode::NotReady, "the member is stopping"));
     }
     if let Some(reason) = api.member().waits_for_operator() {
@@ -60,7 +60,7 @@ fn not_caught_up() -> HttpError {
 }
 
 pub(crate) async fn metrics(api: &Api, caller: &Authorized<role::Metrics>, _: Ignored) -> Result<Exposition> {
-    let rendered = api.metrics().render(api.member(), caller).await;
+    let rendered = api.metrics.render(api.member(), caller).await;
     let mut text = rendered.map_err(|e| HttpError::new(ErrorCode::Internal, format!("metrics: {e}")))?;
     if api.config().process_metrics {
         text += &kenger_process::metrics().await;

@@ -48,7 +48,7 @@ async fn body(api: &Api, caller: &Caller, pools: &Pools, is_long_poll: bool) -> 
     let revision = pools.state.revision();
     let query = format!("sync {:?} {:?}", etag(api, pools)?, pools.filter);
     let render = || Ok(Rendering { revision, body: rendered(pools).collect::<Vec<_>>().concat().into() });
-    api.renderings().get(caller, query, revision, render).await.map(|rendering| rendering.body.into())
+    api.renderings.get(caller, query, revision, render).await.map(|rendering| rendering.body.into())
 }
 
 pub(crate) struct Tagged {

@@ -137,7 +137,7 @@ pub(super) async fn check_share(
     description: &Description,
 ) -> Result<Option<Turn>> {
     let Some(prefixes) = caller.writable_prefixes() else { return Ok(None) };
-    let turn = api.limits().config_turn(caller).await;
+    let turn = api.limits.config_turn(caller).await;
     let state = current_state(api, caller).await?;
 
     let check = |unit: &str, max: u64, size: fn(&ConfigKey, &ConfigValue, &Description) -> usize| {

@@ -256,7 +256,7 @@ pub(super) async fn until_met(
                 (0, vec![Delay { gateway, reason: error.to_string() }])
             }
         };
-        if delays.is_empty() || Instant::now() >= deadline || api.stopping().is_cancelled() {
+        if delays.is_empty() || Instant::now() >= deadline || api.stopping.is_cancelled() {
             return (done, delays);
         }
     }

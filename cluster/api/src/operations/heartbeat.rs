@@ -29,7 +29,7 @@ pub(crate) async fn batch(
     check_size(nodes.len())?;
     nodes.iter().try_for_each(|node| caller.check(&node.ns))?;
 
-    let _reservation = api.limits().reserve_heartbeat_nodes(caller, nodes.len())?;
+    let _reservation = api.limits.reserve_heartbeat_nodes(caller, nodes.len())?;
     let outcomes = api.member().heartbeat(nodes).await?;
     Ok(HeartbeatBatchAck { nodes: outcomes.into_iter().map(item).collect() })
 }

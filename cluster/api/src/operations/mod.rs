@@ -53,13 +53,13 @@ async fn read(api: &Api, consistency: Consistency) -> Result<At<Arc<State>>> {
 /// Returns the latest state, unless it ends the caller's token: a revoked admin must not outrun a lagging member.
 async fn current_state(api: &Api, caller: &Caller) -> Result<Arc<State>> {
     api.prepare_read(false).await?;
-    api.authenticator().require_cluster_time().await?;
-    api.authenticator().verify(caller)?;
+    api.authenticator.require_cluster_time().await?;
+    api.authenticator.verify(caller)?;
     Ok(api.member().state())
 }
 
 /// Changes the replicated state on behalf of a caller. Nothing else in this crate proposes a caller's command.
 async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Committed, ProposeError> {
-    let _turn = api.limits().proposal_turn(caller).await;
+    let _turn = api.limits.proposal_turn(caller).await;
     api.member().propose(command, caller.actor()).await
 }

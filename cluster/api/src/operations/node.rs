@@ -300,7 +300,7 @@ pub(crate) async fn drain(
             draining: Some(Draining { id: node.id, is_last: is_last() }),
             is_for_routes: false,
         };
-        let mut caller = api.authenticator().watch(Caller::clone(caller));
+        let mut caller = api.authenticator.watch(Caller::clone(caller));
         (_, waiting_for) = tokio::select! {
             error = caller.ended() => return Err(error),
             progress = gateway::until_met(api, condition, wait) => progress,

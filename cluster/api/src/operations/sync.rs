@@ -115,7 +115,7 @@ pub(crate) async fn changed_since(api: &Api, since: Revision, filter: &FeedFilte
     tokio::select! {
         () = changed => true,
         () = tokio::time::sleep(wait) => false,
-        () = api.stopping().cancelled() => true,
+        () = api.stopping.cancelled() => true,
     }
 }
 

@@ -82,7 +82,7 @@ async fn reports(api: &Api) -> Vec<MemberTls> {
     let mut reports = api.member().tls_reports().await;
 
     let (state, now) = (api.member().state(), api.member().wall_clock());
-    let tokens = api.authenticator().tokens();
+    let tokens = api.authenticator.tokens();
     let has_ended = |name: &str| {
         state.resource::<IssuedToken>(name).is_some_and(|token| token.value.end(now).is_some())
             && tokens.configured().all(|token| token.name != name)

@@ -29,7 +29,7 @@ pub(crate) async fn list(
 
 pub(crate) fn all(api: &Api, state: &State) -> Vec<TokenInfo> {
     let now = api.member().cluster_time();
-    let table = api.authenticator().tokens();
+    let table = api.authenticator.tokens();
     let issued =
         state.resources::<IssuedToken>().map(|token| token.value.info(token.record.key.name.as_str(), now));
     let configured = table
@@ -157,7 +157,7 @@ fn check_request(api: &Api, request: &TokenCreate) -> Result<()> {
     }
 
     // Anyone could plant a token that becomes valid when authentication is turned on.
-    if api.authenticator().is_open() {
+    if api.authenticator.is_open() {
         return Err(conflict(
             "this member runs with --insecure-no-auth and checks no tokens; configure an admin token instead",
         ));
@@ -208,7 +208,7 @@ pub(super) fn put(name: &str, token: &IssuedToken, if_revision: Revision) -> Res
 }
 
 fn configured_source(api: &Api, name: &str) -> Option<TokenSource> {
-    api.authenticator().tokens().configured().find(|token| token.name == name).map(|token| token.source)
+    api.authenticator.tokens().configured().find(|token| token.name == name).map(|token| token.source)
 }
 
 fn not_issued(api: &Api, name: &str) -> HttpError {

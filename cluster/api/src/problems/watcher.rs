@@ -45,7 +45,7 @@ pub async fn watch_problems(api: Api) {
             writes.extend(record(&mut tracker, &state, &problems, delay, member.wall_clock()));
             write_each(member, writes).await;
         }
-        api.metrics().set_problems(problems);
+        api.metrics.set_problems(problems);
 
         tokio::time::sleep(INTERVAL.min(delay)).await;
     }

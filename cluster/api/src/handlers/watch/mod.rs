@@ -87,7 +87,7 @@ async fn open(
     {
         return Ok(redirect);
     }
-    let place = api.limits().reserve_watch_stream(&caller)?;
+    let place = api.limits.reserve_watch_stream(&caller)?;
     let stale = condition == Condition::None;
     // To a follower that lags, a cursor beyond its own revision looks like that of another cluster. So it catches
     // up first.

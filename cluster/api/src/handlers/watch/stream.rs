@@ -108,7 +108,7 @@ impl EventStream {
             sent: Revision(0),
             bookmark_due: Instant::now() + BOOKMARK_INTERVAL,
             next_item: None,
-            caller: api.authenticator().watch(caller),
+            caller: api.authenticator.watch(caller),
             reports_wanted: api.member().reports_wanted(),
             wants_report: false,
             gateway,
@@ -293,7 +293,7 @@ async fn condition_lost(
     };
     tokio::select! {
         biased;
-        () = api.stopping().cancelled() => "the member is stopping",
+        () = api.stopping.cancelled() => "the member is stopping",
         () = lost => match condition {
             Condition::IsLeader => "the member is no longer the leader",
             Condition::HasLeader | Condition::None => "the member does not hear from a leader any more",
