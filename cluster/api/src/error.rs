@@ -4,7 +4,7 @@ use std::fmt::{self, Debug};
 
 use axum::Json;
 use axum::http::header::{CONNECTION, ETAG, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use derive_more::Display;
 use kenger_cluster::state::Rejection;
@@ -29,28 +29,13 @@ pub(crate) struct HttpError {
 enum ExtraHeader {
     None,
     /// `WWW-Authenticate`
-    Challenge {
-        invalid_token: bool,
-    },
+    Challenge(&'static str),
     /// `Connection: close`
     Close,
 }
 
-impl ExtraHeader {
-    fn header(self) -> Option<(HeaderName, HeaderValue)> {
-        match self {
-            ExtraHeader::None => None,
-            ExtraHeader::Challenge { invalid_token: false } => {
-                Some((WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"kenger\"")))
-            }
-            ExtraHeader::Challenge { invalid_token: true } => Some((
-                WWW_AUTHENTICATE,
-                HeaderValue::from_static("Bearer realm=\"kenger\", error=\"invalid_token\""),
-            )),
-            ExtraHeader::Close => Some((CONNECTION, HeaderValue::from_static("close"))),
-        }
-    }
-}
+const MISSING_TOKEN: ExtraHeader = ExtraHeader::Challenge(r#"Bearer realm="kenger""#);
+const INVALID_TOKEN: ExtraHeader = ExtraHeader::Challenge(r#"Bearer realm="kenger", error="invalid_token""#);
 
 impl HttpError {
     pub(crate) fn new(error: ErrorCode, message: impl Into<String>) -> Self {
@@ -69,7 +54,8 @@ impl HttpError {
     }
 
     pub(crate) fn missing_token() -> Self {
-        Self::unauthenticated(&format!("send a token{}", term::TOKEN_HEADERS), false)
+        let message = format!("send a token{}", term::TOKEN_HEADERS);
+        Self { extra: MISSING_TOKEN, ..Self::new(ErrorCode::Unauthenticated, message) }
     }
 
     pub(crate) fn unknown_token() -> Self {
@@ -78,18 +64,12 @@ impl HttpError {
 
     /// Reports a token or session that is unknown, expired or revoked (RFC 6750, section 3.1).
     pub(crate) fn invalid_token(message: &str) -> Self {
-        Self::unauthenticated(message, true)
+        Self { extra: INVALID_TOKEN, ..Self::new(ErrorCode::Unauthenticated, message) }
     }
 
     /// As [`HttpError::invalid_token`], for a token that was valid once.
     pub(crate) fn ended_token(reason: Reason) -> Self {
-        let extra = ExtraHeader::Challenge { invalid_token: true };
-        Self { extra, ..Self::coded(ErrorCode::Unauthenticated, reason) }
-    }
-
-    fn unauthenticated(message: &str, invalid_token: bool) -> Self {
-        let error = ApiError::new(ErrorCode::Unauthenticated, message);
-        Self { error, coded_message: None, extra: ExtraHeader::Challenge { invalid_token } }
+        Self { extra: INVALID_TOKEN, ..Self::coded(ErrorCode::Unauthenticated, reason) }
     }
 
     /// Reports a defect of this member, and logs the value that no correct member returns.
@@ -115,7 +95,7 @@ impl HttpError {
     }
 
     pub(crate) fn is_invalid_token(&self) -> bool {
-        self.extra == ExtraHeader::Challenge { invalid_token: true }
+        self.extra == INVALID_TOKEN
     }
 
     /// Closes the connection after the response, because the rest of the body was not read.
@@ -218,9 +198,12 @@ impl IntoResponse for HttpError {
         if code.is_retryable() {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_SECONDS));
         }
-        if let Some((name, value)) = self.extra.header() {
-            response.headers_mut().insert(name, value);
-        }
+        let (name, value) = match self.extra {
+            ExtraHeader::None => return response,
+            ExtraHeader::Challenge(challenge) => (WWW_AUTHENTICATE, challenge),
+            ExtraHeader::Close => (CONNECTION, "close"),
+        };
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
         response
     }
 }
