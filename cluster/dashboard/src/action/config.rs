@@ -141,14 +141,12 @@ impl Editor<'_> {
         let mut command = words(["config", "delete", &format!("--if-revision={base}")]);
         command.extend(operands(&[key]));
 
+        let body = ConfigDelete { id: Some(entry.id), key: None, if_revision: Some(base) };
         let plan = Plan {
             effects: vec![language.of("You can undo this under History.", "可在变更历史中撤销。").to_owned()],
             diff: diff(language, &Draft::of(entry).text, ""),
-            command,
-            path: path::CONFIG_DELETE,
-            body: json(&ConfigDelete { id: Some(entry.id), key: None, if_revision: Some(base) }),
             has_conflict: self.has_conflict(entry.mod_revision),
-            ..Plan::default()
+            ..Plan::new(path::CONFIG_DELETE, &body, command)
         };
         Dialog {
             title: say!(language, "Delete {key}", "删除 {key}"),

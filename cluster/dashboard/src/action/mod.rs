@@ -24,7 +24,7 @@ use maud::{Markup, html};
 
 use editor::Editor;
 pub use scope::Fields;
-use scope::{Dialog, Plan, Scope, json, words};
+use scope::{Dialog, Plan, Scope, words};
 
 use crate::audit;
 use crate::model::{Figures, Service, Viewer};
@@ -107,10 +107,7 @@ pub fn undo_action(viewer: &Viewer, entry: &AuditEntry, fields: &Fields) -> Opti
     let plan = Plan {
         effects: vec![effect.to_owned()],
         diff: audit::reversal(language, &changes),
-        command: words(["undo", &revision.to_string()]),
-        path: path::AUDIT_UNDO,
-        body: json(&Undo::new(revision)),
-        ..Plan::default()
+        ..Plan::new(path::AUDIT_UNDO, &Undo::new(revision), words(["undo", &revision.to_string()]))
     };
     let title = say!(language, "Undo revision {revision}", "撤销修订 {revision}");
     let dialog = Dialog { title, fields: html! {}, plan: Ok(plan) };
@@ -219,7 +216,7 @@ mod tests {
 
     #[test]
     fn the_script_knows_the_error_code_of_a_conflict() {
-        let code = json(&ErrorCode::RevisionMismatch).replace('"', "'");
+        let code = scope::json(&ErrorCode::RevisionMismatch).replace('"', "'");
         assert!(include_str!("../page.js").contains(&code), "{code}");
     }
 }

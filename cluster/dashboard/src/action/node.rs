@@ -6,7 +6,7 @@ use kenger_types::api::{NodeDrain, NodeWeight, path};
 use kenger_types::{Node, NodeStatus, Weight};
 use maud::html;
 
-use super::scope::{Dialog, Plan, Scope, json, version, words};
+use super::scope::{Dialog, Plan, Scope, version, words};
 use crate::format::percent;
 
 impl Scope<'_> {
@@ -18,13 +18,12 @@ impl Scope<'_> {
         let plan = given.map_err(|error| error.to_string()).map(|weight| {
             let effects = vec![self.weight_effect(node, before, weight), self.after_restart(weight)];
             let warning = (weight == Weight::ZERO).then(|| self.last_of_version(node)).flatten();
+            let body = NodeWeight::new(ns.clone(), node.host.clone(), node.port, Some(weight));
+            let command = words(["node", "weight", ns.as_str(), &address, &weight.get().to_string()]);
             Plan {
                 effects,
                 warnings: warning.into_iter().collect(),
-                command: words(["node", "weight", ns.as_str(), &address, &weight.get().to_string()]),
-                path: path::NODE_WEIGHT,
-                body: json(&NodeWeight::new(ns.clone(), node.host.clone(), node.port, Some(weight))),
-                ..Plan::default()
+                ..Plan::new(path::NODE_WEIGHT, &body, command)
             }
         });
         let value = self.field("weight").map_or_else(|| before.get().to_string(), str::to_owned);
@@ -105,10 +104,7 @@ impl Scope<'_> {
         let plan = Plan {
             effects: vec![effect],
             warnings: warning.into_iter().collect(),
-            command,
-            path: path::NODE_DRAIN,
-            body: json(&body),
-            ..Plan::default()
+            ..Plan::new(path::NODE_DRAIN, &body, command)
         };
         Some(Dialog { title, fields: html! {}, plan: Ok(plan) })
     }

@@ -11,7 +11,7 @@ use maud::html;
 use serde_json::Value;
 
 use super::editor::Editor;
-use super::scope::{Dialog, Plan, json, words};
+use super::scope::{Dialog, Plan, words};
 use crate::diff::diff;
 use crate::resource::toml_text;
 
@@ -78,14 +78,12 @@ impl Editor<'_> {
             "Its requests go to a less specific route, or get status 404.",
             "它的请求将转到范围更大的路由，或返回 404。",
         );
+        let command = words(["route", "delete", name, &format!("--if-revision={base}")]);
         let plan = Plan {
             warnings: vec![warning.to_owned()],
             diff: diff(language, &toml_text(&route.spec), ""),
-            command: words(["route", "delete", name, &format!("--if-revision={base}")]),
-            path: path::RESOURCE_BATCH,
-            body: json(&batch),
             has_conflict: self.has_conflict(route.mod_revision),
-            ..Plan::default()
+            ..Plan::new(path::RESOURCE_BATCH, &batch, command)
         };
         Dialog {
             title: say!(language, "Delete the route {name}", "删除路由 {name}"),
@@ -133,13 +131,10 @@ impl Editor<'_> {
                     .of("All gateways apply the change immediately.", "所有网关会立即应用此更改。")
                     .to_owned(),
             ],
-            warnings: Vec::new(),
             diff: diff(language, &toml_text(&stored), &toml_text(&spec)),
-            command: words(["apply", "-"]),
             input: Some(input),
-            path: path::RESOURCE_BATCH,
-            body: json(&batch),
             has_conflict: self.has_conflict(revision(current)),
+            ..Plan::new(path::RESOURCE_BATCH, &batch, words(["apply", "-"]))
         };
         Ok((plan, spec))
     }

@@ -117,14 +117,7 @@ impl Scope<'_> {
         command.extend(again.then(|| "--again".to_owned()));
 
         let warnings = warning.into_iter().collect();
-        Ok(Plan {
-            effects,
-            warnings,
-            command,
-            path: path::ROLLOUT_START,
-            body: json(&body),
-            ..Plan::default()
-        })
+        Ok(Plan { effects, warnings, ..Plan::new(path::ROLLOUT_START, &body, command) })
     }
 
     /// Describes the settings that the dialog has no fields for.
@@ -217,15 +210,8 @@ impl Scope<'_> {
                 "一起发布的 {others} 同样受影响。"
             ));
         }
-        let body = json(&RolloutSelect { ns: ns.clone(), full: false });
-        let plan = Plan {
-            effects,
-            warnings: Vec::new(),
-            command: words(["rollout", name, ns.as_str()]),
-            path,
-            body,
-            ..Plan::default()
-        };
+        let body = RolloutSelect { ns: ns.clone(), full: false };
+        let plan = Plan { effects, ..Plan::new(path, &body, words(["rollout", name, ns.as_str()])) };
         if name == "promote" {
             return Some(self.pin_step(title, plan, rollout));
         }
@@ -240,12 +226,10 @@ impl Scope<'_> {
         body.rollout = Some(rollout.id);
 
         let effect = |name| say!(language, "{name} no longer holds the rollout.", "{name} 不再阻塞发布。");
+        let command = [&words(["rollout", "accept", self.ns().as_str()]), paths].concat();
         let plan = Plan {
             effects: paths.iter().map(effect).collect(),
-            command: [&words(["rollout", "accept", self.ns().as_str()]), paths].concat(),
-            path: path::ROLLOUT_ACCEPT,
-            body: json(&body),
-            ..Plan::default()
+            ..Plan::new(path::ROLLOUT_ACCEPT, &body, command)
         };
         let title = language.of("Accept the changes", "接受这些变化").to_owned();
         (!paths.is_empty()).then(|| Dialog { title, fields: html! {}, plan: Ok(plan) })

@@ -41,6 +41,12 @@ pub(super) struct Plan {
     pub(super) has_conflict: bool,
 }
 
+impl Plan {
+    pub(super) fn new(path: &'static str, body: &impl Serialize, command: Vec<String>) -> Self {
+        Self { command, path, body: json(body), ..Self::default() }
+    }
+}
+
 pub(super) struct Dialog {
     pub(super) title: String,
     /// The fields that the viewer can change.

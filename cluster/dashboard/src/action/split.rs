@@ -9,7 +9,7 @@ use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::{Invalid, Node, NodeStatus, ServiceVersion, Share, Shares, traffic};
 use maud::html;
 
-use super::scope::{Dialog, Plan, Scope, json, words};
+use super::scope::{Dialog, Plan, Scope, words};
 use crate::format::percent;
 use crate::language::Language;
 
@@ -45,13 +45,10 @@ impl Scope<'_> {
                 language.of("Versions that are not listed get no requests.", "未列出的版本不接收请求。");
             let is_complete = shares.iter().any(|(version, _)| version.as_str() == OTHER_VERSIONS);
             let arguments = shares.iter().map(|(version, share)| format!("{}={share}", version.label()));
+            let command = words(["split", "set", ns.as_str()]).into_iter().chain(arguments).collect();
             Plan {
                 effects: effects.chain((!is_complete).then(|| held.to_owned())).collect(),
-                warnings: Vec::new(),
-                command: words(["split", "set", ns.as_str()]).into_iter().chain(arguments).collect(),
-                path: path::SPLIT_SET,
-                body: json(&SplitSet::new(ns.clone(), shares.clone())),
-                ..Plan::default()
+                ..Plan::new(path::SPLIT_SET, &SplitSet::new(ns.clone(), shares.clone()), command)
             }
         });
         let fields = html! {
@@ -86,14 +83,9 @@ impl Scope<'_> {
             let text = "The rules of the split, and its key for sticky users, are deleted, too.";
             warnings.push(language.of(text, "流量划分的规则和用户粘性设置也会被删除。").to_owned());
         }
-        let plan = Plan {
-            effects,
-            warnings,
-            command: words(["split", "clear", ns.as_str()]),
-            path: path::SPLIT_CLEAR,
-            body: json(&SplitClear::new(ns.clone())),
-            ..Plan::default()
-        };
+        let command = words(["split", "clear", ns.as_str()]);
+        let plan =
+            Plan { effects, warnings, ..Plan::new(path::SPLIT_CLEAR, &SplitClear::new(ns.clone()), command) };
         Dialog {
             title: say!(language, "Remove the split of {ns}", "取消 {ns} 的流量划分"),
             fields: html! {},
