@@ -68,7 +68,17 @@ pub(crate) fn get<R: Requirement, I: Input, O: Reply>(
     operation: impl for<'a> Operation<'a, R, I, O>,
     summary: &'static str,
 ) -> Endpoint {
-    declare(Method::GET, path, kind, operation, summary)
+    let serve: Serve = Arc::new(move |api, caller, request| {
+        Box::pin(async move {
+            let caller = Authorized::new(caller)?;
+            let (head, body) = json::split(request).await?;
+            let input = I::parse(&head, &body)?;
+            Ok(operation.run(&api, &caller, input).await?.render())
+        })
+    });
+
+    let documentation = Some(Documentation { summary, input: I::describe, reply: O::describe });
+    Endpoint { method: Method::GET, path, access: R::ACCESS, kind, serve, documentation }
 }
 
 /// Declares an endpoint whose request is a JSON body.
@@ -78,7 +88,7 @@ pub(crate) fn post<R: Requirement, I: Input, O: Reply>(
     operation: impl for<'a> Operation<'a, R, I, O>,
     summary: &'static str,
 ) -> Endpoint {
-    declare(Method::POST, path, kind, operation, summary)
+    Endpoint { method: Method::POST, ..get::<R, I, O>(path, kind, operation, summary) }
 }
 
 /// Declares an endpoint with a plain axum handler, for `GET` or `POST`. The OpenAPI document omits it.
@@ -98,24 +108,4 @@ pub(crate) fn from_handler<T: 'static>(handler: impl Handler<T, Api>) -> Serve {
         request.extensions_mut().insert(caller);
         Box::pin(handler.clone().call(request, api).map(Ok))
     })
-}
-
-fn declare<R: Requirement, I: Input, O: Reply>(
-    method: Method,
-    path: &'static str,
-    kind: RequestKind,
-    operation: impl for<'a> Operation<'a, R, I, O>,
-    summary: &'static str,
-) -> Endpoint {
-    let serve: Serve = Arc::new(move |api, caller, request| {
-        Box::pin(async move {
-            let caller = Authorized::new(caller)?;
-            let (head, body) = json::split(request).await?;
-            let input = I::parse(&head, &body)?;
-            Ok(operation.run(&api, &caller, input).await?.render())
-        })
-    });
-
-    let documentation = Some(Documentation { summary, input: I::describe, reply: O::describe });
-    Endpoint { method, path, access: R::ACCESS, kind, serve, documentation }
 }
