@@ -17,31 +17,16 @@ pub(crate) struct TlsMetrics {
 impl TlsMetrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("tls");
-        for (name, counter, help) in [
-            ("handshakes", &self.handshakes, "Completed TLS handshakes on the API port"),
-            ("handshake_failures", &self.handshake_failures, "TLS handshakes that failed or timed out"),
-            (
-                "plaintext_requests",
-                &self.plaintext_requests,
-                "Requests that `tls require` rejects or would reject",
-            ),
-        ] {
-            registry.register(name, help, counter.clone());
-        }
-        for (name, gauge, help) in [
-            ("required", &self.required, "1 if `tls require` is in effect"),
-            (
-                "certificate_expiry_timestamp_seconds",
-                &self.certificate_expiry,
-                "Expiry of tls_cert_file, or 0",
-            ),
-            (
-                "certificate_reload_failed",
-                &self.certificate_reload_failed,
-                "1 while tls_cert_file is invalid",
-            ),
-        ] {
-            registry.register(name, help, gauge.clone());
-        }
+        registry.register("handshakes", "Completed TLS handshakes on the API port", self.handshakes.clone());
+        let help = "TLS handshakes that failed or timed out";
+        registry.register("handshake_failures", help, self.handshake_failures.clone());
+        let help = "Requests that `tls require` rejects or would reject";
+        registry.register("plaintext_requests", help, self.plaintext_requests.clone());
+
+        registry.register("required", "1 if `tls require` is in effect", self.required.clone());
+        let help = "Expiry of tls_cert_file, or 0";
+        registry.register("certificate_expiry_timestamp_seconds", help, self.certificate_expiry.clone());
+        let help = "1 while tls_cert_file is invalid";
+        registry.register("certificate_reload_failed", help, self.certificate_reload_failed.clone());
     }
 }
