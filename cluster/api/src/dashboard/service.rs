@@ -7,7 +7,6 @@ use std::sync::Arc;
 use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
 use kenger_cluster::state::{NamespaceKey, NamespaceRecord, NodeRecord, Rejection, State as Registry};
 use kenger_page::{Figures, RolloutEvent, Service, VersionNodes};
-use kenger_types::Reason;
 use kenger_types::gateway::{Diagnostics, GatewayStatus, NodeUse};
 use kenger_types::limits::REPORT_MAX_NODES;
 use kenger_types::{NamespaceName, NodeId, NodeStatus, Timestamp};
@@ -96,21 +95,12 @@ pub(super) fn matches(node: &NodeRecord, search: &str) -> bool {
         || (node.is_static && contains("static"))
 }
 
-/// The requests in flight to a node, and the first problem with the number of gateways that have one.
-type NodeFigures<'a> = (u64, Option<(ReportedProblem<'a>, usize)>);
-
-/// A node's problem in the report of a gateway.
-#[derive(Clone, Copy)]
-pub(super) struct ReportedProblem<'a> {
-    diagnostics: &'a Diagnostics,
-    node: &'a NodeUse,
-}
-
-impl ReportedProblem<'_> {
-    /// Call it only for the nodes that are shown: the text of an earlier release must be parsed.
-    pub(super) fn reason(self) -> Option<Reason> {
-        self.diagnostics.problem(self.node)
-    }
+/// What all gateways report about one node.
+#[derive(Default)]
+pub(super) struct NodeFigures<'a> {
+    pub(super) in_flight: u64,
+    /// One report for each gateway that finds a problem.
+    pub(super) problems: Vec<(&'a Diagnostics, &'a NodeUse)>,
 }
 
 /// Adds up the reports of all gateways about single nodes. Returns false if some nodes had no place in a report.
@@ -124,14 +114,10 @@ pub(super) fn node_uses(figures: &Figures) -> (HashMap<NodeId, NodeFigures<'_>>,
     for gateway in figures.gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting) {
         are_complete &= gateway.nodes.len() < REPORT_MAX_NODES;
         for node in &gateway.nodes {
-            let (in_flight, problem) = uses.entry(node.id).or_default();
-            *in_flight += node.in_flight;
-            match (&mut *problem, &node.problem) {
-                (Some((_, gateways)), Some(_)) => *gateways += 1,
-                (None, Some(_)) => {
-                    *problem = Some((ReportedProblem { diagnostics: &gateway.diagnostics, node }, 1));
-                }
-                (_, None) => {}
+            let sum = uses.entry(node.id).or_default();
+            sum.in_flight += node.in_flight;
+            if node.problem.is_some() {
+                sum.problems.push((&gateway.diagnostics, node));
             }
         }
     }

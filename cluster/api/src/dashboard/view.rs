@@ -191,19 +191,20 @@ impl Page<'_> {
             state.nodes_of(record.id).filter(|node| matches(node, &self.view.search)).collect();
         // Nodes that need attention are the first.
         found.sort_by_key(|node| {
-            node.status == NodeStatus::Online
-                && uses.get(&node.id).is_none_or(|(_, problem)| problem.is_none())
+            node.status == NodeStatus::Online && uses.get(&node.id).is_none_or(|it| it.problems.is_empty())
         });
         let nodes = self.view.list(found, |node| {
-            let found = uses.get(&node.id).copied();
+            let found = uses.get(&node.id);
             ListedNode {
                 node: Node { held: state.is_held(node), ..node.view() },
                 is_static: node.is_static,
                 is_not_serving: node.declared.is_not_serving,
-                in_flight: found.as_ref().map(|(in_flight, _)| *in_flight).or(are_complete.then_some(0)),
-                problem: found
-                    .and_then(|(_, problem)| problem)
-                    .and_then(|(first, gateways)| Some((first.reason()?, gateways))),
+                in_flight: found.map(|it| it.in_flight).or(are_complete.then_some(0)),
+                // Only for the nodes that are shown: the text of an earlier release must be parsed.
+                problem: found.and_then(|it| {
+                    let (diagnostics, first) = it.problems.first()?;
+                    Some((diagnostics.problem(first)?, it.problems.len()))
+                }),
             }
         });
 
