@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -69,68 +69,58 @@ pub(crate) async fn serve(admin: Arc<Admin>, listener: TcpListener, shutdown: im
         // A forwarded stream has no timeout. If the connection is already closed, the first read returns the error.
         let _ = crate::tcp_keepalive::enable(&stream);
         let admin = Arc::clone(&admin);
-        let idle_since = Arc::new(IdleSince(Mutex::new(Some(Instant::now()))));
-        let idle = Arc::clone(&idle_since);
-        let asks_registry = Arc::new(AtomicBool::new(false));
-        let asks = Arc::clone(&asks_registry);
+        let activity = Arc::new(Activity::new());
+        let shared = Arc::clone(&activity);
         let task = connections.spawn(async move {
-            let shared = Arc::clone(&asks);
-            let service = service_fn(move |request| {
-                let (admin, asks_registry) = (Arc::clone(&admin), Arc::clone(&shared));
-                let idle = Arc::clone(&idle);
-                async move {
-                    idle.set(None);
-                    let response = respond(&admin, client.ip(), request, asks_registry).await;
-                    idle.set(Some(Instant::now()));
-                    Ok::<_, Infallible>(response)
-                }
+            let (admin, activity) = (&*admin, &shared);
+            let service = service_fn(move |request| async move {
+                *activity.idle_since() = None;
+                let response = respond(admin, client.ip(), request, &activity.asks_registry).await;
+                *activity.idle_since() = Some(Instant::now());
+                Ok::<_, Infallible>(response.unwrap_or_else(|error| error_response(&error).map(Either::Left)))
             });
             let mut builder = http1::Builder::new();
             builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
             let mut serving = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
             // Errors do not matter, because a client can repeat its request.
             while tokio::time::timeout(CONNECTION_TIMEOUT, &mut serving).await.is_err()
-                && asks.load(Ordering::Relaxed)
+                && activity.asks_registry.load(Ordering::Relaxed)
             {}
         });
-        open.push(OpenConnection { idle_since, task, asks_registry });
+        open.push((task, activity));
     }
 }
 
-/// The time since which a connection has been waiting for a request; `None` while it serves one.
-struct IdleSince(Mutex<Option<Instant>>);
-
-impl IdleSince {
-    fn get(&self) -> Option<Instant> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn set(&self, since: Option<Instant>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = since;
-    }
-}
-
-struct OpenConnection {
-    idle_since: Arc<IdleSince>,
-    task: AbortHandle,
+/// What a connection is doing.
+struct Activity {
+    /// The time since which it has been waiting for a request; `None` while it serves one.
+    idle_since: Mutex<Option<Instant>>,
     /// A request for the registry is in progress.
     asks_registry: Arc<AtomicBool>,
 }
 
+impl Activity {
+    fn new() -> Self {
+        Self { idle_since: Mutex::new(Some(Instant::now())), asks_registry: Arc::default() }
+    }
+
+    fn idle_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.idle_since.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// If there are too many connections, closes the longest idle one, or else the oldest: if clients could block health
 /// probes, an orchestrator might restart the gateway. Requests for the registry continue; they have a limit of their own.
-fn make_room(open: &mut Vec<OpenConnection>, max: usize) {
-    open.retain(|connection| !connection.task.is_finished());
-    let others = (0..open.len()).filter(|index| !open[*index].asks_registry.load(Ordering::Relaxed));
+fn make_room(open: &mut Vec<(AbortHandle, Arc<Activity>)>, max: usize) {
+    open.retain(|(task, _)| !task.is_finished());
+    let others = open.iter().map(|(_, activity)| activity).enumerate();
+    let others = others.filter(|(_, activity)| !activity.asks_registry.load(Ordering::Relaxed));
     if others.clone().count() < max {
         return;
     }
-    let idle_first = |index: &usize| {
-        let since = open[*index].idle_since.get();
-        (since.is_none(), since)
-    };
-    if let Some(longest) = others.min_by_key(idle_first) {
-        open.remove(longest).task.abort();
+    let others = others.map(|(index, activity)| (index, *activity.idle_since()));
+    if let Some((longest, _)) = others.min_by_key(|(_, since)| (since.is_none(), *since)) {
+        open.remove(longest).0.abort();
     }
 }
 
@@ -138,34 +128,28 @@ async fn respond(
     admin: &Admin,
     client: IpAddr,
     request: Request<Incoming>,
-    asks_registry: Arc<AtomicBool>,
-) -> AnyResponse {
+    asks_registry: &Arc<AtomicBool>,
+) -> Result<AnyResponse, ApiError> {
     // Probes and Prometheus may come through a proxy with a host name of its own.
     let is_for_all = matches!(request.uri().path(), "/healthz" | "/readyz" | "/metrics");
-    if !is_for_all && let Err(error) = admin.registry.check_host(request.headers()) {
-        return error_response(&error).map(Either::Left);
+    if !is_for_all {
+        admin.registry.check_host(request.headers())?;
     }
     if !RegistryApi::has(request.uri().path()) {
-        return respond_here(admin, &request).await.map(Either::Left);
+        return Ok(respond_here(admin, &request).await?.map(Either::Left));
     }
-    match admin.registry.pass_on(client, request, asks_registry).await {
-        Ok(response) => response.map(Either::Right),
-        Err(error) => error_response(&error).map(Either::Left),
-    }
+    Ok(admin.registry.pass_on(client, request, Arc::clone(asks_registry)).await?.map(Either::Right))
 }
 
-async fn respond_here(admin: &Admin, request: &Request<Incoming>) -> AdminResponse {
+async fn respond_here(admin: &Admin, request: &Request<Incoming>) -> Result<AdminResponse, ApiError> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let error = ApiError::new(ErrorCode::MethodNotAllowed, "the admin API is read-only: GET and HEAD");
         let mut response = error_response(&error);
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
-        return response;
+        return Ok(response);
     }
-    let namespace = match namespace(request.uri().query()) {
-        Ok(namespace) => namespace,
-        Err(error) => return error_response(&error),
-    };
-    match request.uri().path() {
+    let namespace = namespace(request.uri().query())?;
+    Ok(match request.uri().path() {
         "/nodes" => with_freshness(admin, &views::nodes(admin, namespace.as_ref())),
         "/health" => with_freshness(admin, &views::health(admin, namespace.as_ref())),
         "/config" => json(StatusCode::OK, &views::config(admin)),
@@ -183,7 +167,7 @@ async fn respond_here(admin: &Admin, request: &Request<Incoming>) -> AdminRespon
                  the registry: the dashboard at /, and its API below /api/upstream/ and /api/config/"
             ),
         )),
-    }
+    })
 }
 
 /// The gateway is ready when it knows a state of the registry, and until it begins to stop.
