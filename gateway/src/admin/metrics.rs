@@ -15,7 +15,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::state::{ListenerLabels, Sources};
+use super::state::Sources;
+use crate::config::ListenerConfig;
 use crate::counters::{Counter, Latency};
 use crate::proxy::{ListenerCounters, ProxyError, RetryReason};
 use crate::routing::Serving;
@@ -53,33 +54,33 @@ type TrafficCount = fn(&VersionTraffic) -> u64;
 impl Sources {
     fn requests(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let mut metric = counter(encoder, "requests", "Responses by class of status")?;
-        for (index, labels) in self.listeners.iter().enumerate() {
+        for (index, listener) in self.listeners.iter().enumerate() {
             for (class, name) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().enumerate() {
                 let total = self.sum(index, |counters| counters.responses_by_class[class].get());
-                add(&mut metric, &labelled(labels, "class", name), total)?;
+                add(&mut metric, &labelled(listener, "class", name), total)?;
             }
         }
         let mut metric = counter(encoder, "errors", "Errors that the gateway returned itself, by code")?;
-        for (index, labels) in self.listeners.iter().enumerate() {
+        for (index, listener) in self.listeners.iter().enumerate() {
             for error in ProxyError::ALL {
                 let total = self.sum(index, |counters| counters.errors[error.index()].get());
-                add(&mut metric, &labelled(labels, "code", error.code()), total)?;
+                add(&mut metric, &labelled(listener, "code", error.code()), total)?;
             }
         }
         let mut metric = counter(encoder, "retries", "Retried requests, by reason")?;
-        for (index, labels) in self.listeners.iter().enumerate() {
+        for (index, listener) in self.listeners.iter().enumerate() {
             for (reason, name) in RetryReason::NAMES.into_iter().enumerate() {
                 let total = self.sum(index, |counters| counters.retries[reason].get());
-                add(&mut metric, &labelled(labels, "reason", name), total)?;
+                add(&mut metric, &labelled(listener, "reason", name), total)?;
             }
         }
         let unit = Unit::Seconds;
         let help = "From the head of a request to the head of its response";
         let mut metric =
             encoder.encode_descriptor("time_to_head", help, Some(&unit), MetricType::Histogram)?;
-        for (index, labels) in self.listeners.iter().enumerate() {
+        for (index, listener) in self.listeners.iter().enumerate() {
             let times = self.workers.iter().map(|worker| &worker.listeners[index].time_to_head);
-            durations(metric.encode_family(&base(labels))?, times)?;
+            durations(metric.encode_family(&base(listener))?, times)?;
         }
         Ok(())
     }
@@ -136,8 +137,8 @@ impl Sources {
         ];
         for (name, help, count) in counters {
             let mut metric = counter(encoder, name, help)?;
-            for (index, labels) in self.listeners.iter().enumerate() {
-                add(&mut metric, &base(labels), self.sum(index, |counters| count(counters).get()))?;
+            for (index, listener) in self.listeners.iter().enumerate() {
+                add(&mut metric, &base(listener), self.sum(index, |counters| count(counters).get()))?;
             }
         }
         let gauges: [(&str, &str, ListenerSum, ListenerSum); 2] = [
@@ -156,10 +157,10 @@ impl Sources {
         ];
         for (name, help, opened, closed) in gauges {
             let mut metric = gauge(encoder, name, help)?;
-            for (index, labels) in self.listeners.iter().enumerate() {
+            for (index, listener) in self.listeners.iter().enumerate() {
                 let closed = self.sum(index, |counters| closed(counters).get());
                 let opened = self.sum(index, |counters| opened(counters).get());
-                set(&mut metric, &base(labels), opened.saturating_sub(closed))?;
+                set(&mut metric, &base(listener), opened.saturating_sub(closed))?;
             }
         }
         Ok(())
@@ -356,13 +357,14 @@ fn estimated_sum(all: &Latencies) -> Duration {
     Duration::from_micros(us.fold(0, u64::saturating_add))
 }
 
-fn base(labels: &ListenerLabels) -> [(&str, &str); 2] {
-    [("listener", &labels.address), ("namespace", labels.namespace.as_ref().map_or("", |name| name.as_str()))]
+fn base(listener: &ListenerConfig) -> [(&'static str, String); 2] {
+    let namespace = listener.kind.namespace().map_or("", |name| name.as_str());
+    [("listener", listener.address.to_string()), ("namespace", namespace.to_owned())]
 }
 
-fn labelled<'a>(labels: &'a ListenerLabels, name: &'a str, value: &'a str) -> [(&'a str, &'a str); 3] {
-    let [listener, namespace] = base(labels);
-    [listener, namespace, (name, value)]
+fn labelled(listener: &ListenerConfig, name: &'static str, value: &str) -> [(&'static str, String); 3] {
+    let [address, namespace] = base(listener);
+    [address, namespace, (name, value.to_owned())]
 }
 
 fn counter<'s>(

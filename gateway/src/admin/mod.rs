@@ -33,7 +33,7 @@ use tokio::time::Instant;
 use metrics::expose;
 use registry_api::MemberBody;
 pub(crate) use registry_api::RegistryApi;
-pub(crate) use state::{Admin, AdminLimits, ListenerLabels, Sources};
+pub(crate) use state::{Admin, AdminLimits, Sources};
 
 /// Longest wait for the head of a request. Also limits how long an idle connection is kept.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);

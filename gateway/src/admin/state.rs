@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use kenger_types::NamespaceName;
 use tokio_util::sync::CancellationToken;
 
 use super::registry_api::RegistryApi;
 use crate::access_log::DroppedLines;
 use crate::certificates::CertificateStore;
-use crate::config::Config;
+use crate::config::{Config, ListenerConfig};
 use crate::discovery::FeedStatus;
 use crate::health::HealthCounters;
 use crate::proxy::{Storage, WorkerCounters};
@@ -43,7 +42,8 @@ impl AdminLimits {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Sources {
-    pub(crate) listeners: Arc<[ListenerLabels]>,
+    /// With the addresses that they are bound to.
+    pub(crate) listeners: Arc<[ListenerConfig]>,
     pub(crate) workers: Arc<[Arc<WorkerCounters>]>,
     pub(crate) router: Arc<Router>,
     pub(crate) feed: Arc<FeedStatus>,
@@ -53,13 +53,4 @@ pub(crate) struct Sources {
     pub(crate) certificates: Option<Arc<CertificateStore>>,
     /// Present if there is an access log.
     pub(crate) dropped_log_lines: Option<Arc<DroppedLines>>,
-}
-
-/// The labels of a listener in the metrics.
-#[derive(Debug, Clone)]
-pub(crate) struct ListenerLabels {
-    pub(crate) address: String,
-    /// `None` if routes select it.
-    pub(crate) namespace: Option<NamespaceName>,
-    pub(crate) is_tls: bool,
 }

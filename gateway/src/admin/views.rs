@@ -7,7 +7,7 @@ use std::time::Duration;
 use kenger_types::{NamespaceName, Timestamp};
 use serde_json::{Map, Value, json};
 
-use super::state::{Admin, ListenerLabels};
+use super::state::Admin;
 use crate::config::{HealthConfig, ListenerConfig};
 use crate::routing::{NamedRoute, NodeHealth, SharedTable};
 
@@ -102,7 +102,7 @@ pub(super) fn config(admin: &Admin) -> Value {
     // The original Kenger polled the registry at this interval. This gateway does not poll.
     set("sync_interval", json!(0));
     set("endpoints", json!(config.registry.endpoints));
-    set("listeners", listeners(admin));
+    set("listeners", admin.sources.listeners.iter().map(listener).collect());
     set("group", json!(config.has_routes().then_some(&config.group)));
     set("cluster_id", json!(position.map(|(cluster_id, _)| cluster_id)));
     set("revision", json!(position.map(|(_, revision)| revision)));
@@ -123,16 +123,13 @@ pub(super) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn listeners(admin: &Admin) -> Value {
-    let one = |(labels, config): (&ListenerLabels, &ListenerConfig)| {
-        json!({
-            "address": labels.address,
-            "namespace": labels.namespace,
-            "kind": config.kind.setting(),
-            "proxy_protocol": config.proxy_protocol,
-        })
-    };
-    admin.sources.listeners.iter().zip(&admin.config.listeners).map(one).collect()
+fn listener(config: &ListenerConfig) -> Value {
+    json!({
+        "address": config.address,
+        "namespace": config.kind.namespace(),
+        "kind": config.kind.setting(),
+        "proxy_protocol": config.proxy_protocol,
+    })
 }
 
 /// Returns the settings in effect for each namespace: the gateway's, with the policy applied.

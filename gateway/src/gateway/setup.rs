@@ -9,9 +9,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access_log;
-use crate::admin::{ListenerLabels, Sources};
+use crate::admin::Sources;
 use crate::certificates::{self, CertificateStore};
-use crate::config::{Config, ForwardedTrust, ListenerKind};
+use crate::config::{Config, ForwardedTrust, ListenerConfig, ListenerKind};
 use crate::dial::Dialer;
 use crate::discovery::{self, FeedStatus};
 use crate::error::RunError;
@@ -47,13 +47,9 @@ pub(super) fn sources(
         Arc::new(CertificateStore::new(router.certificates(), cached))
     });
 
-    let labels = listeners.iter().zip(&config.listeners).map(|(address, listener)| ListenerLabels {
-        address: address.to_string(),
-        namespace: listener.kind.namespace().cloned(),
-        is_tls: listener.kind == ListenerKind::Https,
-    });
+    let bound = iter::zip(listeners, config.listeners.clone());
     Sources {
-        listeners: labels.collect(),
+        listeners: bound.map(|(&address, listener)| ListenerConfig { address, ..listener }).collect(),
         workers: (0..config.workers).map(|_| Arc::new(WorkerCounters::new(listeners.len()))).collect(),
         router: Arc::new(router),
         feed,

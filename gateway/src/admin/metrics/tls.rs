@@ -6,6 +6,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{add, counter, gauge, set, single};
 use crate::admin::state::Sources;
+use crate::config::ListenerKind;
 use crate::proxy::HandshakeFailure;
 
 impl Sources {
@@ -33,24 +34,29 @@ impl Sources {
     }
 
     fn handshakes(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let listeners = self.listeners.iter().enumerate().filter(|(_, labels)| labels.is_tls);
-        let listeners = listeners.map(|(index, labels)| (index, ("listener", labels.address.as_str())));
+        let listeners =
+            self.listeners.iter().enumerate().filter(|(_, config)| config.kind == ListenerKind::Https);
+        let listeners = listeners.map(|(index, config)| (index, config.address.to_string()));
 
         let mut metric = counter(encoder, "tls_handshakes", "Completed TLS handshakes with clients")?;
-        for (index, listener) in listeners.clone() {
+        for (index, address) in listeners.clone() {
             for (row, version) in ["1.2", "1.3"].into_iter().enumerate() {
                 for (column, kind) in ["full", "resumed"].into_iter().enumerate() {
                     let total = self.sum(index, |counters| counters.handshakes[row][column].get());
-                    add(&mut metric, &[listener, ("version", version), ("kind", kind)], total)?;
+                    add(
+                        &mut metric,
+                        &[("listener", &*address), ("version", version), ("kind", kind)],
+                        total,
+                    )?;
                 }
             }
         }
 
         let mut metric = counter(encoder, "tls_handshake_failures", "Failed TLS handshakes, by reason")?;
-        for (index, listener) in listeners {
+        for (index, address) in listeners {
             for (reason, name) in HandshakeFailure::NAMES.into_iter().enumerate() {
                 let total = self.sum(index, |counters| counters.handshake_failures[reason].get());
-                add(&mut metric, &[listener, ("reason", name)], total)?;
+                add(&mut metric, &[("listener", &*address), ("reason", name)], total)?;
             }
         }
         Ok(())
