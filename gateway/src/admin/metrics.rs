@@ -19,7 +19,7 @@ use super::state::Sources;
 use crate::config::ListenerConfig;
 use crate::counters::{Counter, Latency};
 use crate::proxy::{ListenerCounters, ProxyError, RetryReason};
-use crate::routing::Serving;
+use crate::routing::{Serving, Table};
 
 /// Only this many nodes have their own metrics: those with the most requests.
 const NODES_MAX: usize = 500;
@@ -49,6 +49,7 @@ impl Collector for Sources {
 }
 
 type ListenerSum = fn(&ListenerCounters) -> &Counter;
+type TableValue = fn(&Table) -> u64;
 type TrafficCount = fn(&VersionTraffic) -> u64;
 
 impl Sources {
@@ -86,61 +87,38 @@ impl Sources {
     }
 
     fn connections(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let counters: [(&str, &str, ListenerSum); 13] = [
-            ("connections", "Client connections", |counters| &counters.connections_opened),
-            (
-                "evicted_connections",
-                "Idle client connections that were closed to make room for others",
-                |counters| &counters.connections_evicted,
-            ),
-            (
-                "abandoned_requests",
-                "Requests whose client closed the connection before the response",
-                |counters| &counters.abandoned,
-            ),
-            ("accept_errors", "Connections that could not be accepted", |counters| &counters.accept_errors),
-            (
-                "proxy_protocol_errors",
-                "Connections without a valid PROXY header from a trusted proxy",
-                |counters| &counters.proxy_protocol_errors,
-            ),
-            ("http2_refused_streams", "HTTP/2 streams beyond the limit of a worker", |counters| {
-                &counters.http2_streams_refused
-            }),
-            (
-                "http2_floods",
-                "HTTP/2 connections closed for too many resets, headers or empty frames",
-                |counters| &counters.http2_floods,
-            ),
-            (
-                "http2_malformed_requests",
-                "HTTP/2 requests rejected for an invalid URL, header or frame",
-                |counters| &counters.http2_malformed,
-            ),
-            ("upstream_connections", "Connections to nodes", |counters| {
-                &counters.upstream_connections_opened
-            }),
-            ("upstream_reuses", "Requests over connections that were already open", |counters| {
-                &counters.upstream_connections_reused
-            }),
-            ("panic_picks", "Requests that were sent in panic mode", |counters| &counters.panic_picks),
-            (
-                "split_ignored",
-                "Requests that were sent while no version with a share could serve",
-                |counters| &counters.split_ignored,
-            ),
-            (
-                "retries_over_budget",
-                "Retries that were not made because the retry budget was empty",
-                |counters| &counters.retries_over_budget,
-            ),
-        ];
-        for (name, help, count) in counters {
+        let mut total = |name: &str, help: &str, count: ListenerSum| -> fmt::Result {
             let mut metric = counter(encoder, name, help)?;
             for (index, listener) in self.listeners.iter().enumerate() {
                 add(&mut metric, &base(listener), self.sum(index, |counters| count(counters).get()))?;
             }
-        }
+            Ok(())
+        };
+        total("connections", "Client connections", |counters| &counters.connections_opened)?;
+        let help = "Idle client connections that were closed to make room for others";
+        total("evicted_connections", help, |counters| &counters.connections_evicted)?;
+        let help = "Requests whose client closed the connection before the response";
+        total("abandoned_requests", help, |counters| &counters.abandoned)?;
+        let help = "Connections that could not be accepted";
+        total("accept_errors", help, |counters| &counters.accept_errors)?;
+        let help = "Connections without a valid PROXY header from a trusted proxy";
+        total("proxy_protocol_errors", help, |counters| &counters.proxy_protocol_errors)?;
+        let help = "HTTP/2 streams beyond the limit of a worker";
+        total("http2_refused_streams", help, |counters| &counters.http2_streams_refused)?;
+        let help = "HTTP/2 connections closed for too many resets, headers or empty frames";
+        total("http2_floods", help, |counters| &counters.http2_floods)?;
+        let help = "HTTP/2 requests rejected for an invalid URL, header or frame";
+        total("http2_malformed_requests", help, |counters| &counters.http2_malformed)?;
+        let help = "Connections to nodes";
+        total("upstream_connections", help, |counters| &counters.upstream_connections_opened)?;
+        let help = "Requests over connections that were already open";
+        total("upstream_reuses", help, |counters| &counters.upstream_connections_reused)?;
+        total("panic_picks", "Requests that were sent in panic mode", |counters| &counters.panic_picks)?;
+        let help = "Requests that were sent while no version with a share could serve";
+        total("split_ignored", help, |counters| &counters.split_ignored)?;
+        let help = "Retries that were not made because the retry budget was empty";
+        total("retries_over_budget", help, |counters| &counters.retries_over_budget)?;
+
         let gauges: [(&str, &str, ListenerSum, ListenerSum); 2] = [
             (
                 "active_connections",
@@ -198,27 +176,20 @@ impl Sources {
 
         let shared = self.router.tables(|_| true);
         let tables: Vec<_> = shared.iter().map(|(name, table)| (name.as_str(), table.load_full())).collect();
-        let mut metric = gauge(encoder, "routable_nodes", "Nodes that get requests")?;
-        for (name, table) in &tables {
-            set(&mut metric, &[("namespace", *name)], table.endpoints().count() as u64)?;
-        }
-        let mut metric = gauge(encoder, "ejected_nodes", "Nodes that outlier detection has ejected")?;
-        for (name, table) in &tables {
-            set(&mut metric, &[("namespace", *name)], table.ejected as u64)?;
-        }
-        let mut metric =
-            gauge(encoder, "panic", "1: too few nodes are healthy, and unhealthy ones get requests, too")?;
-        for (name, table) in &tables {
-            set(&mut metric, &[("namespace", *name)], u64::from(table.serving == Serving::Panic))?;
-        }
-        let mut metric = gauge(
-            encoder,
-            "table_revision",
-            "Revision of the registry that the routing table was built from",
-        )?;
-        for (name, table) in &tables {
-            set(&mut metric, &[("namespace", *name)], table.revision.0)?;
-        }
+        let mut by_namespace = |name: &str, help: &str, value: TableValue| -> fmt::Result {
+            let mut metric = gauge(encoder, name, help)?;
+            tables
+                .iter()
+                .try_for_each(|(name, table)| set(&mut metric, &[("namespace", *name)], value(table)))
+        };
+        by_namespace("routable_nodes", "Nodes that get requests", |table| table.endpoints().count() as u64)?;
+        let help = "Nodes that outlier detection has ejected";
+        by_namespace("ejected_nodes", help, |table| table.ejected as u64)?;
+        let help = "1: too few nodes are healthy, and unhealthy ones get requests, too";
+        by_namespace("panic", help, |table| u64::from(table.serving == Serving::Panic))?;
+        let help = "Revision of the registry that the routing table was built from";
+        by_namespace("table_revision", help, |table| table.revision.0)?;
+
         let mut metric = counter(encoder, "health_checks", "Health checks by result")?;
         add(&mut metric, &[("result", "good")], self.health.good.get())?;
         add(&mut metric, &[("result", "bad")], self.health.bad.get())
@@ -266,25 +237,15 @@ impl Sources {
 
     fn feed(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let report = self.feed.report();
-        single(
-            encoder,
-            "feed_connected",
-            "1: the gateway is connected to a member",
-            u64::from(report.member.is_some()),
-        )?;
-        single(encoder, "feed_from_leader", "1: that member is the leader", u64::from(report.is_leader))?;
-        single(
-            encoder,
-            "stale",
-            "1: the known state of the registry may be out of date",
-            u64::from(report.is_stale()),
-        )?;
-        single(
-            encoder,
-            "from_cache",
-            "1: the known state of the registry comes from the cache",
-            u64::from(report.from_cache),
-        )?;
+        let flags = [
+            ("feed_connected", "1: the gateway is connected to a member", report.member.is_some()),
+            ("feed_from_leader", "1: that member is the leader", report.is_leader),
+            ("stale", "1: the known state of the registry may be out of date", report.is_stale()),
+            ("from_cache", "1: the known state of the registry comes from the cache", report.from_cache),
+        ];
+        for (name, help, is_set) in flags {
+            single(encoder, name, help, u64::from(is_set))?;
+        }
         if let Some(age) = report.age {
             let help = "Time since the last event of the registry";
             let mut metric =
