@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::nodes::check_history::CheckResult;
 use super::nodes::check_schedule::{CheckId, DueCheck};
+use super::nodes::endpoint::EndpointSignals;
 use super::registry_view::{ApplyError, RegistryView, Touched, TouchedNodes, ViewCopy};
 use super::resource_view::{Decoded, ResourceChange};
 use super::restricted_paths::RestrictedPaths;
@@ -64,8 +65,7 @@ pub(crate) struct Router {
     endpoint_removed: watch::Sender<()>,
     /// Notified when the registry's state has changed.
     registry_changed: watch::Sender<()>,
-    reachability_changed: Arc<Notify>,
-    error_counted: Arc<Notify>,
+    signals: Arc<EndpointSignals>,
     /// Notified when a draining node begins to serve, or the served namespaces may have changed.
     pub(crate) report_due: Notify,
     /// Notified at each new [`LocalStop`].
@@ -101,8 +101,7 @@ impl Router {
             routes: None,
             follows_all_namespaces: false,
             certificates: watch::Sender::default(),
-            reachability_changed: namespaces.shared.endpoints.reachability_changed(),
-            error_counted: namespaces.shared.endpoints.error_counted(),
+            signals: Arc::clone(&namespaces.shared.endpoints.signals),
             report_due: Notify::new(),
             canary_stopped: Notify::new(),
             state: Mutex::new(State {
@@ -302,7 +301,7 @@ impl Router {
     /// Waits until requests have found an endpoint unreachable, or reachable again. Only one task may wait;
     /// it must then call [`Router::update_reachability`].
     pub(crate) async fn reachability_changed(&self) {
-        self.reachability_changed.notified().await;
+        self.signals.reachability_changed.notified().await;
     }
 
     /// Reads the state of all endpoints.
@@ -315,7 +314,7 @@ impl Router {
     /// Waits until a node has returned a 5xx response since the last call. Only one task may wait; it must then call
     /// [`Router::detect_outliers`].
     pub(crate) async fn error_counted(&self) {
-        self.error_counted.notified().await;
+        self.signals.error_counted.notified().await;
     }
 
     /// Ejects the nodes that fail while their siblings succeed. Returns the number of nodes that were examined.

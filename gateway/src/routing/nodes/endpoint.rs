@@ -140,6 +140,15 @@ impl Drop for InFlight {
     }
 }
 
+/// Shared by all endpoints. Each signal wakes only one waiting task.
+#[derive(Debug, Default)]
+pub(in crate::routing) struct EndpointSignals {
+    /// Notified when [`Endpoint::reachability`] changes.
+    pub(in crate::routing) reachability_changed: Notify,
+    /// Notified at each 5xx response.
+    pub(in crate::routing) error_counted: Notify,
+}
+
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(crate) id: EndpointId,
@@ -158,10 +167,7 @@ pub(crate) struct Endpoint {
     /// Counts the requests without a response and the checks without a connection since the last success.
     /// From [`UNRESPONSIVE`] on, the endpoint gets requests only if no other node can serve.
     failures: AtomicU32,
-    /// Notified when [`Endpoint::reachability`] changes.
-    reachability_changed: Arc<Notify>,
-    /// Notified at each 5xx response.
-    error_counted: Arc<Notify>,
+    signals: Arc<EndpointSignals>,
 }
 
 impl Endpoint {
@@ -209,7 +215,7 @@ impl Endpoint {
             self.counters[worker].successes.increment();
         } else {
             self.counters[worker].errors.increment();
-            self.error_counted.notify_one();
+            self.signals.error_counted.notify_one();
         }
     }
 
@@ -233,7 +239,7 @@ impl Endpoint {
     #[cold]
     fn reset_failures(&self) {
         if self.failures.swap(0, Ordering::Relaxed) >= UNRESPONSIVE {
-            self.reachability_changed.notify_one();
+            self.signals.reachability_changed.notify_one();
         }
     }
 
@@ -261,31 +267,29 @@ impl Endpoint {
 
     fn mark(&self, mark: u32) {
         if self.failures.fetch_or(mark, Ordering::Relaxed) < mark {
-            self.reachability_changed.notify_one();
+            self.signals.reachability_changed.notify_one();
         }
     }
 
     /// Returns the number of requests and tunnels in flight, of all workers.
     pub(in crate::routing) fn in_flight(&self) -> u64 {
-        let sum = |counter: fn(&EndpointCounters) -> &Counter| -> u64 {
-            self.counters.iter().map(|counters| counter(counters).get()).sum()
-        };
         // In this order, a request that begins or ends meanwhile is counted rather than missed.
-        let ended = sum(|counters| &counters.ended);
+        let ended = self.sum(|counters| &counters.ended);
         std::sync::atomic::fence(Ordering::SeqCst);
-        sum(|counters| &counters.begun).saturating_sub(ended)
+        self.sum(|counters| &counters.begun).saturating_sub(ended)
     }
 
     /// Returns the requests, failures and errors of all workers.
     pub(crate) fn totals(&self) -> [u64; 3] {
-        let sum = |counter: fn(&EndpointCounters) -> &Counter| {
-            self.counters.iter().map(|counters| counter(counters).get()).sum()
-        };
         [
-            sum(|counters| &counters.requests),
-            sum(|counters| &counters.failures),
-            sum(|counters| &counters.errors),
+            self.sum(|counters| &counters.requests),
+            self.sum(|counters| &counters.failures),
+            self.sum(|counters| &counters.errors),
         ]
+    }
+
+    fn sum(&self, counter: fn(&EndpointCounters) -> &Counter) -> u64 {
+        self.counters.iter().map(|counters| counter(counters).get()).sum()
     }
 }
 
@@ -310,29 +314,12 @@ pub(crate) struct Endpoints {
     by_address: HashMap<NamespacedAddress, Vec<(Arc<Endpoint>, usize)>>,
     next_id: u64,
     workers: usize,
-    reachability_changed: Arc<Notify>,
-    error_counted: Arc<Notify>,
+    pub(in crate::routing) signals: Arc<EndpointSignals>,
 }
 
 impl Endpoints {
     pub(crate) fn new(workers: usize) -> Self {
-        Self {
-            by_address: HashMap::new(),
-            next_id: 0,
-            workers,
-            reachability_changed: Arc::default(),
-            error_counted: Arc::default(),
-        }
-    }
-
-    /// Notified when an endpoint has become unreachable or reachable. Wakes only one waiting task.
-    pub(in crate::routing) fn reachability_changed(&self) -> Arc<Notify> {
-        Arc::clone(&self.reachability_changed)
-    }
-
-    /// Notified when an endpoint has returned a 5xx response. Wakes only one waiting task.
-    pub(in crate::routing) fn error_counted(&self) -> Arc<Notify> {
-        Arc::clone(&self.error_counted)
+        Self { by_address: HashMap::new(), next_id: 0, workers, signals: Arc::default() }
     }
 
     /// Returns the endpoint of a new node. All nodes with the same namespace, address and transport share it.
@@ -366,8 +353,7 @@ impl Endpoints {
             counters,
             tables: AtomicU32::new(0),
             failures: AtomicU32::new(0),
-            reachability_changed: Arc::clone(&self.reachability_changed),
-            error_counted: Arc::clone(&self.error_counted),
+            signals: Arc::clone(&self.signals),
         });
         self.next_id += 1;
         known.push((Arc::clone(&endpoint), 1));
