@@ -326,27 +326,20 @@ impl RegistryView {
 
     /// Checks before the event is applied that each of its nodes will find its namespace.
     fn check_namespaces(&self, event: &ChangeEvent) -> Result<(), ApplyError> {
-        let mut put: BTreeSet<&NamespaceName> = BTreeSet::new();
-        let mut deleted: BTreeSet<&NamespaceName> = BTreeSet::new();
+        let mut seen = BTreeMap::new();
         for change in &event.changes {
+            let name = change.namespace();
+            let exists = seen.entry(name).or_insert_with(|| self.namespaces.contains_key(name));
             match change {
-                Change::NamespacePut { namespace } => {
-                    put.insert(&namespace.name);
-                    deleted.remove(&namespace.name);
+                Change::NamespacePut { .. } => *exists = true,
+                Change::NamespaceDeleted { .. } => *exists = false,
+                Change::NodePut { .. } if !*exists => {
+                    return Err(ApplyError::UnknownNamespace {
+                        found: event.revision,
+                        namespace: name.clone(),
+                    });
                 }
-                Change::NamespaceDeleted { name, .. } => {
-                    put.remove(name);
-                    deleted.insert(name);
-                }
-                Change::NodePut { node, .. } => {
-                    let is_known = put.contains(&node.ns)
-                        || (self.namespaces.contains_key(&node.ns) && !deleted.contains(&node.ns));
-                    if !is_known {
-                        let namespace = node.ns.clone();
-                        return Err(ApplyError::UnknownNamespace { found: event.revision, namespace });
-                    }
-                }
-                Change::NodeDeleted { .. } => {}
+                Change::NodePut { .. } | Change::NodeDeleted { .. } => {}
             }
         }
         Ok(())
