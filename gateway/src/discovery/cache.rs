@@ -56,10 +56,6 @@ pub(crate) fn load(path: &Path) -> Result<Option<Cached>, CacheError> {
     FORMAT.load(path)
 }
 
-fn store(path: &Path, cached: &Cached) -> Result<(), CacheError> {
-    FORMAT.store(path, cached)
-}
-
 /// Writes the cache after each change of the registry's state, with pauses; immediately after a local stop of a canary; and once
 /// more when `stop` is cancelled. Only this task writes the file, because two writes at the same time would damage it.
 pub(crate) async fn write_on_change(
@@ -100,26 +96,21 @@ async fn write(path: &Path, router: &Arc<Router>, status: &FeedStatus) -> bool {
     let (target, router) = (path.to_owned(), Arc::clone(router));
     let stored = tokio::task::spawn_blocking(move || {
         let local_stops = router.local_stops();
-        match router.copy() {
-            Some(copy) => {
-                let followed = router.fixed_namespaces();
-                store(
-                    &target,
-                    &Cached {
-                        saved_at: wall_clock_now(),
-                        followed,
-                        has_routes: router.routes().is_some(),
-                        has_all_namespaces: router.follows_all_namespaces(),
-                        snapshot: copy.into_snapshot(),
-                        release: RELEASE.to_owned(),
-                        local_stops,
-                    },
-                )
-            }
-            None if local_stops.is_empty() => Ok(()),
+        let cached = match router.copy() {
+            Some(copy) => Some(Cached {
+                saved_at: wall_clock_now(),
+                followed: router.fixed_namespaces(),
+                has_routes: router.routes().is_some(),
+                has_all_namespaces: router.follows_all_namespaces(),
+                snapshot: copy.into_snapshot(),
+                release: RELEASE.to_owned(),
+                local_stops,
+            }),
+            None if local_stops.is_empty() => None,
             // An incomplete state must not be cached, but a stop must be.
-            None => load(&target)?.map_or(Ok(()), |cached| store(&target, &Cached { local_stops, ..cached })),
-        }
+            None => load(&target)?.map(|cached| Cached { local_stops, ..cached }),
+        };
+        cached.map_or(Ok(()), |cached| FORMAT.store(&target, &cached))
     });
     match stored.await {
         Ok(Ok(())) => {
@@ -165,7 +156,7 @@ mod tests {
         let path = directory.path().join("cache");
         assert!(load(&path).unwrap().is_none());
         fs::write(&path, "something else").unwrap();
-        store(&path, &cached()).unwrap();
+        FORMAT.store(&path, &cached()).unwrap();
         assert_eq!(load(&path).unwrap(), Some(cached()));
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1, "no temporary file is left");
     }
@@ -186,7 +177,7 @@ mod tests {
     fn a_cache_with_a_damaged_or_missing_byte_is_not_used() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cache");
-        store(&path, &cached()).unwrap();
+        FORMAT.store(&path, &cached()).unwrap();
         let whole = fs::read(&path).unwrap();
         for index in 0..whole.len() {
             let mut damaged = whole.clone();
