@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kenger_sdk::Client;
 use kenger_types::ErrorCode;
-use kenger_types::certificate::{CertificateKey, Fingerprint};
+use kenger_types::certificate::Fingerprint;
 use tokio::time::{Instant, sleep};
 
 use super::index::Key;
@@ -77,25 +77,16 @@ async fn fetch(client: &Client, missing: &[Fingerprint]) -> (Vec<Arc<Key>>, Opti
     };
 
     // Checking thousands of RSA keys takes long enough to delay the feed.
-    let (keys, error) = tokio::task::spawn_blocking(|| parse(received)).await.unwrap_or_default();
+    let parse = move || received.into_iter().map(Key::parse).collect::<Vec<_>>();
+    let parsed = tokio::task::spawn_blocking(parse).await.unwrap_or_default();
+
+    // One unusable key does not hold back the others.
+    let keys: Vec<_> = parsed.iter().flatten().cloned().collect();
     let absent = missing.iter().find(|wanted| keys.iter().all(|key| key.pem.fingerprint != **wanted));
-    let message = error.or_else(|| {
+    let message = parsed.into_iter().rev().find_map(Result::err).or_else(|| {
         Some(format!("the registry has no key for certificate {}; see `kengerctl cert list`", absent?))
     });
     (keys, message.map(|message| FetchError { message, cause: Cause::NoKey }))
-}
-
-/// One unusable key does not hold back the others.
-fn parse(received: Vec<CertificateKey>) -> (Vec<Arc<Key>>, Option<String>) {
-    let mut keys = Vec::new();
-    let mut last_error = None;
-    for pem in received {
-        match Key::parse(pem) {
-            Ok(key) => keys.push(key),
-            Err(error) => last_error = Some(error),
-        }
-    }
-    (keys, last_error)
 }
 
 fn log(fetched: usize, error: Option<&FetchError>) {
