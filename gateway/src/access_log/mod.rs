@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 pub(crate) use self::entry::Entry;
 use self::entry::Formatter;
-pub(crate) use self::writer::{AccessLog, DroppedLines, Sender};
+pub(crate) use self::writer::{AccessLog, Sender};
 use crate::clock::wall_clock_now;
 
 /// A batch is sent to the writer at this size, or this long after its first line.

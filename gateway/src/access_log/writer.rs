@@ -23,10 +23,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Addresses and paths of clients are not for all users of the machine.
 const FILE_MODE: u32 = 0o640;
 
-/// Counts the lines that were not written.
-#[derive(Debug, Default)]
-pub(crate) struct DroppedLines(AtomicU64);
-
 #[derive(Debug)]
 pub(crate) struct AccessLog {
     pub(crate) sender: Sender,
@@ -36,7 +32,8 @@ pub(crate) struct AccessLog {
 #[derive(Debug, Clone)]
 pub(crate) struct Sender {
     pub(super) config: AccessLogConfig,
-    pub(crate) dropped: Arc<DroppedLines>,
+    /// Counts the lines that were not written.
+    pub(crate) dropped: Arc<AtomicU64>,
     /// Has a permit for each byte that the queue may still take.
     room: Arc<Semaphore>,
     batches: mpsc::Sender<Batch>,
@@ -48,16 +45,6 @@ struct Output {
     file: File,
     /// `None` for standard output.
     path: Option<PathBuf>,
-}
-
-impl DroppedLines {
-    pub(crate) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    fn add(&self, lines: &[u8]) {
-        self.0.fetch_add(memchr::memchr_iter(b'\n', lines).count() as u64, Ordering::Relaxed);
-    }
 }
 
 impl AccessLog {
@@ -93,7 +80,7 @@ impl Sender {
         match Arc::clone(&self.room).try_acquire_many_owned(bytes) {
             // The thread ends only after all senders.
             Ok(permit) => drop(self.batches.send((batch, permit))),
-            Err(_) => self.dropped.add(&batch),
+            Err(_) => count_lines(&self.dropped, &batch),
         }
     }
 }
@@ -118,11 +105,11 @@ impl Output {
         }
     }
 
-    fn write_batches(mut self, queue: &Receiver<Batch>, dropped: &DroppedLines) {
+    fn write_batches(mut self, queue: &Receiver<Batch>, dropped: &AtomicU64) {
         for (batch, _permit) in queue {
             let mut rest = &batch[..];
             if let Err(error) = self.write(&mut rest) {
-                dropped.add(rest);
+                count_lines(dropped, rest);
                 tracing::warn!(target: THROTTLED, %error, "cannot write the access log; dropping lines");
             }
         }
@@ -159,6 +146,10 @@ impl Output {
             }
         }
     }
+}
+
+fn count_lines(counter: &AtomicU64, lines: &[u8]) {
+    counter.fetch_add(memchr::memchr_iter(b'\n', lines).count() as u64, Ordering::Relaxed);
 }
 
 /// Fails instead of blocking if the path is a named pipe without a reader.

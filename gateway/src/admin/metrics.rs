@@ -4,6 +4,7 @@ mod tls;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use kenger_types::exposition::prometheus_text;
@@ -163,7 +164,7 @@ impl Sources {
             "access_log_dropped_lines",
             "Lines that the output was too slow for, or rejected",
         )?;
-        ConstCounter::new(dropped.get()).encode(metric)
+        ConstCounter::new(dropped.load(Relaxed)).encode(metric)
     }
 
     fn tables(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

@@ -1,11 +1,11 @@
 //! The parts of the gateway that the admin API reads.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use tokio_util::sync::CancellationToken;
 
 use super::registry_api::RegistryApi;
-use crate::access_log::DroppedLines;
 use crate::certificates::CertificateStore;
 use crate::config::{Config, ListenerConfig};
 use crate::discovery::FeedStatus;
@@ -52,5 +52,5 @@ pub(crate) struct Sources {
     /// Present if there are HTTPS listeners.
     pub(crate) certificates: Option<Arc<CertificateStore>>,
     /// Present if there is an access log.
-    pub(crate) dropped_log_lines: Option<Arc<DroppedLines>>,
+    pub(crate) dropped_log_lines: Option<Arc<AtomicU64>>,
 }
