@@ -1,12 +1,11 @@
 //! Keeps the last known state of the registry in a file, so that a gateway can start without the registry.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::feed::{FeedExtension, SnapshotEvent};
-use kenger_types::{Extended, NamespaceName, Timestamp};
+use kenger_types::{Extended, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -15,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::status::FeedStatus;
 use crate::cache_file::{CacheError, Format};
 use crate::clock::wall_clock_now;
-use crate::routing::{LocalStop, Router};
+use crate::routing::{CacheScope, LocalStop, Router};
 
 const FORMAT: Format = Format { name: "kenger-gateway-cache 1" };
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -32,16 +31,8 @@ const PAUSE_PER_WRITE_TIME: u32 = 20;
 pub(crate) struct Cached {
     /// The wall-clock time of the write. Only used to display the age of the cache.
     pub(crate) saved_at: Timestamp,
-    /// The namespaces that the gateway followed. The snapshot does not show whether others exist. Empty in files of releases
-    /// 0.1 and 0.2: they may have no splits, but weights that express them, so that the gateway needs a new snapshot.
-    #[serde(default, rename = "followed_with_splits")]
-    pub(crate) followed: BTreeSet<NamespaceName>,
-    /// The gateway followed routes. Since release 0.4.
-    #[serde(default)]
-    pub(crate) has_routes: bool,
-    /// The gateway followed all namespaces, for routes or for DNS. Since release 0.4.
-    #[serde(default)]
-    pub(crate) has_all_namespaces: bool,
+    #[serde(flatten)]
+    pub(crate) scope: CacheScope,
     pub(crate) snapshot: Extended<SnapshotEvent, FeedExtension>,
     /// The release that wrote the snapshot; empty before 0.4. Another release may have dropped extensions that it does not know.
     #[serde(default)]
@@ -99,9 +90,11 @@ async fn write(path: &Path, router: &Arc<Router>, status: &FeedStatus) -> bool {
         let cached = match router.copy() {
             Some(copy) => Some(Cached {
                 saved_at: wall_clock_now(),
-                followed: router.fixed_namespaces(),
-                has_routes: router.routes().is_some(),
-                has_all_namespaces: router.follows_all_namespaces(),
+                scope: CacheScope {
+                    namespaces: router.fixed_namespaces(),
+                    has_routes: router.routes().is_some(),
+                    has_all_namespaces: router.follows_all_namespaces(),
+                },
                 snapshot: copy.into_snapshot(),
                 release: RELEASE.to_owned(),
                 local_stops,
@@ -135,13 +128,10 @@ mod tests {
 
     fn cached() -> Cached {
         let snapshot = snapshot(10, &["demo"], vec![node("demo", 1, 100)]).into();
-        let followed = BTreeSet::from(["demo".parse().unwrap()]);
         Cached {
             saved_at: Timestamp::from_unix_ms(1_234),
             release: String::new(),
-            followed,
-            has_routes: false,
-            has_all_namespaces: false,
+            scope: CacheScope { namespaces: ["demo".parse().unwrap()].into(), ..CacheScope::default() },
             snapshot,
             local_stops: vec![LocalStop::new(
                 kenger_types::Revision(9),
@@ -170,7 +160,7 @@ mod tests {
         body.as_object_mut().unwrap().remove("has_routes").unwrap();
         body.as_object_mut().unwrap().remove("has_all_namespaces").unwrap();
         let read: Cached = serde_json::from_value(body).unwrap();
-        assert_eq!(read, Cached { followed: BTreeSet::new(), local_stops: Vec::new(), ..cached() });
+        assert_eq!(read, Cached { scope: CacheScope::default(), local_stops: Vec::new(), ..cached() });
     }
 
     #[test]

@@ -22,7 +22,7 @@ use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, R
 use tokio::time::Instant;
 
 use crate::clock::wall_clock_now;
-use crate::routing::{CacheScope, FeedUpdate, Router, decode_policy};
+use crate::routing::{FeedUpdate, Router, decode_policy};
 use cache::Cached;
 pub(crate) use status::FeedStatus;
 
@@ -53,19 +53,12 @@ pub(crate) async fn load_local_stops(file: PathBuf, router: &Router) {
 }
 
 fn restore(cached: Cached, file: &Path, router: &Router, status: &FeedStatus) {
-    let Cached { saved_at, followed, has_routes, has_all_namespaces, snapshot, release, local_stops } =
-        cached;
-    let scope = CacheScope {
-        namespaces: followed,
-        has_routes,
-        has_all_namespaces,
-        is_same_release: release == cache::RELEASE,
-    };
+    let Cached { saved_at, scope, snapshot, release, local_stops } = cached;
     warn_of_unreadable_resources(&snapshot.extension);
 
     let age_ms = wall_clock_now().unix_ms().saturating_sub(saved_at.unix_ms());
     let (revision, cluster_id) = (snapshot.revision, snapshot.cluster_id);
-    if let Err(error) = router.restore(snapshot, &scope) {
+    if let Err(error) = router.restore(snapshot, &scope, release == cache::RELEASE) {
         return tracing::warn!(file = %file.display(), %error, "the cache cannot be used");
     }
     router.stop_canaries(&local_stops);

@@ -11,6 +11,7 @@ use kenger_types::feed::{ChangeEvent, FeedExtension, SnapshotEvent};
 use kenger_types::resource::{Kind, Resource};
 use kenger_types::route::{GroupName, Route};
 use kenger_types::{ClusterId, Extended, FeedDigest, NamespaceName, Revision};
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -43,15 +44,19 @@ pub(crate) enum FeedUpdate {
     Reached(Revision, Option<FeedDigest>),
 }
 
-/// What the gateway that wrote a cache has followed.
-#[derive(Debug)]
+/// What the gateway that wrote a cache has followed. Part of the cache file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CacheScope {
+    /// The namespaces that the gateway followed. The snapshot does not show whether others exist. Empty in files of releases
+    /// 0.1 and 0.2: they may have no splits, but weights that express them, so that the gateway needs a new snapshot.
+    #[serde(default, rename = "followed_with_splits")]
     pub(crate) namespaces: BTreeSet<NamespaceName>,
-    /// Also routes, and therefore all namespaces.
+    /// The gateway followed routes, and therefore all namespaces. Since release 0.4.
+    #[serde(default)]
     pub(crate) has_routes: bool,
+    /// The gateway followed all namespaces, for routes or for DNS. Since release 0.4.
+    #[serde(default)]
     pub(crate) has_all_namespaces: bool,
-    /// Another release may have dropped extensions that it does not know.
-    pub(crate) is_same_release: bool,
 }
 
 #[derive(Debug)]
@@ -206,13 +211,14 @@ impl Router {
         &self,
         snapshot: Extended<SnapshotEvent, FeedExtension>,
         scope: &CacheScope,
+        is_same_release: bool,
     ) -> Result<(), ApplyError> {
         self.apply([FeedUpdate::Snapshot(snapshot)])?;
 
         let mut state = self.lock();
         let State { view, namespaces, is_partial, lacks_namespaces, .. } = &mut *state;
         *lacks_namespaces = !scope.has_all_namespaces;
-        *is_partial = !scope.is_same_release
+        *is_partial = !is_same_release
             || scope.has_routes != self.routes.is_some()
             || scope.has_all_namespaces != self.follows_all_namespaces;
         if scope.has_routes {

@@ -86,9 +86,8 @@ async fn fields_and_values_of_later_releases_are_ignored_but_cached() {
         namespaces: [demo()].into(),
         has_routes: false,
         has_all_namespaces: false,
-        is_same_release: true,
     };
-    restarted.restore(cached, &scope).unwrap();
+    restarted.restore(cached, &scope, true).unwrap();
     for router in [&sim.router, &restarted] {
         assert_eq!(json!(*router.table(&demo()).unwrap().load().policy), json!({"health": {"rise": 7}}));
     }
