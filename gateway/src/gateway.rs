@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access_log::AccessLog;
-use crate::admin::{self, Admin, AdminLimits, RegistryApi, Sources};
+use crate::admin::{self, Admin, RegistryApi, Sources};
 use crate::certificates::{self, fetch_keys, wait_for_keys};
 use crate::config::{Config, RegistryConfig};
 use crate::dial::Dialer;
@@ -176,10 +176,8 @@ impl Gateway {
         let cache_file = config.cache_file.clone();
         let shutdown = stop_admin.clone().cancelled_owned();
         let admin_listener = tokio::net::TcpListener::from_std(admin_listener).map_err(RunError::Worker)?;
-        let limits = AdminLimits::new(reserved_files);
-        let registry = RegistryApi::new(client, Arc::clone(&feed), admin, limits.registry_requests_max)
-            .with_default_token(config.adapter_token.clone());
-        let api = Arc::new(Admin { config, sources, registry, limits, stop: leaving.clone() });
+        let registry = RegistryApi::new(client, Arc::clone(&feed), &config, reserved_files);
+        let api = Arc::new(Admin { config, sources, registry, reserved_files, stop: leaving.clone() });
         spawn(&mut tasks, "the admin API", admin::serve(api, admin_listener, shutdown));
         let has_predecessor = predecessor.is_some();
         if let Some(predecessor) = predecessor {

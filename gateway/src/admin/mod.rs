@@ -33,7 +33,7 @@ use tokio::time::Instant;
 use metrics::expose;
 use registry_api::MemberBody;
 pub(crate) use registry_api::RegistryApi;
-pub(crate) use state::{Admin, AdminLimits, Sources};
+pub(crate) use state::{Admin, Sources};
 
 /// Longest wait for the head of a request. Also limits how long an idle connection is kept.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -61,7 +61,7 @@ pub(crate) async fn serve(admin: Arc<Admin>, listener: TcpListener, shutdown: im
             accepted = listener.accept() => accepted,
         };
         while connections.try_join_next().is_some() {}
-        make_room(&mut open, admin.limits.connections_max);
+        make_room(&mut open, admin.reserved_files / 2);
         let Ok((stream, client)) = accepted else {
             tokio::time::sleep(ACCEPT_RETRY_WAIT).await;
             continue;

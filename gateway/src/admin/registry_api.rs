@@ -7,7 +7,7 @@
 //! which lists the client in `tls status` and rejects it under `tls require`.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,7 +36,7 @@ use tokio::time::{sleep, timeout};
 
 use super::adapters;
 use super::member_pool::{Caller, MemberConnection, MemberPool};
-use crate::config::DefaultToken;
+use crate::config::{Config, DefaultToken};
 use crate::discovery::FeedStatus;
 
 /// Larger bodies need one of a few places, because clients without a token can send them, too.
@@ -116,8 +116,9 @@ enum Failure {
 }
 
 impl RegistryApi {
-    /// `admin` is the address that clients connect to.
-    pub(crate) fn new(client: Client, feed: Arc<FeedStatus>, admin: SocketAddr, requests_max: usize) -> Self {
+    pub(crate) fn new(client: Client, feed: Arc<FeedStatus>, config: &Config, reserved_files: usize) -> Self {
+        // Includes streams. Each request needs a connection to a member, too, and half as many are kept idle.
+        let requests_max = reserved_files / 8;
         Self {
             pool: MemberPool::start(client.clone(), requests_max / 2),
             client,
@@ -126,13 +127,9 @@ impl RegistryApi {
             stream_places: Arc::new(Semaphore::new(requests_max / 2)),
             watches: Arc::new(Semaphore::new(crate::open_files::watches_max())),
             large_bodies: Semaphore::new(LARGE_BODIES_MAX),
-            is_local: admin.ip().is_loopback(),
-            default_token: None,
+            is_local: config.admin.ip().is_loopback(),
+            default_token: config.adapter_token.clone(),
         }
-    }
-
-    pub(crate) fn with_default_token(self, default_token: Option<DefaultToken>) -> Self {
-        Self { default_token, ..self }
     }
 
     /// Returns true if the registry serves this path: its API for services, its adapters, and its dashboard.

@@ -18,26 +18,11 @@ pub(crate) struct Admin {
     pub(crate) config: Config,
     pub(crate) sources: Sources,
     pub(crate) registry: RegistryApi,
-    pub(crate) limits: AdminLimits,
+    /// Files for other things than traffic. The admin API uses at most thirteen sixteenths of them. Otherwise its
+    /// clients, who need no token, could take the files that traffic needs.
+    pub(crate) reserved_files: usize,
     /// Cancelled when the gateway begins to stop.
     pub(crate) stop: CancellationToken,
-}
-
-/// Limits of the admin API. Otherwise its clients, who need no token, could take the files that traffic needs.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct AdminLimits {
-    /// Excludes the connections with a request for the registry.
-    pub(super) connections_max: usize,
-    /// Most requests for the registry at the same time, streams included. Each needs a connection to a member, too.
-    /// Up to half as many further connections are kept idle.
-    pub(crate) registry_requests_max: usize,
-}
-
-impl AdminLimits {
-    /// Uses thirteen sixteenths of the files that are reserved for other things than traffic.
-    pub(crate) fn new(reserved_files: usize) -> Self {
-        Self { connections_max: reserved_files / 2, registry_requests_max: reserved_files / 8 }
-    }
 }
 
 #[derive(Debug, Clone)]
