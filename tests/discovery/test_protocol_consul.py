@@ -260,6 +260,7 @@ def test_kv_lists_and_deletes_by_prefix(cluster):
     assert [pair["Key"] for pair in client.get("kv/tree/", recurse="").json] == keys
     for spelling in ["separator", "seperator"]:
         assert client.get("kv/tree/", keys="", **{spelling: "/"}).json == ["tree/", "tree/a", "tree/b/"]
+    assert client.delete("kv//", recurse="").status == 400
     assert client.delete("kv/tree/", recurse="").json is True
     assert client.get("kv/tree", keys="").json == ["trees"]
     assert client.get("kv/tree/", recurse="")[:2] == (404, b"")
@@ -364,6 +365,7 @@ def test_writers_to_several_data_centers_are_a_problem_until_this_one_is_named(t
             assert (reply.status, b"No path to datacenter" in reply.body) == (500, True)
         assert client.get("kv/db", raw="", dc="east").body == client.get("kv/db", raw="").body == b"kept"
         assert client.get("status/leader", dc="west").status == 500
+        assert client.get("catalog/datacenters", dc="west").json == ["east"]
         assert client.get("agent/self", dc="west").json["Config"]["Datacenter"] == "east"
 
 
@@ -378,6 +380,17 @@ def test_a_repeated_registration_keeps_a_failed_or_expired_check(cluster):
         client.register("pc-keep", port, Check={"TTL": "2h", "Status": "passing"})
     checks = client.get("health/checks/pc-keep").json
     assert [(check["Status"], check["Output"]) for check in checks] == [("critical", "disk full"), ("critical", "")]
+
+
+def test_a_check_that_is_registered_again_on_its_own_keeps_its_status(cluster):
+    client = Client(cluster.api)
+    client.register("pc-again", 1)
+    check = {"Name": "pc-again-disk", "ServiceID": "pc-again-1", "TTL": "1h"}
+    for report, passing in [("fail", []), ("pass", [1])]:
+        assert client.put("agent/check/register", check).status == 200
+        client.put(f"agent/check/{report}/pc-again-disk")
+        assert client.put("agent/check/register", check).status == 200
+        assert client.ports("pc-again", passing=1) == passing
 
 
 def test_a_check_follows_redirects_only_on_its_own_host(cluster):

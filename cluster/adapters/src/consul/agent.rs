@@ -102,9 +102,11 @@ pub(super) async fn add_check(call: &Call<'_>) -> Result<()> {
     if check.serviceid.is_empty() {
         return Err(http::unsupported("checks of machines; set ServiceID"));
     }
-    let mut registration = Registration::of(&find(call, &Key::Service(check.serviceid.clone())).await?.node);
+    let node = find(call, &Key::Service(check.serviceid.clone())).await?.node;
+    let mut registration = Registration::of(&node);
     let default_id = check.name.clone();
     check.add_to(&mut registration, &default_id)?;
+    definition::carry_over(&mut registration, &node, true);
     submit(call, registration).await
 }
 

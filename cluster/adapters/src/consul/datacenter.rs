@@ -20,10 +20,11 @@ impl Datacenter {
         Self { name, last_written: Mutex::default() }
     }
 
-    /// Returns the name for the response. As in Consul, the agent's endpoints are always local.
+    /// Returns the name for the response. As in Consul, some endpoints ignore `dc`.
     pub(super) fn resolve<'a>(&'a self, path: &str, asked: Option<&'a str>) -> Result<&'a str> {
+        let is_local = path.starts_with("agent/") || path == "catalog/datacenters";
         match (self.name.as_deref(), asked) {
-            (Some(own), Some(asked)) if !asked.eq_ignore_ascii_case(own) && !path.starts_with("agent/") => {
+            (Some(own), Some(asked)) if !asked.eq_ignore_ascii_case(own) && !is_local => {
                 let message = format!("No path to datacenter {asked:?}: `dc` must be {own:?}");
                 Err(ApiError { code: 500, ..ApiError::new(ErrorCode::InvalidArgument, message) })
             }

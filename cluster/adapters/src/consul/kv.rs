@@ -36,6 +36,10 @@ pub(super) async fn serve(call: &Call<'_>, head: &Parts, name: &str) -> Result<R
         Method::GET if params.has("recurse") || params.has("keys") => return list(call, &key).await,
         Method::DELETE if params.flag("recurse")? => match cas {
             Some(_) => return Err(ApiError::invalid("cas", "cannot be combined with recurse")),
+            // `kv/$PREFIX/` with an empty variable must not delete everything.
+            None if key.as_str() == PREFIX && !name.is_empty() => {
+                return Err(ApiError::invalid("key", "must not consist of slashes"));
+            }
             None => delete_tree(call, &key).await?,
         },
         _ if key.as_str() == PREFIX => return Err(ApiError::invalid("key", "is required")),
