@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use kenger_types::Share;
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::{Rollout, RolloutState};
-use kenger_types::{Share, rollout_plan};
+use kenger_types::rollout_plan::{self, Checks, StepEstimate};
 
 use super::coverage::Coverage;
 use super::decision::Finding;
@@ -160,19 +161,47 @@ impl Pace<'_> {
         factor * rollout_plan::full_load_seconds(&self.seen.rollout.settings)
     }
 
-    /// Returns the time that the remaining steps take if each has its evidence when it is due.
-    pub(crate) fn seconds_left(&self) -> u32 {
-        let Rollout { step, steps, share, settings, .. } = self.seen.rollout;
+    /// Estimates the time until the rollout is done. `None` if a step needs requests, and there are none.
+    pub(crate) fn seconds_left(&self) -> Option<u32> {
+        let Rollout { step, share, .. } = *self.seen.rollout;
         let ledger = &self.analysis.ledger;
-        let current = self.duration().saturating_sub(ledger.window_seconds());
+        let age = ledger.window_seconds();
         let full_load = self.full_load_duration(&Coverage::new(ledger));
-        if *share == Share::ALL {
-            return current.max(full_load.saturating_sub(self.full_load_seconds));
+        if share == Share::ALL {
+            let bake = self.duration().saturating_sub(age);
+            return Some(bake.max(full_load.saturating_sub(self.full_load_seconds)));
         }
 
-        let last_step = settings.bake_seconds.saturating_sub(rollout_plan::full_load_seconds(settings));
-        let duration = |share| if share < Share::ALL { settings.step_seconds } else { last_step };
-        steps.iter().skip((*step).into()).map(duration).chain([full_load]).fold(current, u32::saturating_add)
+        let plan = self.plan();
+        let (begun, later) = plan.split_at_checked(step.into())?;
+        let for_evidence = match promotion::lack(ledger, self.seen) {
+            Some(Lack::Successes { counted, needed }) if age >= GRACE_SECONDS => {
+                (needed * u64::from(age)).checked_div(counted)?.try_into().ok()?
+            }
+            Some(_) => begun.last().map_or(Some(0), |step| step.seconds)?,
+            None => 0,
+        };
+        let current = self.duration().max(for_evidence).saturating_sub(age);
+        later.iter().try_fold(current.saturating_add(full_load), |sum, step| sum.checked_add(step.seconds?))
+    }
+
+    /// Estimates each step at the current request rate, without the stage at 100%.
+    fn plan(&self) -> Vec<StepEstimate> {
+        let Observation { rollout, options, is_auto, .. } = *self.seen;
+        let checks = match (options.checks.is_empty(), is_auto) {
+            (true, _) => Checks::None,
+            (false, true) => Checks::Auto,
+            (false, false) => Checks::Standard,
+        };
+        let mut settings = rollout.settings.clone();
+        settings.bake_seconds =
+            settings.bake_seconds.saturating_sub(rollout_plan::full_load_seconds(&settings));
+        rollout_plan::estimate(&rollout.steps, &settings, checks, self.requests_per_second())
+    }
+
+    fn requests_per_second(&self) -> f64 {
+        let ledger = &self.analysis.ledger;
+        ledger.total(|account| &account.window).requests() / f64::from(ledger.window_seconds().max(1))
     }
 
     fn advance(&self) -> Finding {
@@ -180,12 +209,7 @@ impl Pace<'_> {
         if rollout.is_last_step() && rollout.share < Share::ALL {
             return Finding::NeedsAllClients;
         }
-
-        let ledger = &self.analysis.ledger;
-        let requests = ledger.total(|account| &account.window).requests();
-        Finding::Complete {
-            rest: rollout_plan::reference_share(requests / f64::from(ledger.window_seconds().max(1))),
-        }
+        Finding::Complete { rest: rollout_plan::reference_share(self.requests_per_second()) }
     }
 
     fn is_due(&self) -> bool {

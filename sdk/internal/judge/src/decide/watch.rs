@@ -118,9 +118,7 @@ impl Watch {
             verdict,
             finding,
             diverted,
-            seconds_left: is_on_course
-                .then(|| self.pace(&seen).seconds_left())
-                .filter(|seconds| *seconds > 0),
+            seconds_left: self.pace(&seen).seconds_left().filter(|seconds| is_on_course && *seconds > 0),
             changed_paths: changed_paths.into_iter().take(StepReport::PATHS_MAX).collect(),
         }
     }

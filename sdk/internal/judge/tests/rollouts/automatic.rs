@@ -61,6 +61,24 @@ fn the_time_left_counts_down_to_the_end() {
 }
 
 #[test]
+fn the_time_left_includes_the_wait_for_evidence() {
+    for (rate, checks) in [(0, vec!["/".parse().unwrap()]), (10, Vec::new())] {
+        let mut world = World::new(rate, Clients::Random, Service::Fast, Defect::None, 1);
+        world.options.checks = checks;
+        world.rollout.steps = "50,100".parse().unwrap();
+        world.rollout.settings.step_seconds = 5;
+        world.rollout.settings.bake_seconds = 10;
+
+        let mut ends = Vec::new();
+        while world.run(7) != Done {
+            ends.push(world.now + world.seconds_left.unwrap());
+        }
+        let is_close = |end: &u32| end.abs_diff(world.now) <= world.now / 3;
+        assert!(ends.len() > 4 && ends.iter().all(is_close), "{ends:?}: {world}");
+    }
+}
+
+#[test]
 fn the_estimate_matches_the_duration() {
     let mut world = quiet_site(200, Defect::None, 1);
     let steps = estimate(&world.rollout.steps, &world.rollout.settings, Checks::Auto, 0.0);
