@@ -352,7 +352,11 @@ mod tests {
             commands.extend(parent.get_subcommands());
             let has = |name: &str| parent.find_subcommand(name).is_some();
             assert_eq!(has("ls"), has("list"), "{parent}");
-            assert_eq!(has("rm"), ["delete", "remove", "revoke", "forget"].into_iter().any(has), "{parent}");
+            assert_eq!(
+                has("rm"),
+                ["delete", "remove", "revoke", "forget", "clear"].into_iter().any(has),
+                "{parent}"
+            );
         }
     }
 

@@ -72,6 +72,8 @@ async fn an_untested_write_is_named_and_is_a_problem_if_it_then_fails() {
     eventually("the rollout starts", async || site.namespace().await["rollout"].is_object()).await;
     let (code, out, err) = site.cluster.ctl("rollout wait shop").await;
     assert!(code == 0 && out.contains("public pages: POST /upload") && err.contains(" left)"), "{out}{err}");
+    let (code, _, err) = site.cluster.ctl("rollout rollback shop").await;
+    assert!(code == 73 && err.contains("split set shop v1"), "{code}: {err}");
 
     let status = async || site.cluster.ctl("cluster status").await.1;
     assert!(!status().await.contains("POST /upload"));

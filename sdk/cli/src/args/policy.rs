@@ -18,13 +18,13 @@ pub(crate) enum PolicyCommand {
     /// Change fields of a namespace's policy
     Set(Box<PolicySetArgs>),
     /// Show the fields that policies set
-    #[command(after_help = "Example: kengerctl policy show web")]
+    #[command(visible_aliases = ["list", "ls"], after_help = "Example: kengerctl policy show web")]
     Show {
         /// Name of the namespace [default: all]
         ns: Option<NamespaceName>,
     },
     /// Remove a namespace's policy
-    #[command(after_help = "Example: kengerctl policy clear web")]
+    #[command(visible_alias = "rm", after_help = "Example: kengerctl policy clear web")]
     Clear {
         /// Name of the namespace
         ns: NamespaceName,

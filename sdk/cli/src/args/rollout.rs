@@ -57,7 +57,7 @@ pub(crate) enum RolloutCommand {
         paths: Vec<String>,
     },
     /// Abort a rollout, and return all traffic to the old version
-    #[command(after_help = "Example: kengerctl rollout abort web")]
+    #[command(visible_alias = "rollback", after_help = "Example: kengerctl rollout abort web")]
     Abort {
         /// Name of the namespace
         ns: NamespaceName,

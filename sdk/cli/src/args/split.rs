@@ -13,7 +13,7 @@ pub(crate) enum SplitCommand {
     /// Split the traffic of a namespace among versions
     Set(SplitSetArgs),
     /// Show the shares of the versions and their nodes
-    #[command(after_help = "Example: kengerctl split show web")]
+    #[command(visible_aliases = ["list", "ls"], after_help = "Example: kengerctl split show web")]
     Show {
         /// Name of the namespace [default: all]
         ns: Option<NamespaceName>,
@@ -21,7 +21,7 @@ pub(crate) enum SplitCommand {
         stale: Stale,
     },
     /// Remove the split: all nodes get requests by their weights again
-    #[command(after_help = "Example: kengerctl split clear web")]
+    #[command(visible_alias = "rm", after_help = "Example: kengerctl split clear web")]
     Clear {
         /// Name of the namespace
         ns: NamespaceName,

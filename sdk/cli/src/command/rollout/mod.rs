@@ -12,16 +12,17 @@ mod wait;
 
 use std::iter;
 
-use kenger_sdk::Client;
-use kenger_types::NamespaceName;
+use kenger_sdk::{Client, Error};
 use kenger_types::api::{RolloutAccept, RolloutSelect};
-use kenger_types::rollout::Rollout;
+use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::text::shell_word;
+use kenger_types::{NamespaceName, reason};
 
 use crate::args::RolloutCommand;
 use crate::error::CommandError;
 use crate::output::Output;
 use promote::promote;
-use release::{path_lines, summary};
+use release::{find, path_lines, summary};
 use start::start;
 use status::{list, status};
 pub use wait::Progress;
@@ -54,9 +55,22 @@ pub(super) async fn run(
         RolloutCommand::Pause { ns } => (ns.clone(), client.pause_rollout(&select(ns)).await?),
         RolloutCommand::Resume { ns } => (ns.clone(), client.resume_rollout(&select(ns)).await?),
         RolloutCommand::Promote(args) => (args.ns.clone(), promote(client, args, output).await?),
-        RolloutCommand::Abort { ns } => (ns.clone(), client.abort_rollout(&select(ns)).await?),
+        RolloutCommand::Abort { ns } => (ns.clone(), abort(client, select(ns), output).await?),
     };
     output.done(&rollout, || format!("{}: {}", names(&ns, &rollout), summary(&rollout)))
+}
+
+/// Aborts a rollout. If it is already done, says how to return to the old version.
+async fn abort(client: &Client, select: RolloutSelect, output: Output) -> Result<Rollout, CommandError> {
+    let aborted = client.abort_rollout(&select).await;
+    if matches!(aborted, Err(Error::Refused { .. }))
+        && let Ok((_, Rollout { state: RolloutState::Done, from, .. })) =
+            find(client, &select.ns, false).await
+    {
+        let remedy = reason::roll_back_release(&select.ns, shell_word(from.label()));
+        output.remark(&format!("the last rollout is done; {remedy}"));
+    }
+    Ok(aborted?)
 }
 
 /// Returns the names of all services of a release.
