@@ -5,6 +5,7 @@ use std::env;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use kenger_adapters::Adapter;
 use kenger_types::text::shell_word;
 use serde_json::{Value, json};
 
@@ -77,11 +78,15 @@ impl Component {
 }
 
 /// Returns all components, and writes their configuration files.
-pub(super) fn plan(directory: &Directory, ports: Ports) -> Result<Vec<Component>, DevError> {
+pub(super) fn plan(
+    directory: &Directory,
+    ports: Ports,
+    adapters: &[Adapter],
+) -> Result<Vec<Component>, DevError> {
     let program = env::current_exe().map_err(DevError::io("finding the path of this program"))?;
     let mut components = Vec::new();
     for id in 1..=MEMBERS {
-        components.push(member(directory, ports, &program, id)?);
+        components.push(member(directory, ports, &program, id, adapters)?);
     }
     for (index, (version, weight)) in (0..).zip(SERVICES) {
         components.push(service(directory, ports, &program, index, version, weight));
@@ -90,7 +95,13 @@ pub(super) fn plan(directory: &Directory, ports: Ports) -> Result<Vec<Component>
     Ok(components)
 }
 
-fn member(directory: &Directory, ports: Ports, program: &Path, id: u16) -> Result<Component, DevError> {
+fn member(
+    directory: &Directory,
+    ports: Ports,
+    program: &Path,
+    id: u16,
+    adapters: &[Adapter],
+) -> Result<Component, DevError> {
     let name = format!("member-{id}");
     let members = (1..=MEMBERS).map(|id| json!({ "id": id, "peer": ports.peer(id), "api": ports.api(id) }));
     let file = json!({
@@ -100,6 +111,7 @@ fn member(directory: &Directory, ports: Ports, program: &Path, id: u16) -> Resul
         "data_dir": directory.argument(&name),
         "peer_secret_file": directory.peer_secret_file().to_string_lossy(),
         "members": Vec::from_iter(members),
+        "adapters": Vec::from_iter(adapters.iter().map(Adapter::to_string)),
         "tokens": [{ "name": "dev", "role": "admin", "token": TOKEN }],
     });
     let config = write_toml(directory, &name, &file)?;
@@ -199,7 +211,7 @@ mod tests {
         let ports = Ports::new(6_000);
         let directory = Directory::open(Some(parent.path()), ports).unwrap();
         let secret = std::fs::read_to_string(directory.peer_secret_file()).unwrap();
-        let components = plan(&directory, ports).unwrap();
+        let components = plan(&directory, ports, &[]).unwrap();
         assert_eq!(components.len(), 6);
         for line in components.iter().map(Component::command_line) {
             assert!(!line.contains(TOKEN) && !line.contains(secret.trim()), "{line}");

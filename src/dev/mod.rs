@@ -19,6 +19,7 @@ use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use clap::Args;
+use kenger_adapters::Adapter;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -48,6 +49,9 @@ pub(crate) struct DevArgs {
     /// Send 20 requests a second through the gateway, so that the dashboard shows traffic.
     #[arg(long)]
     traffic: bool,
+    /// Serve the protocols of other systems, such as consul,nacos.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    adapters: Vec<Adapter>,
     /// Show the logs of all processes.
     #[arg(long, short)]
     verbose: bool,
@@ -73,7 +77,7 @@ async fn run_system(args: &DevArgs) -> Result<(), DevError> {
     let ports = Ports::new(args.port_base);
     ports.check_free()?;
     let directory = Directory::open(args.data_dir.as_deref(), ports)?;
-    let components = components::plan(&directory, ports)?;
+    let components = components::plan(&directory, ports, &args.adapters)?;
     let pin_file = directory.pin_file();
     let mut processes = Processes::new(args.verbose);
 

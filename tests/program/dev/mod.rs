@@ -40,6 +40,16 @@ async fn a_system_routes_by_weight_and_ctrl_c_removes_everything() {
 }
 
 #[tokio::test]
+async fn the_members_serve_the_given_adapters() {
+    let mut system = System::start(&["--adapters", "consul,prometheus"]);
+    let url = format!("{}/v1/catalog/services?token=defaultToken", system.api_of("member 2"));
+    let response = kenger_harness::http_client().build().unwrap().get(url).send().await.unwrap();
+    let services = response.text().await.unwrap();
+    assert!(services.contains("\"demo\""), "{services}");
+    assert_eq!(system.stop(), Some(0));
+}
+
+#[tokio::test]
 async fn a_killed_leader_loses_no_request_and_restarts_with_the_printed_command() {
     let mut system = System::start(&[]);
     let traffic = Traffic::start(system.gateway_url());
