@@ -21,6 +21,8 @@ from recordings import RELEASES, extract, is_since, recordings
 # Recorded and right values. Clients could not register the first weight again, and truncated the second.
 # The node list shows the stored weights.
 CORRECTED = {"/consul/cart/0/Service/Weights/Passing": (200, 2), "/nacos/0/weight": (2.5, 5)}
+# `serfHealth` follows the stored checks.
+CORRECTED |= {"/consul/cart/0/Checks/length": (1, 2), "/consul/stock/0/Checks/length": (2, 3)}
 
 
 def stem(recording):
@@ -106,7 +108,7 @@ def assert_tokens_apply(member, tokens):
 def assert_adapters_know_their_clients(member):
     fetch(member.api, "/v1/agent/check/fail/cart-ttl", method="PUT")
     (entry,) = json.loads(fetch(member.api, f"/v1/health/service/{front_door.CONSUL_SERVICE}"))
-    assert [check["Status"] for check in entry["Checks"]] == ["critical"]
+    assert [check["Status"] for check in entry["Checks"]] == ["critical", "passing"]
 
     fetch(member.api, f"/nacos/v1/ns/instance?{urlencode(front_door.NACOS_INSTANCE)}", method="DELETE")
     assert front_door.nacos_instances(member, front_door.NACOS_SERVICE) == []

@@ -23,7 +23,8 @@ use crate::{http, names};
 pub(super) async fn health(call: &Call<'_>, name: &str) -> Result<Response> {
     let only_passing = call.params.flag("passing")?;
     of_service(call, name, |Entry { host, service, mut checks, is_taken_out, .. }| {
-        checks.insert(0, serf_health(&host));
+        // Last, because released versions have the service's own check first.
+        checks.push(serf_health(&host));
         let is_listed =
             !is_taken_out && (!only_passing || checks.iter().all(|check| check["Status"] == PASSING));
         is_listed
