@@ -22,10 +22,11 @@ const HOST: &str = "shop.test";
 const ROLLOUT_PATIENCE: Duration = Duration::from_secs(200);
 
 struct Site {
+    /// Dropped first, because its log is in the cluster's directory.
+    _gateway: Process,
     cluster: Cluster,
     address: SocketAddr,
     client: reqwest::Client,
-    _gateway: Process,
 }
 
 impl Site {
