@@ -28,7 +28,7 @@ impl Settings {
         parsed("serviceName", &format!("{PREFIX}{ns}"))
     }
 
-    /// Whoever may read a namespace may read these.
+    /// A token with read access to the namespace may read these.
     pub(super) fn of(view: &View, ns: &NamespaceName) -> Option<Self> {
         view.namespace(ns).ok()?;
         let key = Self::key(ns.as_str()).ok()?;

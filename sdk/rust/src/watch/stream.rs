@@ -42,7 +42,7 @@ pub struct WatchOptions {
     /// snapshot.
     pub last_revision: Option<Revision>,
     /// The cluster of `last_revision`. The watch ignores members of other clusters, unless their cluster has
-    /// replaced this one. `None`: the first cluster that answers.
+    /// replaced this one. `None`: the first cluster that responds.
     pub expected_cluster: Option<ClusterId>,
     /// Accepts members without a leader, which may be behind.
     pub stale: bool,
