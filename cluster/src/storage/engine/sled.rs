@@ -384,7 +384,7 @@ fn into_io(error: sled::Error) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use super::{EngineOpenError, SledEngine, classify_panic, into_io, io, sled_sync};
+    use super::{EngineOpenError, LogEngine, SledEngine, classify_panic, into_io, io, sled_sync};
 
     #[test]
     fn a_full_disk_is_not_taken_for_damage() {
@@ -403,6 +403,30 @@ mod tests {
         let outcome = SledEngine::open_counting(directory.path(), || 0);
         let Err(EngineOpenError::Environment(reason)) = outcome else { panic!("it opened") };
         assert!(reason.contains("does not reach fdatasync"), "{reason}");
+    }
+
+    #[test]
+    fn the_file_grows_once_per_segment_and_keeps_all_entries() {
+        let directory = tempfile::tempdir().unwrap();
+        let entry = |index: u64| vec![index as u8; 3_000];
+        let mut engine = SledEngine::open(directory.path()).unwrap();
+        let mut sizes = Vec::new();
+        for index in 0..200 {
+            engine.append(index, &[entry(index)]).unwrap();
+            engine.sync().unwrap();
+            sizes.push(engine.data_file.metadata().unwrap().len());
+        }
+        sizes.dedup();
+        assert!((2..20).contains(&sizes.len()), "{sizes:?}");
+
+        drop(engine);
+        let mut found = Vec::new();
+        let mut collect = |_, entry| {
+            found.push(entry);
+            Ok(())
+        };
+        SledEngine::open(directory.path()).unwrap().read(0, &mut collect).unwrap();
+        assert!(found.into_iter().eq((0..200).map(entry)));
     }
 
     #[test]

@@ -15,6 +15,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use kenger_mutant::{self as mutant, Mutant};
 
+/// sled's default. It fills one segment of its file at a time, from the start.
+const SEGMENT_BYTES: i64 = 512 << 10;
+
 static CALLS: AtomicU64 = AtomicU64::new(0);
 
 /// Returns how many times sled has synced since the process started.
@@ -27,11 +30,19 @@ pub(super) fn calls() -> u64 {
 /// Replaces the function of the C library. It syncs the whole file and its size, which is more than the caller asks
 /// for.
 #[unsafe(no_mangle)]
-extern "C" fn sync_file_range(file: c_int, _offset: i64, _bytes: i64, _flags: c_uint) -> c_int {
+extern "C" fn sync_file_range(file: c_int, offset: i64, _bytes: i64, _flags: c_uint) -> c_int {
     CALLS.fetch_add(1, Ordering::Relaxed);
     if mutant::is(Mutant::SkipSync) {
         return 0;
     }
+
+    // A sync that changes the file's size waits for the file system's journal, so the file grows once per segment. sled reads
+    // zeros as the end of its log. If this fails, the writes extend the file.
+    if offset % SEGMENT_BYTES == 0 {
+        // SAFETY: it takes plain numbers, and in mode 0 it changes no byte that the file already has.
+        unsafe { libc::fallocate(file, 0, offset, SEGMENT_BYTES) };
+    }
+
     // SAFETY: `fdatasync` accepts any number, and returns an error if it is not an open file.
     unsafe { libc::fdatasync(file) }
 }
