@@ -57,11 +57,10 @@ impl Service for PeerSession {
             Request::SnapshotBegin(head) => answer(async move { snapshot.begin(&parts, head).await }),
             Request::SnapshotChunk(chunk) => answer(async move { snapshot.write_chunk(chunk).await }),
             Request::SnapshotFinish => answer(async move { snapshot.install(&parts).await }),
-            Request::Propose(command, actor) => {
-                answer(
-                    async move { Response::Proposed(parts.proposer.propose_as(actor, command, None).await) },
-                )
-            }
+            Request::Propose(command, actor) => answer(async move {
+                parts.replica.peers.forwarded_at().insert(from, parts.leader.env.now());
+                Response::Proposed(parts.proposer.propose_as(actor, command, None).await)
+            }),
             Request::ReadIndex => {
                 answer(async move { Response::ReadIndex(parts.reader.index_as_leader().await) })
             }

@@ -38,6 +38,7 @@ pub(crate) struct Peers {
     local: Arc<LocalMember>,
     addresses: Arc<AddressBook>,
     links: Arc<Mutex<Links>>,
+    forwarded_at: Arc<Mutex<BTreeMap<MemberId, Instant>>>,
     /// Runs the connections, even one that a task in the read pool has opened.
     runtime: Handle,
 }
@@ -49,12 +50,18 @@ impl Peers {
             local,
             addresses: Arc::new(AddressBook::new(configured)),
             links: Arc::default(),
+            forwarded_at: Arc::default(),
             runtime: Handle::current(),
         }
     }
 
     pub(crate) fn addresses(&self) -> &AddressBook {
         &self.addresses
+    }
+
+    /// Returns when each member last forwarded a write to this one.
+    pub(crate) fn forwarded_at(&self) -> MutexGuard<'_, BTreeMap<MemberId, Instant>> {
+        self.forwarded_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a request and waits for the answer, for at most `limit` in total.

@@ -33,6 +33,9 @@ use crate::storage::SnapshotFile;
 /// Most appends to one member without an answer.
 const APPENDS_IN_FLIGHT_MAX: usize = 32;
 
+/// How long a new commit index waits for entries to travel with. The response to the client does not wait.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
+
 /// A member may take this long to answer an append, because it syncs the entries first.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -121,6 +124,22 @@ impl RaftPeer {
             Response::Vote(response) => Ok(response),
             other => Err(mismatch(request.name(), &other)),
         }
+    }
+
+    /// Replaces an append without entries by its successor, if that follows within [`COMMIT_DELAY`]. The successor starts at the
+    /// same entry, and has at least the same commit index.
+    async fn next_append<S: Stream<Item = Append> + Unpin>(&self, mut input: S) -> Option<(Append, S)> {
+        let append = input.next().await?;
+
+        // A client that has written through a follower may read from it next.
+        let forwarded_at = self.peers.forwarded_at().get(&self.address.member).copied();
+        if append.entries.is_empty()
+            && forwarded_at.is_none_or(|at| at.elapsed() > self.timing.commit_timeout)
+            && let Ok(Some(successor)) = timeout(COMMIT_DELAY, input.next()).await
+        {
+            return Some((successor, input));
+        }
+        Some((append, input))
     }
 
     /// Sends an append, in parts if it is larger than a frame. The answers come in the order of the parts.
@@ -218,7 +237,9 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
             return stream_append_sequential(self, input, option);
         }
 
-        let appends = Appends { peer: self, input: Some(input), in_flight: VecDeque::new() };
+        let peer = &*self;
+        let input = Box::pin(stream::unfold(input.fuse(), |input| peer.next_append(input)));
+        let appends = Appends { peer, input: Some(input), in_flight: VecDeque::new() };
         let results = stream::unfold(Some(appends), |appends| async move { appends?.next().await });
         let results: BoxStream<'s, _> = Box::pin(results);
         Box::pin(std::future::ready(Ok(results)))

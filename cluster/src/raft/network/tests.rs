@@ -76,13 +76,13 @@ fn entry(index: u64) -> EntryOf<TypeConfig> {
     EntryOf::<TypeConfig> { log_id: log_id(index), payload: EntryPayload::Normal(proposal) }
 }
 
-/// Sends appends to `follower`, and returns the answers that the leader's Raft gets.
-async fn answers(follower: &Follower, appends: Vec<Append>) -> Vec<Option<LogId>> {
+/// Returns the leader's connection to `follower`, and what keeps both sides running.
+async fn connect(follower: &Follower) -> (RaftPeer, impl Sized + use<>) {
     let (address, stop) = serve(Arc::new(follower.clone())).await;
     let side = caller(1, SECRET);
     let elections =
         Arc::new(ElectionGate::new(Env::system(), MemberId(1), &Timing::default(), side.log.clone()));
-    let mut peer = RaftPeer {
+    let peer = RaftPeer {
         env: Env::system(),
         timing: Timing::default(),
         peers: side.peers.clone(),
@@ -92,11 +92,15 @@ async fn answers(follower: &Follower, appends: Vec<Append>) -> Vec<Option<LogId>
         appends_over: Purpose::Log,
         drops_next_heartbeat: false,
     };
+    (peer, (side, stop.drop_guard()))
+}
+
+/// Sends appends to `follower`, and returns the answers that the leader's Raft gets.
+async fn answers(follower: &Follower, appends: Vec<Append>) -> Vec<Option<LogId>> {
+    let (mut peer, _running) = connect(follower).await;
     let option = RPCOption::new(Duration::from_secs(20));
     let answers = peer.stream_append(stream::iter(appends), option).await.unwrap();
-    let answers = answers.map(|answer| answer.unwrap().unwrap()).collect().await;
-    stop.cancel();
-    answers
+    answers.map(|answer| answer.unwrap().unwrap()).collect().await
 }
 
 fn append(after: u64, entries: Vec<EntryOf<TypeConfig>>, commit: u64) -> Append {
@@ -112,8 +116,8 @@ fn append(after: u64, entries: Vec<EntryOf<TypeConfig>>, commit: u64) -> Append 
 async fn appends_are_sent_before_earlier_ones_have_a_response() {
     let follower = Follower::answering_from(3);
     let appends =
-        vec![append(10, vec![entry(11)], 9), append(11, Vec::new(), 11), append(11, vec![entry(12)], 11)];
-    assert_eq!(answers(&follower, appends).await, [11, 11, 12].map(|index| Some(log_id(index))));
+        vec![append(10, vec![entry(11)], 9), append(11, vec![entry(12)], 11), append(12, Vec::new(), 12)];
+    assert_eq!(answers(&follower, appends).await, [11, 12, 12].map(|index| Some(log_id(index))));
     assert_eq!(follower.seen.lock().unwrap().len(), 3);
 }
 
@@ -135,4 +139,36 @@ async fn an_append_larger_than_a_frame_is_sent_in_consecutive_parts() {
     }
     assert_eq!(answers.len(), parts.len());
     assert_eq!(parts.into_iter().flat_map(|part| part.entries).collect::<Vec<_>>(), entries);
+}
+
+#[tokio::test]
+async fn a_commit_index_travels_with_the_next_entries() {
+    let follower = Follower::answering_from(0);
+    let appends = vec![append(11, Vec::new(), 11), append(11, vec![entry(12)], 11)];
+    assert_eq!(answers(&follower, appends).await, [Some(log_id(12))]);
+
+    let commits: Vec<_> = follower.seen.lock().unwrap().iter().map(|append| append.leader_commit).collect();
+    assert_eq!(commits, [Some(log_id(11))]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_index_waits_briefly_unless_the_follower_has_forwarded_a_write() {
+    let (peer, _running) = connect(&Follower::answering_from(0)).await;
+    let delay_of = async |entries| {
+        let began = Instant::now();
+        let input = stream::iter([append(11, entries, 11)]).chain(stream::pending());
+        let (sent, _) = peer.next_append(input).await.unwrap();
+        assert_eq!(sent.leader_commit, Some(log_id(11)));
+        began.elapsed()
+    };
+
+    peer.peers.forwarded_at().insert(MemberId(9), Instant::now());
+    assert_eq!(delay_of(vec![entry(12)]).await, Duration::ZERO);
+    assert_eq!(delay_of(Vec::new()).await, COMMIT_DELAY);
+
+    peer.peers.forwarded_at().insert(peer.address.member, Instant::now());
+    assert_eq!(delay_of(Vec::new()).await, Duration::ZERO);
+
+    sleep(2 * peer.timing.commit_timeout).await;
+    assert_eq!(delay_of(Vec::new()).await, COMMIT_DELAY);
 }
