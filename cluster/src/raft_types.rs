@@ -2,6 +2,7 @@
 //! `peer` sends them.
 
 use std::fmt;
+use std::time::Duration;
 
 use kenger_state::{Applied, Output, Proposal, Rejection};
 use kenger_types::{Incarnation, Revision};
@@ -69,6 +70,9 @@ pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
+
+/// Each write changes the metrics several times. Tasks that wait for a rare change pause this long after each look.
+pub(crate) const METRICS_PAUSE: Duration = Duration::from_millis(20);
 
 /// A member in the replicated membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,7 +19,7 @@ use crate::config::Timing;
 use crate::env::Env;
 use crate::peer::PeerAddress;
 use crate::raft::Raft;
-use crate::raft_types::{Metrics, TypeConfig};
+use crate::raft_types::{METRICS_PAUSE, Metrics, TypeConfig};
 
 /// A member counts as caught up if at most this many committed entries are not applied yet.
 const CAUGHT_UP_ENTRIES: u64 = 1_000;
@@ -244,7 +244,15 @@ impl Observer {
             let age = self.quorum_age(&metrics.borrow_and_update());
             // Kept here because Raft forgets it when this member ceases to lead.
             self.contact.led(age.and_then(|age| self.env.now().checked_sub(age)));
-            changes.update(self.leadership(), self.lead());
+            let leadership = self.leadership();
+            let is_settled =
+                leadership.is_leader || leadership.leader.as_ref().is_some_and(|leader| leader.id != self.me);
+            changes.update(leadership, self.lead());
+
+            // The end of an election is reported without a pause.
+            if is_settled {
+                tokio::time::sleep(METRICS_PAUSE).await;
+            }
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = metrics.changed() => if changed.is_err() { return },

@@ -11,6 +11,7 @@ use openraft::errors::{Fatal, RaftError};
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::vote::RaftVote;
 use openraft::{ConfigError, Membership, Snapshot};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::heartbeat;
@@ -18,7 +19,7 @@ use super::machine::{Machine, Raft};
 use super::network::PeerNetwork;
 use crate::env::Env;
 use crate::error::StartError;
-use crate::raft_types::{LogId, MemberNode, Metrics, Term, TypeConfig, Vote, seeded};
+use crate::raft_types::{LogId, METRICS_PAUSE, MemberNode, Metrics, Term, TypeConfig, Vote, seeded};
 use crate::storage::{LogStore, SnapshotMeta, Snapshots};
 
 /// Starts Raft, and waits until its metrics describe the log.
@@ -61,6 +62,7 @@ async fn elect_only_if_named(raft: Raft, id: MemberId, incarnation: Incarnation)
             may_elect = !may_elect;
             raft.runtime_config().elect(may_elect);
         }
+        sleep(METRICS_PAUSE).await;
         if metrics.changed().await.is_err() {
             return;
         }
@@ -104,6 +106,7 @@ pub(crate) async fn why_ended(
             Err(Fatal::Stopped) => return Some("Raft: its state machine has panicked".to_owned()),
             Err(fatal) => return Some(format!("Raft: {fatal}")),
         }
+        sleep(METRICS_PAUSE).await;
         if metrics.changed().await.is_err() {
             return Some("Raft: its task has panicked".to_owned());
         }
