@@ -280,6 +280,22 @@ async fn benchmarks_remove_their_nodes() {
 }
 
 #[tokio::test]
+async fn lookups_of_existing_namespaces_change_nothing() {
+    let cluster = Cluster::start(1).await;
+    let line = "bench lookup --existing --clients 3 --duration 200ms";
+    let (code, _, err) = cluster.ctl(line).await;
+    assert!(code != 0 && err.contains("has no namespace"), "{err}");
+
+    cluster.json("bench load --nodes 2").await;
+    cluster.json("bench load --nodes 3 --ns other").await;
+    let before = cluster.json("ns list").await;
+    let lookup = cluster.json(line).await;
+    assert!(lookup["operations"].as_u64().unwrap() > 0 && lookup["failed"] == json!({}), "{lookup}");
+    assert_eq!(lookup["setting"], json!({"clients": 3, "namespaces": 2}));
+    assert_eq!(cluster.json("ns list").await, before);
+}
+
+#[tokio::test]
 async fn the_route_benchmark_refuses_a_namespace_in_use() {
     let cluster = Cluster::start(1).await;
     let gateways =

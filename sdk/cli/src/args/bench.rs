@@ -97,6 +97,9 @@ pub(crate) struct LookupArgs {
     /// Measure stale reads instead of linearizable ones
     #[arg(long)]
     pub(crate) stale: bool,
+    /// Read the cluster's existing namespaces in turn, instead of registering nodes
+    #[arg(long, conflicts_with_all = ["nodes", "ns", "keep"])]
+    pub(crate) existing: bool,
 }
 
 #[derive(Debug, Args)]

@@ -59,6 +59,7 @@ pub(crate) async fn run(
             client.namespaces(Consistency::Linearizable).await?;
             None
         }
+        ClusterBench::Lookup(ref args) if args.existing => None,
         ClusterBench::Load(_) => bench.create_namespace(true).await?,
         // The namespace must be new, also with `--keep`: existing nodes would falsify the result.
         ClusterBench::Register { .. } | ClusterBench::Lookup(_) | ClusterBench::Route(_) => {
