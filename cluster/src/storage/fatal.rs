@@ -6,37 +6,30 @@
 use std::io;
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 
 /// Reported once by any part of the store. Clones share the error.
 #[derive(Debug, Clone)]
 pub(crate) struct FatalStoreError {
-    reason: Arc<watch::Sender<Option<Arc<str>>>>,
+    reason: Arc<SetOnce<String>>,
 }
 
 impl FatalStoreError {
     /// No error yet.
     pub(crate) fn none() -> Self {
-        Self { reason: Arc::new(watch::Sender::new(None)) }
+        Self { reason: Arc::default() }
     }
 
     /// Records the error, unless there is an earlier one.
     pub(crate) fn report(&self, reason: &str) {
-        let is_first = self.reason.send_if_modified(|known| {
-            let is_first = known.is_none();
-            if is_first {
-                *known = Some(reason.into());
-            }
-            is_first
-        });
-        if is_first {
+        if self.reason.set(reason.to_owned()).is_ok() {
             tracing::error!(reason, "the store has failed; this member acknowledges no more writes");
         }
     }
 
     /// Returns an error if the store has failed.
     pub(crate) fn check(&self) -> io::Result<()> {
-        match &*self.reason.borrow() {
+        match self.reason.get() {
             Some(reason) => Err(io::Error::other(format!("the store has failed: {reason}"))),
             None => Ok(()),
         }
@@ -50,12 +43,6 @@ impl FatalStoreError {
 
     /// Waits until the store fails, and returns the reason.
     pub(crate) async fn wait(&self) -> String {
-        let mut reasons = self.reason.subscribe();
-        let reason = reasons.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-        match reason {
-            Some(reason) => reason.to_string(),
-            // Unreachable: `self` holds the sender, so the channel stays open.
-            None => std::future::pending().await,
-        }
+        self.reason.wait().await.clone()
     }
 }
