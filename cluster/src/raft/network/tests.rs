@@ -95,7 +95,7 @@ async fn connect(follower: &Follower) -> (RaftPeer, impl Sized + use<>) {
     (peer, (side, stop.drop_guard()))
 }
 
-/// Sends appends to `follower`, and returns the answers that the leader's Raft gets.
+/// Sends appends to `follower`, and returns the responses that the leader's Raft gets.
 async fn answers(follower: &Follower, appends: Vec<Append>) -> Vec<Option<LogId>> {
     let (mut peer, _running) = connect(follower).await;
     let option = RPCOption::new(Duration::from_secs(20));
