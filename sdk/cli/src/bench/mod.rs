@@ -1,6 +1,6 @@
 //! `kengerctl bench`: measures a running cluster from outside.
 //!
-//! Benchmarks use a namespace of their own and touch no other nodes. The load generator runs in one thread,
+//! Benchmarks use a dedicated namespace and change no other nodes. The load generator runs in one thread,
 //! with one task for each connection. It prepares requests in advance, so that it takes as little CPU time as
 //! possible from the members.
 
