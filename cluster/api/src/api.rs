@@ -162,10 +162,9 @@ impl Api {
         let items = {
             let state = self.member().state();
             let namespaces = || filter.namespaces_in(&state).take(LOOKUP_MAX_ITEMS + 1);
-            let nodes = namespaces().flat_map(|namespace| {
-                state.nodes_of(namespace.id).chain(state.expired_nodes_of(namespace.id))
-            });
-            namespaces().count() + nodes.take(LOOKUP_MAX_ITEMS).count()
+            let live: u64 = namespaces().map(|namespace| 1 + state.counts(namespace.id).0).sum();
+            let expired = namespaces().flat_map(|namespace| state.expired_nodes_of(namespace.id));
+            live as usize + expired.take(LOOKUP_MAX_ITEMS).count()
         };
         self.member().read_pool().admit_lookup(items).await;
     }
