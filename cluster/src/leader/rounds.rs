@@ -25,10 +25,12 @@ impl<Q: Send + 'static, T: Clone + Send + 'static> Rounds<Q, T> {
     {
         let (waiters, mut queue) = mpsc::channel::<(Q, Waiter<T>)>(READS_WAITING_MAX);
         tokio::spawn(async move {
-            let mut batch = Vec::new();
-            while queue.recv_many(&mut batch, READS_WAITING_MAX).await > 0 {
+            while let Some(first) = queue.recv().await {
+                // Requests that have already arrived are read first, so that their readers share this round.
+                tokio::task::yield_now().await;
+                let others = (0..queue.len()).map_while(|_| queue.try_recv().ok());
                 let (queries, waiters): (Vec<_>, Vec<_>) =
-                    batch.drain(..).filter(|(_, waiter)| !waiter.is_closed()).unzip();
+                    std::iter::once(first).chain(others).filter(|(_, waiter)| !waiter.is_closed()).unzip();
                 if !waiters.is_empty() {
                     share(ask(queries), waiters).await;
                 }
@@ -104,6 +106,19 @@ mod tests {
             assert_eq!(reader.await.unwrap(), 2);
         }
         assert_eq!(begun.load(Ordering::SeqCst), 2);
+    }
+
+    #[tokio::test]
+    async fn reader_that_is_ready_to_run_joins_the_round() {
+        let rounds = Rounds::start(|queries| std::future::ready(Ok(queries)));
+        // Its task is scheduled after that of the rounds.
+        let second = tokio::spawn({
+            let rounds = rounds.clone();
+            async move { rounds.next("b").await }
+        });
+
+        assert_eq!(rounds.next("a").await.unwrap(), ["a", "b"]);
+        assert_eq!(second.await.unwrap().unwrap(), ["a", "b"]);
     }
 
     #[tokio::test]
