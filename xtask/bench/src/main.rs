@@ -93,7 +93,7 @@ enum Part {
     LoneWrite,
     /// Heartbeats, beside etcd.
     Heartbeats,
-    /// Linearizable and stale reads of a service, beside etcd.
+    /// Linearizable and stale reads of 1,000 services, beside etcd.
     Lookups,
     /// Requests that do nothing: the limit of the HTTP stack and the load generator.
     EmptyRequests,
@@ -149,6 +149,7 @@ struct Plan {
     loss_seconds: Option<u32>,
     failover_rounds: usize,
     nodes: u32,
+    services: u64,
     /// Another program to compare with.
     earlier: Option<PathBuf>,
 }
@@ -169,6 +170,7 @@ impl Plan {
             loss_seconds: None,
             failover_rounds: 20,
             nodes: 100_000,
+            services: 1_000,
             earlier: options.earlier.clone(),
         };
         let mut plan = if options.quick { full.shortened() } else { full };
@@ -190,6 +192,7 @@ impl Plan {
             loss_seconds: Some(4),
             failover_rounds: 2,
             nodes: 5_000,
+            services: 50,
             ..self
         }
     }
@@ -300,7 +303,7 @@ impl<'a> Session<'a> {
             Part::Writes => parts::throughput::writes(lab, &self.members, etcd, plan),
             Part::LoneWrite => parts::throughput::lone_write(lab, &self.members, etcd, plan),
             Part::Heartbeats => parts::throughput::heartbeats(lab, &self.members, etcd, plan),
-            Part::Lookups => parts::throughput::lookups(lab, &self.members, etcd, plan),
+            Part::Lookups => parts::throughput::lookups(lab, etcd.is_some(), plan),
             Part::EmptyRequests => parts::throughput::empty_requests(lab, &self.members, plan),
             Part::Tls => parts::tls::run(lab, plan),
             Part::Watch => parts::feed::watch(lab, &self.members, plan),

@@ -1,6 +1,8 @@
 //! Measures durable writes, heartbeats and lookups, beside etcd's JSON gateway and its gRPC API.
 
-use std::ops::Range;
+use std::net::SocketAddr;
+
+use serde_json::json;
 
 use crate::Plan;
 use crate::cluster::Cluster;
@@ -21,21 +23,21 @@ const GRPC_KEY: &str = "0a0c{n}";
 /// The tag of the field `ID` of etcd's `LeaseKeepAliveRequest`.
 const GRPC_LEASE_ID: &str = "08";
 
-/// The id of the first lease in etcd. It is the first number that `kengerctl bench` puts in place of `{n}`.
-const FIRST_LEASE: u64 = 100_000_000_000;
+/// The first number that `kengerctl bench` puts in place of `{n}`.
+const FIRST_NUMBER: u64 = 100_000_000_000;
 const LEASES: u64 = 64;
 
 /// The number of nodes or keys that a lookup returns.
-const SERVICE_NODES: u32 = 10;
-/// The common prefix of these keys in etcd, and the first key after them.
-const SERVICE_KEYS: Range<&str> = "service/".."service0";
+const SERVICE_NODES: u8 = 10;
+/// etcd's `RangeRequest` for the keys that begin with `{n}/`: from there up to `{n}0`.
+const GRPC_RANGE: &str = "0a0d{n}2f 120d{n}30";
 /// `serializable = true` in etcd's `RangeRequest`.
 const GRPC_SERIALIZABLE: &str = "3801";
 
 /// The arguments of `kengerctl bench` for each server.
 struct Loads<'a> {
     what: &'static str,
-    conditions: &'static str,
+    conditions: &'a str,
     kenger: &'a [&'a str],
     /// By the name of the API.
     etcd: &'a [(&'static str, &'a [&'a str])],
@@ -104,7 +106,7 @@ pub(crate) fn heartbeats(
     etcd: Option<&Cluster<'_, Etcd>>,
     plan: &Plan,
 ) -> Result<Vec<Row>, String> {
-    let leases = FIRST_LEASE..FIRST_LEASE + LEASES;
+    let leases = FIRST_NUMBER..FIRST_NUMBER + LEASES;
     if let Some(etcd) = etcd {
         leases.clone().try_for_each(|lease| etcd.grant(lease))?;
     }
@@ -126,30 +128,32 @@ pub(crate) fn heartbeats(
     loads.compare(lab, members, etcd, plan)
 }
 
-pub(crate) fn lookups(
-    lab: &Lab,
-    members: &Members<'_>,
-    etcd: Option<&Cluster<'_, Etcd>>,
-    plan: &Plan,
-) -> Result<Vec<Row>, String> {
-    if let Some(etcd) = etcd {
-        (0..SERVICE_NODES).try_for_each(|n| etcd.put(&format!("{}{n}", SERVICE_KEYS.start), VALUE))?;
+/// Uses dedicated clusters, which hold nothing but the services.
+pub(crate) fn lookups(lab: &Lab, has_etcd: bool, plan: &Plan) -> Result<Vec<Row>, String> {
+    let lab = lab.nested("lookups", &lab.kenger)?;
+    let members = Members::start(&lab)?;
+    let etcd = has_etcd.then(|| Cluster::<Etcd>::start(&lab)).transpose()?;
+    for service in 0..plan.services {
+        let name = FIRST_NUMBER + service;
+        for node in 0..SERVICE_NODES {
+            let address = SocketAddr::from(([127, 128, 0, node], 20_000 + service as u16));
+            members.register_with(&format!("s{name}"), address, 100, &json!({ "version": "v1" }))?;
+            etcd.iter().try_for_each(|etcd| etcd.put(&format!("{name}/{node}"), VALUE))?;
+        }
     }
 
-    let nodes = format!("--nodes={SERVICE_NODES}");
-    let range = hex(&[field(1, SERVICE_KEYS.start), field(2, SERVICE_KEYS.end)].concat());
+    let numbers = format!("--numbers={}", plan.services);
+    let conditions =
+        format!("{} services of {SERVICE_NODES} nodes in turn; etcd: as many ranges and keys", plan.services);
     let compare = |what, kenger: &[&str], range: &str| {
-        let loads = Loads {
-            what,
-            conditions: "a service of 10 nodes; etcd: a range of 10 keys",
-            kenger,
-            etcd: &[("gRPC", &["grpc", "--method", "etcdserverpb.KV/Range", "--message", range])],
-        };
-        loads.compare(lab, members, etcd, plan)
+        let grpc = ["grpc", "--method", "etcdserverpb.KV/Range", "--message", range, &numbers];
+        let loads = Loads { what, conditions: &conditions, kenger, etcd: &[("gRPC", &grpc)] };
+        loads.compare(&lab, &members, etcd.as_ref(), plan)
     };
 
-    let mut rows = compare("linearizable lookups", &["lookup", &nodes], &range)?;
-    rows.extend(compare("stale lookups", &["lookup", &nodes, "--stale"], &(range + GRPC_SERIALIZABLE))?);
+    let mut rows = compare("linearizable lookups", &["lookup", "--existing"], GRPC_RANGE)?;
+    let serializable = format!("{GRPC_RANGE}{GRPC_SERIALIZABLE}");
+    rows.extend(compare("stale lookups", &["lookup", "--existing", "--stale"], &serializable)?);
     Ok(rows)
 }
 
