@@ -119,6 +119,10 @@ impl<'a, P: Product> Cluster<'a, P> {
         self.processes[place].stop()
     }
 
+    pub(super) fn stop_all(&mut self) -> Result<(), String> {
+        self.processes.iter_mut().try_for_each(Process::stop)
+    }
+
     /// Starts a member again, with its data.
     pub(super) fn restart(&mut self, place: usize) -> Result<(), String> {
         self.processes[place] = self.spawn(place)?;

@@ -20,6 +20,7 @@ mod saturation;
 mod service;
 mod table;
 mod tools;
+mod training;
 mod usage;
 
 use std::path::{Path, PathBuf};
@@ -77,11 +78,13 @@ struct Options {
     failover_rounds: Option<u16>,
 }
 
-/// What this program does when the benchmark starts it.
+/// What this program does instead of the benchmark.
 #[derive(Debug, clap::Subcommand)]
 enum Role {
     #[command(hide = true)]
     Service(service::Options),
+    /// Run the training loads of `cargo xtask dist --pgo` against this `kenger`.
+    Train { program: PathBuf },
 }
 
 /// The parts run in this order.
@@ -206,11 +209,14 @@ impl Plan {
 /// Runs the selected parts, prints the table and writes it to a file.
 fn main() -> ExitCode {
     let options = Options::parse();
-    if let Some(Role::Service(service)) = &options.role {
-        return service::run(service);
-    }
+    let root = workspace::root();
+    let outcome = match &options.role {
+        Some(Role::Service(service)) => return service::run(service),
+        Some(Role::Train { program }) => training::run(&root, program).map(|()| true),
+        None => measure(&root, &options),
+    };
 
-    match measure(&workspace::root(), &options) {
+    match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(why) => {
@@ -243,7 +249,7 @@ fn measure(root: &Path, options: &Options) -> Result<bool, String> {
     Ok(is_whole)
 }
 
-/// Builds `kenger` as the packages do, and returns its path.
+/// Builds `kenger` as `cargo xtask dist` does without `--pgo`, and returns its path.
 fn build(root: &Path) -> Result<PathBuf, String> {
     let mut build = Command::new("cargo");
     build.args(["build", "--profile=lto", "--locked", "--bin=kenger"]).current_dir(root);

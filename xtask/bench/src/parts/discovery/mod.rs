@@ -12,13 +12,13 @@ use crate::lab::Lab;
 use crate::members::Kenger;
 
 /// Members with the adapters. Their other ports have the API's number, on other loopback addresses.
-struct WithAdapters;
+pub(crate) struct WithAdapters;
 
-fn grpc_address(api: SocketAddr) -> SocketAddr {
+pub(crate) fn grpc_address(api: SocketAddr) -> SocketAddr {
     (Ipv4Addr::new(127, 0, 0, 2), api.port()).into()
 }
 
-fn dns_address(api: SocketAddr) -> SocketAddr {
+pub(crate) fn dns_address(api: SocketAddr) -> SocketAddr {
     (Ipv4Addr::new(127, 0, 0, 3), api.port()).into()
 }
 

@@ -49,6 +49,22 @@ pub(crate) fn run(lab: &Lab, plan: &Plan) -> Result<Vec<Row>, String> {
     Ok(rows)
 }
 
+/// Makes a load for [`crate::training`]: all clients subscribe to one service, and a few of them keep changing it.
+pub(crate) fn train(address: SocketAddr) -> Result<(), String> {
+    block_on(async {
+        let (sender, mut pushes) = mpsc::unbounded_channel();
+        let clients = concurrently(400, |number| Client::connect(address, number, sender.clone())).await?;
+        for client in &clients {
+            client.subscribe(SHARED_SERVICE).await?;
+        }
+        for (change, client) in clients[..15].iter().cycle().take(60).enumerate() {
+            client.change(SHARED_SERVICE, change, clients.len(), &mut pushes).await?;
+            concurrently(clients.len(), |number| clients[number].clone().check_health()).await?;
+        }
+        Ok(())
+    })
+}
+
 /// The clients end with their runtime.
 fn block_on<T>(measuring: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -86,14 +102,7 @@ async fn measure((address, pid): (SocketAddr, u32), plan: &Plan) -> Result<Vec<R
         let clients = &clients;
         concurrently(count, move |number| {
             let client = clients[number].clone();
-            async move {
-                client
-                    .call(
-                        "SubscribeServiceRequest",
-                        json!({"serviceName": service(&client), "subscribe": true}),
-                    )
-                    .await
-            }
+            async move { client.subscribe(&service(&client)).await }
         })
     };
     subscribe(Client::service).await?;
@@ -188,7 +197,7 @@ impl Client {
         let checking = client.clone();
         tokio::spawn(async move {
             sleep(HEALTH_CHECK_INTERVAL.mul_f64((number % 97) as f64 / 97.0)).await;
-            while checking.call("HealthCheckRequest", json!({})).await.is_ok() {
+            while checking.clone().check_health().await.is_ok() {
                 sleep(HEALTH_CHECK_INTERVAL).await;
             }
         });
@@ -207,6 +216,14 @@ impl Client {
             true => Ok(()),
             false => Err(String::from_utf8_lossy(&response).into()),
         }
+    }
+
+    async fn check_health(self) -> Result<(), Error> {
+        self.call("HealthCheckRequest", json!({})).await
+    }
+
+    async fn subscribe(&self, service: &str) -> Result<(), Error> {
+        self.call("SubscribeServiceRequest", json!({"serviceName": service, "subscribe": true})).await
     }
 
     async fn register(&self, service: &str, mark: &str) -> Result<(), Error> {

@@ -223,7 +223,7 @@ impl<'a> Bench<'a> {
 }
 
 /// Creates a self-signed certificate for the first host. Returns its file and that of the key.
-fn create_certificate(lab: &Lab) -> Result<[PathBuf; 2], String> {
+pub(crate) fn create_certificate(lab: &Lab) -> Result<[PathBuf; 2], String> {
     let [certificate, key] = ["certificate.pem", "key.pem"].map(|name| lab.path(name));
     let host = host(0);
     let mut openssl = Command::new("openssl");
