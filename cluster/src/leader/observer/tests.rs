@@ -166,3 +166,23 @@ async fn a_leader_that_started_a_transfer_does_not_lead_again_in_that_term() {
     observer.may_lead_again();
     assert!(!observer.quorum_is_fresh(term));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_leader_is_reported_after_the_pause_and_a_new_one_immediately() {
+    let (observer, raft) = restarted(None);
+    assert_eq!(named(&observer).await, Some(2));
+    let changes = Arc::new(LeadershipChanges::new(observer.leadership()));
+    let mut reports = changes.subscribe();
+    tokio::spawn(observer.watch(changes, CancellationToken::new()));
+    tokio::task::yield_now().await;
+
+    let mut delay_of = async |leader| {
+        let began = Instant::now();
+        raft.update(|metrics| metrics.current_leader = leader);
+        reports.changed().await.unwrap();
+        assert_eq!(reports.borrow().leader.as_ref().map(|leader| leader.id.0), leader);
+        began.elapsed()
+    };
+    assert_eq!(delay_of(None).await, METRICS_PAUSE);
+    assert_eq!(delay_of(Some(2)).await, Duration::ZERO);
+}
