@@ -12,12 +12,15 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
-    let mut cargo = Command::new("cargo");
-    cargo
-        .args(["run", "--release", "--locked", "--package", "kenger-bench", "--manifest-path"])
-        .arg(root.join("Cargo.toml"));
-
-    let error = cargo.arg("--").args(&options.arguments).exec();
+    let error = command(root).args(&options.arguments).exec();
     eprintln!("error: cannot start cargo: {error}");
     ExitCode::FAILURE
+}
+
+/// Returns the command that builds and starts the benchmark. Further arguments go to the benchmark.
+pub(crate) fn command(root: &Path) -> Command {
+    let mut cargo = Command::new("cargo");
+    cargo.args(["run", "--release", "--locked", "--package", "kenger-bench", "--manifest-path"]);
+    cargo.arg(root.join("Cargo.toml")).arg("--");
+    cargo
 }

@@ -34,6 +34,10 @@ pub(crate) fn cargo_deny(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "cargo-deny", version: "0.19.0", target }.download()
 }
 
+pub(crate) fn llvm_profdata(target: &Path, version: &str) -> Result<PathBuf, String> {
+    Tool { name: "llvm-profdata", version, target }.download_package("llvm-tools")
+}
+
 /// conda-forge does not have it. Without its default features it uses the system's `xz` and `gzip`, and compiles no C.
 pub(crate) fn cargo_deb(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "cargo-deb", version: "3.8.0", target }.compile(&["--no-default-features"])
@@ -41,14 +45,18 @@ pub(crate) fn cargo_deb(target: &Path) -> Result<PathBuf, String> {
 
 struct Tool<'a> {
     name: &'static str,
-    version: &'static str,
+    version: &'a str,
     target: &'a Path,
 }
 
 impl Tool<'_> {
     /// Installs conda-forge's build, which needs micromamba.
     fn download(&self) -> Result<PathBuf, String> {
-        let package = format!("{}={}", self.name, self.version);
+        self.download_package(self.name)
+    }
+
+    fn download_package(&self, package: &str) -> Result<PathBuf, String> {
+        let package = format!("{package}={}", self.version);
         self.install_once(|prefix| packages::install_from_conda_forge(prefix, &[&package]))
     }
 

@@ -1,12 +1,13 @@
 //! `cargo xtask dist`: builds the files of a release in `target/dist`.
 //!
-//! [`glibc`] checks the program. [`stage`] lays it out as it is installed, with its documentation and the notices of
-//! [`licenses`]. [`deb`], [`tarball`] and [`image`] pack the staged files, and [`wheel`] packs the Python SDK.
+//! [`pgo`] optimizes the program, and [`glibc`] checks it. [`stage`] lays it out as it is installed, with its documentation and the
+//! notices of [`licenses`]. [`deb`], [`tarball`] and [`image`] pack the staged files, and [`wheel`] packs the Python SDK.
 
 mod deb;
 mod glibc;
 mod image;
 mod licenses;
+mod pgo;
 mod stage;
 mod tarball;
 mod wheel;
@@ -36,6 +37,12 @@ pub(crate) struct Options {
     /// Make the image's base with debootstrap instead of pulling it. Needs root.
     #[arg(long)]
     bootstrap: bool,
+    /// Compile with profile-guided optimization, as releases are. Takes two builds and a training run.
+    #[arg(long, conflicts_with_all = ["built", "program"])]
+    pgo: bool,
+    /// Only compile the program, and print its path.
+    #[arg(long, conflicts_with_all = ["built", "program", "bootstrap", "revision"])]
+    compile_only: bool,
 }
 
 /// What the packages are for.
@@ -60,7 +67,16 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
 }
 
 fn release(root: &Path, target: &Path, dist: &Path, options: &Options) -> Result<(), String> {
-    let program = options.program.clone().map_or_else(|| compile(root, target), Ok)?;
+    let program = match &options.program {
+        Some(program) => program.clone(),
+        None if options.pgo => pgo::compile(root, target)?,
+        None => output(&mut cargo_build(root)).map(|_| target.join("lto/kenger"))?,
+    };
+    if options.compile_only {
+        println!("{}", program.display());
+        return Ok(());
+    }
+
     let stage = Stage::new(root, target, &program, Purpose::Release)?;
     check_version(&stage.program())?;
     println!("the program needs glibc {}", glibc::check(&stage.program())?);
@@ -77,11 +93,10 @@ fn release(root: &Path, target: &Path, dist: &Path, options: &Options) -> Result
     write_checksums(dist)
 }
 
-fn compile(root: &Path, target: &Path) -> Result<PathBuf, String> {
-    output(
-        Command::new("cargo").args(["build", "--profile=lto", "--locked", "--bin=kenger"]).current_dir(root),
-    )?;
-    Ok(target.join("lto/kenger"))
+fn cargo_build(root: &Path) -> Command {
+    let mut cargo = Command::new("cargo");
+    cargo.args(["build", "--profile=lto", "--locked", "--bin=kenger"]).current_dir(root);
+    cargo
 }
 
 /// The files are named after the version of the workspace, so `--program` must have the same.
