@@ -18,7 +18,7 @@ jobs:
           - { architecture: amd64, runner: ubuntu-24.04 }
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 60
+    timeout-minutes: 120
     permissions:
       contents: read
     steps:
@@ -33,12 +33,13 @@ jobs:
       - name: Compile on Debian 12
         run: |
           docker run --rm --volume "$PWD:/src:ro" --volume "$RUNNER_TEMP/build:/build" --workdir /src \
-            "rust:$RUST_VERSION-bookworm" cargo build --profile lto --locked --bin kenger --target-dir /build
+            --env CARGO_TARGET_DIR=/build "rust:$RUST_VERSION-bookworm" \
+            sh -c 'rustup component add llvm-tools && cargo xtask dist --pgo --compile-only'
 
       - name: Build the packages
         run: |
           rustup toolchain install "$RUST_VERSION" --profile minimal --no-self-update
-          cargo "+$RUST_VERSION" xtask dist --program "$RUNNER_TEMP/build/lto/kenger"
+          cargo "+$RUST_VERSION" xtask dist --program "$RUNNER_TEMP/build/pgo/kenger"
 
       - name: Install the Debian package
         run: sudo apt-get install --yes ./target/dist/*.deb && kengerctl --version
