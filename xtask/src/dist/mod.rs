@@ -93,9 +93,10 @@ fn release(root: &Path, target: &Path, dist: &Path, options: &Options) -> Result
     write_checksums(dist)
 }
 
+/// Arguments after a `--` go to the compiler, for the last crate only.
 fn cargo_build(root: &Path) -> Command {
     let mut cargo = Command::new("cargo");
-    cargo.args(["build", "--profile=lto", "--locked", "--bin=kenger"]).current_dir(root);
+    cargo.args(["rustc", "--profile=lto", "--locked", "--bin=kenger"]).current_dir(root);
     cargo
 }
 

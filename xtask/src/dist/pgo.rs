@@ -7,6 +7,10 @@ use std::process::Command;
 use super::{at, cargo_build, empty_directory, output};
 use crate::{bench, tools};
 
+/// Makes LLD keep hot code together, and place similar functions side by side. In its default order, the program compresses
+/// too badly for the tarball's limit.
+const LLD_LAYOUT: &str = "-Clink-arg=-Wl,-z,keep-text-section-prefix,--bp-compression-sort=both";
+
 /// Returns the path of the optimized program.
 pub(super) fn compile(root: &Path, target: &Path) -> Result<PathBuf, String> {
     let toolchain = Toolchain::find()?;
@@ -21,17 +25,25 @@ pub(super) fn compile(root: &Path, target: &Path) -> Result<PathBuf, String> {
         // With `--target`, the flag does not apply to build scripts and macros. Unlike `RUSTFLAGS`, the variable allows spaces.
         let mut cargo = cargo_build(root);
         cargo.args(["--target", &toolchain.host]);
-        output(cargo.env("CARGO_ENCODED_RUSTFLAGS", format!("-C{option}={}", path.display())))
+        cargo.env("CARGO_ENCODED_RUSTFLAGS", format!("-C{option}={}", path.display()));
+        cargo
     };
 
-    build("profile-generate", &counts)?;
+    output(&mut build("profile-generate", &counts))?;
     empty_directory(&directory)?;
     output(bench::command(root).arg("train").arg(&built).env_remove("LLVM_PROFILE_FILE"))?;
     output(Command::new(profdata).args(["merge", "--output"]).args([&profile, &counts]))?;
 
-    build("profile-use", &profile)?;
+    let layout = is_linked_by_lld(&built)?.then_some(LLD_LAYOUT);
+    output(build("profile-use", &profile).arg("--").args(layout))?;
     fs::copy(&built, &program).map_err(at(&built))?;
     Ok(program)
+}
+
+/// rustc's default linker depends on the architecture, and on who has built the toolchain.
+fn is_linked_by_lld(program: &Path) -> Result<bool, String> {
+    let comments = output(Command::new("readelf").arg("--string-dump=.comment").arg(program))?;
+    Ok(comments.contains("Linker: LLD"))
 }
 
 struct Toolchain {

@@ -14,7 +14,8 @@ pub(super) fn build(stage: &Stage, dist: &Path) -> Result<(), String> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--xz", "--sort=name", "--owner=0", "--group=0", "--mode=u=rwX,go=rX"]);
     // The filter for x86 branches makes the program compress better, and does no harm on other CPUs.
-    tar.env("XZ_OPT", "--x86 --lzma2=preset=9");
+    // `pb` and `lc` suit instructions that are not aligned.
+    tar.env("XZ_OPT", "--x86 --lzma2=preset=9e,pb=0,lc=4");
     // `S` leaves the targets of symbolic links unchanged.
     tar.arg(format!("--transform=s,^,{name}/,S"));
     // Only Debian's zsh knows `vendor-completions`, and only below `/usr`.
