@@ -245,8 +245,9 @@ impl Observer {
             // Kept here because Raft forgets it when this member ceases to lead.
             self.contact.led(age.and_then(|age| self.env.now().checked_sub(age)));
             let leadership = self.leadership();
-            let is_settled =
-                leadership.is_leader || leadership.leader.as_ref().is_some_and(|leader| leader.id != self.me);
+            let follows = leadership.leader.as_ref().is_some_and(|leader| leader.id != self.me);
+            let is_in_contact = leadership.lag <= self.timing.heartbeat_interval;
+            let is_settled = leadership.is_leader || (follows && is_in_contact);
             changes.update(leadership, self.lead());
 
             // The end of an election is reported without a pause.

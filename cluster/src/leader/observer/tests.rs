@@ -168,7 +168,7 @@ async fn a_leader_that_started_a_transfer_does_not_lead_again_in_that_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_leader_is_reported_after_the_pause_and_a_new_one_immediately() {
+async fn reports_pause_only_while_the_leader_is_heard() {
     let (observer, raft) = restarted(None);
     assert_eq!(named(&observer).await, Some(2));
     let changes = Arc::new(LeadershipChanges::new(observer.leadership()));
@@ -185,4 +185,10 @@ async fn a_lost_leader_is_reported_after_the_pause_and_a_new_one_immediately() {
     };
     assert_eq!(delay_of(None).await, METRICS_PAUSE);
     assert_eq!(delay_of(Some(2)).await, Duration::ZERO);
+
+    // A pre-vote changes the metrics while the member still names the silent leader.
+    tokio::time::sleep(Timing::default().election_timeout_min).await;
+    raft.update(|_| {});
+    tokio::task::yield_now().await;
+    assert_eq!(delay_of(None).await, Duration::ZERO);
 }
