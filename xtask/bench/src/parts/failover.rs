@@ -18,6 +18,8 @@ const WRITE_LIMIT: Duration = Duration::from_secs(30);
 const READY_LIMIT: Duration = Duration::from_secs(60);
 /// Pause before the next kill, so that all members are connected again.
 const SETTLE: Duration = Duration::from_millis(1_000);
+/// Of both products. Timers run from the last heartbeat, so the kills are spread evenly over this interval.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause after a failed write.
 const PAUSE: Duration = Duration::from_millis(2);
 
@@ -46,16 +48,17 @@ fn summary(seconds: &[f64]) -> String {
 }
 
 fn rounds<P: Product>(cluster: &mut Cluster<'_, P>, count: usize) -> Result<Vec<f64>, String> {
-    (0..count).map(|_| round(cluster)).collect()
+    (0..count).map(|number| round(cluster, HEARTBEAT_INTERVAL * number as u32 / count as u32)).collect()
 }
 
-fn round<P: Product>(cluster: &mut Cluster<'_, P>) -> Result<f64, String> {
+fn round<P: Product>(cluster: &mut Cluster<'_, P>, delay: Duration) -> Result<f64, String> {
     let mut leader = None;
     wait_until("there is a leader", READY_LIMIT, || {
         leader = cluster.leader();
         leader.is_some()
     })?;
     let leader = leader.ok_or("there is no leader")?;
+    pause(delay);
     let killed = now();
     cluster.kill(leader);
     let written = first_write(cluster, leader).ok_or("no write was acknowledged after a kill")?;
