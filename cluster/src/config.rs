@@ -137,6 +137,10 @@ impl Default for Timing {
     }
 }
 
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Rules for snapshots and for the log entries that they include.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compaction {

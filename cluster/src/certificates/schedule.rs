@@ -7,6 +7,7 @@ use kenger_types::Timestamp;
 use kenger_types::certificate::Certificate;
 
 use super::record::Issued;
+use crate::config::millis;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
@@ -91,8 +92,4 @@ fn lifetime(certificate: &Certificate) -> Duration {
 
 fn between(start: Timestamp, end: Timestamp) -> Duration {
     Duration::from_millis(end.unix_ms().saturating_sub(start.unix_ms()))
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 
-use crate::config::{Compaction, Timing};
+use crate::config::{Compaction, Timing, millis};
 use crate::error::StartError;
 
 /// A follower installs a snapshot within this time.
@@ -73,10 +73,6 @@ impl Election {
         let timeout_min = timing.election_timeout_min.saturating_sub(lease).max(lease / 2);
         Self { lease, timeout_min }
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
