@@ -45,6 +45,8 @@ def test_applications_of_the_latest_release(lab, monkeypatch):
     for version in ("v1", "v2"):
         deploy(machine, version, f"--worker 'jobs=python3 app.py worker' {flags}")
     serves(machine, "v2")
+    # The worker of v1 may still be finishing its last job.
+    runs(machine, "v2", "v2:worker-jobs")
 
     with lab.load(machine, wrapper=["env", "PAGES=/cart /set /reused /untouched"]):
         upgrade(machine)
