@@ -17,9 +17,10 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::known::{SILENT_AFTER, milliseconds};
+use super::known::SILENT_AFTER;
 use super::message::{Answer, Condition, Key, KnownReader, Question, Reader};
 use super::table::{GATEWAYS_MAX, GatewayTable, REJECTED_MAX};
+use crate::config::millis;
 use crate::error::ReadError;
 use crate::leader::{LeadTerm, Leader, LeaderCall, Rounds};
 use crate::peer::{PeerAddress, Purpose, Request, Response};
@@ -193,7 +194,7 @@ impl GatewayKeeper {
         silent_for: Duration,
         force: bool,
     ) -> Result<Option<ForgetOutcome>, ReadError> {
-        let question = Question::Forget { name: name.clone(), silent_ms: milliseconds(silent_for), force };
+        let question = Question::Forget { name: name.clone(), silent_ms: millis(silent_for), force };
         let attempt = |leader| async { forget_outcome(self.shared.ask_once(leader, &question).await) };
         self.shared.leader.until_answered(attempt).await
     }
@@ -242,7 +243,7 @@ impl GatewayKeeper {
     ) -> Result<(u64, Vec<Delay>), ReadError> {
         let _turn = self.shared.held_by_namespace.take(condition.namespace.clone()).await;
         let _place = self.shared.held.acquire().await.map_err(|_| ReadError::Stopping)?;
-        let wait_ms = u64::try_from(wait.min(HOLD_MAX).as_millis()).unwrap_or_default();
+        let wait_ms = millis(wait.min(HOLD_MAX));
         match self.shared.ask(&Question::Delays { condition, wait_ms }).await? {
             Answer::Delays(done, delays) => Ok((done, delays)),
             _ => Err(unexpected()),

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::message::{Condition, Draining};
 use super::rate::Rate;
+use crate::config::millis;
 
 /// A gateway is silent after this time: it has missed two reports.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(25);
@@ -162,9 +163,9 @@ impl Known {
             requests_per_second: report
                 .and_then(|(last, rate)| rate.per_second(self.heard_at, requests(last))),
             uptime_seconds: report
-                .map(|(last, _)| last.uptime_ms.saturating_add(milliseconds(now - self.heard_at)) / 1_000),
+                .map(|(last, _)| last.uptime_ms.saturating_add(millis(now - self.heard_at)) / 1_000),
             version: report.map(|(last, _)| last.version.clone()),
-            heard_ms_ago: milliseconds(now - self.heard_at),
+            heard_ms_ago: millis(now - self.heard_at),
             nodes: report.map(|(last, _)| last.nodes.clone()).unwrap_or_default(),
         }
     }
@@ -232,10 +233,6 @@ fn reported_use(
         Some(_) => None,
         None => may_be_omitted.then(|| "reports too many other draining nodes".to_owned()),
     }
-}
-
-pub(super) fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 pub(super) fn requests(report: &GatewayReport) -> u64 {

@@ -11,9 +11,10 @@ use kenger_types::reason::Reason;
 use kenger_types::{GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::Instant;
 
-use super::known::{Known, Source, milliseconds, requests};
+use super::known::{Known, Source, requests};
 use super::message::{Condition, Key, KnownReader, Reader};
 use super::rate::Rate;
+use crate::config::millis;
 
 /// Most gateways that report, and most clients that cannot report: every client with a token can become one, and must not
 /// take the place of a gateway.
@@ -271,8 +272,8 @@ impl GatewayTable {
                 only_if_known: false,
             },
             reports: known.reports(),
-            heard_ms_ago: milliseconds(now - known.heard_at),
-            rejected_ms_ago: milliseconds(now - known.seen_at()),
+            heard_ms_ago: millis(now - known.heard_at),
+            rejected_ms_ago: millis(now - known.seen_at()),
         };
         counted.map(reader).collect()
     }

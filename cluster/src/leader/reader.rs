@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::call::LeaderCall;
 use super::leadership::Leader;
 use super::rounds::Rounds;
+use crate::config::millis;
 use crate::error::ReadError;
 use crate::peer::{PeerAddress, Purpose, Request, Response};
 use crate::raft::Raft;
@@ -85,9 +86,7 @@ impl Reader {
         match timeout(self.commit_timeout, applied).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ReadError::Stopping),
-            Err(_) => {
-                Err(ReadError::Behind(u64::try_from(self.commit_timeout.as_millis()).unwrap_or(u64::MAX)))
-            }
+            Err(_) => Err(ReadError::Behind(millis(self.commit_timeout))),
         }
     }
 }

@@ -14,7 +14,7 @@ use kenger_types::NodeId;
 
 use super::clock::{LeaseClock, LeaseTime};
 use super::table::{LeaseStats, LeaseTable, Liveness, ProposedExpiry};
-use crate::config::LeaseTimes;
+use crate::config::{LeaseTimes, millis};
 use crate::env::Env;
 use crate::feed::FeedFilter;
 use crate::leader::LeadTerm;
@@ -260,7 +260,7 @@ impl LeaseSessions {
                 for id in ids {
                     if let Some(heard) = open.table.last_heard(*id) {
                         let age = now.saturating_duration_since(heard);
-                        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+                        let age_ms = millis(age);
                         heard_at_ms.insert(*id, unix_ms.saturating_sub(age_ms));
                     }
                 }

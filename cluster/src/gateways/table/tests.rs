@@ -25,7 +25,7 @@ fn report(process: u128, seq: u64, revision: u64, uptime: Duration) -> GatewayRe
         cluster_id: ClusterId(1),
         revision: Revision(revision),
         version: "0.2.0".to_owned(),
-        uptime_ms: milliseconds(uptime),
+        uptime_ms: millis(uptime),
         stopped: false,
         namespaces: BTreeMap::from([("web".parse().unwrap(), traffic)]),
         draining: Vec::new(),
