@@ -280,6 +280,22 @@ async fn benchmarks_remove_their_nodes() {
 }
 
 #[tokio::test]
+async fn benchmark_reports_name_the_options_that_change_the_load() {
+    let cluster = Cluster::start(1).await;
+    for (line, option, name, value) in [
+        ("lookup --clients 1 --duration 200ms", "--stale", "stale", 1),
+        ("heartbeat --nodes 1 --duration 200ms", "--rate 50", "rate", 50),
+        ("watch --watchers 1 --changes 2", "--from-leader", "from_leader", 1),
+        ("load --nodes 2", "--unique-metadata", "unique_metadata", 1),
+    ] {
+        let plain = cluster.json(&format!("bench {line} --ns plain")).await;
+        assert_eq!(plain["setting"].get(name), None, "{plain}");
+        let report = cluster.json(&format!("bench {line} {option}")).await;
+        assert_eq!(report["setting"][name], value, "{report}");
+    }
+}
+
+#[tokio::test]
 async fn lookups_of_existing_namespaces_change_nothing() {
     let cluster = Cluster::start(1).await;
     let line = "bench lookup --existing --clients 3 --duration 200ms";

@@ -41,6 +41,7 @@ pub(super) async fn run(
         ("nodes", u64::from(load.nodes)),
         ("batch", u64::from(batch)),
     ]);
+    report.setting.extend(load.rate.map(|rate| ("rate", u64::from(rate))));
     Ok(report)
 }
 

@@ -25,6 +25,7 @@ pub(super) async fn run(
     let usage = members.usage().await.since(&before);
     let mut report = Report::of_run("load", &totals, 1, &usage);
     report.setting = BTreeMap::from([("nodes", u64::from(nodes)), ("clients", clients as u64)]);
+    report.setting.extend(unique_metadata.then_some(("unique_metadata", 1)));
     bench.output.remark(&format!(
         "the nodes stay in namespace {0:?}; delete them with `kengerctl bench load --ns {0} --cleanup`",
         bench.ns

@@ -52,5 +52,6 @@ pub(super) async fn run(
 
     let mut report = Report::of_run("lookup", &totals, 1, &usage);
     report.setting = BTreeMap::from([("clients", clients as u64), size]);
+    report.setting.extend(stale.then_some(("stale", 1)));
     Ok(report)
 }

@@ -96,6 +96,7 @@ pub(super) async fn run(
         failed,
     );
     report.setting = BTreeMap::from([("watchers", load.watchers as u64), ("changes", changes)]);
+    report.setting.extend(load.from_leader.then_some(("from_leader", 1)));
     report.also = BTreeMap::from([
         ("events", events as f64),
         ("events_before_the_acknowledgement", early as f64),

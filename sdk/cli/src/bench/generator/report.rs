@@ -14,7 +14,7 @@ use super::worker::{Latencies, Totals};
 pub(crate) struct Report {
     /// The name of the benchmark.
     pub(crate) bench: &'static str,
-    /// The parameters by name.
+    /// The parameters by name. A flag that was given has the value 1.
     pub(crate) setting: BTreeMap<&'static str, u64>,
     /// The duration.
     pub(crate) seconds: f64,
