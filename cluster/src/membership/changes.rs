@@ -76,7 +76,8 @@ impl Membership {
                 self.add(&metrics, *id, node, *learner).await
             }
             MemberChange::Promote(id) => {
-                check_known(&metrics, *id)?;
+                let known = metrics.membership_config.membership().get_node(&id.0);
+                known.ok_or_else(|| refused(format!("there is no member {id}")))?;
                 self.let_vote(&metrics, *id).await
             }
             MemberChange::Remove(id) => self.remove(&metrics, *id).await,
@@ -98,7 +99,7 @@ impl Membership {
         let membership = metrics.membership_config.membership();
         membership
             .voter_ids()
-            .filter(|id| *id != metrics.id && !answers(&metrics, MemberId(*id), RUNS_WITHIN))
+            .filter(|id| *id != metrics.id && !answers(&metrics, MemberId(*id)))
             .filter_map(|id| Some(PeerAddress::of(id, membership.get_node(&id)?)))
             .collect()
     }
@@ -180,7 +181,7 @@ impl Membership {
                 self.set_node(id, node).await?;
                 self.let_vote(metrics, id).await
             }
-            Some(known) if known.peer != node.peer && answers(metrics, id, RUNS_WITHIN) => {
+            Some(known) if known.peer != node.peer && answers(metrics, id) => {
                 Err(refused(format!("member {id} still runs at {}; stop it first", known.peer)))
             }
             Some(_) => {
@@ -258,19 +259,15 @@ impl Membership {
     /// Checks that another member can take over leadership: `to`, or any.
     pub(crate) fn check_transfer(&self, to: Option<MemberId>) -> Result<(), MembershipError> {
         let metrics = self.metrics_as_leader()?;
-        let mut others = metrics
-            .membership_config
-            .membership()
-            .voter_ids()
-            .filter(|id| *id != self.local.identity.member().0);
+        let mut others = metrics.membership_config.membership().voter_ids().filter(|id| *id != metrics.id);
         match to {
             Some(to) if others.all(|id| id != to.0) => {
                 Err(refused(format!("member {to} does not vote, so it cannot lead")))
             }
-            Some(to) if !answers(&metrics, to, RUNS_WITHIN) => {
+            Some(to) if !answers(&metrics, to) => {
                 Err(refused(format!("member {to} does not respond to the leader")))
             }
-            None if !others.any(|id| answers(&metrics, MemberId(id), RUNS_WITHIN)) => {
+            None if !others.any(|id| answers(&metrics, MemberId(id))) => {
                 let why = "no other voter responds, so none can take over leadership";
                 Err(refused(why.to_owned()))
             }
@@ -347,19 +344,16 @@ fn entries_behind(metrics: &Metrics, id: MemberId) -> Option<u64> {
     Some(metrics.last_log_index.unwrap_or_default().saturating_sub(matched.index()))
 }
 
-/// Returns true if a follower has answered a heartbeat within `limit`.
-fn answers(metrics: &Metrics, id: MemberId, limit: Duration) -> bool {
+/// Returns true if a follower has answered a heartbeat within [`RUNS_WITHIN`].
+fn answers(metrics: &Metrics, id: MemberId) -> bool {
     let last = metrics.heartbeat.as_ref().and_then(|all| all.get(&id.0)?.as_ref());
-    last.is_some_and(|last| last.elapsed() < limit)
+    last.is_some_and(|last| last.elapsed() < RUNS_WITHIN)
 }
 
 /// Refuses a change after which too few members would answer: nothing could be written then, and nothing could undo the
 /// change.
 fn check_majority(metrics: &Metrics, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
-    let answering = voters
-        .iter()
-        .filter(|id| **id == metrics.id || answers(metrics, MemberId(**id), RUNS_WITHIN))
-        .count();
+    let answering = voters.iter().filter(|id| **id == metrics.id || answers(metrics, MemberId(**id))).count();
     let (all, needed) = (voters.len(), voters.len() / 2 + 1);
     if answering >= needed {
         return Ok(());
@@ -374,17 +368,8 @@ fn check_majority(metrics: &Metrics, voters: &BTreeSet<u64>) -> Result<(), Membe
     )))
 }
 
-fn check_known(metrics: &Metrics, id: MemberId) -> Result<(), MembershipError> {
-    let known = metrics.membership_config.membership().get_node(&id.0);
-    known.map(|_| ()).ok_or_else(|| no_member(id))
-}
-
 fn progress(id: MemberId, step: MemberStep) -> MemberProgress {
     MemberProgress { id, step, behind: None }
-}
-
-fn no_member(id: MemberId) -> MembershipError {
-    refused(format!("there is no member {id}"))
 }
 
 fn refused(reason: String) -> MembershipError {
