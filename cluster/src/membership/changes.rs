@@ -73,7 +73,7 @@ impl Membership {
         match change {
             MemberChange::Add { id, peer, learner } => {
                 let node = self.probe(*id, peer).await?;
-                self.add(&metrics, *id, node, *learner).await
+                self.add(&self.metrics_as_leader()?, *id, node, *learner).await
             }
             MemberChange::Promote(id) => {
                 let known = metrics.membership_config.membership().get_node(&id.0);
@@ -175,7 +175,10 @@ impl Membership {
             ))
         })?;
         let node = self.probe(id, peer).await?;
-        match known {
+
+        // A probe can take seconds. By the earlier metrics, all members would seem silent.
+        let metrics = &self.metrics_as_leader()?;
+        match metrics.membership_config.membership().get_node(&id.0) {
             Some(known) if *known == node => self.let_vote(metrics, id).await,
             Some(known) if known.incarnation == node.incarnation => {
                 self.set_node(id, node).await?;

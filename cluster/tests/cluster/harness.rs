@@ -244,6 +244,15 @@ impl Cluster {
         });
     }
 
+    /// Moves a running member to `address`, without a change of its settings. While the result lives, its old address is silent.
+    pub(crate) async fn move_from_silent_machine(&self, id: u64, address: &str) -> TcpListener {
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut ports = self.links.ports.lock().unwrap();
+        let port = ports.insert(name(id), silent.local_addr().unwrap().port()).unwrap();
+        ports.insert(address.to_owned(), port);
+        silent
+    }
+
     pub(crate) fn reconnect(&self) {
         self.links.cuts.send_modify(BTreeSet::clear);
     }

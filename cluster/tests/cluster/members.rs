@@ -149,6 +149,21 @@ async fn a_change_is_refused_if_no_majority_would_answer_after_it() {
     cluster.stop_all().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_is_added_although_its_list_names_a_silent_address() {
+    let mut cluster = alone().await;
+    cluster.config(2).joins = true;
+    cluster.config(2).bound_api = Some("0.0.0.0:5000".parse().unwrap());
+    cluster.start(2).await.unwrap();
+    let _silent = cluster.move_from_silent_machine(2, "new-2:1").await;
+
+    let change = MemberChange::Add { id: MemberId(2), peer: "new-2:1".to_owned(), learner: false };
+    change_members(cluster.member(1), &change).await;
+    let members = cluster.member(1).cluster_status().await.inner.members;
+    assert_eq!(members.iter().filter(|member| member.voter).count(), 2, "{members:?}");
+    cluster.stop_all().await;
+}
+
 /// Waits until the members are at these addresses, as member `by` sees the cluster.
 async fn are_at(by: &Member, addresses: &[&str]) {
     let deadline = Instant::now() + PATIENCE;

@@ -73,6 +73,22 @@ async fn a_replacement_continues_after_a_change_of_leader_at_any_step() {
     cluster.stop_all().await;
 }
 
+/// Each step waits for the old address, which is still in the member's list.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_is_replaced_while_its_old_machine_is_silent() {
+    let mut cluster = Cluster::started(3, StoreKind::Redb).await;
+    register_until_committed(cluster.member(1), 8_000).await;
+    cluster.config(3).bound_api = Some("0.0.0.0:5000".parse().unwrap());
+    lose_directory(&mut cluster, 3).await;
+    let _silent = cluster.move_from_silent_machine(3, "new-3:1").await;
+
+    let change = MemberChange::Replace { id: MemberId(3), peer: Some("new-3:1".to_owned()) };
+    change_members(cluster.member(1), &change).await;
+    barrier(cluster.member(3)).await;
+    assert_eq!(ports(cluster.member(3)), BTreeSet::from([8_000]));
+    cluster.stop_all().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn working_and_unknown_members_are_not_replaced() {
     let mut cluster = Cluster::started(3, StoreKind::Redb).await;
