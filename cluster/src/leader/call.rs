@@ -148,12 +148,15 @@ impl LeaderError for ReadError {
 impl From<NoAnswer> for MembershipError {
     fn from(no_answer: NoAnswer) -> Self {
         match no_answer {
-            // The leader may have lost its data directory or its machine a moment ago, and another one will be elected.
-            NoAnswer::NoLeader(_) | NoAnswer::NotDone(_) => MembershipError::NotLeader(None),
-            NoAnswer::Unknown(reason) => MembershipError::Unknown(reason),
-            NoAnswer::Stopping => {
-                MembershipError::Refused("this member is stopping; ask another one".to_owned())
-            }
+            // Nothing happened, so the client may ask another member, or the next leader.
+            NoAnswer::NoLeader(_) | NoAnswer::NotDone(_) | NoAnswer::Stopping => Self::NotLeader(None),
+            NoAnswer::Unknown(reason) => Self::Unknown(reason),
         }
+    }
+}
+
+impl LeaderError for MembershipError {
+    fn needs_another_leader(&self) -> bool {
+        matches!(self, MembershipError::NotLeader(_))
     }
 }

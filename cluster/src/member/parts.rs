@@ -116,17 +116,19 @@ impl Parts {
         change: MemberChange,
         actor: Actor,
     ) -> Result<MemberProgress, MembershipError> {
-        let leader = &self.leader;
-        let address = match leader.leader()? {
-            Leader::This => return self.change_members(change, actor).await,
-            Leader::Other(address) => address,
-        };
+        let request = Request::ChangeMembers(change.clone(), self.proposer.representable(actor.clone()));
         let answer = |response| match response {
             Response::MembersChanged(progress) => Ok(progress),
             other => Err(other),
         };
-        let request = Request::ChangeMembers(change, self.proposer.representable(actor));
-        leader.ask(&address, Purpose::Client, &request, MEMBERSHIP_STEP_MAX, answer).await
+        let call = &self.leader;
+        let attempt = |leader| async {
+            let Leader::Other(address) = leader else {
+                return self.change_members(change.clone(), actor.clone()).await;
+            };
+            call.ask(&address, Purpose::Client, &request, MEMBERSHIP_STEP_MAX, answer).await
+        };
+        call.until_answered(attempt).await
     }
 
     /// Takes the next step of a change of the membership, as the leader.

@@ -262,6 +262,7 @@ impl Membership {
     /// Checks that another member can take over leadership: `to`, or any.
     pub(crate) fn check_transfer(&self, to: Option<MemberId>) -> Result<(), MembershipError> {
         let metrics = self.metrics_as_leader()?;
+        check_contact(&metrics)?;
         let mut others = metrics.membership_config.membership().voter_ids().filter(|id| *id != metrics.id);
         match to {
             Some(to) if others.all(|id| id != to.0) => {
@@ -347,7 +348,7 @@ fn entries_behind(metrics: &Metrics, id: MemberId) -> Option<u64> {
     Some(metrics.last_log_index.unwrap_or_default().saturating_sub(matched.index()))
 }
 
-/// Returns true if a follower has answered a heartbeat within [`RUNS_WITHIN`].
+/// Returns true if a follower has responded to a heartbeat within [`RUNS_WITHIN`].
 fn answers(metrics: &Metrics, id: MemberId) -> bool {
     let last = metrics.heartbeat.as_ref().and_then(|all| all.get(&id.0)?.as_ref());
     last.is_some_and(|last| last.elapsed() < RUNS_WITHIN)
@@ -361,14 +362,18 @@ fn check_majority(metrics: &Metrics, voters: &BTreeSet<u64>) -> Result<(), Membe
     if answering >= needed {
         return Ok(());
     }
-    // This leader has just been elected, and the others have not answered its first heartbeat yet.
-    if metrics.last_quorum_acked.is_none() {
-        return Err(MembershipError::NotLeader(None));
-    }
+    check_contact(metrics)?;
     Err(refused(format!(
         "the cluster would have {all} voters, and only {answering} of them respond, but {needed} are needed; \
          start the others first, or remove those that are lost"
     )))
+}
+
+/// A leader that hears no majority cannot tell who runs: it may be newly elected, stalled or cut off. The caller retries.
+fn check_contact(metrics: &Metrics) -> Result<(), MembershipError> {
+    let is_alone = metrics.membership_config.membership().voter_ids().eq([metrics.id]);
+    let is_heard = metrics.last_quorum_acked.as_ref().is_some_and(|last| last.elapsed() < RUNS_WITHIN);
+    if is_alone || is_heard { Ok(()) } else { Err(MembershipError::NotLeader(None)) }
 }
 
 fn progress(id: MemberId, step: MemberStep) -> MemberProgress {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_cluster::{Member, MemberChange, StoreKind};
+use kenger_cluster::{Member, MemberChange, MembershipError, StoreKind};
 use kenger_testkit::Poller;
 use kenger_types::MemberId;
 use kenger_types::cluster::MemberStep;
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::harness::{
-    Cluster, PATIENCE, barrier, change_members, name, ports, propose_until_committed, register,
+    Cluster, PATIENCE, barrier, change_members, eventually, name, ports, propose_until_committed, register,
     register_until_committed,
 };
 
@@ -146,6 +146,50 @@ async fn a_change_is_refused_if_no_majority_would_answer_after_it() {
     assert!(refusal(&member, MemberChange::Promote(MemberId(9))).await.contains("no member 9"));
     change_members(&member, &remove(lost)).await;
     register_until_committed(&member, 8_000).await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_cut_off_leaves_changes_to_the_next_one() {
+    let mut cluster =
+        Cluster::started_with(3, StoreKind::Redb, |config| config.timing.leader_wait /= 10).await;
+    let leader = cluster.agreed().await;
+    let (member, other) = (cluster.member(leader), 1 + leader % 3);
+    barrier(member).await;
+    cluster.cut_off(leader);
+    eventually("all others count as silent", || member.leadership().lag > Duration::from_secs(1)).await;
+
+    let transfer = MemberChange::TransferLeadership;
+    for change in [remove(other), remove(leader), transfer(None), transfer(Some(MemberId(other)))] {
+        let outcome = member.change_members(change.clone()).await;
+        assert!(matches!(outcome, Err(MembershipError::NotLeader(_))), "{change:?}: {outcome:?}");
+    }
+
+    // Nor does it refuse the change for good if it stops during the wait.
+    let member = member.clone();
+    let (outcome, ()) = tokio::join!(member.change_members(remove(other)), cluster.stop(leader));
+    assert!(matches!(outcome, Err(MembershipError::NotLeader(_))), "{outcome:?}");
+    cluster.reconnect();
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_waits_until_a_leader_hears_a_majority_again() {
+    let mut cluster =
+        Cluster::started_with(3, StoreKind::Redb, |config| config.timing.leader_wait = PATIENCE).await;
+    cluster.stop(3).await;
+    let leader = cluster.agreed_among(&[1, 2]).await;
+    let member = cluster.member(leader);
+    barrier(member).await;
+    cluster.cut_off(leader);
+    eventually("all others count as silent", || member.leadership().lag > Duration::from_secs(1)).await;
+
+    let heal = async {
+        sleep(Duration::from_millis(200)).await;
+        cluster.reconnect();
+    };
+    let (outcome, ()) = tokio::join!(member.change_members(remove(3)), heal);
+    assert_eq!(outcome.unwrap().step, MemberStep::Done);
     cluster.stop_all().await;
 }
 
