@@ -99,7 +99,7 @@ impl Membership {
         let membership = metrics.membership_config.membership();
         membership
             .voter_ids()
-            .filter(|id| *id != metrics.id && !answers(&metrics, MemberId(*id)))
+            .filter(|id| !answers(&metrics, MemberId(*id)))
             .filter_map(|id| Some(PeerAddress::of(id, membership.get_node(&id)?)))
             .collect()
     }
@@ -142,9 +142,8 @@ impl Membership {
         let membership = metrics.membership_config.membership();
         if membership.get_node(&id.0).is_some() {
             let ids = BTreeSet::from([id.0]);
-            let mut voters: BTreeSet<_> = membership.voter_ids().collect();
-            let change = if voters.remove(&id.0) {
-                check_majority(metrics, &voters)?;
+            let change = if membership.voter_ids().any(|voter| voter == id.0) {
+                self.check_removal(id)?;
                 ChangeMembers::RemoveVoters(ids)
             } else {
                 ChangeMembers::RemoveNodes(ids)
@@ -348,16 +347,16 @@ fn entries_behind(metrics: &Metrics, id: MemberId) -> Option<u64> {
     Some(metrics.last_log_index.unwrap_or_default().saturating_sub(matched.index()))
 }
 
-/// Returns true if a follower has responded to a heartbeat within [`RUNS_WITHIN`].
+/// Returns true for the leader, and for a follower that has responded to a heartbeat within [`RUNS_WITHIN`].
 fn answers(metrics: &Metrics, id: MemberId) -> bool {
     let last = metrics.heartbeat.as_ref().and_then(|all| all.get(&id.0)?.as_ref());
-    last.is_some_and(|last| last.elapsed() < RUNS_WITHIN)
+    id.0 == metrics.id || last.is_some_and(|last| last.elapsed() < RUNS_WITHIN)
 }
 
 /// Refuses a change after which too few members would answer: nothing could be written then, and nothing could undo the
 /// change.
 fn check_majority(metrics: &Metrics, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
-    let answering = voters.iter().filter(|id| **id == metrics.id || answers(metrics, MemberId(**id))).count();
+    let answering = voters.iter().filter(|id| answers(metrics, MemberId(**id))).count();
     let (all, needed) = (voters.len(), voters.len() / 2 + 1);
     if answering >= needed {
         return Ok(());
