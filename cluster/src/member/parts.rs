@@ -137,6 +137,7 @@ impl Parts {
         change: MemberChange,
         actor: Actor,
     ) -> Result<MemberProgress, MembershipError> {
+        self.membership.wait_for_heartbeats().await;
         let parts = Arc::clone(self);
         // In a task of its own, because the caller may give up. A transfer that ends half-way would keep this member from
         // leading ever again.

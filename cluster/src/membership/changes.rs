@@ -93,6 +93,14 @@ impl Membership {
         turn.map_err(|_| MembershipError::Unknown("another change is in progress".to_owned()))
     }
 
+    /// Gives silent members [`RUNS_WITHIN`] to respond. After a stall or an election, a majority responds
+    /// before the rest, who would otherwise count as down.
+    pub(crate) async fn wait_for_heartbeats(&self) {
+        let all_respond =
+            |now: &Metrics| now.heartbeat.iter().flatten().all(|(id, _)| answers(now, MemberId(*id)));
+        let _ = self.raft.wait(Some(RUNS_WITHIN)).metrics(all_respond, "heartbeats").await;
+    }
+
     /// Returns the other voters that do not respond to heartbeats, if this member leads.
     pub(super) fn silent_voters(&self) -> Vec<PeerAddress> {
         let Ok(metrics) = self.metrics_as_leader() else { return Vec::new() };

@@ -1,6 +1,7 @@
 //! Behaviour that takes minutes, and so is tested in simulated time.
 
 mod latency;
+mod membership;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,0 +1,57 @@
+//! Membership changes while a follower is silent.
+
+use std::time::Duration;
+
+use kenger_cluster::{MemberChange, MembershipError};
+use kenger_types::MemberId;
+use tokio::time::sleep;
+
+use super::{LIMIT, api, settings, until};
+use crate::cluster::{Cluster, host, run};
+
+/// Long enough for the leader to count a follower as silent.
+const SILENCE: Duration = Duration::from_millis(1_200);
+
+/// Makes a change that needs the silent follower. It must succeed if that follower responds a moment later, and
+/// must be rejected if it does not. `change` gets the leader, the silent follower and the other one.
+fn assert_waits_for_the_follower(change: fn([MemberId; 3]) -> MemberChange) {
+    for responds in [true, false] {
+        let scenario = move |cluster: Cluster| async move {
+            let leader = until(&[1, 2, 3].map(api), |_| true).await;
+            let silent = 1 + leader % 3;
+            let change = change([leader, silent, 1 + silent % 3].map(MemberId));
+            sleep(SILENCE).await;
+            cluster.change(move |sim| sim.hold(host(leader), host(silent)));
+            sleep(SILENCE).await;
+
+            let heal = async {
+                sleep(Duration::from_millis(100)).await;
+                if responds {
+                    cluster.change(move |sim| sim.release(host(leader), host(silent)));
+                }
+            };
+            match tokio::join!(cluster.machine(leader).change(change), heal).0 {
+                Ok(_) if responds => {}
+                Err(MembershipError::Refused(why)) if !responds => assert!(why.contains("respond"), "{why}"),
+                outcome => panic!("responds: {responds}, but {outcome:?}"),
+            }
+            Ok(())
+        };
+        run(1, &settings(3), LIMIT, scenario).unwrap();
+    }
+}
+
+#[test]
+fn a_transfer_waits_for_a_delayed_follower() {
+    assert_waits_for_the_follower(|[_, silent, _]| MemberChange::TransferLeadership(Some(silent)));
+}
+
+#[test]
+fn the_removal_of_the_leader_waits_for_a_delayed_follower() {
+    assert_waits_for_the_follower(|[leader, ..]| MemberChange::Remove(leader));
+}
+
+#[test]
+fn the_removal_of_another_member_waits_for_a_delayed_follower() {
+    assert_waits_for_the_follower(|[.., other]| MemberChange::Remove(other));
+}
