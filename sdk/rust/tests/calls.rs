@@ -9,7 +9,7 @@ use std::time::Duration;
 use common::{Member, Reply, builder, client, error, json_reply, nobody, node_json, ok, raw_reply};
 use kenger_sdk::{Client, Consistency, Error, NodeQuery, SyncAnswer, SyncQuery};
 use kenger_types::api::{NodeAddress, NodeDeregister, NodeRegister, NodeWeight};
-use kenger_types::{ErrorCode, NodeStatus, Revision};
+use kenger_types::{ErrorCode, MemberId, NodeStatus, Revision};
 use serde_json::{Value, json};
 
 fn register() -> NodeRegister {
@@ -106,6 +106,28 @@ async fn a_conditional_registration_is_not_idempotent() {
     let error = client(&[&first, &second]).register(&conditional).await.unwrap_err();
     assert!(matches!(error, Error::OutcomeUnknown { .. }), "{error}");
     assert_eq!(second.count(), 0);
+}
+
+#[tokio::test]
+async fn a_leadership_transfer_is_sent_again_only_if_it_names_its_target() {
+    for (what, reply) in unclear_replies() {
+        let first = Member::answering(reply).await;
+        let second = Member::answering(ok(&json!({"id": 2, "step": "done"}))).await;
+        let error = client(&[&first, &second]).transfer_leader(None).await.unwrap_err();
+        assert!(matches!(error, Error::OutcomeUnknown { repeatable: false, .. }), "{what}: {error}");
+        assert_eq!((first.count(), second.count()), (1, 0), "{what}");
+
+        client(&[&first, &second]).transfer_leader(Some(MemberId(2))).await.unwrap();
+        assert_eq!((first.count(), second.count()), (2, 1), "{what}");
+    }
+}
+
+#[tokio::test]
+async fn a_leadership_transfer_fails_over_if_nothing_was_done() {
+    let first = Member::answering(error(ErrorCode::NoLeader, "no leader")).await;
+    let second = Member::answering(ok(&json!({"id": 2, "step": "done"}))).await;
+    let progress = client(&[&first, &second]).transfer_leader(None).await.unwrap().data;
+    assert_eq!((progress.id, first.count()), (MemberId(2), 1));
 }
 
 #[tokio::test]

@@ -86,9 +86,10 @@ impl Client {
     /// Makes `to` the leader; by default the member that has the most log entries. The answer names it.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`Error`]. Without `to`, the request is never sent twice, because that could move leadership back.
     pub async fn transfer_leader(&self, to: Option<MemberId>) -> Result<Answer<MemberProgress>, Error> {
-        self.change_members(path::TRANSFER_LEADER, &TransferLeader { to }).await
+        let repeat = if to.is_some() { Repeat::Idempotent } else { Repeat::Never };
+        self.call(&Call::post(path::TRANSFER_LEADER, &TransferLeader { to }, repeat)?.wait(STEP_MAX)).await
     }
 
     /// Takes the next step of adding a member, which runs already with an empty data directory. Call it until the step is
