@@ -68,7 +68,7 @@ pub enum ReadError {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum MembershipError {
     /// This member does not lead. Names the leader if it is known. Nothing was done.
-    #[error("only the leader can change the membership, and this member does not lead; ask {}", named(.0))]
+    #[error("no leader with a majority accepted the request; check `kengerctl cluster status`, then retry")]
     NotLeader(Option<MemberId>),
     /// The change is not possible now. Nothing was done.
     #[error("{0}")]
@@ -76,13 +76,6 @@ pub enum MembershipError {
     /// The change may have been made, or may yet be made. Making the same change again completes it.
     #[error("the outcome is unknown: {0}; check the membership, then make the change again")]
     Unknown(String),
-}
-
-fn named(leader: &Option<MemberId>) -> String {
-    leader.map_or_else(
-        || "again when there is a leader, which needs a majority of the members".to_owned(),
-        |leader| format!("member {leader}"),
-    )
 }
 
 /// A CA was not added or retired, or the outcome is unknown.
