@@ -139,8 +139,8 @@ impl PeerAdmission {
         if hello.purpose != Purpose::Probe && known.is_some_and(|known| known != hello.from.incarnation) {
             let member = hello.from.member;
             let reason = format!(
-                "the cluster knows member {member} by another data directory; `kengerctl member replace {member}` makes \
-                 it accept the current one"
+                "the cluster knows member {member} by another data directory; only if that one is lost, run \
+                 `kengerctl member replace {member}`"
             );
             // Only the leader knows that this will not change any more.
             return Err(match self.0.has_removed(&hello.from) {
