@@ -137,11 +137,11 @@ impl Parts {
         change: MemberChange,
         actor: Actor,
     ) -> Result<MemberProgress, MembershipError> {
-        self.membership.wait_for_heartbeats().await;
         let parts = Arc::clone(self);
         // In a task of its own, because the caller may give up. A transfer that ends half-way would keep this member from
         // leading ever again.
         let step = tokio::spawn(async move {
+            parts.membership.wait_for_heartbeats().await;
             parts.audit_step(&change, actor, Box::pin(parts.take_step(&change))).await
         });
         step.await.unwrap_or_else(|error| Err(MembershipError::Unknown(error.to_string())))

@@ -34,6 +34,7 @@ use kenger_types::cluster::{MemberProgress, MemberStep};
 use kenger_types::{Incarnation, MemberId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, Instant as _};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
@@ -93,11 +94,14 @@ impl Membership {
         turn.map_err(|_| MembershipError::Unknown("another change is in progress".to_owned()))
     }
 
-    /// Gives silent members [`RUNS_WITHIN`] to respond. After a stall or an election, a majority responds
-    /// before the rest, who would otherwise count as down.
+    /// Gives all members [`RUNS_WITHIN`] to respond to a new heartbeat. By earlier ones, a member that has just
+    /// crashed would count as running, and one that was delayed by a stall or an election as down.
     pub(crate) async fn wait_for_heartbeats(&self) {
-        let all_respond =
-            |now: &Metrics| now.heartbeat.iter().flatten().all(|(id, _)| answers(now, MemberId(*id)));
+        let started = TypeConfig::now();
+        let all_respond = |metrics: &Metrics| {
+            let mut others = metrics.heartbeat.iter().flatten().filter(|(id, _)| **id != metrics.id);
+            others.all(|(_, last)| last.is_some_and(|last| *last > started))
+        };
         let _ = self.raft.wait(Some(RUNS_WITHIN)).metrics(all_respond, "heartbeats").await;
     }
 
@@ -394,7 +398,6 @@ fn refused(reason: String) -> MembershipError {
 #[cfg(test)]
 mod tests {
     use openraft::metrics::SerdeInstant;
-    use openraft::type_config::TypeConfigExt;
 
     use super::*;
 

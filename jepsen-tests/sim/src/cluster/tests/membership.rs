@@ -7,7 +7,7 @@ use kenger_types::MemberId;
 use tokio::time::sleep;
 
 use super::{LIMIT, api, settings, until};
-use crate::cluster::{Cluster, host, run};
+use crate::cluster::{CHANGE_TAKES, Cluster, host, run};
 
 /// Long enough for the leader to count a follower as silent.
 const SILENCE: Duration = Duration::from_millis(1_200);
@@ -54,4 +54,26 @@ fn the_removal_of_the_leader_waits_for_a_delayed_follower() {
 #[test]
 fn the_removal_of_another_member_waits_for_a_delayed_follower() {
     assert_waits_for_the_follower(|[.., other]| MemberChange::Remove(other));
+}
+
+#[test]
+fn a_member_that_has_just_crashed_does_not_count_for_a_majority() {
+    for removes_leader in [false, true] {
+        let scenario = move |cluster: Cluster| async move {
+            let leader = until(&[1, 2, 3].map(api), |_| true).await;
+            let crashed = 1 + leader % 3;
+            let removed = if removes_leader { leader } else { 1 + crashed % 3 };
+            sleep(SILENCE).await;
+            cluster.kill(crashed);
+            sleep(CHANGE_TAKES).await;
+
+            let remove = |id| cluster.machine(leader).change(MemberChange::Remove(MemberId(id)));
+            let outcome = remove(removed).await;
+            assert!(matches!(outcome, Err(MembershipError::Refused(_))), "{outcome:?}");
+            remove(crashed).await.unwrap();
+            assert!(api(leader).nodes().await.is_some());
+            Ok(())
+        };
+        run(1, &settings(3), LIMIT, scenario).unwrap();
+    }
 }
