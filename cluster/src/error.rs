@@ -67,7 +67,7 @@ pub enum ReadError {
 /// A change of the membership was not carried out, or its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum MembershipError {
-    /// This member does not lead. Names the leader if it is known. Nothing was done.
+    /// No leader can commit a change now. Names the leader if it is known. Nothing was done.
     #[error("no leader with a majority accepted the request; check `kengerctl cluster status`, then retry")]
     NotLeader(Option<MemberId>),
     /// The change is not possible now. Nothing was done.

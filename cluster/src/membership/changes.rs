@@ -290,14 +290,13 @@ impl Membership {
         }
     }
 
-    /// Returns Raft's metrics if this member leads.
+    /// Returns Raft's metrics if this member leads and its membership is committed, so that it cannot be undone.
     fn metrics_as_leader(&self) -> Result<Metrics, MembershipError> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        if metrics.current_leader == Some(metrics.id) {
-            Ok(metrics)
-        } else {
-            let leader = metrics.current_leader.map(MemberId);
-            Err(MembershipError::NotLeader(leader))
+        let is_committed = metrics.membership_config == metrics.committed_membership_config;
+        match metrics.current_leader {
+            Some(leader) if leader == metrics.id && is_committed => Ok(metrics),
+            leader => Err(MembershipError::NotLeader(leader.map(MemberId))),
         }
     }
 
@@ -331,12 +330,9 @@ impl Membership {
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 Err(MembershipError::NotLeader(forward.leader_id.map(MemberId)))
             }
+            // An earlier entry is not committed yet. Nothing was changed, and the caller retries.
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                ChangeMembershipError::InProgress(_),
-            )))) => Err(MembershipError::Unknown("another change is not committed yet".to_owned())),
-            // This leader has just been elected. Nothing was changed, and the caller retries.
-            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                ChangeMembershipError::UncommittedLeaderLog(_),
+                ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
             )))) => Err(MembershipError::NotLeader(None)),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
                 Err(refused(error.to_string()))

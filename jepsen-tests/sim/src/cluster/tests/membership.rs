@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use jepsen_tests::harness::eventually;
 use kenger_cluster::{MemberChange, MembershipError};
 use kenger_types::MemberId;
 use tokio::time::sleep;
@@ -76,4 +77,26 @@ fn a_member_that_has_just_crashed_does_not_count_for_a_majority() {
         };
         run(1, &settings(3), LIMIT, scenario).unwrap();
     }
+}
+
+#[test]
+fn a_removal_is_not_done_until_it_is_committed() {
+    let scenario = |cluster: Cluster| async move {
+        let leader = until(&[1, 2, 3].map(api), |_| true).await;
+        let slow = 1 + leader % 3;
+        let remove = || cluster.machine(leader).change(MemberChange::Remove(MemberId(1 + slow % 3)));
+        cluster.machine(1 + slow % 3).let_exit();
+        sleep(SILENCE).await;
+        cluster.machine(slow).disk().set_sync_time(20_000..=20_000);
+
+        let first = remove().await;
+        assert!(matches!(first, Err(MembershipError::Unknown(_))), "{first:?}");
+        let retry = remove().await;
+        assert!(matches!(retry, Err(MembershipError::NotLeader(_))), "{retry:?}");
+
+        cluster.machine(slow).disk().reset_sync_time();
+        eventually("the removal is committed", LIMIT, async || remove().await.is_ok()).await;
+        Ok(())
+    };
+    run(1, &settings(3), LIMIT, scenario).unwrap();
 }
