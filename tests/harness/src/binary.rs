@@ -1,7 +1,7 @@
 //! Finds the `kenger` program to test.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use kenger_mutant::VARIABLE;
 
@@ -37,6 +37,14 @@ pub fn old_kenger() -> Option<PathBuf> {
 /// See [`kenger`].
 pub fn kenger_command() -> Command {
     command_of(&kenger())
+}
+
+/// Returns the command `kenger ctl LINE` for the members with these API addresses.
+pub fn ctl_command(endpoints: &[String], token: &str, line: &str) -> Command {
+    let mut command = kenger_command();
+    command.arg("ctl").args(line.split_whitespace()).stdin(Stdio::null());
+    command.env("KENGER_ENDPOINTS", endpoints.join(",")).env("KENGER_TOKEN", token);
+    command
 }
 
 /// As [`kenger_command`], for another `kenger`.

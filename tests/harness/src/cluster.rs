@@ -2,7 +2,7 @@
 
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
-use super::binary::{command_of, kenger, kenger_command};
+use super::binary::{command_of, ctl_command, kenger};
 use super::client::{Api, TcpTransport, Tls};
 use super::member::{MemberHost, MemberId, free_ip};
 use super::process::{Process, limit_open_files};
@@ -29,11 +29,24 @@ struct Member {
     program: PathBuf,
     process: Option<Process>,
     is_paused: bool,
+    /// The members that `--join` names. Without any, it starts with the member list.
+    joins_through: Vec<MemberId>,
+    /// Replaces the peer secret of the settings.
+    peer_secret: Option<String>,
+    previous_peer_secret: Option<String>,
 }
 
 impl Member {
     fn new(host: MemberHost, program: PathBuf) -> Self {
-        Self { host, program, process: None, is_paused: false }
+        Self {
+            host,
+            program,
+            process: None,
+            is_paused: false,
+            joins_through: Vec::new(),
+            peer_secret: None,
+            previous_peer_secret: None,
+        }
     }
 }
 
@@ -77,6 +90,7 @@ impl Cluster {
         self.members.push(Member::new(MemberHost::new(free_ip(), None), kenger()));
         let count = self.members.len();
         let id = count as MemberId;
+        self.set_join(id, &[1]);
         self.start_member(id);
         self.wait_until_ready(id).await;
 
@@ -108,10 +122,7 @@ impl Cluster {
     /// Returns the command `kenger ctl LINE` for this cluster.
     pub fn ctl_command(&self, line: &str) -> Command {
         let endpoints: Vec<_> = self.ids().into_iter().map(|id| self.api_address(id)).collect();
-        let mut command = kenger_command();
-        command.arg("ctl").args(line.split_whitespace()).stdin(Stdio::null());
-        command.env("KENGER_ENDPOINTS", endpoints.join(",")).env("KENGER_TOKEN", self.pinned_token());
-        command
+        ctl_command(&endpoints, &self.pinned_token(), line)
     }
 
     pub fn ids(&self) -> Vec<MemberId> {
@@ -149,6 +160,11 @@ impl Cluster {
         self.member(id).host.peer().to_string()
     }
 
+    /// Returns `host:port` to which the peers of a member connect.
+    pub fn advertised_peer_address(&self, id: MemberId) -> String {
+        self.member(id).host.advertised_peer().to_string()
+    }
+
     pub fn data_dir(&self, id: MemberId) -> PathBuf {
         match &self.settings.disks {
             Some(disks) => disks.data_dir(id),
@@ -181,6 +197,22 @@ impl Cluster {
     /// Selects the `kenger` with which a member is started from now on.
     pub fn set_program(&mut self, id: MemberId, program: &Path) {
         program.clone_into(&mut self.member_mut(id).program);
+    }
+
+    /// Makes a member start with `--join` and the addresses of these members from now on, or without if there are none.
+    pub fn set_join(&mut self, id: MemberId, through: &[MemberId]) {
+        self.member_mut(id).joins_through = through.to_vec();
+    }
+
+    pub fn peer_secret(&self, id: MemberId) -> &str {
+        self.member(id).peer_secret.as_ref().unwrap_or(&self.settings.peer_secret)
+    }
+
+    /// Selects the secrets with which a member is started from now on.
+    pub fn set_peer_secrets(&mut self, id: MemberId, secret: &str, previous: Option<&str>) {
+        let member = self.member_mut(id);
+        member.peer_secret = Some(secret.to_owned());
+        member.previous_peer_secret = previous.map(str::to_owned);
     }
 
     /// Restarts a member with another `kenger`, and waits until all members are ready.
@@ -244,10 +276,12 @@ impl Cluster {
             .args(["--listen-api", &api.to_string(), "--listen-peer", &peer.to_string()])
             .arg("--data-dir")
             .arg(data_dir);
-        if id <= self.settings.members {
+        let join: Vec<_> =
+            self.member(id).joins_through.iter().map(|other| self.api_address(*other)).collect();
+        if join.is_empty() {
             command.args(["--member-id", &id.to_string(), "--members", &self.member_list()]);
         } else {
-            command.args(["--join", &self.api_address(1)]);
+            command.args(["--join", &join.join(",")]);
         }
         for (flag, value) in self.settings.flags() {
             command.args([flag, &value]);
@@ -255,11 +289,14 @@ impl Cluster {
         command.env("KENGER_TOKEN", &self.settings.token);
         // With a secret, a single member would wait for calls of an existing cluster before it founds one.
         if self.members.len() > 1 {
-            command.env("KENGER_PEER_SECRET", &self.settings.peer_secret);
+            command.env("KENGER_PEER_SECRET", self.peer_secret(id));
+        }
+        if let Some(previous) = &self.member(id).previous_peer_secret {
+            command.env("KENGER_PREVIOUS_PEER_SECRET", previous);
         }
         command.envs(self.settings.clocks.iter().flat_map(|clocks| clocks.of(id).environment()));
         if let Some(delay) = &self.settings.fsync_delay {
-            delay.apply_to(&mut command);
+            delay.apply_to(id, &mut command);
         }
         if let Some(max) = self.settings.open_files_max {
             limit_open_files(&mut command, max);

@@ -15,7 +15,7 @@ mod service;
 mod settings;
 mod wait;
 
-pub use binary::{command_of, kenger, kenger_command, old_kenger};
+pub use binary::{command_of, ctl_command, kenger, kenger_command, old_kenger};
 pub use client::{
     Api, BoxFuture, Chunks, Reply, Response, SseEvent, SseParser, SseStream, Tls, Transport, TransportError,
     TransportResponse, http_client, parse_response,
@@ -26,7 +26,7 @@ pub use machine::{BitFlip, Clocks, Disks, FsyncDelay, flip_bits};
 pub use member::{MemberId, free_ip};
 pub use network::{
     Capture, CapturedStream, Cut, Impairment, LinkFault, LinkFaultsId, LinkId, Namespaces, Network,
-    PROBE_LIMIT, ProbeResult, Proxies, ServiceLinks, all_links, links_between, within_namespaces,
+    PROBE_LIMIT, ProbeResult, Proxies, ServiceLinks, Traffic, all_links, links_between, within_namespaces,
 };
 pub use process::Process;
 pub use service::{ANSWERED_BY, FailureLog, REQUEST_ID, Service};

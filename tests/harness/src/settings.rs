@@ -38,7 +38,7 @@ pub struct Settings {
     pub program: Option<PathBuf>,
     /// A disk for each member's data directory.
     pub disks: Option<Arc<Disks>>,
-    /// Slows down the syncs of all members.
+    /// Delays or blocks the members' syncs.
     pub fsync_delay: Option<Arc<FsyncDelay>>,
     /// The limit of open files for each member.
     pub open_files_max: Option<u64>,

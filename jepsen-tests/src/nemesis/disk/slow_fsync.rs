@@ -47,7 +47,7 @@ impl Nemesis for SlowFsync {
             self.faults += 1;
 
             fsync_delay(testbed).set(delay);
-            let measured = fsync_delay(testbed).measure().await;
+            let measured = fsync_delay(testbed).measure(self.killed[0]).await;
             let gone = members::kill(testbed, &self.killed).filter(|_| measured >= delay);
 
             Ok(Injected {

@@ -1,4 +1,5 @@
-// Preloaded into a member: delays each sync by the milliseconds in the file that SLOW_FSYNC_FILE names.
+// Preloaded into a member: delays each sync by the milliseconds in the file that SLOW_FSYNC_FILE names,
+// and blocks it while the file that HUNG_FSYNC_FILE names exists.
 
 #define _GNU_SOURCE
 #include <errno.h>
@@ -8,7 +9,12 @@
 #include <time.h>
 #include <unistd.h>
 
+#define HANG_POLL_MICROS 20000
+
 static void delay(void) {
+    const char *hung = getenv("HUNG_FSYNC_FILE");
+    while (hung && access(hung, F_OK) == 0) usleep(HANG_POLL_MICROS);
+
     const char *path = getenv("SLOW_FSYNC_FILE");
     FILE *file = path ? fopen(path, "re") : NULL;
     if (!file) return;

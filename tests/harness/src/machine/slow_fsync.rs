@@ -1,10 +1,12 @@
-//! Slow disks without root: a preloaded library delays `fsync` and `fdatasync`.
+//! Slow and hung disks without root: a preloaded library delays `fsync` and `fdatasync`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use crate::member::MemberId;
 
 const SOURCE: &str = include_str!("slow_fsync.c");
 const PRELOAD: &str = "LD_PRELOAD";
@@ -46,26 +48,40 @@ impl FsyncDelay {
         std::fs::rename(next, &self.delay_file).unwrap();
     }
 
-    /// Adds the library to those that `command` preloads.
-    pub fn apply_to(&self, command: &mut Command) {
+    /// Blocks all syncs of a member until [`FsyncDelay::release`].
+    pub fn hang(&self, id: MemberId) {
+        std::fs::write(self.hang_file(id), "").unwrap();
+    }
+
+    pub fn release(&self, id: MemberId) {
+        std::fs::remove_file(self.hang_file(id)).unwrap();
+    }
+
+    fn hang_file(&self, id: MemberId) -> PathBuf {
+        self.delay_file.with_file_name(format!("fsync-of-{id}-hangs"))
+    }
+
+    /// Adds the library to those that a member's `command` preloads.
+    pub fn apply_to(&self, id: MemberId, command: &mut Command) {
         let mut libraries = self.library.clone().into_os_string();
         if let Some((_, Some(others))) = command.get_envs().find(|(name, _)| *name == PRELOAD) {
             libraries.push(":");
             libraries.push(others);
         }
         command.env(PRELOAD, libraries).env("SLOW_FSYNC_FILE", &self.delay_file);
+        command.env("HUNG_FSYNC_FILE", self.hang_file(id));
     }
 
-    /// Returns how long a process with this library takes to sync a file.
+    /// Returns how long a process on a member's machine takes to sync a file.
     ///
     /// # Panics
     /// The program `sync` is missing.
-    pub async fn measure(&self) -> Duration {
+    pub async fn measure(&self, id: MemberId) -> Duration {
         let mut command = Command::new("sync");
-        self.apply_to(command.arg(&self.delay_file));
+        self.apply_to(id, command.arg(&self.delay_file));
 
         let started = Instant::now();
-        tokio::process::Command::from(command).status().await.unwrap();
+        tokio::process::Command::from(command).kill_on_drop(true).status().await.unwrap();
         started.elapsed()
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use futures_util::future::LocalBoxFuture;
 
-use super::links::{LinkFault, LinkFaultsId, LinkId, ProbeResult};
+use super::links::{LinkFault, LinkFaultsId, LinkId, ProbeResult, Traffic};
 use crate::cluster::Cluster;
 use crate::member::MemberId;
 use crate::settings::Settings;
@@ -21,6 +21,9 @@ pub trait Network: fmt::Debug {
     /// Returns whether [`LinkFault::Cut`] can reset connections.
     fn can_reset(&self) -> bool;
 
+    /// Returns whether [`LinkFault::Drops`] has an effect.
+    fn can_filter(&self) -> bool;
+
     /// Adds faults to those in force.
     fn inject(&mut self, faults: BTreeMap<LinkId, LinkFault>) -> LinkFaultsId;
 
@@ -29,4 +32,9 @@ pub trait Network: fmt::Debug {
 
     /// Sends test packets over a link.
     fn probe(&self, from: MemberId, to: MemberId, packets: u32) -> LocalBoxFuture<'_, ProbeResult>;
+
+    /// Tests whether this kind of traffic passes a link. Without filters, all kinds fare alike.
+    fn passes(&self, (from, to): LinkId, _traffic: Traffic) -> LocalBoxFuture<'_, bool> {
+        Box::pin(async move { self.probe(from, to, 1).await.any_arrived() })
+    }
 }

@@ -70,7 +70,21 @@ pub fn links_between(from: &[MemberId], to: &[MemberId]) -> BTreeSet<LinkId> {
 pub enum LinkFault {
     Cut(Cut),
     Impaired(Impairment),
+    /// Only network namespaces can do that.
+    Drops(Traffic),
 }
+
+/// A kind of packets that a link can drop while all others pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Traffic {
+    /// The first packet of a TCP connection, as a new firewall rule drops it. Existing connections keep working.
+    NewConnections,
+    /// Packets above 1,400 bytes, as a tunnel with a wrong MTU drops them. The sender gets no ICMP error.
+    LargePackets,
+}
+
+/// The largest IP packet that is not one of [`Traffic::LargePackets`].
+pub(super) const SMALL_PACKET_BYTES_MAX: usize = 1_400;
 
 /// Identifies link faults that were injected together, and are removed together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,6 +119,13 @@ impl ActiveFaults {
             }
         }
         cuts
+    }
+
+    pub(super) fn dropped_traffic(&self) -> impl Iterator<Item = (LinkId, Traffic)> {
+        self.faults.values().flatten().filter_map(|(link, fault)| match fault {
+            LinkFault::Drops(traffic) => Some((*link, *traffic)),
+            _ => None,
+        })
     }
 
     /// Returns the impaired links. Where two faults overlap, the worse value of each field counts.

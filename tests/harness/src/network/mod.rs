@@ -10,7 +10,8 @@ mod proxy;
 pub use capture::{Capture, CapturedStream};
 pub use interface::Network;
 pub use links::{
-    Cut, Impairment, LinkFault, LinkFaultsId, LinkId, PROBE_LIMIT, ProbeResult, all_links, links_between,
+    Cut, Impairment, LinkFault, LinkFaultsId, LinkId, PROBE_LIMIT, ProbeResult, Traffic, all_links,
+    links_between,
 };
 pub use namespaces::{Namespaces, within_namespaces};
 pub use proxy::{Proxies, ServiceLinks};

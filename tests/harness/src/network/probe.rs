@@ -28,11 +28,12 @@ impl PacketCounter {
         from: &UdpSocket,
         (to, address): (&UdpSocket, SocketAddr),
         packets: u32,
+        payload_bytes: usize,
     ) -> ProbeResult {
         // Each packet begins with the number of its probe.
         let number = self.next.fetch_add(1, Ordering::Relaxed).to_be_bytes();
         self.arrived.lock().unwrap().insert(number, 0);
-        let mut packet = [7; PROBE_BYTES];
+        let mut packet = vec![7; payload_bytes];
         packet[..number.len()].copy_from_slice(&number);
         let started = Instant::now();
         let mut result = ProbeResult { sent: packets, arrived: 0, slowest: Duration::ZERO };

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use kenger_harness::{
-    Cut, Impairment, LinkFault, LinkId, Namespaces, Network, Proxies, Settings, all_links, eventually,
-    eventually_some, links_between, within_namespaces,
+    Cut, Impairment, LinkFault, LinkId, Namespaces, Network, Proxies, Settings, Traffic, all_links,
+    eventually, eventually_some, links_between, within_namespaces,
 };
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -75,8 +75,7 @@ async fn single_directions_can_be_cut(network: &mut dyn Network) {
 async fn single_directions_can_be_throttled(network: &mut dyn Network) {
     let rate = Impairment { bytes_per_second: Some(100_000), ..Impairment::default() };
     let fault = network.inject(on([(2, 3)], LinkFault::Impaired(rate)));
-    // The probe sends 300 KB within 0.4 s. 40 KB may pass, and a burst: for nftables that is the amount of
-    // one second and 64 KB.
+    // The probe sends 300 KB within 0.4 s. 40 KB may pass, and more if the machine stalls.
     expect_arrivals(network, (2, 3), 300, 1..=219).await;
     expect_arrivals(network, (3, 2), 300, 300..=300).await;
     network.remove(fault);
@@ -101,6 +100,24 @@ fn network_namespaces_cut_throttle_and_lose_packets() {
             assert_eq!(network.probe(1, 2, 500).await.arrived, 500);
         },
     );
+}
+
+#[test]
+fn network_namespaces_drop_one_kind_of_traffic() {
+    within_namespaces("network_namespaces_drop_one_kind_of_traffic", 3, async |mut network: Namespaces| {
+        let kinds = [Traffic::NewConnections, Traffic::LargePackets];
+        for (dropped, other) in kinds.into_iter().zip(kinds.into_iter().rev()) {
+            let fault = network.inject(on([(1, 2)], LinkFault::Drops(dropped)));
+            expect_dead(&network, &[]).await;
+            eventually("other traffic passes", LIMIT, async || network.passes((1, 2), other).await).await;
+            eventually("the opposite link works", LIMIT, async || network.passes((2, 1), dropped).await)
+                .await;
+            assert!(!network.passes((1, 2), dropped).await, "{dropped:?}");
+
+            network.remove(fault);
+            eventually("the link works again", LIMIT, async || network.passes((1, 2), dropped).await).await;
+        }
+    });
 }
 
 #[tokio::test]

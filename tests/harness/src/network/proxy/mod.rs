@@ -178,6 +178,10 @@ impl Network for Proxies {
         true
     }
 
+    fn can_filter(&self) -> bool {
+        false
+    }
+
     fn inject(&mut self, faults: BTreeMap<LinkId, LinkFault>) -> LinkFaultsId {
         self.change_faults(|active| active.add(faults))
     }
