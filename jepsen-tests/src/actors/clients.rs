@@ -12,7 +12,10 @@ use super::client::Client;
 use super::recorder::Recorder;
 use super::watcher::{Switch, Watcher};
 use crate::harness::{Api, within};
-use crate::history::Timers;
+use crate::history::{TEMPORARY_WATCHERS_FROM, Timers};
+
+/// The first number of the watchers that stay with one member. That member may be down at the end of the run.
+const PINNED_WATCHERS_FROM: u32 = 2 * TEMPORARY_WATCHERS_FROM;
 
 /// Everything that a workload needs to use the cluster. Clones share it, except for the random numbers.
 #[derive(Debug, Clone)]
@@ -57,6 +60,25 @@ impl Clients {
 
     pub fn client(&mut self) -> Client {
         Client::new(self.next_process(), &self.apis, self.recorder.clone(), self.rng.fork())
+    }
+
+    /// Creates a client that uses only this member.
+    pub fn client_of(&mut self, member: &Api) -> Client {
+        Client::new(self.next_process(), std::slice::from_ref(member), self.recorder.clone(), self.rng.fork())
+    }
+
+    /// Returns a task that watches a namespace at this member only, until the workloads stop.
+    pub fn watcher_of(&mut self, member: &Api, namespace: &str) -> impl Future<Output = ()> + use<> {
+        let watcher = Watcher::new(
+            PINNED_WATCHERS_FROM + self.shared.next_watcher.fetch_add(1, Ordering::Relaxed),
+            std::slice::from_ref(member),
+            vec![namespace.to_owned()],
+            self.recorder.clone(),
+            self.rng.fork(),
+            Switch::OnFailure { first_member: 0 },
+            self.stop.clone(),
+        );
+        watcher.run()
     }
 
     /// Creates a client for a service, which registers itself and sends heartbeats.

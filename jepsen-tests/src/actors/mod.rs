@@ -5,7 +5,9 @@
 
 mod client;
 mod clients;
+mod ctl;
 mod monitor;
+mod overload;
 mod probe;
 mod recorder;
 mod storm;
@@ -14,9 +16,11 @@ mod watcher;
 
 pub use client::{Client, long_ttl, node_address, outcome_of, with_value};
 pub use clients::Clients;
+pub use ctl::{Ctl, CtlOutput};
 pub use monitor::{monitor, read_state};
+pub use overload::monitor_overload;
 pub use probe::probe_writes;
-pub use recorder::{Counts, Recorder, member_process};
+pub use recorder::{Counts, Impaired, Recorder, member_process};
 pub use storm::Storm;
 pub use testbed::{Setup, Testbed};
 pub(crate) use watcher::feed_item;

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::harness::MemberId;
-use crate::history::{LeaderRecord, Micros, Outcome, Phase, ProcessEvent, ProcessRecord, Record};
+use crate::history::{
+    HealthRecord, LeaderRecord, Micros, Outcome, Phase, ProcessEvent, ProcessRecord, Record,
+};
 
 /// A run with more records fails: its history must fit into memory.
 const RECORDS_MAX: usize = 2_000_000;
@@ -78,7 +80,12 @@ impl Counts {
             Record::Process(process) => {
                 self.processes.insert(process.process.clone(), process.event.clone());
             }
-            Record::State(_) => {}
+            Record::State(_)
+            | Record::Health(_)
+            | Record::Status(_)
+            | Record::Membership(_)
+            | Record::CatchUp(_)
+            | Record::Overload(_) => {}
         }
     }
 
@@ -129,6 +136,18 @@ impl Recorder {
         self.note(Record::Process(ProcessRecord { at: self.now(), process: process.to_owned(), event }));
     }
 
+    /// Notes that these members do not count as healthy, until the returned value is dropped.
+    pub fn impair(&self, members: &[MemberId]) -> Impaired {
+        self.impair_since(self.now(), members)
+    }
+
+    /// As [`Recorder::impair`], from an earlier time on.
+    pub fn impair_since(&self, at: Micros, members: &[MemberId]) -> Impaired {
+        let impaired = Impaired { recorder: self.clone(), members: members.to_vec() };
+        impaired.note(at, Phase::Begin);
+        impaired
+    }
+
     pub fn counts(&self) -> Counts {
         self.noted().counts.clone()
     }
@@ -146,6 +165,29 @@ impl Recorder {
     fn noted(&self) -> MutexGuard<'_, Noted> {
         // After a panic with the lock held, only the record of that thread is missing.
         self.noted.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+}
+
+/// See [`Recorder::impair`].
+#[derive(Debug)]
+#[must_use]
+pub struct Impaired {
+    recorder: Recorder,
+    members: Vec<MemberId>,
+}
+
+impl Impaired {
+    fn note(&self, at: Micros, phase: Phase) {
+        // After a panic, the members have not recovered.
+        if !self.members.is_empty() && !std::thread::panicking() {
+            self.recorder.note(Record::Health(HealthRecord { at, impaired: self.members.clone(), phase }));
+        }
+    }
+}
+
+impl Drop for Impaired {
+    fn drop(&mut self) {
+        self.note(self.recorder.now(), Phase::End);
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use tokio::task::JoinHandle;
 
+use super::ctl::Ctl;
 use super::recorder::{Recorder, member_process};
 use crate::harness::{Cluster, MemberId, Network, ServiceLinks, Settings};
 use crate::history::ProcessEvent;
@@ -35,6 +36,8 @@ pub struct Testbed {
     pub may_exit: Vec<MemberId>,
     /// Members without power. They must not be started.
     pub without_power: Vec<MemberId>,
+    /// Members that half work. They may be unable to stop or to start, so faults of single members choose others.
+    pub sick: Vec<MemberId>,
     /// A fault has begun a new cluster, which may not be complete yet.
     pub is_founding: bool,
     /// Members whose store was corrupted. Each may refuse to start, now or later.
@@ -69,6 +72,7 @@ impl Testbed {
             rng,
             may_exit: Vec::new(),
             without_power: Vec::new(),
+            sick: Vec::new(),
             is_founding: false,
             corrupted: Vec::new(),
             emptied: Vec::new(),
@@ -80,6 +84,15 @@ impl Testbed {
 
     pub fn ids(&self) -> Vec<MemberId> {
         self.cluster.ids()
+    }
+
+    /// Returns all members except these.
+    pub fn others(&self, ids: &[MemberId]) -> Vec<MemberId> {
+        self.ids().into_iter().filter(|id| !ids.contains(id)).collect()
+    }
+
+    pub fn ctl(&self) -> Ctl {
+        Ctl::new(&self.cluster.apis(), &self.cluster.pinned_token())
     }
 
     /// Returns how many members can fail while the others have a quorum.

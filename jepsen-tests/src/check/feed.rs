@@ -13,7 +13,7 @@ use kenger_types::feed::{Change, ChangeEvent, NodeCause};
 
 use super::finding::{Checker, Finding, FindingBuilder, Problem};
 use crate::history::{
-    Action, Event, FeedRevision, Outcome, ParsedHistory, READ_STORM, Stream, StreamEvent,
+    Action, CONFIG_WRITERS, Event, FeedRevision, Outcome, ParsedHistory, Stream, StreamEvent,
     TEMPORARY_WATCHERS_FROM, value_of,
 };
 
@@ -49,7 +49,7 @@ impl Checker for Feed {
         if !history.streams.is_empty() {
             finding.applies();
         }
-        let changes_config = history.run.nemeses.iter().any(|name| name == READ_STORM);
+        let changes_config = history.run.nemeses.iter().any(|name| CONFIG_WRITERS.contains(&name.as_str()));
         let (mut cluster, related) = (None, related_clusters(history));
         let mut cursors: HashMap<u32, u64> = HashMap::new();
         for stream in &history.streams {

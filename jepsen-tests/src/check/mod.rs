@@ -11,10 +11,13 @@ mod feed;
 mod finding;
 mod heartbeats;
 mod linearizable;
+mod majority;
+mod membership;
 mod recovery;
 mod revisions;
 mod rollouts;
 mod sanity;
+mod status;
 mod tolerance;
 mod verdicts;
 
@@ -34,6 +37,9 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::new(agreement::Agreement),
         Box::new(recovery::Recovery),
         Box::new(tolerance::Tolerance),
+        Box::new(majority::Majority),
+        Box::new(status::Status),
+        Box::new(membership::Membership),
         Box::new(availability::Availability),
         Box::new(rollouts::Rollouts),
         Box::new(coverage::Coverage),

@@ -13,6 +13,11 @@ const RECOVERY_MAX_ELECTIONS: u64 = 5;
 /// Extra time for processes to start and connections to open on an overloaded machine.
 const RECOVERY_MARGIN: Micros = 5_000_000;
 
+/// Returns the longest time for which a cluster with a healthy majority may be unavailable.
+pub(super) fn outage_limit(history: &ParsedHistory<'_>) -> Micros {
+    RECOVERY_MAX_ELECTIONS * history.run.timers.election_timeout_max + RECOVERY_MARGIN
+}
+
 pub(super) struct Recovery;
 
 impl Checker for Recovery {
@@ -31,7 +36,7 @@ impl Checker for Recovery {
         if writes.is_empty() {
             return finding.finish();
         }
-        let limit = RECOVERY_MAX_ELECTIONS * history.run.timers.election_timeout_max + RECOVERY_MARGIN;
+        let limit = outage_limit(history);
         if let Some(last) = history.faults.iter().max_by_key(|(_, fault)| fault.at) {
             finding.applies();
             after_last_fault(&mut finding, history, *last, limit, &writes);

@@ -1,5 +1,5 @@
 //! Checks that the cluster keeps working *during* the faults `high-rtt`, `slow-fsync` and `read-storm`, which are normal
-//! conditions on some machines.
+//! conditions on some machines. So are `slow-disks`, `narrow-links` and `lagging-follower`, under which the leader must stay.
 //!
 //! Uses faults, operations, the feed and the leaders that members report. Judges only faults that no other nemesis disturbed,
 //! and never answers *unknown*. Release 0.3 fails it under the first two faults, and release 0.5 under the third.
@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Checker, Finding, FindingBuilder, Problem, ms};
 use crate::history::{
-    Action, Cause, FaultSpan, HIGH_RTT, Micros, Outcome, ParsedHistory, READ_STORM, SLOW_FSYNC, node_changes,
+    Action, BULK, Cause, FaultSpan, HIGH_RTT, LAGGING_FOLLOWER, Micros, NARROW_LINKS, Outcome, ParsedHistory,
+    READ_STORM, SLOW_DISKS, SLOW_FSYNC, node_changes,
 };
 
 /// Maximum time from the loss of the leader to the next one.
@@ -23,6 +24,10 @@ const SPAN_MIN: Micros = 8_000_000;
 const SECONDS_MIN: usize = 6;
 /// A node with this many failed heartbeats within its TTL has not stopped sending them.
 const FAILED_HEARTBEATS_MIN: usize = 3;
+/// A follower may need the missed bytes twice: as log entries, and as a snapshot once these are purged.
+const CATCH_UP_TRANSFERS_MAX: u64 = 2;
+/// For the follower's start, and the other traffic on its link.
+const CATCH_UP_MARGIN: Micros = 5_000_000;
 const SECOND: Micros = 1_000_000;
 
 pub(super) struct Tolerance;
@@ -33,7 +38,7 @@ impl Checker for Tolerance {
     }
 
     fn rules(&self) -> &'static [&'static str] {
-        &["no_leader", "unstable_leader", "requests_failed", "false_expiry"]
+        &["no_leader", "unstable_leader", "requests_failed", "false_expiry", "slow_catch_up"]
     }
 
     fn check(&self, history: &ParsedHistory<'_>) -> Finding {
@@ -55,12 +60,39 @@ impl Checker for Tolerance {
                     check_expiries(history, span, &mut finding);
                     check_requests(history, span, &mut finding);
                 }
+                SLOW_DISKS | NARROW_LINKS | LAGGING_FOLLOWER
+                    if history.overloaded_time(&(span.fault.at..span.until)) == 0 =>
+                {
+                    check_stability(history, span, SPURIOUS_ELECTIONS_MAX, &mut finding);
+                }
                 _ => continue,
             }
             finding.applies();
         }
+        check_catch_ups(history, &mut finding);
         finding.times("election with slow disks", &mut election_times);
         finding.finish()
+    }
+}
+
+fn check_catch_ups(history: &ParsedHistory<'_>, finding: &mut FindingBuilder) {
+    // That workload alone fills the link.
+    if history.run.workloads.iter().any(|name| name == BULK) {
+        return;
+    }
+    for (index, catch_up) in &history.catch_ups {
+        finding.applies();
+        let took = history.working_time(&(catch_up.from..catch_up.until));
+        finding.figure("catching up (ms)", took / 1_000);
+        if took > CATCH_UP_TRANSFERS_MAX * catch_up.link_time + CATCH_UP_MARGIN {
+            let what = format!(
+                "member {} was behind for {}, and its link needs {}",
+                catch_up.member,
+                ms(took),
+                ms(catch_up.link_time)
+            );
+            finding.invalid(Problem::new("slow_catch_up", what).at(catch_up.from).shown_by([*index]));
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! into one log of revisions.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 
 use kenger_types::feed::{BookmarkEvent, Change, ChangeEvent, LeaderEvent, SnapshotEvent};
@@ -9,7 +10,8 @@ use kenger_types::feed::{BookmarkEvent, Change, ChangeEvent, LeaderEvent, Snapsh
 use super::file::History;
 use super::operation::{Answer, Micros, Operation, Outcome};
 use super::record::{
-    Fault, FeedItem, FeedRecord, LeaderRecord, Phase, ProcessRecord, Proxied, Record, StateRecord,
+    CatchUpRecord, Fault, FeedItem, FeedRecord, HealthRecord, LeaderRecord, MembershipRecord, Phase,
+    ProcessRecord, Proxied, Record, StateRecord, StatusRecord,
 };
 use super::run::Run;
 
@@ -28,6 +30,11 @@ pub struct ParsedHistory<'a> {
     pub leaders: Vec<(usize, &'a LeaderRecord)>,
     pub processes: Vec<(usize, &'a ProcessRecord)>,
     pub proxied: Vec<(usize, &'a Proxied)>,
+    pub health: Vec<(usize, &'a HealthRecord)>,
+    pub statuses: Vec<(usize, &'a StatusRecord)>,
+    pub membership_changes: Vec<(usize, &'a MembershipRecord)>,
+    pub catch_ups: Vec<(usize, &'a CatchUpRecord)>,
+    overloads: Vec<&'a Range<Micros>>,
     /// In the order in which they were opened.
     pub streams: Vec<Stream<'a>>,
     /// Every revision that at least one watcher received.
@@ -97,6 +104,11 @@ impl<'a> ParsedHistory<'a> {
             leaders: Vec::new(),
             processes: Vec::new(),
             proxied: Vec::new(),
+            health: Vec::new(),
+            statuses: Vec::new(),
+            membership_changes: Vec::new(),
+            catch_ups: Vec::new(),
+            overloads: Vec::new(),
             streams: Vec::new(),
             revisions: BTreeMap::new(),
             fault_spans: Vec::new(),
@@ -112,6 +124,11 @@ impl<'a> ParsedHistory<'a> {
                 Record::Leader(leader) => parsed.leaders.push((index, leader)),
                 Record::Process(process) => parsed.processes.push((index, process)),
                 Record::Proxied(proxied) => parsed.proxied.push((index, proxied)),
+                Record::Health(record) => parsed.health.push((index, record)),
+                Record::Status(record) => parsed.statuses.push((index, record)),
+                Record::Membership(record) => parsed.membership_changes.push((index, record)),
+                Record::CatchUp(record) => parsed.catch_ups.push((index, record)),
+                Record::Overload(period) => parsed.overloads.push(period),
             }
             parsed.end = parsed.end.max(record.times().1);
         }
@@ -152,6 +169,19 @@ impl<'a> ParsedHistory<'a> {
             }
         }
         of_term
+    }
+
+    /// Returns for how much of a period the test machine was overloaded.
+    pub fn overloaded_time(&self, period: &Range<Micros>) -> Micros {
+        self.overloads
+            .iter()
+            .map(|overload| overload.end.min(period.end).saturating_sub(overload.start.max(period.start)))
+            .sum()
+    }
+
+    /// Returns the length of a period without the time in which the test machine was overloaded.
+    pub fn working_time(&self, period: &Range<Micros>) -> Micros {
+        period.end.saturating_sub(period.start) - self.overloaded_time(period)
     }
 
     /// Returns whether a fault was in force at some time between `from` and `until`.

@@ -1,5 +1,7 @@
 //! The records of a history: requests, feed events, faults, states, leaders, processes, proxied requests.
 
+use std::ops::Range;
+
 use kenger_types::{Namespace, Node};
 use serde::{Deserialize, Serialize};
 
@@ -8,9 +10,13 @@ use super::operation::{Micros, Operation};
 /// Watchers with this number or a higher one belong to a fault and stop with it. Their events must be
 /// correct, but they need not have received all events at the end of the run.
 pub const TEMPORARY_WATCHERS_FROM: u32 = 1_000_000;
-/// The namespace of a client that writes after the last fault until a write succeeds, whatever the workloads
-/// do. Its operations do not count as work that the run did.
+/// The namespace of the clients that measure when the cluster works, whatever the other workloads
+/// do. Their operations do not count as work that the run did.
 pub const PROBE_NAMESPACE: &str = "recovery";
+/// The name of the workload that writes, sends heartbeats and watches at every member all the time.
+pub const PROBES: &str = "probes";
+/// The name of the workload that writes more than a narrow link carries.
+pub const BULK: &str = "bulk";
 
 /// The name of the simulation's fault in which a member's monotonic clock jumps ahead while simulated time stands
 /// still.
@@ -22,8 +28,21 @@ pub const HIGH_RTT: &str = "high-rtt";
 /// The name of the fault that slows down all disks and kills the leader.
 pub const SLOW_FSYNC: &str = "slow-fsync";
 
-/// The name of the fault that overloads the leader with reads. It also changes the configuration.
+/// The name of the fault that overloads the leader with reads.
 pub const READ_STORM: &str = "read-storm";
+
+/// The name of the fault that slows down all disks.
+pub const SLOW_DISKS: &str = "slow-disks";
+
+/// The name of the fault that limits the rate of all links.
+pub const NARROW_LINKS: &str = "narrow-links";
+
+/// The name of the fault in which a follower catches up over a narrow link.
+pub const LAGGING_FOLLOWER: &str = "lagging-follower";
+
+/// The nemeses that change the configuration, which watchers see as revisions without changes.
+pub const CONFIG_WRITERS: [&str; 5] =
+    [READ_STORM, NARROW_LINKS, LAGGING_FOLLOWER, "mtu-leader", "mtu-follower"];
 
 /// One line of a stored history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -38,6 +57,12 @@ pub enum Record {
     #[serde(alias = "life")]
     Process(ProcessRecord),
     Proxied(Proxied),
+    Health(HealthRecord),
+    Status(StatusRecord),
+    Membership(MembershipRecord),
+    CatchUp(CatchUpRecord),
+    /// The test machine gave its processes hardly any CPU time.
+    Overload(Range<Micros>),
 }
 
 impl Record {
@@ -51,6 +76,11 @@ impl Record {
             Record::State(state) => (state.at, state.at),
             Record::Leader(leader) => (leader.at, leader.at),
             Record::Process(process) => (process.at, process.at),
+            Record::Health(health) => (health.at, health.at),
+            Record::Status(status) => (status.called, status.returned),
+            Record::Membership(change) => (change.called, change.returned),
+            Record::CatchUp(catch_up) => (catch_up.from, catch_up.until),
+            Record::Overload(period) => (period.start, period.end),
         }
     }
 }
@@ -101,7 +131,7 @@ pub enum FeedItem {
 /// The beginning or the end of a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// The time at which the fault was certainly in force, or over.
+    /// The time at which the fault was certainly in force, or over. A fault of several steps begins with the first.
     pub at: Micros,
     /// `kill`, `pause`, `partition`, …
     pub name: String,
@@ -192,4 +222,54 @@ pub struct Proxied {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_on: Option<String>,
     pub error: Option<String>,
+}
+
+/// The beginning or the end of a reason why members do not count towards a healthy majority. Reasons may overlap.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthRecord {
+    /// A time before the reason began, or after it ended.
+    pub at: Micros,
+    pub impaired: Vec<u64>,
+    pub phase: Phase,
+}
+
+/// One call of `kengerctl cluster status`, with the addresses of all members.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatusRecord {
+    pub called: Micros,
+    pub returned: Micros,
+    /// `None` if it did not exit in time.
+    pub exit_code: Option<i32>,
+    pub output: String,
+}
+
+/// An operator's attempts to change the membership during a fault.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MembershipRecord {
+    pub called: Micros,
+    /// The time at which the change was reported as done, or else the end of the fault.
+    pub returned: Micros,
+    /// The arguments of `kengerctl`.
+    pub command: String,
+    pub voters_before: Vec<u64>,
+    /// The voters if the change takes effect.
+    pub voters_after: Vec<u64>,
+    /// Members that could store nothing from before `called` until after `returned`.
+    pub down: Vec<u64>,
+    pub is_done: bool,
+    /// Members whose own status lacked the change after it was reported as done.
+    pub lacking: Vec<u64>,
+    /// Whether the leader had the change once the cluster worked again.
+    pub is_in_effect: bool,
+}
+
+/// The time that a follower took to receive what it had missed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatchUpRecord {
+    pub member: u64,
+    pub from: Micros,
+    /// The time at which it had caught up, or else the end of the fault.
+    pub until: Micros,
+    /// The time that the link needs for the missed bytes.
+    pub link_time: Micros,
 }

@@ -9,6 +9,7 @@ use kenger_mutant::Mutant;
 pub struct Schedule {
     pub workloads: &'static [&'static str],
     pub nemeses: &'static [&'static str],
+    pub members: u64,
     /// The storage engine: `sled` or `redb`.
     pub store: &'static str,
     /// Duration of the workloads and faults.
@@ -18,7 +19,14 @@ pub struct Schedule {
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nemeses = if self.nemeses.is_empty() { "no faults".to_owned() } else { self.nemeses.join("+") };
-        write!(f, "{}, {nemeses}, {}, {} s", self.workloads.join("+"), self.store, self.seconds)
+        write!(
+            f,
+            "{}, {nemeses}, {} members, {}, {} s",
+            self.workloads.join("+"),
+            self.members,
+            self.store,
+            self.seconds
+        )
     }
 }
 
@@ -39,7 +47,7 @@ pub fn table() -> Vec<Entry> {
 }
 
 const fn run(workloads: &'static [&'static str], nemeses: &'static [&'static str], seconds: u64) -> Schedule {
-    Schedule { workloads, nemeses, store: "sled", seconds }
+    Schedule { workloads, nemeses, members: 3, store: "sled", seconds }
 }
 
 /// A history that is not linearizable may break any of these rules: it depends on the order of the search.
@@ -113,6 +121,20 @@ fn entry(mutant: Mutant) -> Entry {
         Mutant::EqualTraffic => (run(&["rollout"], &[], 120), WRONGLY_ROLLED_BACK, 2),
         Mutant::AdvanceUnseen => (run(&["rollout"], &[], 120), &["rollouts/advanced_early"], 2),
         Mutant::NoWayBack => (run(&["rollout"], &[], 120), &["rollouts/no_way_back"], 2),
+        Mutant::StalledLeaderStays => (run(&["probes"], &["mtu-leader"], 18), &["majority/no_write"], 2),
+        Mutant::StatusWithoutCommit => (
+            Schedule { members: 5, ..run(&["probes"], &["lose-majority"], 36) },
+            &["status/false_success"],
+            2,
+        ),
+        Mutant::DoneBeforeCommit => (
+            run(&["probes"], &["add-without-quorum"], 20),
+            &["membership/not_committed", "membership/undone"],
+            3,
+        ),
+        Mutant::ChangeWithoutGuard => {
+            (run(&["probes"], &["remove-needed-voter"], 18), &["membership/lost_quorum"], 2)
+        }
     };
     Entry { mutant, schedule, tries, caught_by }
 }

@@ -11,7 +11,6 @@ use super::table::{Rules, Schedule};
 use crate::check::{COVERAGE, Problem, Verdict, Verdicts};
 use crate::harness::{Namespaces, Process};
 
-const MEMBERS: u64 = 3;
 /// The run's own limit for everything beside its schedule: members start, recover and agree, or fail to do so
 /// because of the mutant.
 const EXTRA: Duration = Duration::from_secs(120);
@@ -72,14 +71,14 @@ impl Trial {
     }
 
     fn command(&self, folder: &Path, limit: Duration) -> Command {
-        let Schedule { workloads, nemeses, store, seconds } = self.schedule;
+        let Schedule { workloads, nemeses, members, store, seconds } = self.schedule;
         let backend = if Namespaces::unsupported_reason().is_none() { "netns" } else { "proxy" };
         let mut command = Command::new(&self.runner);
         command.args(["run", "--workload", &workloads.join(",")]);
         if !nemeses.is_empty() {
             command.args(["--nemesis", &nemeses.join(",")]);
         }
-        command.args(["--nodes", &MEMBERS.to_string(), "--time-limit", &seconds.to_string()]);
+        command.args(["--nodes", &members.to_string(), "--time-limit", &seconds.to_string()]);
         command.args(["--seed", &self.seed.to_string(), "--backend", backend, "--store", store]);
         command.args(["--hard-limit", &limit.as_secs().to_string(), "--out"]).arg(folder);
         command.env("KENGER_BIN", &self.product).stdin(Stdio::null());

@@ -49,6 +49,10 @@ impl Nemesis for ClockJump {
         })
     }
 
+    fn impaired(&self, _testbed: &Testbed, _fault: &Injected) -> Vec<MemberId> {
+        Vec::new()
+    }
+
     fn begin<'a>(&'a mut self, testbed: &'a mut Testbed) -> LocalBoxFuture<'a, Result<Injected, String>> {
         Box::pin(async {
             let choice = if testbed.rng.bool() { MemberChoice::All } else { MemberChoice::Some };

@@ -63,6 +63,9 @@ impl Nemesis for IdleConnections {
         Box::pin(async {
             let choice = if testbed.rng.bool() { MemberChoice::All } else { MemberChoice::Leader };
             let members = choice.choose(testbed).await?;
+            if members.iter().any(|id| testbed.sick.contains(id)) {
+                return Err("a member that half works may not listen".to_owned());
+            }
             let mut observations = Vec::new();
             let mut all_exhausted = true;
             for id in &members {

@@ -38,6 +38,21 @@ pub trait Nemesis {
         (seconds / SECONDS_PER_FAULT).max(1)
     }
 
+    /// Returns whether its faults must not overlap with those of other nemeses.
+    fn is_exclusive(&self) -> bool {
+        false
+    }
+
+    /// Returns whether [`Nemesis::begin`] disturbs the cluster in several steps. Then the fault counts from the first one.
+    fn has_steps(&self) -> bool {
+        false
+    }
+
+    /// Returns the members that do not count as healthy during the active fault. All others must be healthy and connected.
+    fn impaired(&self, _testbed: &Testbed, fault: &Injected) -> Vec<MemberId> {
+        fault.members.clone()
+    }
+
     /// Injects a fault. Returns when it is in force. The next call comes after [`Nemesis::end`].
     ///
     /// Faults of other nemeses may be in force, so only the members in `testbed.cluster.running()` can be

@@ -26,6 +26,8 @@ pub(super) enum MemberChoice {
     Minority,
     /// One to a minority of random members.
     Some,
+    /// So many followers that the others have no quorum.
+    Majority,
     All,
 }
 
@@ -38,16 +40,16 @@ impl MemberChoice {
         check_complete(testbed).await?;
         let available = available(testbed);
         let leader = match self {
-            MemberChoice::Leader | MemberChoice::Follower => leader(testbed).await,
+            MemberChoice::Leader | MemberChoice::Follower | MemberChoice::Majority => leader(testbed).await,
             _ => None,
         };
         let minority = testbed.minority();
         let chosen = match self {
             MemberChoice::Leader => leader.filter(|leader| available.contains(leader)).into_iter().collect(),
-            MemberChoice::Follower => {
+            MemberChoice::Follower | MemberChoice::Majority => {
                 leader.ok_or("there is no leader")?;
                 let followers: Vec<_> = available.into_iter().filter(|id| Some(*id) != leader).collect();
-                testbed.choose(&followers, 1)
+                testbed.choose(&followers, if self == MemberChoice::Majority { minority + 1 } else { 1 })
             }
             MemberChoice::Minority => testbed.choose(&available, minority),
             MemberChoice::Some => {
@@ -66,12 +68,18 @@ impl MemberChoice {
 
 /// Checks that a member takes part in the cluster. After another fault, it may wait with an empty data directory.
 pub(super) async fn check_votes(testbed: &Testbed, id: MemberId) -> Result<(), String> {
+    check_none_is_sick(testbed)?;
     if testbed.replacements.iter().any(|(members, task)| members.contains(&id) && !task.is_finished()) {
         return Err(format!("member {id} is still being replaced"));
     }
     let status = testbed.cluster.api(id).status().await.filter(|status| status.leader_id.is_some());
     let votes = status.is_some_and(|status| status.members.iter().any(|it| it.id.0 == id && it.voter));
     votes.then_some(()).ok_or_else(|| format!("member {id} does not vote yet"))
+}
+
+/// Rejects a fault while a member half works. Such faults last long, and together they would leave no majority for most of a run.
+pub(super) fn check_none_is_sick(testbed: &Testbed) -> Result<(), String> {
+    testbed.sick.first().map_or(Ok(()), |id| Err(format!("member {id} half works")))
 }
 
 /// Refuses a fault while a new cluster is being founded: until all members vote, it may need each of them.
@@ -92,9 +100,28 @@ pub(super) async fn check_all_vote(testbed: &Testbed) -> Result<(), String> {
     if votes == all { Ok(()) } else { Err(format!("only {votes} of {all} members vote yet")) }
 }
 
-/// Returns the members that run and are not expected to exit.
+/// Checks that nothing is left of earlier faults: all members run, vote and are ready. Returns the leader.
+pub(super) async fn check_all_work(testbed: &Testbed) -> Result<MemberId, String> {
+    if available(testbed) != testbed.ids() || !testbed.corrupted.is_empty() {
+        return Err("another fault has ended a member or its data".to_owned());
+    }
+    for id in testbed.ids() {
+        check_votes(testbed, id).await?;
+        if !testbed.cluster.api(id).is_ready().await {
+            return Err(format!("member {id} is not ready"));
+        }
+    }
+    leader(testbed).await.ok_or_else(|| "there is no leader".to_owned())
+}
+
+/// Returns the members that run, are not sick and are not expected to exit.
 pub(super) fn available(testbed: &Testbed) -> Vec<MemberId> {
-    testbed.cluster.running().into_iter().filter(|id| !testbed.may_exit.contains(id)).collect()
+    testbed
+        .cluster
+        .running()
+        .into_iter()
+        .filter(|id| !testbed.may_exit.contains(id) && !testbed.sick.contains(id))
+        .collect()
 }
 
 pub(super) fn sorted(mut ids: Vec<MemberId>) -> Vec<MemberId> {

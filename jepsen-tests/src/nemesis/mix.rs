@@ -8,6 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use super::interface::{Entry, Injected, Nemesis};
 use super::members::sorted;
 use crate::actors::{Setup, Testbed};
+use crate::harness::MemberId;
 use crate::history::Timers;
 
 const FAULTS_AT_A_TIME: usize = 2;
@@ -16,6 +17,7 @@ pub(super) struct Mix {
     all: Vec<(Entry, Box<dyn Nemesis>)>,
     /// Indexes of the nemeses whose faults are in force.
     active: Vec<usize>,
+    impaired: Vec<MemberId>,
 }
 
 impl Mix {
@@ -24,7 +26,7 @@ impl Mix {
             let nemesis = (entry.create)();
             (entry, nemesis)
         });
-        Box::new(Self { all: all.collect(), active: Vec::new() })
+        Box::new(Self { all: all.collect(), active: Vec::new(), impaired: Vec::new() })
     }
 }
 
@@ -53,8 +55,13 @@ impl Nemesis for Mix {
         longest.unwrap_or(Duration::from_secs(2)..=Duration::from_secs(6))
     }
 
+    fn impaired(&self, _testbed: &Testbed, _fault: &Injected) -> Vec<MemberId> {
+        self.impaired.clone()
+    }
+
     fn begin<'a>(&'a mut self, testbed: &'a mut Testbed) -> LocalBoxFuture<'a, Result<Injected, String>> {
         Box::pin(async {
+            self.impaired.clear();
             let mut order: Vec<_> = (0..self.all.len()).collect();
             testbed.rng.shuffle(&mut order);
             let (mut members, mut details, mut evidence) = (Vec::new(), Vec::new(), Some(Vec::new()));
@@ -63,6 +70,7 @@ impl Nemesis for Mix {
                 // A fault that is impossible now is replaced by the next one.
                 let Ok(injected) = nemesis.begin(testbed).await else { continue };
                 self.active.push(index);
+                self.impaired.extend(nemesis.impaired(testbed, &injected));
                 members.extend(injected.members);
                 details.push(format!("{} ({})", entry.name, injected.detail));
                 evidence = evidence.zip(injected.evidence).map(|(mut lines, line)| {

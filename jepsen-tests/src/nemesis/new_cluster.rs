@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::process::Stdio;
+use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -10,7 +11,10 @@ use super::disk::{remove_directory, replace};
 use super::interface::{Injected, Nemesis};
 use super::members;
 use crate::actors::Testbed;
-use crate::harness::MemberId;
+use crate::harness::{MemberId, within};
+
+/// Longer than other faults can delay the first start.
+const FOUNDING_LIMIT: Duration = Duration::from_secs(120);
 
 /// Selects how a new cluster begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,10 +83,24 @@ impl Nemesis for NewCluster {
             let evidence = members::start(testbed, &waiting);
             if self.way == Way::Recover {
                 replace(testbed, waiting);
+            } else {
+                impair_until_founded(testbed);
             }
             evidence
         })
     }
+}
+
+/// The first start of a cluster needs all members, so a majority is not enough until all are ready.
+fn impair_until_founded(testbed: &Testbed) {
+    let impaired = testbed.recorder.impair(&testbed.ids());
+    let apis = testbed.cluster.apis();
+    tokio::task::spawn_local(async move {
+        for api in apis {
+            within(FOUNDING_LIMIT, async || api.is_ready().await.then_some(())).await;
+        }
+        drop(impaired);
+    });
 }
 
 /// Runs `kenger TASK` for a member. Returns its output, as an error if it fails.

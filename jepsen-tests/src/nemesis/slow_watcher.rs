@@ -50,6 +50,10 @@ impl Nemesis for SlowWatcher {
         Duration::from_secs(3)..=Duration::from_secs(9)
     }
 
+    fn impaired(&self, _testbed: &Testbed, _fault: &Injected) -> Vec<MemberId> {
+        Vec::new()
+    }
+
     fn begin<'a>(&'a mut self, testbed: &'a mut Testbed) -> LocalBoxFuture<'a, Result<Injected, String>> {
         Box::pin(async {
             let choice = if testbed.rng.bool() { MemberChoice::Leader } else { MemberChoice::Some };

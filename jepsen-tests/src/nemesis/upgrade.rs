@@ -1,7 +1,6 @@
 //! Starts the cluster with an older `kenger`, and upgrades one member after another. After the last one, all
 //! must serve TLS, while the plaintext clients from before the upgrade keep working.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -26,12 +25,7 @@ impl Upgrade {
 
 impl Nemesis for Upgrade {
     fn prepare<'a>(&'a mut self, setup: &'a mut Setup) -> LocalBoxFuture<'a, Result<(), String>> {
-        Box::pin(async {
-            let old: PathBuf =
-                old_kenger().ok_or("`cargo xtask upgrade` builds the older program and makes this run")?;
-            setup.settings.program = Some(old);
-            Ok(())
-        })
+        Box::pin(async { start_with_old_release(setup) })
     }
 
     /// A run that leaves one of three members on the old release has not tested the upgrade.
@@ -63,4 +57,11 @@ impl Nemesis for Upgrade {
     fn end<'a>(&'a mut self, _testbed: &'a mut Testbed) -> LocalBoxFuture<'a, Option<String>> {
         Box::pin(async { Some("the upgraded member runs".to_owned()) })
     }
+}
+
+pub(super) fn start_with_old_release(setup: &mut Setup) -> Result<(), String> {
+    let old = old_kenger()
+        .ok_or("KENGER_OLD_BIN must name the older program, which `cargo xtask upgrade` builds")?;
+    setup.settings.program = Some(old);
+    Ok(())
 }

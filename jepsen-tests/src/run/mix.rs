@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::plan::{Backend, MEMBERS, Plan, Store};
-use crate::history::READ_STORM;
+use crate::harness::old_kenger;
+use crate::history::{HIGH_RTT, PROBES, READ_STORM};
 use crate::{nemesis, workload};
 
 /// Workloads, nemeses, members, seconds, preferred network, store.
@@ -36,6 +37,26 @@ const SHORT: &[Entry] = &[
     ("heartbeat", "high-rtt", 3, 13, Backend::Proxy, Store::Sled),
     ("register", "slow-fsync", 3, 15, Backend::Netns, Store::Sled),
     ("heartbeat", "read-storm", 3, 30, Backend::Netns, Store::Sled),
+    ("probes,heartbeat", "firewall-leader", 3, 19, Backend::Netns, Store::Sled),
+    ("probes", "firewall-outgoing", 5, 19, Backend::Netns, Store::Sled),
+    ("probes", "firewall-follower", 3, 19, Backend::Netns, Store::Redb),
+    ("probes,register", "hung-fsync-leader", 3, 19, Backend::Netns, Store::Sled),
+    ("probes", "hung-fsync-follower", 5, 19, Backend::Netns, Store::Redb),
+    ("probes,heartbeat", "mtu-leader", 5, 18, Backend::Netns, Store::Sled),
+    ("probes", "mtu-follower", 3, 17, Backend::Netns, Store::Sled),
+    ("probes", "lose-majority", 5, 17, Backend::Netns, Store::Sled),
+    ("probes", "lagging-follower", 3, 28, Backend::Netns, Store::Sled),
+    ("probes", "slow-disks", 3, 18, Backend::Netns, Store::Sled),
+    ("probes", "narrow-links", 5, 18, Backend::Netns, Store::Sled),
+    ("probes", "during-add", 3, 10, Backend::Proxy, Store::Sled),
+    ("probes,register", "during-remove", 5, 10, Backend::Netns, Store::Sled),
+    ("probes", "during-replace", 5, 10, Backend::Netns, Store::Sled),
+    ("probes", "during-join", 3, 10, Backend::Netns, Store::Sled),
+    ("probes,heartbeat", "during-transfer", 3, 10, Backend::Netns, Store::Sled),
+    ("probes,gateway", "during-ca-rotation", 3, 10, Backend::Netns, Store::Sled),
+    ("probes", "during-secret-rotation", 3, 14, Backend::Netns, Store::Sled),
+    ("probes", "remove-needed-voter", 5, 17, Backend::Netns, Store::Sled),
+    ("probes", "add-without-quorum", 3, 14, Backend::Netns, Store::Sled),
 ];
 
 /// Returns the runs of the short mix, with their places in the list as seeds. The caller sets their
@@ -58,19 +79,32 @@ pub fn short_mix() -> Vec<Plan> {
 
 /// Returns a random run. The caller sets its directory.
 pub fn random_plan(rng: &mut fastrand::Rng) -> Plan {
-    let workloads: Vec<_> = workload::all().iter().map(|entry| entry.name.to_owned()).collect();
+    let workloads = workload::all().into_iter().map(|entry| entry.name.to_owned());
+    let workloads: Vec<_> = workloads.filter(|name| name != PROBES).collect();
     let nemeses = nemesis::all().into_iter().map(|entry| entry.name.to_owned());
     // A storm delays the feed and the harness's own reads, which other workloads and faults rely on.
-    let nemeses: Vec<_> = nemeses.filter(|name| name != nemesis::UPGRADE && name != READ_STORM).collect();
+    let nemeses = nemeses.filter(|name| name != nemesis::UPGRADE && name != READ_STORM);
+    let nemeses: Vec<_> =
+        nemeses.filter(|name| name != nemesis::DURING_UPGRADE || old_kenger().is_some()).collect();
     let choose = |rng: &mut fastrand::Rng, mut names: Vec<String>, max: usize| {
         rng.shuffle(&mut names);
         names.truncate(rng.usize(1..=max));
         names
     };
-    let nemeses = choose(rng, nemeses, 3);
-    let backend = if rng.u32(..3) > 0 { Backend::Netns.or_proxy(&nemeses) } else { Backend::Proxy };
+
+    let mut nemeses = choose(rng, nemeses, 3);
+    // Other faults would test the earlier release.
+    if nemeses.iter().any(|name| name == nemesis::DURING_UPGRADE) {
+        nemeses = vec![nemesis::DURING_UPGRADE.to_owned()];
+    }
+    let needs_namespaces = nemeses.iter().any(|name| nemesis::needs_namespaces(name));
+    if needs_namespaces {
+        nemeses.retain(|name| name != HIGH_RTT);
+    }
+    let backend =
+        if rng.u32(..3) > 0 || needs_namespaces { Backend::Netns.or_proxy(&nemeses) } else { Backend::Proxy };
     Plan {
-        workloads: choose(rng, workloads, 2),
+        workloads: [choose(rng, workloads, 2), vec![PROBES.to_owned()]].concat(),
         nemeses,
         members: MEMBERS[rng.usize(..MEMBERS.len())],
         time_limit: Duration::from_secs(rng.u64(20..=60)),
@@ -98,6 +132,7 @@ mod tests {
         assert_eq!(used(|plan| &plan.workloads), workloads);
         let mut nemeses: BTreeSet<_> = nemesis::all().iter().map(|entry| entry.name.to_owned()).collect();
         nemeses.remove(nemesis::UPGRADE);
+        nemeses.remove(nemesis::DURING_UPGRADE);
         // It chooses among the others at random.
         nemeses.remove("mix");
         assert_eq!(used(|plan| &plan.nemeses), nemeses);

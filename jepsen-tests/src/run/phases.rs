@@ -10,9 +10,11 @@ use tokio_util::sync::CancellationToken;
 use super::plan::{Plan, combine_floors, timers};
 use super::progress::RunState;
 use super::schedule::Schedule;
-use crate::actors::{Clients, Setup, Testbed, member_process, monitor, probe_writes, read_state};
+use crate::actors::{
+    Clients, Setup, Testbed, member_process, monitor, monitor_overload, probe_writes, read_state,
+};
 use crate::harness::{Api, ServiceLinks};
-use crate::history::{Floor, ProcessEvent, Record, Run, StateRecord, Timers};
+use crate::history::{Floor, PROBES, ProcessEvent, Record, Run, StateRecord, Timers};
 use crate::nemesis::Nemesis;
 use crate::workload::{STOP_LIMIT, Workload};
 
@@ -78,9 +80,14 @@ pub(super) async fn run(plan: &Plan, state: &RunState) -> Result<Vec<String>, Ru
 /// nothing.
 fn floor(plan: &Plan, workloads: &[Box<dyn Workload>], nemeses: &[(String, Box<dyn Nemesis>)]) -> Floor {
     let seconds = plan.time_limit.as_secs();
-    let of_workloads: Vec<_> = workloads.iter().map(|workload| workload.floor(seconds)).collect();
+    // The requests of probes do not count, so they must not lower the floor for each key.
+    let counted = plan.workloads.iter().zip(workloads).filter(|(name, _)| *name != PROBES);
+    let of_workloads: Vec<_> = counted.map(|(_, workload)| workload.floor(seconds)).collect();
     let mut of_nemeses: Vec<_> = nemeses.iter().map(|(_, nemesis)| nemesis.floor(seconds)).collect();
-    let faults = nemeses.iter().map(|(_, nemesis)| nemesis.faults_min(seconds)).max();
+    let faults = nemeses.iter().map(|(_, nemesis)| nemesis.faults_min(seconds));
+    // An exclusive nemesis may leave the others no time.
+    let faults =
+        if nemeses.iter().any(|(_, nemesis)| nemesis.is_exclusive()) { faults.min() } else { faults.max() };
     of_nemeses.push(Floor { faults: faults.unwrap_or(0), ..Floor::default() });
     combine_floors(&of_workloads, &of_nemeses)
 }
@@ -124,6 +131,7 @@ async fn run_cluster(
         .apis
         .iter()
         .map(|api| tokio::spawn(monitor(api.clone(), testbed.recorder.clone(), stop_monitors.clone())))
+        .chain([tokio::spawn(monitor_overload(testbed.recorder.clone(), stop_monitors.clone()))])
         .collect();
     clients.watch_all_members();
     clients.wait_for_watchers(WATCH_LIMIT).await?;

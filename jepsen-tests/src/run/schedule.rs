@@ -1,13 +1,13 @@
 //! Decides when faults begin and end. Each nemesis waits, injects a fault, removes it after a while, and
-//! waits again, by random times from the seed. So the faults of several nemeses overlap.
+//! waits again, by random times from the seed. So the faults of several nemeses overlap, unless one is exclusive.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::actors::Testbed;
-use crate::history::{Fault, Phase, Record, Timers};
+use crate::actors::{Impaired, Testbed};
+use crate::history::{Fault, Micros, Phase, Record, Timers};
 use crate::nemesis::{Injected, Nemesis};
 
 /// Before the first fault.
@@ -26,7 +26,9 @@ struct ScheduledNemesis {
     /// The time at which its next fault begins, or the active one ends.
     next: Instant,
     /// The fault in force, with its number.
-    active: Option<(u32, Injected)>,
+    active: Option<(u32, Injected, Impaired)>,
+    /// It is exclusive, and waits for the end of other faults.
+    is_waiting: bool,
 }
 
 pub(super) struct Schedule {
@@ -46,7 +48,7 @@ impl Schedule {
         let now = Instant::now();
         let nemeses = nemeses.into_iter().map(|(name, nemesis)| {
             let next = now + random_time(rng, &FIRST_PAUSE);
-            ScheduledNemesis { name, nemesis, next, active: None }
+            ScheduledNemesis { name, nemesis, next, active: None, is_waiting: false }
         });
         Self { nemeses: nemeses.collect(), timers, next_number: 0, refusals: Vec::new() }
     }
@@ -73,21 +75,41 @@ impl Schedule {
         }
     }
 
+    fn may_begin(&self, index: usize) -> bool {
+        let is_exclusive = self.nemeses[index].nemesis.is_exclusive();
+        self.nemeses.iter().all(|other| match other.active {
+            Some(_) => !is_exclusive && !other.nemesis.is_exclusive(),
+            None => is_exclusive || !other.is_waiting,
+        })
+    }
+
     async fn begin_or_end(&mut self, index: usize, testbed: &mut Testbed) {
+        let may_begin = self.may_begin(index);
         let scheduled = &mut self.nemeses[index];
         if scheduled.active.is_some() {
             scheduled.end(testbed).await;
             scheduled.next = Instant::now() + random_time(&mut testbed.rng, &PAUSE);
             return;
         }
+
+        scheduled.is_waiting = !may_begin && scheduled.nemesis.is_exclusive();
+        if !may_begin {
+            scheduled.next = Instant::now() + random_time(&mut testbed.rng, &RETRY_PAUSE);
+            return;
+        }
+
+        let started = testbed.recorder.now();
         match scheduled.nemesis.begin(testbed).await {
             Ok(injected) => {
                 let number = self.next_number;
                 self.next_number += 1;
-                note(testbed, &scheduled.name, number, Phase::Begin, injected.clone());
+                let impaired =
+                    testbed.recorder.impair_since(started, &scheduled.nemesis.impaired(testbed, &injected));
+                let at = if scheduled.nemesis.has_steps() { started } else { testbed.recorder.now() };
+                note(testbed, at, &scheduled.name, number, Phase::Begin, injected.clone());
                 let duration = scheduled.nemesis.duration(&self.timers);
                 scheduled.next = Instant::now() + random_time(&mut testbed.rng, &duration);
-                scheduled.active = Some((number, injected));
+                scheduled.active = Some((number, injected, impaired));
             }
             Err(reason) => {
                 scheduled.next = Instant::now() + random_time(&mut testbed.rng, &RETRY_PAUSE);
@@ -102,15 +124,22 @@ impl Schedule {
 impl ScheduledNemesis {
     /// Removes the fault in force, if there is one.
     async fn end(&mut self, testbed: &mut Testbed) {
-        let Some((number, injected)) = self.active.take() else { return };
+        let Some((number, injected, _impaired)) = self.active.take() else { return };
         let evidence = self.nemesis.end(testbed).await;
-        note(testbed, &self.name, number, Phase::End, Injected { evidence, ..injected });
+        note(
+            testbed,
+            testbed.recorder.now(),
+            &self.name,
+            number,
+            Phase::End,
+            Injected { evidence, ..injected },
+        );
     }
 }
 
-fn note(testbed: &Testbed, name: &str, number: u32, phase: Phase, fault: Injected) {
+fn note(testbed: &Testbed, at: Micros, name: &str, number: u32, phase: Phase, fault: Injected) {
     let Injected { members, evidence, detail } = fault;
-    let (at, name) = (testbed.recorder.now(), name.to_owned());
+    let name = name.to_owned();
     testbed.recorder.note(Record::Fault(Fault { at, name, number, members, phase, evidence, detail }));
 }
 

@@ -7,12 +7,15 @@ mod feed;
 mod gateway;
 mod heartbeat;
 mod interface;
+mod probes;
 mod register;
 mod rollout;
 mod settled;
 mod traffic;
 
 pub use interface::{Entry, STOP_LIMIT, Workload};
+
+use crate::history::{BULK, PROBES};
 
 /// Returns all workloads.
 pub fn all() -> Vec<Entry> {
@@ -33,7 +36,7 @@ pub fn all() -> Vec<Entry> {
             create: || Box::new(settled::Settled),
         },
         Entry {
-            name: "bulk",
+            name: BULK,
             about: "the largest possible registrations, and a feed ring that holds few of them",
             create: || Box::new(bulk::Bulk),
         },
@@ -61,6 +64,11 @@ pub fn all() -> Vec<Entry> {
             name: "rollout",
             about: "releases of new versions, good ones and bad ones, under requests through a gateway",
             create: || Box::new(rollout::Rollouts),
+        },
+        Entry {
+            name: PROBES,
+            about: "writes, heartbeats and a watcher at every member, and `kengerctl cluster status`",
+            create: || Box::new(probes::Probes),
         },
     ]
 }

@@ -16,13 +16,20 @@
 //! 30 process member 1 killed                                   or started, ready, exited, expected (an expected exit)
 //! 9x 10-20 h1 weight w=# => unknown                            nine records, with the weights 0 to 8
 //! 30-40 g1 proxied 200 h1:1                                    or: proxied 502, proxied error; failed_on=h2:1 after a retry
+//! run workload=probes                                          a workload that checkers depend on
+//! 30 impaired 1,2 begin                                        or end: these members do not count as healthy
+//! 30-40 status 69                                              the exit code of `kengerctl cluster status`
+//! 30-40 members from=1,2,3 to=1,2 down=2 done lacking=1 undone a change of the voters; all after `to` is optional
+//! 30-40 catch-up 2 link=8                                      member 2 is behind, and its link needs 8 ms
+//! 30-40 overload                                               of the test machine
 //! ```
 
 use std::sync::Arc;
 
 use jepsen_tests::history::{
-    Action, Answer, Fault, FeedItem, FeedRecord, Floor, History, Key, LeaderRecord, Micros, Observed,
-    Operation, Outcome, Phase, ProcessEvent, ProcessRecord, Proxied, Record, Run, StateRecord, Timers,
+    Action, Answer, CatchUpRecord, Fault, FeedItem, FeedRecord, Floor, HealthRecord, History, Key,
+    LeaderRecord, MembershipRecord, Micros, Observed, Operation, Outcome, Phase, ProcessEvent, ProcessRecord,
+    Proxied, Record, Run, StateRecord, StatusRecord, Timers,
 };
 use kenger_types::feed::{BookmarkEvent, Change, ChangeEvent, LeaderEvent, NodeCause, SnapshotEvent};
 use kenger_types::rollout::{Evidence, Rollout, RolloutSettings};
@@ -78,6 +85,9 @@ fn repeated(line: &str) -> (usize, &str) {
 
 fn set(run: &mut Run, word: &str) {
     let (name, value) = word.split_once('=').unwrap();
+    if name == "workload" {
+        return run.workloads.push(value.to_owned());
+    }
     let value: u64 = value.parse().unwrap();
     let place = match name {
         "ttl" => return run.timers.node_ttl = value * MS,
@@ -99,12 +109,15 @@ fn record(number: usize, words: &[&str]) -> Option<Record> {
         let times = (called.parse::<Micros>().ok()? * MS, returned.parse::<Micros>().ok()? * MS);
         return match rest[0].strip_prefix('g') {
             Some(gateway) if rest[1] == "proxied" => proxied(times, gateway.parse().ok()?, &rest[2..]),
-            _ => operation(number, times, rest),
+            _ => observation(times, rest).or_else(|| operation(number, times, rest)),
         };
     }
     let at = first.parse::<Micros>().ok()? * MS;
     match rest[0] {
         "fault" => fault(at, &rest[1..]),
+        "impaired" => {
+            Some(Record::Health(HealthRecord { at, impaired: ids(rest[1]), phase: phase_of(rest[2]) }))
+        }
         "process" => {
             let (event, process) = rest[1..].split_last()?;
             let event = match *event {
@@ -146,6 +159,45 @@ fn record(number: usize, words: &[&str]) -> Option<Record> {
             }
         }
     }
+}
+
+fn observation((called, returned): (Micros, Micros), words: &[&str]) -> Option<Record> {
+    let members = |name| value(words, name).map(ids).unwrap_or_default();
+    Some(match words[0] {
+        "status" => Record::Status(StatusRecord {
+            called,
+            returned,
+            exit_code: words[1].parse().ok(),
+            output: String::new(),
+        }),
+        "members" => Record::Membership(MembershipRecord {
+            called,
+            returned,
+            command: "member".to_owned(),
+            voters_before: members("from"),
+            voters_after: members("to"),
+            down: members("down"),
+            is_done: words.contains(&"done"),
+            lacking: members("lacking"),
+            is_in_effect: words.contains(&"done") && !words.contains(&"undone"),
+        }),
+        "overload" => Record::Overload(called..returned),
+        "catch-up" => Record::CatchUp(CatchUpRecord {
+            member: words[1].parse().ok()?,
+            from: called,
+            until: returned,
+            link_time: number::<Micros>(words, "link")? * MS,
+        }),
+        _ => return None,
+    })
+}
+
+fn ids(list: &str) -> Vec<u64> {
+    list.split(',').map(|id| id.parse().unwrap()).collect()
+}
+
+fn phase_of(word: &str) -> Phase {
+    if word == "begin" { Phase::Begin } else { Phase::End }
 }
 
 /// Finds `name=value` among the words.
@@ -237,7 +289,7 @@ fn fault(at: Micros, words: &[&str]) -> Option<Record> {
         name: (*name).to_owned(),
         number: number.parse().ok()?,
         members,
-        phase: if *phase == "begin" { Phase::Begin } else { Phase::End },
+        phase: phase_of(phase),
         evidence: (!rest.contains(&"unseen")).then(|| "seen".to_owned()),
         detail: String::new(),
     }))

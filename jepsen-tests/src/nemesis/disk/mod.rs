@@ -8,7 +8,7 @@ mod slow_fsync;
 mod unwritable;
 
 pub(super) use flipped_bits::FlippedBits;
-pub(super) use old_copy::{OldCopy, remove_directory, replace, start_empty};
+pub(super) use old_copy::{OldCopy, remove_directory, replace, start_empty, wipe};
 pub(super) use power_cut::PowerCut;
-pub(super) use slow_fsync::SlowFsync;
+pub(super) use slow_fsync::{SlowFsync, fsync_delay, prepare_fsync_delay};
 pub(super) use unwritable::UnwritableDisk;

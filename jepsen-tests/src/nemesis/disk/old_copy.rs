@@ -80,15 +80,20 @@ impl Nemesis for OldCopy {
 
 /// Starts a member with an empty data directory, and lets the cluster accept it. Returns evidence that it runs.
 pub(crate) fn start_empty(testbed: &mut Testbed, id: MemberId) -> Option<String> {
+    wipe(testbed, id);
+    let evidence = members::start(testbed, &[id]);
+    replace(testbed, vec![id]);
+    evidence
+}
+
+/// Kills a member if it runs, and removes its data directory.
+pub(crate) fn wipe(testbed: &mut Testbed, id: MemberId) {
     testbed.check_members();
     if testbed.cluster.pid(id).is_some() {
         testbed.kill(id);
     }
     remove_directory(&testbed.cluster.data_dir(id));
     testbed.may_exit.retain(|other| *other != id);
-    let evidence = members::start(testbed, &[id]);
-    replace(testbed, vec![id]);
-    evidence
 }
 
 /// Copies a member's data directory, and restarts the member. The copy then lacks its last start.
@@ -138,8 +143,9 @@ fn copy_directory(from: &Path, to: &Path) {
 /// Replaces members whose data directories are empty, one after the other, in the background.
 pub(crate) fn replace(testbed: &mut Testbed, ids: Vec<MemberId>) {
     let (apis, members) = (testbed.cluster.apis(), ids.clone());
+    let waiting: Vec<_> = ids.into_iter().map(|id| (id, testbed.recorder.impair(&[id]))).collect();
     let task = tokio::spawn(async move {
-        for id in ids {
+        for (id, _impaired) in waiting {
             replace_one(&apis, id).await;
         }
     });

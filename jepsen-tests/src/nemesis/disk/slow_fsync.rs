@@ -29,15 +29,16 @@ impl SlowFsync {
 
 impl Nemesis for SlowFsync {
     fn prepare<'a>(&'a mut self, setup: &'a mut Setup) -> LocalBoxFuture<'a, Result<(), String>> {
-        Box::pin(async {
-            setup.settings.fsync_delay = Some(Arc::new(FsyncDelay::new(&setup.directory)?));
-            Ok(())
-        })
+        Box::pin(async { prepare_fsync_delay(setup) })
     }
 
     /// Longer than the checker `tolerance` allows for the election.
     fn duration(&self, _timers: &Timers) -> RangeInclusive<Duration> {
         Duration::from_secs(11)..=Duration::from_secs(12)
+    }
+
+    fn impaired(&self, testbed: &Testbed, _fault: &Injected) -> Vec<MemberId> {
+        testbed.ids()
     }
 
     fn begin<'a>(&'a mut self, testbed: &'a mut Testbed) -> LocalBoxFuture<'a, Result<Injected, String>> {
@@ -66,6 +67,14 @@ impl Nemesis for SlowFsync {
     }
 }
 
-fn fsync_delay(testbed: &Testbed) -> &FsyncDelay {
+/// Builds the library that delays syncs, unless another nemesis of the run has done so.
+pub(crate) fn prepare_fsync_delay(setup: &mut Setup) -> Result<(), String> {
+    if setup.settings.fsync_delay.is_none() {
+        setup.settings.fsync_delay = Some(Arc::new(FsyncDelay::new(&setup.directory)?));
+    }
+    Ok(())
+}
+
+pub(crate) fn fsync_delay(testbed: &Testbed) -> &FsyncDelay {
     testbed.cluster.settings().fsync_delay.as_ref().expect("`prepare` built the library")
 }

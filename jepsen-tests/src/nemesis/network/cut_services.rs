@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 
 use crate::actors::{Setup, Testbed};
-use crate::harness::{Cut, ServiceLinks, within};
+use crate::harness::{Cut, MemberId, ServiceLinks, within};
 use crate::history::Timers;
 use crate::nemesis::interface::{Injected, Nemesis};
 use crate::nemesis::members::format_ids;
@@ -35,6 +35,10 @@ impl Nemesis for CutServices {
     fn duration(&self, timers: &Timers) -> RangeInclusive<Duration> {
         let [ttl, delete_after] = [timers.node_ttl, timers.node_delete_after].map(Duration::from_micros);
         ttl..=delete_after + AFTER_DELETION
+    }
+
+    fn impaired(&self, _testbed: &Testbed, _fault: &Injected) -> Vec<MemberId> {
+        Vec::new()
     }
 
     fn begin<'a>(&'a mut self, testbed: &'a mut Testbed) -> LocalBoxFuture<'a, Result<Injected, String>> {

@@ -102,6 +102,11 @@ impl Partition {
 }
 
 impl Nemesis for Partition {
+    /// A bridge is part of two majorities, and no leader in one of the halves can serve both.
+    fn impaired(&self, testbed: &Testbed, fault: &Injected) -> Vec<MemberId> {
+        if self.shape == Shape::Bridge { testbed.ids() } else { fault.members.clone() }
+    }
+
     fn begin<'a>(&'a mut self, testbed: &'a mut Testbed) -> LocalBoxFuture<'a, Result<Injected, String>> {
         Box::pin(async {
             let leader = leader(testbed).await;

@@ -79,6 +79,14 @@ mutants! {
     AdvanceUnseen = "advance-unseen",
     /// A version is rolled back although the old one has no node.
     NoWayBack = "no-way-back",
+    /// A leader that commits nothing keeps leading.
+    StalledLeaderStays = "stalled-leader-stays",
+    /// The status trusts the known leader, without evidence that the cluster commits.
+    StatusWithoutCommit = "status-without-commit",
+    /// A change of the membership is reported as done before it is committed.
+    DoneBeforeCommit = "done-before-commit",
+    /// A member is removed although too few of the others work.
+    ChangeWithoutGuard = "change-without-guard",
 }
 
 impl Mutant {
