@@ -1,14 +1,17 @@
-//! Starts three members of a replicated store on loopback, for Kenger and etcd.
+//! Starts three members of a replicated store on loopback or in network namespaces, for Kenger and etcd.
 
+use std::io;
 use std::marker::PhantomData;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
+use kenger_harness::Namespaces;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::clock::wait_until;
-use super::http::Server;
+use super::clock::{retry, wait_until};
+use super::http::{Answer, Server};
 use super::lab::{Lab, Process, free_addresses};
 
 /// Time limit of a status request. These are repeated.
@@ -18,6 +21,9 @@ pub(super) const POLL_LIMIT: Duration = Duration::from_secs(2);
 pub(super) const WRITE_LIMIT: Duration = Duration::from_millis(250);
 pub(super) const CALL_LIMIT: Duration = Duration::from_secs(5);
 const START_LIMIT: Duration = Duration::from_secs(60);
+/// In a network namespace, all ports are free.
+const API_PORT: u16 = 5000;
+const PEER_PORT: u16 = 5001;
 
 /// The addresses of a member.
 #[derive(Debug, Clone, Copy)]
@@ -46,6 +52,18 @@ pub(super) trait Product {
     fn write(server: &Server, n: u64) -> bool;
 }
 
+/// A product whose writes can be watched.
+pub(super) trait Watched: Product {
+    /// Part of each line of a subscription that reports a write.
+    const CHANGE_MARK: &'static str;
+
+    /// Subscribes to the future effects of [`Product::write`].
+    fn watch(server: &Server) -> io::Result<TcpStream>;
+
+    /// Sends a write with a value of this size.
+    fn write_large(server: &Server, bytes: usize) -> io::Result<Answer>;
+}
+
 /// Three members, with default timers.
 pub(super) struct Cluster<'a, P> {
     lab: &'a Lab,
@@ -59,18 +77,37 @@ impl<'a, P: Product> Cluster<'a, P> {
     pub(super) fn start(lab: &'a Lab) -> Result<Self, String> {
         let [a, b, c, d, e, f] = free_addresses()?;
         let addresses = [(a, b), (c, d), (e, f)].map(|(api, peer)| Addresses { api, peer });
+        Self::start_at(lab, addresses, None)
+    }
+
+    /// As [`Cluster::start`], with each member in a network namespace. Such members cannot be restarted.
+    pub(super) fn start_in(lab: &'a Lab, network: &Namespaces) -> Result<Self, String> {
+        let ips = [1, 2, 3].map(|id| network.ip(id));
+        let addresses = ips.map(|ip| Addresses { api: (ip, API_PORT).into(), peer: (ip, PEER_PORT).into() });
+        Self::start_at(lab, addresses, Some(network))
+    }
+
+    fn start_at(
+        lab: &'a Lab,
+        addresses: [Addresses; 3],
+        network: Option<&Namespaces>,
+    ) -> Result<Self, String> {
         let mut cluster = Self { lab, addresses, processes: Vec::new(), product: PhantomData };
         for place in 0..addresses.len() {
-            let process = cluster.spawn(place)?;
+            let process = cluster.spawn(place, network)?;
             cluster.processes.push(process);
         }
         (0..addresses.len()).try_for_each(|place| cluster.wait_ready(place, START_LIMIT))?;
         Ok(cluster)
     }
 
-    fn spawn(&self, place: usize) -> Result<Process, String> {
+    fn spawn(&self, place: usize, network: Option<&Namespaces>) -> Result<Process, String> {
         let name = format!("{}-{}", P::NAME, place + 1);
-        self.lab.start(&name, &mut P::command(self.lab, &self.addresses, place, &name))
+        let mut command = P::command(self.lab, &self.addresses, place, &name);
+        if let Some(network) = network {
+            network.apply_to(place as u64 + 1, &mut command);
+        }
+        self.lab.start(&name, &mut command)
     }
 
     pub(super) fn lab(&self) -> &Lab {
@@ -96,6 +133,10 @@ impl<'a, P: Product> Cluster<'a, P> {
         P::leader(&self.servers())
     }
 
+    pub(super) fn wait_for_leader(&self) -> Result<usize, String> {
+        retry(START_LIMIT, || self.leader().ok_or_else(|| "the cluster has no leader".to_owned()))
+    }
+
     pub(super) fn leader_endpoint(&self) -> Result<String, String> {
         let leader = self.leader().ok_or("the cluster has no leader")?;
         Ok(self.endpoints().swap_remove(leader))
@@ -114,6 +155,11 @@ impl<'a, P: Product> Cluster<'a, P> {
         self.processes[place].kill();
     }
 
+    /// Freezes a member with SIGSTOP.
+    pub(super) fn freeze(&mut self, place: usize) {
+        self.processes[place].signal(Signal::SIGSTOP);
+    }
+
     /// Stops a member with SIGTERM.
     pub(super) fn stop(&mut self, place: usize) -> Result<(), String> {
         self.processes[place].stop()
@@ -125,7 +171,7 @@ impl<'a, P: Product> Cluster<'a, P> {
 
     /// Starts a member again, with its data.
     pub(super) fn restart(&mut self, place: usize) -> Result<(), String> {
-        self.processes[place] = self.spawn(place)?;
+        self.processes[place] = self.spawn(place, None)?;
         Ok(())
     }
 

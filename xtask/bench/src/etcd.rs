@@ -1,12 +1,14 @@
 //! etcd, with its default timers.
 
+use std::io;
+use std::net::TcpStream;
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 
-use super::cluster::{Addresses, Cluster, POLL_LIMIT, Product, WRITE_LIMIT};
-use super::http::Server;
+use super::cluster::{Addresses, Cluster, POLL_LIMIT, Product, WRITE_LIMIT, Watched};
+use super::http::{Answer, Server};
 use super::lab::Lab;
 
 pub(super) struct Etcd;
@@ -71,5 +73,20 @@ impl Product for Etcd {
         // four.
         let body = json!({ "key": format!("{n:012}"), "value": "YQ==" });
         server.post("/v3/kv/put", &body, WRITE_LIMIT).is_ok_and(|answer| answer.status == 200)
+    }
+}
+
+impl Watched for Etcd {
+    const CHANGE_MARK: &'static str = "\"events\"";
+
+    fn watch(server: &Server) -> io::Result<TcpStream> {
+        // A zero byte at both ends selects all keys.
+        let body = json!({ "create_request": { "key": "AA==", "range_end": "AA==" } });
+        server.open("POST", "/v3/watch", &body.to_string(), POLL_LIMIT)
+    }
+
+    fn write_large(server: &Server, bytes: usize) -> io::Result<Answer> {
+        let body = json!({ "key": BASE64_STANDARD.encode("large"), "value": BASE64_STANDARD.encode("x".repeat(bytes)) });
+        server.post("/v3/kv/put", &body, WRITE_LIMIT)
     }
 }

@@ -50,8 +50,14 @@ impl Server {
         self.exchange("PUT", path, &body.to_string(), limit)
     }
 
-    /// Uses HTTP/1.0 and a new connection, so that the answer ends with the connection.
-    fn exchange(&self, method: &str, path: &str, body: &str, limit: Duration) -> io::Result<Answer> {
+    /// Sends a request. Uses HTTP/1.0 and a new connection, so that the answer ends with the connection.
+    pub(super) fn open(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+        limit: Duration,
+    ) -> io::Result<TcpStream> {
         let mut stream = TcpStream::connect_timeout(&self.address, limit)?;
         stream.set_read_timeout(Some(limit))?;
         stream.set_nodelay(true)?;
@@ -63,6 +69,11 @@ impl Server {
              Content-Length: {length}\r\n\r\n{body}"
         );
         stream.write_all(request.as_bytes())?;
+        Ok(stream)
+    }
+
+    fn exchange(&self, method: &str, path: &str, body: &str, limit: Duration) -> io::Result<Answer> {
+        let stream = self.open(method, path, body, limit)?;
         let mut text = String::new();
         stream.take(ANSWER_MAX_BYTES).read_to_string(&mut text)?;
         let malformed = || io::Error::from(io::ErrorKind::InvalidData);

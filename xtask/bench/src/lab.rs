@@ -144,6 +144,15 @@ impl Process {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
+    pub(super) fn signal(&mut self, signal: Signal) {
+        if !self.has_ended()
+            && let Ok(pid) = i32::try_from(self.pid())
+        {
+            // The process may have ended meanwhile.
+            let _ = kill(Pid::from_raw(pid), signal);
+        }
+    }
+
     /// Kills the process with SIGKILL and waits until it has ended.
     pub(super) fn kill(&mut self) {
         // An error means that the process has ended already.
@@ -153,13 +162,7 @@ impl Process {
 
     /// Stops the process with SIGTERM and waits until it has ended. Kills it after [`GRACE`].
     pub(super) fn stop(&mut self) -> Result<(), String> {
-        if self.has_ended() {
-            return Ok(());
-        }
-        if let Ok(pid) = i32::try_from(self.pid()) {
-            // The process may have ended already.
-            let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
-        }
+        self.signal(Signal::SIGTERM);
         let what = format!("{} ends", self.name);
         wait_until(&what, GRACE, || self.has_ended()).inspect_err(|_| self.kill())
     }

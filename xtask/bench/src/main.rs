@@ -41,7 +41,7 @@ use table::Row;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(90 * 60);
 /// After this time, without the build, remaining parts are skipped.
-const TIME_LIMIT: Duration = Duration::from_secs(30 * 60);
+const TIME_LIMIT: Duration = Duration::from_secs(35 * 60);
 
 /// Measures a release build beside etcd, Consul, nginx, haproxy and Caddy.
 #[derive(Debug, Parser)]
@@ -52,7 +52,7 @@ struct Options {
     /// Run only briefly, to see that everything works; the numbers mean little.
     #[arg(long)]
     quick: bool,
-    /// Install etcd, nginx, haproxy, dnsperf and Chromium by apt-get, and current nginx, Caddy and Consul by micromamba if it is there.
+    /// Install etcd, nginx, haproxy, dnsperf, strace, nftables and Chromium by apt-get, and current nginx, Caddy and Consul by micromamba if it is there.
     #[arg(long)]
     install: bool,
     /// Measure only these parts.
@@ -122,6 +122,8 @@ enum Part {
     Nacos,
     /// Time without writes when the leader is killed, beside etcd.
     Failover,
+    /// Longest gap of writes and of the feed for each state of a leader, beside etcd.
+    SickLeader,
     /// Heartbeats, memory and restart with 100,000 nodes.
     Capacity,
     /// CPU time of a gateway that checks 50,000 nodes.
@@ -151,6 +153,8 @@ struct Plan {
     /// Duration of one run; without it, each load has its own.
     loss_seconds: Option<u32>,
     failover_rounds: usize,
+    /// How long each state of a leader is watched.
+    sick_leader_seconds: u64,
     nodes: u32,
     services: u64,
     /// Another program to compare with.
@@ -172,6 +176,7 @@ impl Plan {
             loss_rounds: 5,
             loss_seconds: None,
             failover_rounds: 20,
+            sick_leader_seconds: 10,
             nodes: 100_000,
             services: 1_000,
             earlier: options.earlier.clone(),
@@ -194,6 +199,7 @@ impl Plan {
             loss_rounds: 1,
             loss_seconds: Some(4),
             failover_rounds: 2,
+            sick_leader_seconds: 3,
             nodes: 5_000,
             services: 50,
             ..self
@@ -339,6 +345,7 @@ impl<'a> Session<'a> {
             },
             Part::Nacos => parts::discovery::nacos::run(lab, plan),
             Part::Failover => parts::failover::run(&mut self.members, self.etcd.as_mut(), plan),
+            Part::SickLeader => parts::sick_leader::run(lab, etcd.is_some(), plan),
             Part::Capacity => {
                 // The last parts need no rival.
                 self.etcd = None;

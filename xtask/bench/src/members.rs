@@ -1,14 +1,15 @@
 //! Kenger, with default timers, and its gateways.
 
-use std::net::SocketAddr;
+use std::io;
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::clock::{retry, wait_until};
-use super::cluster::{Addresses, CALL_LIMIT, Cluster, POLL_LIMIT, Product, WRITE_LIMIT};
-use super::http::Server;
+use super::cluster::{Addresses, CALL_LIMIT, Cluster, POLL_LIMIT, Product, WRITE_LIMIT, Watched};
+use super::http::{Answer, Server};
 use super::lab::{Lab, Process, TOKEN, free_addresses};
 use super::load;
 
@@ -96,10 +97,8 @@ impl Members<'_> {
         command.args(["--admin", &admin.to_string(), "--cache-file"]);
         command.arg(self.lab().path(&format!("{name}.cache"))).env("KENGER_GATEWAY_TOKEN", TOKEN);
         let process = self.lab().start(name, &mut command)?;
-        wait_until(&format!("{name} listens"), GATEWAY_START_LIMIT, || {
-            std::net::TcpStream::connect(listen).is_ok()
-        })
-        .map_err(|why| format!("{why}\n{}", self.lab().log_tail(name)))?;
+        wait_until(&format!("{name} listens"), GATEWAY_START_LIMIT, || TcpStream::connect(listen).is_ok())
+            .map_err(|why| format!("{why}\n{}", self.lab().log_tail(name)))?;
         Ok(process)
     }
 
@@ -141,5 +140,18 @@ impl Product for Kenger {
             json!({ "ns": "failover", "host": "127.0.0.1", "port": 1 + n % 60_000, "ttl_seconds": 3_600 });
         let answer = server.post("/api/upstream/node/register", &body, WRITE_LIMIT);
         answer.is_ok_and(|answer| answer.status == 200)
+    }
+}
+
+impl Watched for Kenger {
+    const CHANGE_MARK: &'static str = "event: change";
+
+    fn watch(server: &Server) -> io::Result<TcpStream> {
+        server.open("GET", "/api/upstream/watch", "", POLL_LIMIT)
+    }
+
+    fn write_large(server: &Server, bytes: usize) -> io::Result<Answer> {
+        let body = json!({ "key": "large", "value": "x".repeat(bytes), "value_type": "str" });
+        server.post("/api/config/add", &body, WRITE_LIMIT)
     }
 }

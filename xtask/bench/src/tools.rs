@@ -6,7 +6,7 @@ use xtask::packages;
 use xtask::workspace::find_program;
 
 /// Each program and its Debian package.
-const TOOLS: [(&str, &str); 7] = [
+const TOOLS: [(&str, &str); 10] = [
     ("nginx", "nginx-light"),
     ("haproxy", "haproxy"),
     ("etcd", "etcd-server"),
@@ -14,6 +14,9 @@ const TOOLS: [(&str, &str); 7] = [
     ("dnsperf", "dnsperf"),
     ("chromedriver", "chromium-driver"),
     ("curl", "curl"),
+    ("strace", "strace"),
+    ("nft", "nftables"),
+    ("ip", "iproute2"),
 ];
 /// The releases in Debian are years old, and it has no Consul.
 const CONDA_PACKAGES: [&str; 3] = ["nginx", "caddy", "consul"];

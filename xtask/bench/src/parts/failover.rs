@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::Plan;
-use crate::clock::{now, pause, wait_until};
+use crate::clock::{now, pause};
 use crate::cluster::{Cluster, Product};
 use crate::etcd::Etcd;
 use crate::load::quantile;
@@ -52,12 +52,7 @@ fn rounds<P: Product>(cluster: &mut Cluster<'_, P>, count: usize) -> Result<Vec<
 }
 
 fn round<P: Product>(cluster: &mut Cluster<'_, P>, delay: Duration) -> Result<f64, String> {
-    let mut leader = None;
-    wait_until("there is a leader", READY_LIMIT, || {
-        leader = cluster.leader();
-        leader.is_some()
-    })?;
-    let leader = leader.ok_or("there is no leader")?;
+    let leader = cluster.wait_for_leader()?;
     pause(delay);
     let killed = now();
     cluster.kill(leader);

@@ -10,5 +10,6 @@ pub(super) mod health_checks;
 pub(super) mod losses;
 pub(super) mod proxy;
 pub(super) mod scale;
+pub(super) mod sick_leader;
 pub(super) mod throughput;
 pub(super) mod tls;

@@ -87,7 +87,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ),
     // It is built before everything else. With the features of the workspace, its dependencies are built only once.
     ("xtask", &[FEATURES, TESTKIT]),
-    ("kenger-bench", &["kenger-grpc", "xtask"]),
+    ("kenger-bench", &["kenger-grpc", "kenger-harness", "xtask"]),
     (FEATURES, &[]),
     (TESTKIT, &[]),
 ];
