@@ -429,6 +429,7 @@ fn stored() -> Vec<Sample> {
             &entry(start_rollout(options_with_vetoes())),
         ),
         snapshot_body(Schema::V6),
+        snapshot_body(Schema::V7),
     ]);
     samples
 }

@@ -16,13 +16,14 @@ use crate::leader::{FirstWrite, LeadTerm, Proposer};
 use crate::peer::MemberReport;
 
 /// The first release (major, minor) that understands a schema.
-const RELEASES: [(Schema, (u64, u64)); 6] = [
+const RELEASES: [(Schema, (u64, u64)); 7] = [
     (Schema::V1, (0, 1)),
     (Schema::V2, (0, 2)),
     (Schema::V3, (0, 3)),
     (Schema::V4, (0, 4)),
     (Schema::V5, (0, 5)),
     (Schema::V6, (0, 6)),
+    (Schema::V7, (0, 7)),
 ];
 
 /// Interval between checks of the members' releases.
@@ -110,8 +111,9 @@ mod tests {
             ("0.3.0", Some(Schema::V3)),
             ("0.4.0", Some(Schema::V4)),
             ("0.5.0", Some(Schema::V5)),
-            ("0.10.0-rc.1", Some(Schema::V6)),
-            ("1.0.0", Some(Schema::V6)),
+            ("0.6.0", Some(Schema::V6)),
+            ("0.10.0-rc.1", Some(Schema::V7)),
+            ("1.0.0", Some(Schema::V7)),
             ("unknown", None),
         ] {
             assert_eq!(understood_by(release), schema, "{release}");

@@ -24,11 +24,13 @@ pub enum Schema {
     /// Release 0.6: routes have hashes of `htpasswd`, and networks that pass during maintenance. A leadership transfer
     /// names its leader.
     V6,
+    /// Release 0.7: members confirm the bytes that they receive, and tell each other which disks and links work.
+    V7,
 }
 
 impl Schema {
     /// The newest schema that this release knows.
-    pub const NEWEST: Self = Self::V6;
+    pub const NEWEST: Self = Self::V7;
 
     /// Returns the number that stands for the schema in stores and messages.
     pub const fn number(self) -> u16 {
@@ -39,6 +41,7 @@ impl Schema {
             Schema::V4 => 4,
             Schema::V5 => 5,
             Schema::V6 => 6,
+            Schema::V7 => 7,
         }
     }
 
@@ -51,6 +54,7 @@ impl Schema {
             4 => Some(Schema::V4),
             5 => Some(Schema::V5),
             6 => Some(Schema::V6),
+            7 => Some(Schema::V7),
             _ => None,
         }
     }
@@ -65,6 +69,7 @@ impl fmt::Display for Schema {
             Schema::V4 => "v4",
             Schema::V5 => "v5",
             Schema::V6 => "v6",
+            Schema::V7 => "v7",
         })
     }
 }

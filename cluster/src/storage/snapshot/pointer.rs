@@ -24,11 +24,11 @@ impl SnapshotPointer {
 
 /// Samples for the golden files.
 #[cfg(test)]
-pub(crate) fn samples() -> [crate::codec::golden::Sample; 6] {
+pub(crate) fn samples() -> [crate::codec::golden::Sample; 7] {
     use crate::codec::Kind;
     use crate::codec::golden::{Sample, log_id};
 
-    [Schema::V1, Schema::V2, Schema::V3, Schema::V4, Schema::V5, Schema::V6].map(|schema| {
+    [Schema::V1, Schema::V2, Schema::V3, Schema::V4, Schema::V5, Schema::V6, Schema::V7].map(|schema| {
         let pointer = SnapshotPointer {
             file_name: "snap-9-1000-0badcafe".into(),
             length_bytes: 123_456,
