@@ -23,7 +23,7 @@ pub(super) struct Publisher {
 
 impl Publisher {
     fn update_tls(&self, state: &State) {
-        self.transport.plaintext.observe(state.schema());
+        self.transport.observe(state.schema());
         self.authorities.observe(state);
     }
 }

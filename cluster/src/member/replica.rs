@@ -63,7 +63,7 @@ impl Replica {
 
                 let transport = Arc::new(Transport::new(&env, &config)?);
                 // A restored cluster begins with the newest schema.
-                transport.plaintext.observe(if seed.is_some() { Schema::NEWEST } else { store.schema });
+                transport.observe(if seed.is_some() { Schema::NEWEST } else { store.schema });
                 if identity.cluster().is_some() {
                     transport.plaintext.expect_old_peers();
                 }

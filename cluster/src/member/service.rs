@@ -91,6 +91,9 @@ impl Service for PeerSession {
             Request::Gateways(question) => {
                 answer(async move { Response::Gateways(parts.gateways.answer(&question).await) })
             }
+            Request::Ping(_) => {
+                answer(async { Response::Refused("a ping is for the connection".to_owned()) })
+            }
             Request::TlsReport => answer(async move { parts.tls_reporter.respond() }),
             Request::Clock => answer(async move { parts.reporter.clock.respond() }),
             Request::ChangeMembers(change, actor) => {

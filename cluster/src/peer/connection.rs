@@ -2,6 +2,7 @@
 //! order.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,11 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{self, FrameReader, FrameWriter};
-use super::message::{Request, Response};
+use super::frame::{self, Arrivals, FrameReader, FrameWriter};
+use super::handshake::Purpose;
+use super::message::{Request, Response, UNAWAITED_ID};
+use super::progress::{PacedWriter, Progress};
+use super::transport::Transport;
 use crate::codec::Kind;
 
 /// Most requests without an answer on one connection. Further ones wait.
@@ -22,9 +26,6 @@ const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
 
 /// Most frames that wait to be written.
 const OUTBOX_FRAMES: usize = 64;
-
-/// How often a connection is checked for silence.
-const SILENCE_CHECK: Duration = Duration::from_millis(500);
 
 /// A request has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -62,7 +63,7 @@ impl CallError {
 /// An authenticated connection to another member, for one purpose.
 pub(super) struct Connection {
     next_id: AtomicU64,
-    outbox: mpsc::Sender<Bytes>,
+    outbox: mpsc::Sender<(u64, Bytes)>,
     in_flight: Arc<Semaphore>,
     pending: Arc<Pending>,
     closed: CancellationToken,
@@ -70,12 +71,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Begins after the handshake. The connection ends when `stop` is cancelled, when the stream breaks, or
-    /// when nothing was received for `silence_limit` while a request waits.
+    /// Begins after the handshake. The connection ends when `stop` is cancelled, when the stream breaks, or after its
+    /// [`silence_limit`].
     pub(super) fn start(
         (reader, writer): (FrameReader, FrameWriter),
         introduced: bool,
-        silence_limit: Duration,
+        purpose: Purpose,
+        transport: Arc<Transport>,
         stop: &CancellationToken,
     ) -> Self {
         let (outbox, frames) = mpsc::channel(OUTBOX_FRAMES);
@@ -84,13 +86,21 @@ impl Connection {
         tokio::spawn({
             let (pending, closed) = (Arc::clone(&pending), closed.clone());
             async move {
+                let progress = &pending.progress;
+                let writer = PacedWriter { writer, progress, transport };
+                let is_awaited = |id| pending.lock().answers.contains_key(&id);
                 let reason = tokio::select! {
+                    // After a pause of this process, what has arrived is read before the silence is judged.
+                    biased;
                     () = closed.cancelled() => "closed on this side".to_owned(),
-                    result = frame::write_all(writer, frames) => match result {
+                    result = writer.run(frames, is_awaited) => match result {
                         Ok(()) => "closed on this side".to_owned(),
                         Err(error) => error.to_string(),
                     },
-                    error = read_answers(reader, &pending, silence_limit) => error.to_string(),
+                    Err(error) = read_answers(reader, &pending) => error.to_string(),
+                    () = progress.until_silent(|gets_receipts| silence_limit(purpose, gets_receipts)) => {
+                        "the peer has stopped responding".to_owned()
+                    }
                 };
                 pending.close(reason);
                 closed.cancel();
@@ -115,6 +125,11 @@ impl Connection {
         self.closed.is_cancelled()
     }
 
+    /// See [`Progress::stalled_for`].
+    pub(super) fn stalled_for(&self) -> Duration {
+        self.pending.progress.stalled_for()
+    }
+
     /// Queues a request, and waits while too many are under way. Requests leave in the order in which this
     /// method returns. If its future is dropped, the request was not sent.
     pub(super) async fn send(&self, request: &Request) -> Result<PendingAnswer, CallError> {
@@ -125,8 +140,7 @@ impl Connection {
             .map_err(|error| CallError::TooLarge(error.to_string()))?;
         let answer = self.pending.register(id, turn)?;
         let slot = self.outbox.reserve().await;
-        slot.map_err(|_| CallError::NotSent(self.pending.close_reason()))?.send(frame);
-        self.pending.asked();
+        slot.map_err(|_| CallError::NotSent(self.pending.close_reason()))?.send((id, frame));
         Ok(answer)
     }
 }
@@ -137,24 +151,36 @@ impl Drop for Connection {
     }
 }
 
-async fn read_answers(mut reader: FrameReader, pending: &Pending, silence_limit: Duration) -> io::Error {
+async fn read_answers(reader: FrameReader, pending: &Pending) -> io::Result<Infallible> {
+    let mut arrivals = Arrivals::new(reader);
     loop {
-        let frame = match tokio::time::timeout(SILENCE_CHECK, frame::receive(&mut reader)).await {
-            Ok(Ok(frame)) => frame,
-            Ok(Err(error)) => return error,
-            Err(_) if pending.silent_for() > silence_limit => {
-                return io::Error::new(io::ErrorKind::TimedOut, "the peer has stopped responding");
-            }
-            Err(_) => continue,
-        };
-        match frame::unseal::<(u64, Response)>(Kind::PeerResponse, &frame) {
-            Ok((id, response)) => pending.answer(id, response),
-            Err(error) => return error,
+        let frame = arrivals.next().await?;
+        pending.progress.count_arrival();
+        let Some(frame) = frame else { continue };
+
+        let (id, response) = frame::unseal(Kind::PeerResponse, &frame)?;
+        if let Response::Receipt { bytes, .. } = response {
+            pending.progress.count_receipt(bytes);
+        }
+        if id != UNAWAITED_ID {
+            pending.answer(id, response);
         }
     }
 }
 
-/// A request that was sent. If it is dropped, the answer is ignored.
+/// Returns how long a connection may receive nothing while a request waits. After a partition, a new connection works
+/// sooner than TCP retransmits. Without receipts, the limit must exceed the slowest regular response.
+const fn silence_limit(purpose: Purpose, gets_receipts: bool) -> Duration {
+    Duration::from_secs(match purpose {
+        Purpose::Probe | Purpose::Control => 2,
+        _ if gets_receipts => 4,
+        Purpose::Log => 5,
+        Purpose::Snapshot => 60,
+        Purpose::Client | Purpose::Lease => 8,
+    })
+}
+
+/// A request that was sent. If it is dropped, the request may stay unsent, and the answer is ignored.
 pub(crate) struct PendingAnswer {
     id: u64,
     receiver: oneshot::Receiver<Response>,
@@ -171,6 +197,27 @@ impl PendingAnswer {
             Err(_) => Err(CallError::Lost(self.pending.close_reason())),
         }
     }
+
+    /// As [`Self::wait`], for at most `limit` after `sent_at`. The time does not count in which a slow link is still
+    /// transferring requests.
+    pub(crate) async fn wait_after_transfer(
+        &mut self,
+        sent_at: Instant,
+        limit: Duration,
+    ) -> Result<Response, CallError> {
+        let mut since = sent_at;
+        loop {
+            if let Ok(answer) = timeout_at(since + limit, self.wait()).await {
+                return answer;
+            }
+            since = self
+                .pending
+                .progress
+                .advanced_at()
+                .filter(|at| *at > since)
+                .ok_or(CallError::TimedOut(limit))?;
+        }
+    }
 }
 
 impl Drop for PendingAnswer {
@@ -180,20 +227,21 @@ impl Drop for PendingAnswer {
 }
 
 #[derive(Default)]
-struct Pending(Mutex<Waiting>);
+struct Pending {
+    waiting: Mutex<Waiting>,
+    progress: Progress,
+}
 
 #[derive(Default)]
 struct Waiting {
     /// By request id.
     answers: BTreeMap<u64, oneshot::Sender<Response>>,
-    /// Since then a request waits, and nothing was received.
-    unanswered_since: Option<Instant>,
     closed: Option<String>,
 }
 
 impl Pending {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn register(self: &Arc<Self>, id: u64, turn: OwnedSemaphorePermit) -> Result<PendingAnswer, CallError> {
@@ -206,24 +254,13 @@ impl Pending {
         Ok(PendingAnswer { id, receiver, pending: Arc::clone(self), _turn: turn })
     }
 
-    fn asked(&self) {
-        self.lock().unanswered_since.get_or_insert_with(Instant::now);
-    }
-
     fn answer(&self, id: u64, response: Response) {
-        let sender = {
-            let mut waiting = self.lock();
-            waiting.unanswered_since = None;
-            waiting.answers.remove(&id)
-        };
+        self.progress.count_response();
+        let sender = self.lock().answers.remove(&id);
         // There is none if the caller has given up.
         if let Some(sender) = sender {
             let _ = sender.send(response);
         }
-    }
-
-    fn silent_for(&self) -> Duration {
-        self.lock().unanswered_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Ends all requests under way without an answer.

@@ -74,6 +74,7 @@ fn requests() -> Vec<Request> {
         Request::StateDiffers(StateDifference { index: 1_000, majority: Some(7 << 20) }),
         Request::TlsReport,
         Request::Clock,
+        Request::Ping(Bytes::from_static(b"padding")),
     ]
 }
 
@@ -140,6 +141,7 @@ fn responses() -> Vec<Response> {
         Response::Removed,
         Response::TlsReport(Bytes::from_static(b"{}")),
         Response::Clock { own_ms: 1_700_000_000_123, cluster_ms: Some(1_700_000_060_123) },
+        Response::Receipt { bytes: 1 << 20, echo: Bytes::from_static(b"padding") },
     ]
 }
 

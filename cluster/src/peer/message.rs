@@ -20,6 +20,9 @@ use crate::raft_types::TypeConfig;
 use crate::storage::Position;
 use crate::trust::TrustReport;
 
+/// The id of the pings and receipts that no caller waits for.
+pub(super) const UNAWAITED_ID: u64 = u64::MAX;
+
 /// A request to another member.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(remote = "Self")] // See `versioned`.
@@ -62,6 +65,8 @@ pub(crate) enum Request {
     TlsReport,
     /// Asks for the receiver's wall clock.
     Clock,
+    /// Asks for a [`Response::Receipt`] that echoes these bytes. The connection responds, whatever else the member waits for.
+    Ping(Bytes),
 }
 
 /// The state of a member differs from that of others after a log entry.
@@ -94,6 +99,7 @@ impl Request {
             Request::StateDiffers(_) => "state differs",
             Request::TlsReport => "tls report",
             Request::Clock => "clock",
+            Request::Ping(_) => "ping",
         }
     }
 
@@ -107,6 +113,7 @@ impl Request {
             | Request::StateDiffers(_) => Schema::V2,
             Request::TlsReport => Schema::V4,
             Request::Clock => Schema::V5,
+            Request::Ping(_) => Schema::V7,
             _ => Schema::V1,
         }
     }
@@ -133,6 +140,7 @@ impl Request {
             | Request::TlsReport
             | Request::Clock => matches!(purpose, Purpose::Client),
             Request::Heartbeats(_) | Request::LastHeard(_) => matches!(purpose, Purpose::Lease),
+            Request::Ping(_) => true,
         }
     }
 }
@@ -177,6 +185,9 @@ pub(crate) enum Response {
     TlsReport(Bytes),
     /// To [`Request::Clock`]: the member's wall clock and the cluster's time if it knows it, in milliseconds since 1970.
     Clock { own_ms: u64, cluster_ms: Option<u64> },
+    /// To [`Request::Ping`]: how many bytes of requests the connection has brought. After the first ping, it is also sent
+    /// whenever a part of a request has arrived.
+    Receipt { bytes: u64, echo: Bytes },
 }
 
 impl Response {
@@ -188,6 +199,7 @@ impl Response {
             }
             Response::TlsReport(_) => Schema::V4,
             Response::Clock { .. } => Schema::V5,
+            Response::Receipt { .. } => Schema::V7,
             _ => Schema::V1,
         }
     }
@@ -212,6 +224,7 @@ impl Response {
             Response::Removed => "removed",
             Response::TlsReport(_) => "tls report",
             Response::Clock { .. } => "clock",
+            Response::Receipt { .. } => "receipt",
         }
     }
 }

@@ -9,7 +9,7 @@
 //! on ([`CallError::nothing_happened`]).
 //!
 //! Modules import each other in one direction: `frame`, `identity`, `plaintext`, `raft_message` ← `handshake`, `starts` ← `gate`,
-//! `message`, `introduction` ← `transport` ← `connection`, `local`, `addresses`, `join` ← `peers` (calls other
+//! `message`, `introduction` ← `transport`, `window` ← `progress` ← `connection`, `local`, `addresses`, `join` ← `peers` (calls other
 //! members), `server` (answers them).
 //!
 //! Imported by `raft`, `leader`, `membership`, `lease` and `member`.
@@ -28,12 +28,14 @@ mod local;
 mod message;
 mod peers;
 mod plaintext;
+mod progress;
 mod raft_message;
 mod server;
 mod starts;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transport;
+mod window;
 
 #[cfg(test)]
 pub(crate) use {golden::samples, raft_message::AppendResponse};

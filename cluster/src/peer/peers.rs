@@ -245,7 +245,13 @@ impl Link {
         }
         let stop = valid.as_ref().unwrap_or(&self.local.stop);
         let halves = (reader, writer);
-        Ok(Connection::start(halves, remote.introduces, silence_limit(self.purpose), stop))
+        Ok(Connection::start(
+            halves,
+            remote.introduces,
+            self.purpose,
+            Arc::clone(&self.local.transport),
+            stop,
+        ))
     }
 
     /// Doubles the pause with each failure. A quarter of it is random, so that members do not retry at the
@@ -254,16 +260,4 @@ impl Link {
         let pause = RECONNECT_PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(RECONNECT_PAUSE_MAX);
         pause.mul_f64(0.75 + (self.local.env.random_u64() % 256) as f64 / 1024.0)
     }
-}
-
-/// Returns how long a connection may receive nothing while a request waits. This is a little longer than the
-/// slowest regular answer; for clients, that is a write which waits for its commit. Until a silently broken
-/// connection is closed, a follower cannot reach its leader.
-const fn silence_limit(purpose: Purpose) -> Duration {
-    Duration::from_secs(match purpose {
-        Purpose::Probe | Purpose::Control => 2,
-        Purpose::Log => 5,
-        Purpose::Snapshot => 60,
-        Purpose::Client | Purpose::Lease => 8,
-    })
 }

@@ -16,13 +16,13 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{self, FrameReader, FrameWriter};
+use super::frame::{self, Arrivals, FrameReader, FrameWriter};
 use super::handshake::{self, Denial, Hello};
 use super::identity::PeerAddress;
 use super::introduction;
 use super::join::{self, JoinRequest, JoinResponse};
 use super::local::LocalMember;
-use super::message::{Request, Response};
+use super::message::{Request, Response, UNAWAITED_ID};
 use super::starts::StartId;
 use super::transport::Channel;
 use crate::codec::Kind;
@@ -289,16 +289,31 @@ fn is_end(error: &io::Error) -> bool {
 async fn serve_requests(
     hello: &Hello,
     mut service: Box<dyn Service>,
-    mut reader: FrameReader,
+    reader: FrameReader,
     writer: FrameWriter,
 ) -> io::Result<()> {
     let (outbox, frames) = mpsc::channel(OUTBOX_FRAMES);
     let in_work = Arc::new(Semaphore::new(REQUESTS_IN_WORK_MAX));
     let mut writing = std::pin::pin!(frame::write_all(writer, frames));
     let reading = async {
+        let mut arrivals = Arrivals::new(reader);
+        let mut wants_receipts = false;
         loop {
-            let frame = frame::receive(&mut reader).await?;
+            let Some(frame) = arrivals.next().await? else {
+                if wants_receipts {
+                    let receipt = Response::Receipt { bytes: arrivals.bytes(), echo: Bytes::new() };
+                    answer(&outbox, UNAWAITED_ID, receipt).await;
+                }
+                continue;
+            };
+
             let (id, request): (u64, Request) = frame::unseal(Kind::PeerRequest, &frame)?;
+            if let Request::Ping(echo) = request {
+                wants_receipts = true;
+                answer(&outbox, id, Response::Receipt { bytes: arrivals.bytes(), echo }).await;
+                continue;
+            }
+
             let Ok(place) = Arc::clone(&in_work).acquire_owned().await else { return Ok(()) };
             if !request.fits(hello.purpose) {
                 let reason =

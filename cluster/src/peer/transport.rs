@@ -4,8 +4,10 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use kenger_state::Schema;
 use kenger_tls::HANDSHAKE_RECORD;
 use kenger_tls::peer::{self as tls, Protocol};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -48,6 +50,8 @@ pub(crate) struct Transport {
     /// `None` in a simulation.
     tls: Option<(TlsAcceptor, Gate)>,
     pub(crate) plaintext: PlaintextPolicy,
+    /// The number of the newest schema that this member has stored or applied.
+    schema: AtomicU16,
 }
 
 impl Transport {
@@ -59,7 +63,19 @@ impl Transport {
             secret: config.peer_secret.clone(),
             tls: server.map(|server| (Arc::new(server).into(), Gate::new(config))),
             plaintext: PlaintextPolicy::default(),
+            schema: AtomicU16::default(),
         })
+    }
+
+    /// Takes note of a stored or applied schema.
+    pub(crate) fn observe(&self, schema: Schema) {
+        self.schema.fetch_max(schema.number(), Ordering::Relaxed);
+        self.plaintext.observe(schema);
+    }
+
+    /// Returns true if all members understand the messages of `schema`.
+    pub(crate) fn supports(&self, schema: Schema) -> bool {
+        self.schema.load(Ordering::Relaxed) >= schema.number()
     }
 
     /// Connects to a peer port. Each attempt begins with TLS, because a peer can be upgraded or rolled back.

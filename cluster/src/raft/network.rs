@@ -16,7 +16,7 @@ use openraft::raft::{
     self, AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteResponse,
 };
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::election::ElectionGate;
 use super::heartbeat::outdating_round_trips;
@@ -36,7 +36,7 @@ const APPENDS_IN_FLIGHT_MAX: usize = 32;
 /// How long a new commit index waits for entries to travel with. The response to the client does not wait.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
-/// A member may take this long to answer an append, because it syncs the entries first.
+/// A member may take this long to answer an append that it has received, because it syncs the entries first.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout of a vote request or a leadership transfer, with its retries. It covers a new connection and several slow fsyncs.
@@ -50,8 +50,7 @@ const VOTE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
-/// A follower may take this long to store a chunk. After that, the transfer begins again over a new
-/// connection.
+/// A follower may take this long to store a chunk that it has received. After that, the transfer begins again.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct PeerNetwork {
@@ -149,11 +148,7 @@ impl RaftPeer {
             let range = (append.prev_log_id, append.last_log_id());
             let request = Request::Append(append);
             match self.peers.send(&self.address, self.appends_over, &request).await {
-                Ok(answer) => in_flight.push_back(Submitted {
-                    range,
-                    answer,
-                    deadline: self.env.now() + APPEND_TIMEOUT,
-                }),
+                Ok(answer) => in_flight.push_back(Submitted { range, answer, sent_at: self.env.now() }),
                 Err(CallError::TooLarge(reason)) => {
                     let Request::Append(append) = request else { return Err(CallError::TooLarge(reason)) };
                     let (first, second) = halves(append).ok_or(CallError::TooLarge(reason))?;
@@ -189,12 +184,11 @@ impl RaftPeer {
 
     async fn continue_snapshot(&self, request: Request) -> Result<(), CallError> {
         let asked = request.name();
-        let answer =
-            self.call(Purpose::Snapshot, request, SNAPSHOT_CHUNK_TIMEOUT).await.inspect_err(|error| {
-                if matches!(error, CallError::TimedOut(_)) {
-                    self.peers.close(&self.address, Purpose::Snapshot);
-                }
-            });
+        let mut answer = self.peers.send(&self.address, Purpose::Snapshot, &request).await?;
+        let answer = answer.wait_after_transfer(self.env.now(), SNAPSHOT_CHUNK_TIMEOUT).await;
+        if matches!(answer, Err(CallError::TimedOut(_))) {
+            self.peers.close(&self.address, Purpose::Snapshot);
+        }
         match answer? {
             Response::SnapshotContinue => Ok(()),
             other => Err(mismatch(asked, &other)),
@@ -331,7 +325,7 @@ struct Submitted {
     /// The log ids before its first entry and of its last one.
     range: (Option<LogId>, Option<LogId>),
     answer: PendingAnswer,
-    deadline: Instant,
+    sent_at: Instant,
 }
 
 /// A stream of appends to one member.
@@ -384,8 +378,7 @@ enum Step {
 impl Submitted {
     /// Cancel-safe.
     async fn wait(&mut self) -> Result<Response, CallError> {
-        let answered = timeout_at(self.deadline, self.answer.wait()).await;
-        answered.map_err(|_| CallError::TimedOut(APPEND_TIMEOUT))?
+        self.answer.wait_after_transfer(self.sent_at, APPEND_TIMEOUT).await
     }
 }
 
