@@ -119,6 +119,11 @@ impl Timing {
         self.election_timeout_max / 2
     }
 
+    /// A disk, link or commit that makes no progress for this long has stalled. Shorter pauses are normal on a busy machine.
+    pub(crate) fn stall_limit(&self) -> Duration {
+        self.election_timeout_max.max(Duration::from_secs(1))
+    }
+
     /// No other member can have been elected within this time after a request that a quorum has answered.
     pub(crate) fn quorum_trust(&self) -> Duration {
         self.election_timeout_min.min(self.leader_lease())

@@ -4,7 +4,7 @@
 //! receives heartbeats and serves the change feed. Types of openraft, sled and redb do not appear in public
 //! signatures.
 //!
-//! Modules import each other in one direction: `webhook` → `member` → `membership`, `lease`, `rollout`, `acme` → `gateways` → `leader` → `raft` → `backup`
+//! Modules import each other in one direction: `webhook` → `member` → `membership`, `lease`, `rollout`, `acme` → `gateways`, `health` → `leader` → `raft` → `backup`
 //! → `peer`, `certificates`, `problems` → `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
 //!
 //! Data also flows in one direction: `leader` (propose) → `storage` (log) → `raft` (apply) → `lease` and
@@ -22,6 +22,7 @@ pub mod error;
 mod fatal;
 pub mod feed;
 mod gateways;
+mod health;
 mod leader;
 mod lease;
 pub mod member;

@@ -3,7 +3,7 @@
 //! The folder `member/` puts the parts of the other modules together: [`start`] builds them, [`admission`]
 //! and [`service`] answer the other members.
 //!
-//! Modules import each other in one direction: `publisher` ← `replica` ← `parts`, `audit` ← `disk_watch`, `incoming_snapshot`,
+//! Modules import each other in one direction: `publisher` ← `replica` ← `parts`, `audit` ← `disk_watch`, `handover`, `incoming_snapshot`,
 //! `schema_gate` ← `service` ← `admission` ← `start`.
 
 use std::collections::{BTreeMap, HashMap};
@@ -45,6 +45,7 @@ mod app_settings;
 mod audit;
 mod certificates;
 mod disk_watch;
+mod handover;
 mod incoming_snapshot;
 mod parts;
 mod publisher;

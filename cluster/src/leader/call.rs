@@ -8,18 +8,22 @@ use std::future::Future;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::timeout_at;
+use tokio::time::{sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::leadership::{Leader, Leadership};
 use super::observer::Observer;
+use super::standing::Standing;
 use crate::config::Timing;
 use crate::env::Env;
 use crate::error::{MembershipError, ProposeError, ReadError};
-use crate::peer::{PeerAddress, Peers, Purpose, Request, Response};
+use crate::peer::{LinkFault, PeerAddress, Peers, Purpose, Request, Response};
 
 /// Pause before the next attempt if no change of leader comes first.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// How often a request checks that its response can still be expected.
+pub(super) const WAIT_CHECK: Duration = Duration::from_millis(100);
 
 /// A request has no answer from a leader.
 #[derive(Debug)]
@@ -78,6 +82,11 @@ impl LeaderCall {
                 },
                 Err(none) => none.into(),
             };
+            // The client is served sooner by another member.
+            if self.observer.standing() == Standing::LeftOut {
+                return Err(error);
+            }
+
             let until = deadline.min(self.env.now() + RETRY_PAUSE);
             tokio::select! {
                 () = self.stopping.cancelled() => return Err(NoAnswer::Stopping.into()),
@@ -99,7 +108,14 @@ impl LeaderCall {
         limit: Duration,
         answer: impl FnOnce(Response) -> Result<Result<T, E>, Response>,
     ) -> Result<T, E> {
-        let no_answer = match self.peers.call(leader, purpose, request, limit).await {
+        // The outcome of a request that is queued behind stalled ones would be unknown.
+        if self.peers.fault_of(leader, purpose, self.timing.stall_limit()) == Some(LinkFault::Stalled) {
+            self.peers.connect_in_background(leader, purpose);
+            return Err(NoAnswer::NotDone(format!("member {} has stopped responding", leader.member)).into());
+        }
+
+        let give_up = self.wait_for_response(leader, purpose, limit);
+        let no_answer = match self.peers.call_until(leader, purpose, request, give_up).await {
             Ok(response) => match answer(response) {
                 Ok(answer) => return answer,
                 Err(other) => NoAnswer::Unknown(format!("the leader responded with {}", other.name())),
@@ -108,6 +124,20 @@ impl LeaderCall {
             Err(error) => NoAnswer::Unknown(format!("member {}: {error}", leader.member)),
         };
         Err(no_answer.into())
+    }
+
+    /// Waits for `limit`, or until `asked` neither leads nor responds. Returns how long it has waited. A member that has
+    /// only transferred leadership still finishes its requests.
+    async fn wait_for_response(&self, asked: &PeerAddress, purpose: Purpose, limit: Duration) -> Duration {
+        let started = self.env.now();
+        while let Some(left) = limit.checked_sub(started.elapsed()).filter(|left| !left.is_zero()) {
+            sleep(left.min(WAIT_CHECK)).await;
+            let leads = matches!(self.leader(), Ok(Leader::Other(leader)) if leader.member == asked.member);
+            if !leads && self.peers.fault_of(asked, purpose, self.timing.stall_limit() / 2).is_some() {
+                return started.elapsed();
+            }
+        }
+        limit
     }
 }
 

@@ -2,10 +2,10 @@
 //! index for a linearizable read, and transfers leadership. [`LeaderCall`] brings the requests of a follower
 //! to the leader.
 //!
-//! Modules import each other in one direction: `contact`, `leadership` ← `observer` (who leads) ← `call` ←
+//! Modules import each other in one direction: `contact`, `leadership`, `standing` ← `observer` (who leads) ← `call` ←
 //! `proposer` (writes, through `group_commit`), `reader` (reads, through `rounds`). `failover` uses `observer`.
 //!
-//! Imported by `membership`, `lease` and `member`.
+//! Imported by `health`, `membership`, `lease` and `member`.
 
 mod call;
 mod contact;
@@ -17,6 +17,7 @@ mod observer;
 mod proposer;
 mod reader;
 mod rounds;
+mod standing;
 mod transfer;
 
 pub(crate) use call::LeaderCall;
@@ -29,4 +30,5 @@ pub(crate) use observer::Observer;
 pub(crate) use proposer::Proposer;
 pub(crate) use reader::Reader;
 pub(crate) use rounds::Rounds;
+pub(crate) use standing::Standing;
 pub(crate) use transfer::{responsive_voters, transfer_leadership};

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::contact::LeaderContact;
 use super::leadership::{LeadTerm, Leader, Leadership, LeadershipChanges};
+use super::standing::{Standing, TermStanding};
 use crate::config::Timing;
 use crate::env::Env;
 use crate::peer::PeerAddress;
@@ -39,6 +40,7 @@ pub(crate) struct Observer {
     /// This member has applied everything again that it had applied before its restart. Until then it may be
     /// behind its own earlier answers, and names no leader, so that clients read from other members.
     has_recovered: Arc<AtomicBool>,
+    standing: Arc<TermStanding>,
 }
 
 impl Observer {
@@ -59,6 +61,7 @@ impl Observer {
             steps_down: Arc::default(),
             resigned_term: Arc::default(),
             has_recovered: Arc::default(),
+            standing: Arc::default(),
         }
     }
 
@@ -101,6 +104,20 @@ impl Observer {
     /// Lets this member count as the leader again: now if no transfer was started, or when it is elected later.
     pub(crate) fn may_lead_again(&self) {
         self.steps_down.store(false, Ordering::SeqCst);
+    }
+
+    pub(crate) fn set_standing(&self, term: u64, standing: Standing) {
+        self.standing.set(term, standing);
+    }
+
+    pub(crate) fn standing(&self) -> Standing {
+        self.standing.get(self.metrics.borrow_watched().current_term.0)
+    }
+
+    /// Returns true if this member leads and a majority responds to it, even if it has committed nothing yet.
+    pub(crate) fn holds_quorum(&self) -> bool {
+        let age = self.quorum_age(&self.metrics.borrow_watched());
+        age.is_some_and(|age| age <= self.timing.election_timeout_max)
     }
 
     fn has_recovered(&self) -> bool {
@@ -159,6 +176,7 @@ impl Observer {
         Leadership {
             leader: leader
                 .filter(|_| is_heard && self.has_recovered())
+                .filter(|_| self.standing.get(metrics.current_term.0).has_leader())
                 .and_then(|id| address_of(metrics, id)),
             is_leader: is_here && is_heard && self.lead_of(metrics).is_some(),
             lag: if is_here && is_heard { Duration::ZERO } else { lag },
@@ -180,7 +198,24 @@ impl Observer {
 
     /// Returns the member to which requests for the leader go, or why there is none.
     pub(crate) fn leader(&self) -> Result<Leader, &'static str> {
-        self.leader_of(&self.metrics.borrow_watched())
+        let metrics = self.metrics.borrow_watched();
+        if self.standing.get(metrics.current_term.0) == Standing::LeftOut {
+            return Err("this member's disk or links keep it from following the leader");
+        }
+
+        // Raft names a leader until it has stored a vote for the next one, which it never does if its disk hangs.
+        let is_long_ago = |age| age > self.timing.stall_limit();
+        match self.leader_of(&metrics)? {
+            Leader::This if self.quorum_age(&metrics).is_some_and(is_long_ago) => {
+                Err("this member gets no response from a majority")
+            }
+            Leader::Other(peer)
+                if self.contact.last_of(peer.member.0).is_some_and(|at| is_long_ago(self.age(at))) =>
+            {
+                Err("the last one has fallen silent")
+            }
+            leader => Ok(leader),
+        }
     }
 
     fn leader_of(&self, metrics: &Metrics) -> Result<Leader, &'static str> {

@@ -16,10 +16,11 @@ use openraft::raft::ClientWriteResult;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
-use super::call::LeaderCall;
+use super::call::{LeaderCall, WAIT_CHECK};
 use super::first_write::FirstWrite;
 use super::group_commit::GroupCommit;
 use super::leadership::{LeadTerm, Leader};
+use super::standing::Standing;
 use crate::error::ProposeError;
 use crate::outcome::Committed;
 use crate::peer::{PeerAddress, Purpose, Request, Response};
@@ -125,14 +126,22 @@ impl Proposer {
         if let Some(Applied { revision, result, .. }) = guess {
             return Ok(Committed { revision, output: result? });
         }
+
+        let started = self.leader.env.now();
         let limit = self.leader.timing.commit_timeout;
-        match timeout(limit, pending.wait()).await {
-            Ok(Ok(result)) => outcome(result),
-            Ok(Err(_)) => Err(ProposeError::Unknown("Raft has stopped".to_owned())),
-            Err(_) => {
-                let waited = limit.as_millis();
-                Err(ProposeError::Unknown(format!("a quorum did not confirm it within {waited} ms")))
-            }
+        loop {
+            let reason = match timeout(WAIT_CHECK, pending.wait()).await {
+                Ok(Ok(result)) => return outcome(result),
+                Ok(Err(_)) => "Raft has stopped".to_owned(),
+                Err(_) if started.elapsed() >= limit => {
+                    format!("a quorum did not confirm it within {} ms", limit.as_millis())
+                }
+                Err(_) if self.leader.observer.standing() == Standing::LeftOut => {
+                    "the leader was replaced before a quorum confirmed it".to_owned()
+                }
+                Err(_) => continue,
+            };
+            return Err(ProposeError::Unknown(reason));
         }
     }
 

@@ -8,7 +8,7 @@ use kenger_types::api::NodeAddress;
 use tokio::sync::watch;
 
 use crate::error::{ProposeError, ReadError};
-use crate::leader::{LeadTerm, Leader, LeaderCall, LeadershipChanges, Proposer};
+use crate::leader::{LeadTerm, Leader, LeaderCall, LeadershipChanges, Proposer, Standing};
 use crate::outcome::HeartbeatOutcome;
 use crate::peer::{Purpose, Request, Response};
 
@@ -24,6 +24,11 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     /// Returns true if this member leads in `term`, and a quorum has answered a request that was *sent* so
     /// recently that no other member can have been elected since. False if in doubt.
     fn quorum_is_fresh(&self, term: LeadTerm) -> bool;
+
+    /// Returns false while this leader does not work for most members, so that the heartbeats of a silent node may be failing.
+    fn is_reachable(&self) -> bool {
+        true
+    }
 
     /// Waits briefly if [`Cluster::quorum_is_fresh`] may be about to become true. Guarantees nothing.
     fn wait_for_fresh_quorum(&self, _term: LeadTerm) -> BoxFuture<'_, ()> {
@@ -62,6 +67,10 @@ impl Cluster for RaftCluster {
 
     fn quorum_is_fresh(&self, term: LeadTerm) -> bool {
         self.leader.observer.quorum_is_fresh(term)
+    }
+
+    fn is_reachable(&self) -> bool {
+        self.leader.observer.standing() == Standing::Served
     }
 
     fn wait_for_fresh_quorum(&self, term: LeadTerm) -> BoxFuture<'_, ()> {

@@ -102,7 +102,7 @@ impl Recorder {
             return false;
         };
         self.sessions.open(term).is_some_and(|(session, _)| {
-            let may_acknowledge = self.cluster.quorum_is_fresh(term);
+            let may_acknowledge = self.cluster.quorum_is_fresh(term) && self.cluster.is_reachable();
             self.sessions.tick(session, may_acknowledge)
         })
     }

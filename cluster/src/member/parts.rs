@@ -18,6 +18,7 @@ use crate::error::MembershipError;
 use crate::fatal::FirstFatalError;
 use crate::feed::Hub;
 use crate::gateways::GatewayKeeper;
+use crate::health::Monitor;
 use crate::leader::{
     FirstWrite, Leader, LeaderCall, LeaderContact, LeadershipChanges, Proposer, Reader, responsive_voters,
     transfer_leadership,
@@ -48,6 +49,7 @@ pub(super) struct Parts {
     pub(super) changes: Arc<LeadershipChanges>,
     pub(super) first_write: FirstWrite,
     pub(super) leader: LeaderCall,
+    pub(super) health: Arc<Monitor>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) reader: Reader,
     pub(super) read_pool: ReadPool,
@@ -84,6 +86,15 @@ impl Parts {
         let _paused = self.keeper.pause();
         let _ = timeout(DRAIN_BEFORE_TRANSFER, self.proposer.drained()).await;
         transfer_leadership(&self.replica.raft, &self.leader, &self.replica.elections, to).await
+    }
+
+    /// As [`Self::transfer_leadership`], for a member that keeps running.
+    pub(super) async fn hand_over(&self, to: Option<MemberId>) -> bool {
+        let is_transferred = self.transfer_leadership(to).await;
+        if !self.stopping().is_cancelled() {
+            self.leader.observer.may_lead_again();
+        }
+        is_transferred
     }
 
     /// Returns true if this member leads, and the cluster has removed this data directory.
@@ -160,10 +171,7 @@ impl Parts {
             self.membership.check_removal(me)?;
         }
         let mut leaders = self.changes.subscribe();
-        let is_transferred = self.transfer_leadership(to).await;
-        if !self.stopping().is_cancelled() {
-            self.leader.observer.may_lead_again();
-        }
+        let is_transferred = self.hand_over(to).await;
         let next = leaders.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != me));
         let next = timeout(self.config.timing.leader_wait, next).await.ok().and_then(Result::ok);
         let next =

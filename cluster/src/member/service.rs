@@ -12,6 +12,7 @@ use super::incoming_snapshot::IncomingSnapshot;
 use super::parts::Parts;
 use crate::config::{StaticMember, format_members};
 use crate::feed::FeedFilter;
+use crate::health::Rehearsal;
 use crate::membership::fill_in_bound_api;
 use crate::peer::{BoxAnswer, PeerIdentity, ProbeAnswer, Purpose, Request, Response, Service, VoteRequest};
 use crate::raft::APPEND_TIMEOUT;
@@ -35,6 +36,7 @@ impl Drop for PeerSession {
     fn drop(&mut self) {
         if self.purpose == Purpose::Control {
             self.parts.contact.closed(self.from.member);
+            self.parts.health.forget(self.from.member);
         }
     }
 }
@@ -72,7 +74,7 @@ impl Service for PeerSession {
                 Response::LastHeard(heard.map(|heard| heard.into_iter().collect()))
             }),
             // A stopping leader asks for the status before it transfers leadership to this member.
-            Request::Status if parts.stopping().is_cancelled() => {
+            Request::Status | Request::Rehearse if parts.stopping().is_cancelled() => {
                 answer(async { Response::Refused("the member is stopping".to_owned()) })
             }
             Request::Status => {
@@ -94,6 +96,12 @@ impl Service for PeerSession {
             Request::Ping(_) => {
                 answer(async { Response::Refused("a ping is for the connection".to_owned()) })
             }
+            Request::Vitals(vitals) => {
+                parts.health.record(from, *vitals);
+                answer(async move { Response::Vitals(parts.health.vitals()) })
+            }
+            Request::Rehearse => answer(async move { done_in_time(Rehearsal(&parts.health).run().await) }),
+            Request::Sync(_) => answer(async move { done_in_time(Rehearsal(&parts.health).sync().await) }),
             Request::TlsReport => answer(async move { parts.tls_reporter.respond() }),
             Request::Clock => answer(async move { parts.reporter.clock.respond() }),
             Request::ChangeMembers(change, actor) => {
@@ -105,6 +113,10 @@ impl Service for PeerSession {
 
 fn answer(work: impl Future<Output = Response> + Send + 'static) -> BoxAnswer {
     Box::pin(work)
+}
+
+fn done_in_time(is_done: bool) -> Response {
+    if is_done { Response::Noted } else { Response::Refused("not done in time".to_owned()) }
 }
 
 fn or_refused<T, E: std::fmt::Display>(

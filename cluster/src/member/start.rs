@@ -10,11 +10,11 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::admission::PeerAdmission;
-use super::disk_watch;
 use super::parts::Parts;
 use super::publisher::Publisher;
 use super::replica::Replica;
 use super::tls_report::TlsReporter;
+use super::{disk_watch, handover};
 use crate::acme;
 use crate::backup::Seed;
 use crate::config::MemberConfig;
@@ -23,6 +23,7 @@ use crate::error::{MembershipError, StartError};
 use crate::fatal::FirstFatalError;
 use crate::feed::Hub;
 use crate::gateways::GatewayKeeper;
+use crate::health::Monitor;
 use crate::leader::{
     Failover, FirstWrite, LeaderCall, LeaderContact, LeadershipChanges, Observer, Proposer, Reader,
 };
@@ -75,6 +76,8 @@ pub(super) async fn start(
         changes: changes.subscribe(),
         stopping: stop.child_token(),
     };
+    let health =
+        Arc::new(Monitor::new(leader.clone(), Arc::clone(&replica.local), replica.store.log_store.clone()));
     let first_write = FirstWrite::new(replica.state.clone(), Arc::clone(&replica.authorities));
     let proposer = Arc::new(Proposer::new(raft.clone(), leader.clone(), first_write.clone()));
     let cluster = RaftCluster {
@@ -118,6 +121,7 @@ pub(super) async fn start(
         contact,
         changes,
         leader,
+        health,
         first_write,
         proposer,
         hub,
@@ -216,10 +220,20 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
     tokio::spawn(parts.stopping().clone().run_until_cancelled_owned(displacer.run(changes.subscribe_lead())));
     spawn_rollout_tasks(parts);
     spawn_acme(parts);
+    spawn_health_tasks(parts);
     spawn_membership_tasks(parts);
     tokio::spawn(watch_for_failure(Arc::clone(parts)));
     tokio::spawn(disk_watch::watch_files(Arc::clone(parts)));
     tokio::spawn(disk_watch::run(Arc::clone(parts)));
+}
+
+fn spawn_health_tasks(parts: &Arc<Parts>) {
+    let Parts { health, replica, stop, .. } = &**parts;
+    let measuring = Arc::clone(health).run(Arc::clone(&replica.elections));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(health).exchange_vitals()));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(health).test_new_connections()));
+    tokio::spawn(parts.stopping().clone().run_until_cancelled_owned(handover::run(Arc::clone(parts))));
 }
 
 fn spawn_rollout_tasks(parts: &Parts) {

@@ -81,8 +81,7 @@ impl PositionReports {
                 }
                 Ok(_) => {
                     reported.insert(other.member, position);
-                    // On a slow link, an election would otherwise begin with four round trips for a connection.
-                    self.peers.connect_in_background(other, Purpose::Control);
+                    self.peers.keep_connected(other);
                 }
                 Err(_) => {}
             }

@@ -15,7 +15,8 @@ use kenger_tls::peer::ChannelBinding;
 use kenger_tls::{Proof, SecretKeys, Side};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::handshake::{HandshakeKey, denied};
+use super::frame;
+use super::handshake::{HandshakeKey, OtherSecret, denied};
 use crate::config::MemberConfig;
 use crate::env::{Env, Stream};
 use crate::secret::PeerSecret;
@@ -53,9 +54,9 @@ impl Gate {
 
         // A rejection ends with TLS's `close_notify` and leaves this empty. A broken connection is an error.
         let mut proof = Vec::new();
-        stream.take(PROOF_BYTES as u64).read_to_end(&mut proof).await?;
+        stream.take(PROOF_BYTES as u64).read_to_end(&mut proof).await.map_err(|_| frame::closed())?;
         if !self.keys().any(|keys| keys.verify(Side::Callee, &binding, &proof)) {
-            return Err(denied("the other side does not know the peer secret".to_owned()));
+            return Err(OtherSecret.into());
         }
         Ok(HandshakeKey::Channel(binding))
     }

@@ -1,6 +1,7 @@
 //! One of each message between members, for the golden bytes: members of two releases work together.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kenger_state::{
@@ -15,7 +16,7 @@ use openraft::raft::{
 use super::message::{
     MemberChange, MemberReport, ProbeAnswer, Request, Response, SnapshotChunk, SnapshotHead, StateDifference,
 };
-use super::{AppendResponse, VoteRequest, handshake, introduction, join, starts};
+use super::{AppendResponse, Lead, LinkFault, Vitals, VoteRequest, handshake, introduction, join, starts};
 use crate::codec::Kind;
 use crate::codec::golden::{
     Sample, address, assert_complete, commands, entry, log_id, snapshot_meta, vote, write_resources,
@@ -75,6 +76,9 @@ fn requests() -> Vec<Request> {
         Request::TlsReport,
         Request::Clock,
         Request::Ping(Bytes::from_static(b"padding")),
+        Request::Vitals(vitals()),
+        Request::Rehearse,
+        Request::Sync(Bytes::from_static(b"padding")),
     ]
 }
 
@@ -83,6 +87,28 @@ fn vote_request(last_log_id: Option<LogId>, leadership_transfer_from: Option<Vot
         &raft::VoteRequest { vote: vote(8, 1), last_log_id, leadership_transfer_from },
         Schema::NEWEST,
     )
+}
+
+fn vitals() -> Box<Vitals> {
+    let faults = [
+        LinkFault::Untested,
+        LinkFault::NoNewConnections,
+        LinkFault::Closed,
+        LinkFault::Silent,
+        LinkFault::Stalled,
+        LinkFault::Foreign,
+        LinkFault::Rejected,
+        LinkFault::OtherSecret,
+    ];
+    assert_complete::<LinkFault>(faults.len());
+    Box::new(Vitals {
+        uptime: Duration::from_secs(86_400),
+        disk_wait: Duration::from_millis(1_500),
+        last_sync: Duration::from_micros(900),
+        links: (2..).map(MemberId).zip(faults).collect(),
+        lead: Some(Lead { commits: true, serves: [MemberId(1), MemberId(2)].into() }),
+        has_yielded: false,
+    })
 }
 
 fn report() -> MemberReport {
@@ -142,6 +168,7 @@ fn responses() -> Vec<Response> {
         Response::TlsReport(Bytes::from_static(b"{}")),
         Response::Clock { own_ms: 1_700_000_000_123, cluster_ms: Some(1_700_000_060_123) },
         Response::Receipt { bytes: 1 << 20, echo: Bytes::from_static(b"padding") },
+        Response::Vitals(vitals()),
     ]
 }
 

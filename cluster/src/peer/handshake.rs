@@ -160,6 +160,16 @@ impl From<Denial> for io::Error {
     }
 }
 
+#[derive(Debug, Error)]
+#[error("the other side does not know the peer secret")]
+pub(super) struct OtherSecret;
+
+impl From<OtherSecret> for io::Error {
+    fn from(error: OtherSecret) -> Self {
+        io::Error::new(io::ErrorKind::PermissionDenied, error)
+    }
+}
+
 /// The sender of a proof. Neither side can send back the proof of the other.
 #[derive(Clone, Copy)]
 enum Role {
@@ -222,7 +232,7 @@ pub(super) async fn ask(
         .forms()
         .into_iter()
         .find(|key| key.check(&proof, Role::Answering, &hello, &challenge_frame))
-        .ok_or_else(|| denied("the other side does not know the peer secret".to_owned()))?;
+        .ok_or(OtherSecret)?;
     // The verdict comes before the checks on this side, because the other side has the better error message.
     let proof = key.prove(Role::Asking, &hello, &challenge_frame);
     frame::send(writer, frame::seal(Kind::PeerProof, &proof)?).await?;

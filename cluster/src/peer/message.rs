@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::handshake::Purpose;
 use super::raft_message::{AppendResponse, VoteRequest};
+use super::vitals::Vitals;
 use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
 use crate::outcome::{Committed, HeartbeatOutcome};
@@ -67,6 +68,12 @@ pub(crate) enum Request {
     Clock,
     /// Asks for a [`Response::Receipt`] that echoes these bytes. The connection responds, whatever else the member waits for.
     Ping(Bytes),
+    /// Brings the sender's vitals, and asks for the receiver's.
+    Vitals(Box<Vitals>),
+    /// Asks the receiver to show that it could commit an entry, see [`crate::health::Rehearsal`].
+    Rehearse,
+    /// Asks the receiver to sync its log. The bytes stand for an entry, and are discarded.
+    Sync(Bytes),
 }
 
 /// The state of a member differs from that of others after a log entry.
@@ -100,6 +107,9 @@ impl Request {
             Request::TlsReport => "tls report",
             Request::Clock => "clock",
             Request::Ping(_) => "ping",
+            Request::Vitals(_) => "vitals",
+            Request::Rehearse => "rehearse",
+            Request::Sync(_) => "sync",
         }
     }
 
@@ -113,7 +123,7 @@ impl Request {
             | Request::StateDiffers(_) => Schema::V2,
             Request::TlsReport => Schema::V4,
             Request::Clock => Schema::V5,
-            Request::Ping(_) => Schema::V7,
+            Request::Ping(_) | Request::Vitals(_) | Request::Rehearse | Request::Sync(_) => Schema::V7,
             _ => Schema::V1,
         }
     }
@@ -124,10 +134,17 @@ impl Request {
         match self {
             Request::Probe(_) => matches!(purpose, Purpose::Probe),
             Request::Append(_) => matches!(purpose, Purpose::Control | Purpose::Log),
-            Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) => {
+            Request::Vote(_)
+            | Request::PreVote(_)
+            | Request::TransferLeader(_)
+            | Request::Vitals(_)
+            | Request::Rehearse => {
                 matches!(purpose, Purpose::Control)
             }
-            Request::SnapshotBegin(_) | Request::SnapshotChunk(_) | Request::SnapshotFinish => {
+            Request::SnapshotBegin(_)
+            | Request::SnapshotChunk(_)
+            | Request::SnapshotFinish
+            | Request::Sync(_) => {
                 matches!(purpose, Purpose::Snapshot)
             }
             Request::Propose(..)
@@ -173,7 +190,7 @@ pub(crate) enum Response {
     LastHeard(Result<Vec<(NodeId, u64)>, ReadError>),
     /// To [`Request::Status`].
     Status(Box<MemberReport>),
-    /// To [`Request::Position`] and [`Request::StateDiffers`].
+    /// To [`Request::Position`], [`Request::StateDiffers`], [`Request::Rehearse`] and [`Request::Sync`].
     Noted,
     /// To [`Request::ChangeMembers`].
     MembersChanged(Result<MemberProgress, MembershipError>),
@@ -188,6 +205,8 @@ pub(crate) enum Response {
     /// To [`Request::Ping`]: how many bytes of requests the connection has brought. After the first ping, it is also sent
     /// whenever a part of a request has arrived.
     Receipt { bytes: u64, echo: Bytes },
+    /// To [`Request::Vitals`].
+    Vitals(Box<Vitals>),
 }
 
 impl Response {
@@ -199,7 +218,7 @@ impl Response {
             }
             Response::TlsReport(_) => Schema::V4,
             Response::Clock { .. } => Schema::V5,
-            Response::Receipt { .. } => Schema::V7,
+            Response::Receipt { .. } | Response::Vitals(_) => Schema::V7,
             _ => Schema::V1,
         }
     }
@@ -225,6 +244,7 @@ impl Response {
             Response::TlsReport(_) => "tls report",
             Response::Clock { .. } => "clock",
             Response::Receipt { .. } => "receipt",
+            Response::Vitals(_) => "vitals",
         }
     }
 }

@@ -8,7 +8,7 @@
 //! requests, and the other answers them in any order. An error shows whether the request can have been acted
 //! on ([`CallError::nothing_happened`]).
 //!
-//! Modules import each other in one direction: `frame`, `identity`, `plaintext`, `raft_message` ← `handshake`, `starts` ← `gate`,
+//! Modules import each other in one direction: `frame`, `identity`, `plaintext`, `raft_message` ← `handshake`, `starts` ← `vitals` ← `gate`,
 //! `message`, `introduction` ← `transport`, `window` ← `progress` ← `connection`, `local`, `addresses`, `join` ← `peers` (calls other
 //! members), `server` (answers them).
 //!
@@ -35,6 +35,7 @@ mod starts;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transport;
+mod vitals;
 mod window;
 
 #[cfg(test)]
@@ -55,3 +56,4 @@ pub(crate) use raft_message::VoteRequest;
 pub(crate) use server::{Admission, BoxAnswer, BoxDecision, Server, Service};
 pub(crate) use starts::{Refusal, RunningRaft, STARTS_FILE, Starts};
 pub(crate) use transport::Transport;
+pub(crate) use vitals::{Lead, LinkFault, Vitals};

@@ -1,15 +1,17 @@
-//! Calls the other members, over one connection for each purpose, which is opened when it is needed.
+//! Calls the other members, over one connection for each purpose.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::FutureExt;
 use kenger_state::Schema;
 use kenger_types::MemberId;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::addresses::AddressBook;
 use super::connection::{CallError, Connection, PendingAnswer};
@@ -18,6 +20,7 @@ use super::identity::PeerAddress;
 use super::introduction;
 use super::local::LocalMember;
 use super::message::{Request, Response};
+use super::vitals::LinkFault;
 use crate::config::StaticMember;
 
 /// Timeout of a whole connection attempt. The first one after a start takes up to eleven round trips and four fsyncs.
@@ -29,6 +32,17 @@ const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(50);
 
 /// Longest pause between two attempts to connect.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The connections that stay open between all members. A failover then needs no handshake, and a firewall that begins to
+/// drop new connections stops nothing.
+const STANDING: [Purpose; 5] =
+    [Purpose::Control, Purpose::Log, Purpose::Snapshot, Purpose::Client, Purpose::Lease];
+
+/// What must pass in both directions before a link that has stalled counts as working again. It needs full-sized packets.
+static PADDING: [u8; 4 << 10] = [0; _];
+
+/// A connection that closes after this much silence has stalled.
+const STALLED_BEFORE_CLOSE: Duration = Duration::from_secs(1);
 
 type Links = BTreeMap<(MemberId, Purpose), Arc<Link>>;
 
@@ -72,12 +86,31 @@ impl Peers {
         request: &Request,
         limit: Duration,
     ) -> Result<Response, CallError> {
-        let deadline = self.local.env.now() + limit;
-        let sending = timeout_at(deadline, self.send(to, purpose, request)).await;
-        let mut answer = sending.map_err(|_| {
-            CallError::NotSent(format!("member {} at {}: no connection in time", to.member, to.address))
-        })??;
-        timeout_at(deadline, answer.wait()).await.map_err(|_| CallError::TimedOut(limit))?
+        self.call_until(to, purpose, request, sleep(limit).map(|()| limit)).await
+    }
+
+    /// Sends a request and waits for the answer, until `give_up` returns how long that has taken.
+    pub(crate) async fn call_until(
+        &self,
+        to: &PeerAddress,
+        purpose: Purpose,
+        request: &Request,
+        give_up: impl Future<Output = Duration>,
+    ) -> Result<Response, CallError> {
+        let mut give_up = std::pin::pin!(give_up);
+        let mut answer = tokio::select! {
+            biased;
+            sent = self.send(to, purpose, request) => sent?,
+            _ = &mut give_up => {
+                let reason = format!("member {} at {}: no connection in time", to.member, to.address);
+                return Err(CallError::NotSent(reason));
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer.wait() => answer,
+            waited = give_up => Err(CallError::TimedOut(waited)),
+        }
     }
 
     /// Sends a request without waiting for the answer.
@@ -110,8 +143,31 @@ impl Peers {
 
     /// Starts to open a connection, unless there is one.
     pub(crate) fn connect_in_background(&self, to: &PeerAddress, purpose: Purpose) {
-        let link = self.link(to, purpose);
-        tokio::spawn(async move { drop(link.connection().await) });
+        self.link(to, purpose).open();
+    }
+
+    /// Starts to open the [`STANDING`] connections that are missing.
+    pub(crate) fn keep_connected(&self, to: &PeerAddress) {
+        for purpose in STANDING {
+            self.connect_in_background(to, purpose);
+        }
+    }
+
+    /// Returns why a connection does not work, if it has failed or has been silent for `stall_limit`.
+    pub(crate) fn fault_of(
+        &self,
+        to: &PeerAddress,
+        purpose: Purpose,
+        stall_limit: Duration,
+    ) -> Option<LinkFault> {
+        self.link(to, purpose).lock().fault(stall_limit)
+    }
+
+    /// Returns the greatest fault of the [`STANDING`] connections to a member.
+    pub(crate) fn fault(&self, to: &PeerAddress, stall_limit: Duration) -> Option<LinkFault> {
+        // The others are reopened only while this one works, so their faults may be outdated.
+        let of = |purpose| self.fault_of(to, purpose, stall_limit);
+        of(Purpose::Control).or_else(|| STANDING.into_iter().filter_map(of).max())
     }
 
     /// Closes a connection that no longer answers, so that the next request opens a new one.
@@ -119,7 +175,7 @@ impl Peers {
         let link = self.link(to, purpose);
         let mut state = link.lock();
         if matches!(*state, State::Up(_)) {
-            *state = State::Down { failures: 0, not_before: None, reason: String::new() };
+            *state = State::Idle;
         }
     }
 
@@ -135,7 +191,7 @@ impl Peers {
             local: Arc::clone(&self.local),
             addresses: Arc::clone(&self.addresses),
             runtime: self.runtime.clone(),
-            state: Mutex::new(State::Down { failures: 0, not_before: None, reason: String::new() }),
+            state: Mutex::new(State::Idle),
         });
         links.insert((to.member, purpose), Arc::clone(&link));
         link
@@ -152,10 +208,33 @@ struct Link {
     state: Mutex<State>,
 }
 
+#[derive(Clone)]
 enum State {
-    Down { failures: u32, not_before: Option<Instant>, reason: String },
-    Connecting(watch::Receiver<Option<Outcome>>),
+    Idle,
+    Down {
+        failures: u32,
+        not_before: Instant,
+        reason: String,
+        fault: LinkFault,
+    },
+    /// An earlier fault lasts until the attempt succeeds.
+    Connecting {
+        attempt: watch::Receiver<Option<Outcome>>,
+        fault: Option<LinkFault>,
+    },
     Up(Arc<Connection>),
+}
+
+impl State {
+    fn fault(&self, stall_limit: Duration) -> Option<LinkFault> {
+        match self {
+            State::Idle => None,
+            State::Down { fault, .. } => Some(*fault),
+            State::Connecting { fault, .. } => *fault,
+            State::Up(connection) if connection.stalled_for() >= stall_limit => Some(LinkFault::Stalled),
+            State::Up(connection) => connection.is_closed().then_some(LinkFault::Closed),
+        }
+    }
 }
 
 type Outcome = Result<Arc<Connection>, String>;
@@ -168,22 +247,11 @@ impl Link {
     /// Returns the connection, and opens it if necessary. All callers share one attempt, which continues
     /// after they have given up, because some requests wait for less time than a handshake may take.
     async fn connection(self: &Arc<Self>) -> Outcome {
-        let mut attempt = {
-            let mut state = self.lock();
-            match &*state {
-                State::Up(connection) if !connection.is_closed() => return Ok(Arc::clone(connection)),
-                State::Connecting(attempt) => attempt.clone(),
-                State::Down { not_before: Some(time), reason, .. } if self.local.env.now() < *time => {
-                    return Err(reason.clone());
-                }
-                State::Up(_) | State::Down { .. } => {
-                    let failures = if let State::Down { failures, .. } = &*state { *failures } else { 0 };
-                    let (sender, receiver) = watch::channel(None);
-                    *state = State::Connecting(receiver.clone());
-                    self.runtime.spawn(Arc::clone(self).attempt(failures, sender));
-                    receiver
-                }
-            }
+        let mut attempt = match self.open() {
+            State::Up(connection) => return Ok(connection),
+            State::Connecting { attempt, .. } => attempt,
+            State::Down { reason, .. } => return Err(reason),
+            State::Idle => return Err("the connection is closed".to_owned()),
         };
         match attempt.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(outcome)) => outcome.clone(),
@@ -191,11 +259,33 @@ impl Link {
         }
     }
 
-    async fn attempt(self: Arc<Self>, failures: u32, result: watch::Sender<Option<Outcome>>) {
+    /// Starts an attempt to connect if one is due, and returns the state after that.
+    fn open(self: &Arc<Self>) -> State {
+        let mut state = self.lock();
+        let failures = match &*state {
+            State::Idle => 0,
+            State::Up(connection) if connection.is_closed() => 0,
+            State::Down { failures, not_before, .. } if self.local.env.now() >= *not_before => *failures,
+            State::Up(_) | State::Down { .. } | State::Connecting { .. } => return state.clone(),
+        };
+
+        let fault = state.fault(STALLED_BEFORE_CLOSE);
+        let (sender, attempt) = watch::channel(None);
+        *state = State::Connecting { attempt, fault };
+        self.runtime.spawn(Arc::clone(self).attempt(failures, fault == Some(LinkFault::Stalled), sender));
+        state.clone()
+    }
+
+    async fn attempt(
+        self: Arc<Self>,
+        failures: u32,
+        has_stalled: bool,
+        result: watch::Sender<Option<Outcome>>,
+    ) {
         let to = PeerAddress { address: self.addresses.next(&self.to, failures), ..self.to.clone() };
         let connected = tokio::select! {
             () = self.local.stop.cancelled() => Err(io::Error::other("this member is stopping")),
-            connected = timeout(CONNECT_TIMEOUT, self.connect(&to)) => {
+            connected = timeout(CONNECT_TIMEOUT, self.connect(&to, has_stalled)) => {
                 connected.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut)))
             }
         };
@@ -210,11 +300,16 @@ impl Link {
                 Err(error) => {
                     let reason = format!("member {} at {}: {error}", to.member, to.address);
                     self.report(failures, &reason, &error);
-                    let not_before = Some(self.local.env.now() + self.pause_after(failures));
+                    let not_before = self.local.env.now() + self.pause_after(failures);
+                    let fault = match LinkFault::of(&error) {
+                        LinkFault::Silent if has_stalled => LinkFault::Stalled,
+                        fault => fault,
+                    };
                     *state = State::Down {
                         failures: failures.saturating_add(1),
                         not_before,
                         reason: reason.clone(),
+                        fault,
                     };
                     Err(reason)
                 }
@@ -232,7 +327,7 @@ impl Link {
         }
     }
 
-    async fn connect(&self, to: &PeerAddress) -> io::Result<Connection> {
+    async fn connect(&self, to: &PeerAddress, has_stalled: bool) -> io::Result<Connection> {
         let (mut reader, mut writer, remote) = self.local.connect(to, self.purpose).await?;
         let mut valid = None;
         match (remote.introduces, self.purpose) {
@@ -245,13 +340,18 @@ impl Link {
         }
         let stop = valid.as_ref().unwrap_or(&self.local.stop);
         let halves = (reader, writer);
-        Ok(Connection::start(
-            halves,
-            remote.introduces,
-            self.purpose,
-            Arc::clone(&self.local.transport),
-            stop,
-        ))
+        let transport = Arc::clone(&self.local.transport);
+        let connection = Connection::start(halves, remote.introduces, self.purpose, transport, stop);
+
+        // Votes, heartbeats and vitals are small, and must pass wherever they can.
+        if has_stalled && self.purpose != Purpose::Control {
+            let echoed =
+                async { connection.send(&Request::Ping(Bytes::from_static(&PADDING))).await?.wait().await };
+            echoed
+                .await
+                .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "large messages get no response"))?;
+        }
+        Ok(connection)
     }
 
     /// Doubles the pause with each failure. A quarter of it is random, so that members do not retry at the

@@ -93,8 +93,15 @@ impl Transport {
                 return Ok(self.fallback(self.dial(address).await?));
             }
             Err(error) => {
-                let reason =
-                    format!("no TLS handshake ({error}); is this the peer port of release 0.4 or later?");
+                let reason = match error.kind() {
+                    io::ErrorKind::InvalidData => {
+                        "no TLS handshake; is this the peer port of release 0.4 or later?"
+                    }
+                    _ => {
+                        "the other side closed the connection; is this the peer port of release 0.4 or later?"
+                    }
+                };
+                tracing::debug!(address, %error, "no TLS handshake");
                 return Err(io::Error::new(error.kind(), reason));
             }
         };

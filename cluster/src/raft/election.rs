@@ -1,10 +1,12 @@
-//! Holds back new elections while the current one waits for a slow disk, and right after a restart.
+//! Holds back new elections while the current one waits for a slow disk, and right after a restart. Also keeps a member
+//! that makes no progress out of the way of the others.
 //!
 //! An election takes two fsyncs in sequence: the candidate's vote and the voter's. openraft's election timer keeps
 //! running meanwhile, so on a slow disk each election would be replaced by the next before it can end. Therefore a
 //! member neither requests nor grants pre-votes while it syncs a vote, and for a multiple of its fsync time afterwards.
 //! On a fast disk the pause ends long before the election timer does, so failover takes no longer.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -34,6 +36,9 @@ pub(crate) struct ElectionGate {
     earlier_lease_end: Instant,
     /// Until then, the target of a leadership transfer may still be syncing.
     transfer_end: Mutex<Instant>,
+    /// Until then, this member asks for no votes.
+    abstention_end: Mutex<Instant>,
+    is_muted: AtomicBool,
 }
 
 impl ElectionGate {
@@ -42,7 +47,14 @@ impl ElectionGate {
         let was_follower = log.position().vote.is_some_and(|vote| *vote.leader_id().node_id() != me.0);
         let earlier_lease_end = if was_follower { now + timing.leader_lease() } else { now };
 
-        Self { env, log, earlier_lease_end, transfer_end: Mutex::new(now) }
+        Self {
+            env,
+            log,
+            earlier_lease_end,
+            transfer_end: Mutex::new(now),
+            abstention_end: Mutex::new(now),
+            is_muted: AtomicBool::new(false),
+        }
     }
 
     /// Checks that this member may request or grant a pre-vote.
@@ -64,6 +76,32 @@ impl ElectionGate {
             VoteSync::Finished(at) => now < at + self.time_for(SYNCS_PER_VOTE),
         };
         if is_electing { Err("an election is in progress") } else { Ok(()) }
+    }
+
+    /// Checks that this member may request a pre-vote.
+    ///
+    /// # Errors
+    /// The reason why it may not.
+    pub(super) fn check_candidacy(&self) -> Result<(), &'static str> {
+        if self.env.now() < *self.abstention_end.lock().unwrap_or_else(PoisonError::into_inner) {
+            return Err("another member would lead better");
+        }
+        self.check_pre_vote()
+    }
+
+    /// Gives the other members a head start in an election. It ends, because only this member may have the log to win.
+    pub(crate) fn abstain_for(&self, time: Duration) {
+        *self.abstention_end.lock().unwrap_or_else(PoisonError::into_inner) = self.env.now() + time;
+    }
+
+    /// A muted leader sends neither heartbeats nor entries, so its followers elect another one. Unlike a transfer, that needs
+    /// neither its disk nor a follower with all of its entries. To Raft it is a loss of messages, and so it is always safe.
+    pub(crate) fn set_muted(&self, is_muted: bool) {
+        self.is_muted.store(is_muted, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_muted(&self) -> bool {
+        self.is_muted.load(Ordering::Relaxed)
     }
 
     /// Waits until no leader can rely on a lease from before this member's restart.

@@ -118,6 +118,13 @@ impl RaftPeer {
         self.peers.call(&self.address, purpose, &request, limit).await
     }
 
+    fn check_not_muted(&self) -> Result<(), CallError> {
+        if self.elections.is_muted() {
+            return Err(CallError::NotSent("this member is giving up leadership".to_owned()));
+        }
+        Ok(())
+    }
+
     async fn ask_for_vote(&self, request: &Request) -> Result<VoteResponse<TypeConfig>, CallError> {
         match self.peers.call(&self.address, Purpose::Control, request, RPC_TIMEOUT).await? {
             Response::Vote(response) => Ok(response),
@@ -143,6 +150,7 @@ impl RaftPeer {
 
     /// Sends an append, in parts if it is larger than a frame. The answers come in the order of the parts.
     async fn submit(&self, request: Append, in_flight: &mut VecDeque<Submitted>) -> Result<(), CallError> {
+        self.check_not_muted()?;
         let mut rest = vec![request];
         while let Some(append) = rest.pop() {
             let range = (append.prev_log_id, append.last_log_id());
@@ -205,6 +213,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         append: Append,
         _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
+        self.check_not_muted()?;
         if std::mem::take(&mut self.drops_next_heartbeat) {
             return Err(CallError::NotSent("the heartbeat is outdated".to_owned()).into());
         }
@@ -264,7 +273,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         vote: raft::VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.elections.check_pre_vote().map_err(|reason| CallError::NotSent(reason.to_owned()))?;
+        self.elections.check_candidacy().map_err(|reason| CallError::NotSent(reason.to_owned()))?;
         let request = Request::PreVote(VoteRequest::new(&vote, self.state.load().schema()));
         Ok(self.ask_for_vote(&request).await?)
     }
@@ -360,6 +369,8 @@ impl<S: Stream<Item = Append> + Unpin> Appends<'_, S> {
                 }
                 Step::Answered(answer) => {
                     let (prev, last) = self.in_flight.pop_front()?.range;
+                    // The error withdraws the appends that still wait for a slow link.
+                    let answer = self.peer.check_not_muted().and(answer);
                     let result =
                         answer.and_then(|response| matching(response, prev, last)).map_err(RpcError::from);
                     let continues = matches!(&result, Ok(Ok(_)));

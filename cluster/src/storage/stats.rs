@@ -1,6 +1,6 @@
 //! Numbers about the store, for metrics and for the decision when to take a snapshot.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Upper bounds in milliseconds of the durations by which syncs are counted.
@@ -10,6 +10,9 @@ const SYNC_BUCKETS_MS: [u64; 9] = [1, 3, 10, 30, 60, 100, 300, 1_000, 3_000];
 #[derive(Debug, Default)]
 pub(crate) struct StorageStats {
     syncs: AtomicU64,
+    /// Batches of the storage thread that needed no sync.
+    unsynced_batches: AtomicU64,
+    is_busy: AtomicBool,
     sync_micros: AtomicU64,
     last_sync_micros: AtomicU64,
     /// Syncs by duration: as [`SYNC_BUCKETS_MS`], and one for longer ones.
@@ -26,6 +29,24 @@ impl StorageStats {
     /// Returns the number of syncs. One sync serves many writes.
     pub(crate) fn syncs(&self) -> u64 {
         self.syncs.load(Ordering::Relaxed)
+    }
+
+    /// Returns a number that grows whenever the storage thread has finished something.
+    pub(super) fn steps(&self) -> u64 {
+        self.syncs() + self.unsynced_batches.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_busy.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn begin_batch(&self) {
+        self.is_busy.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn end_batch(&self, needed_sync: bool) {
+        self.unsynced_batches.fetch_add(u64::from(!needed_sync), Ordering::Relaxed);
+        self.is_busy.store(false, Ordering::Relaxed);
     }
 
     /// Returns the total duration of the syncs.

@@ -64,6 +64,7 @@ fn restarted(last: Option<u64>) -> (Observer, FakeRaft) {
         steps_down: Arc::default(),
         resigned_term: Arc::default(),
         has_recovered: Arc::default(),
+        standing: Arc::default(),
     };
     tokio::spawn(observer.clone().recover(CancellationToken::new()));
     (observer, FakeRaft(sender))

@@ -36,7 +36,7 @@ pub(crate) enum VoteSync {
 pub(crate) struct LogStore {
     log: SharedLog,
     vote_sync: Arc<Mutex<VoteSync>>,
-    /// The number of the sync that entries were last seen waiting for, and when that was first seen.
+    /// The step that the storage thread was last seen working on, and when that was first seen.
     awaited_sync: Arc<Mutex<Option<(u64, Instant)>>>,
     writer: Writer,
     stats: Arc<StorageStats>,
@@ -80,9 +80,15 @@ impl LogStore {
         self.stats.last_sync_time()
     }
 
-    /// Returns how long entries have been waiting for the current sync, counted from the first call that saw them wait.
+    /// Tests the disk with a sync.
+    pub(crate) async fn sync(&self) -> io::Result<()> {
+        self.writer.sync().await
+    }
+
+    /// Returns how long the store has been waiting for the disk, counted from the first call that saw it wait.
     pub(crate) fn stalled_for(&self, now: Instant) -> Duration {
-        let current = self.writer.has_unsynced_entries().then(|| self.stats.syncs());
+        let is_waiting = self.stats.is_busy() || self.writer.has_unsynced_entries();
+        let current = is_waiting.then(|| self.stats.steps());
         let mut awaited = self.awaited_sync.lock().unwrap_or_else(PoisonError::into_inner);
         if awaited.map(|(sync, _)| sync) != current {
             *awaited = current.map(|sync| (sync, now));

@@ -16,6 +16,7 @@ pub(super) enum Job {
     Append { first: u64, entries: Vec<Vec<u8>>, bytes: u64, flushed: IOFlushed<TypeConfig> },
     PutMeta { key: MetaKey, value: Vec<u8>, done: Done },
     Truncate { after: Option<u64>, done: Done },
+    Sync { done: Done },
     Purge { through: u64, log_id: Vec<u8> },
     PutMetaLater { key: MetaKey, value: Vec<u8> },
     PutCommittedLater { index: u64, log_id: Vec<u8> },
@@ -33,7 +34,7 @@ impl Queued {
     pub(super) fn refuse(self, fatal: &FatalStoreError) {
         let answer = match self.job {
             Job::Append { flushed, .. } => Answer::Flushed(flushed),
-            Job::PutMeta { done, .. } | Job::Truncate { done, .. } => Answer::Done(done),
+            Job::PutMeta { done, .. } | Job::Truncate { done, .. } | Job::Sync { done } => Answer::Done(done),
             Job::Purge { .. } | Job::PutMetaLater { .. } | Job::PutCommittedLater { .. } => return,
             Job::Close { done } => {
                 // An error means that the caller has stopped waiting.

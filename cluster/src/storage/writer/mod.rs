@@ -125,6 +125,13 @@ impl Writer {
         answer.await.unwrap_or_else(|_| Err(self.fatal.or_closed()))
     }
 
+    /// Returns after a sync that began after the call.
+    pub(super) async fn sync(&self) -> io::Result<()> {
+        let (done, answer) = oneshot::channel();
+        self.enqueue(Job::Sync { done }, None)?;
+        answer.await.unwrap_or_else(|_| Err(self.fatal.or_closed()))
+    }
+
     /// Removes the entries up to and including `through` in the background. `log_id`, the id of the last one, is written
     /// first, so that an interrupted purge is recognized after a crash.
     pub(super) fn purge(&self, through: u64, log_id: Vec<u8>) -> io::Result<()> {

@@ -135,6 +135,7 @@ impl StorageThread {
 
     /// Writes `first` and the jobs that are queued behind it. Returns false if the store has failed.
     pub(super) fn write_batch(&mut self, first: Option<Queued>, batch: &mut Batch) -> bool {
+        self.stats.begin_batch();
         self.guard(|thread| {
             // A write would hide that the file was truncated.
             thread.required.check_log()?;
@@ -153,11 +154,13 @@ impl StorageThread {
 
     /// Syncs a batch, answers its jobs and does a part of the deferred work. Returns false if the store has failed.
     pub(super) fn finish_batch(&mut self, batch: Batch, is_written: bool, is_idle: bool) -> bool {
+        let needs_sync = !batch.answers.is_empty();
         let is_synced = is_written && self.guard(|thread| thread.sync_batch(&batch));
         for answer in batch.answers {
             answer.send(if is_synced { Ok(()) } else { Err(self.fatal.or_closed()) });
         }
-        is_synced
+
+        let is_done = is_synced
             && self.guard(|thread| {
                 if thread.is_purging() {
                     thread.purge_step(batch.bytes)
@@ -166,7 +169,9 @@ impl StorageThread {
                 } else {
                     Ok(())
                 }
-            })
+            });
+        self.stats.end_batch(needs_sync);
+        is_done
     }
 
     fn write(&mut self, job: Job, batch: &mut Batch) -> io::Result<()> {
@@ -188,6 +193,10 @@ impl StorageThread {
             Job::Truncate { after, done } => {
                 batch.answers.push(Answer::Done(done));
                 self.engine.truncate_after(after)
+            }
+            Job::Sync { done } => {
+                batch.answers.push(Answer::Done(done));
+                Ok(())
             }
             Job::Purge { through, log_id } => {
                 self.purge_through = self.purge_through.max(Some(through));
