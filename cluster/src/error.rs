@@ -76,6 +76,12 @@ pub enum MembershipError {
     /// The change may have been made, or may yet be made. Making the same change again completes it.
     #[error("the outcome is unknown: {0}; check the membership, then make the change again")]
     Unknown(String),
+    /// An earlier change is not committed yet. Nothing was done. Never sent between members.
+    #[error(
+        "a change of the membership is pending, and needs a majority of both the old and the new voters; repair the members \
+         that `kengerctl cluster status` names, then retry"
+    )]
+    Pending,
 }
 
 /// A CA was not added or retired, or the outcome is unknown.

@@ -179,7 +179,7 @@ impl From<ReadError> for HttpError {
 impl From<MembershipError> for HttpError {
     fn from(error: MembershipError) -> Self {
         let code = match error {
-            MembershipError::NotLeader(_) => ErrorCode::NoLeader,
+            MembershipError::NotLeader(_) | MembershipError::Pending => ErrorCode::NoLeader,
             MembershipError::Refused(_) => ErrorCode::Conflict,
             MembershipError::Unknown(_) => ErrorCode::OutcomeUnknown,
         };

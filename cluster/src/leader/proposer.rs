@@ -75,6 +75,15 @@ impl Proposer {
         self.leader.until_answered(attempt).await
     }
 
+    /// Commits a command that changes nothing, and that every release knows. With a `term`, this member must lead in it.
+    pub(crate) async fn test_commit(&self, term: Option<LeadTerm>) -> Result<(), ProposeError> {
+        let nothing = Command::Return { nodes: Vec::new() };
+        match term {
+            Some(_) => self.propose_here(nothing, term).await.map(drop),
+            None => self.propose(nothing, Actor::Leader).await.map(drop),
+        }
+    }
+
     /// Carries out a decision of this member as the leader. See [`Proposer::propose_as`].
     pub(crate) async fn propose_here(
         &self,

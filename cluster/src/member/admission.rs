@@ -10,6 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 use super::parts::Parts;
 use super::service::PeerSession;
 use crate::config::Founding;
+use crate::error::MembershipError;
 use crate::membership::Obstacle;
 use crate::peer::{
     Admission, BoxDecision, ClusterOutline, Denial, End, Hello, JoinRequest, JoinResponse, Purpose, Service,
@@ -58,9 +59,12 @@ impl Admission for PeerAdmission {
                     let plaintext = &self.0.replica.local.transport.plaintext;
                     JoinResponse::Described(ClusterOutline::new(status, plaintext.expects_old_peers()))
                 }
-                JoinRequest::ChangeMembers(change) => {
-                    JoinResponse::MembersChanged(self.0.change_members_on_leader(change, Actor::Leader).await)
-                }
+                JoinRequest::ChangeMembers(change) => JoinResponse::MembersChanged(
+                    match self.0.change_members_on_leader(change, Actor::Leader).await {
+                        Err(MembershipError::Pending) => Err(MembershipError::NotLeader(None)),
+                        outcome => outcome,
+                    },
+                ),
             }
         })
     }

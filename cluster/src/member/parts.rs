@@ -39,7 +39,7 @@ const REACHABLE_WITHIN: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The leader may take this long for one step of a change of the membership.
-const MEMBERSHIP_STEP_MAX: Duration = Duration::from_secs(8);
+const MEMBERSHIP_STEP_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Parts {
     /// With the static member list sorted by id.
@@ -139,7 +139,15 @@ impl Parts {
             };
             call.ask(&address, Purpose::Client, &request, MEMBERSHIP_STEP_MAX, answer).await
         };
-        call.until_answered(attempt).await
+        call.until_answered(attempt).await.map_err(|error| {
+            let metrics = call.observer.metrics();
+            let is_pending = metrics.committed_membership_config.log_id().is_some()
+                && metrics.membership_config != metrics.committed_membership_config;
+            match error {
+                MembershipError::NotLeader(_) if is_pending => MembershipError::Pending,
+                error => error,
+            }
+        })
     }
 
     /// Takes the next step of a change of the membership, as the leader.
@@ -152,7 +160,6 @@ impl Parts {
         // In a task of its own, because the caller may give up. A transfer that ends half-way would keep this member from
         // leading ever again.
         let step = tokio::spawn(async move {
-            parts.membership.wait_for_heartbeats().await;
             parts.audit_step(&change, actor, Box::pin(parts.take_step(&change))).await
         });
         step.await.unwrap_or_else(|error| Err(MembershipError::Unknown(error.to_string())))
@@ -166,9 +173,9 @@ impl Parts {
             MemberChange::Remove(id) if *id == me => None,
             _ => return self.membership.change(change).await,
         };
-        self.membership.check_transfer(to)?;
+        self.membership.check_transfer(to).await?;
         if matches!(change, MemberChange::Remove(_)) {
-            self.membership.check_removal(me)?;
+            self.membership.check_removal(me).await?;
         }
         let mut leaders = self.changes.subscribe();
         let is_transferred = self.hand_over(to).await;

@@ -115,7 +115,7 @@ pub(super) async fn start(
             replica.state.clone(),
             changes.subscribe_lead(),
         )),
-        membership: Arc::new(membership(&config, &replica)),
+        membership: Arc::new(membership(&config, &replica, &leader.observer, &proposer)),
         config,
         replica,
         contact,
@@ -139,10 +139,17 @@ pub(super) async fn start(
     Ok(parts)
 }
 
-fn membership(config: &MemberConfig, replica: &Replica) -> Membership {
+fn membership(
+    config: &MemberConfig,
+    replica: &Replica,
+    observer: &Observer,
+    proposer: &Arc<Proposer>,
+) -> Membership {
     Membership {
         members: config.members.clone(),
-        commit_timeout: config.timing.commit_timeout,
+        timing: config.timing,
+        observer: observer.clone(),
+        proposer: Arc::clone(proposer),
         local: Arc::clone(&replica.local),
         turn: Mutex::default(),
         raft: replica.raft.clone(),

@@ -30,18 +30,20 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_mutant::{self as mutant, Mutant};
 use kenger_types::cluster::{MemberProgress, MemberStep};
 use kenger_types::{Incarnation, MemberId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
-use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, Instant as _};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 use super::probe::{ask_bound_api, probe};
-use crate::config::StaticMember;
+use super::roll_call::RollCall;
+use crate::config::{StaticMember, Timing};
 use crate::error::MembershipError;
+use crate::leader::{Observer, Proposer};
 use crate::peer::{LocalMember, MemberChange, PeerAddress, Peers};
 use crate::raft::Raft;
 use crate::raft_types::{MemberNode, Metrics, TypeConfig};
@@ -55,7 +57,9 @@ const RUNS_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) struct Membership {
     /// The static list, by id.
     pub(crate) members: Vec<StaticMember>,
-    pub(crate) commit_timeout: Duration,
+    pub(crate) timing: Timing,
+    pub(crate) observer: Observer,
+    pub(crate) proposer: Arc<Proposer>,
     pub(crate) local: Arc<LocalMember>,
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
@@ -90,19 +94,8 @@ impl Membership {
     }
 
     async fn wait_for_turn(&self) -> Result<MutexGuard<'_, ()>, MembershipError> {
-        let turn = timeout(self.commit_timeout, self.turn.lock()).await;
+        let turn = timeout(self.timing.commit_timeout, self.turn.lock()).await;
         turn.map_err(|_| MembershipError::Unknown("another change is in progress".to_owned()))
-    }
-
-    /// Gives all members [`RUNS_WITHIN`] to respond to a new heartbeat. By earlier ones, a member that has just
-    /// crashed would count as running, and one that was delayed by a stall or an election as down.
-    pub(crate) async fn wait_for_heartbeats(&self) {
-        let started = TypeConfig::now();
-        let all_respond = |metrics: &Metrics| {
-            let mut others = metrics.heartbeat.iter().flatten().filter(|(id, _)| **id != metrics.id);
-            others.all(|(_, last)| last.is_some_and(|last| *last > started))
-        };
-        let _ = self.raft.wait(Some(RUNS_WITHIN)).metrics(all_respond, "heartbeats").await;
     }
 
     /// Returns the other voters that do not respond to heartbeats, if this member leads.
@@ -155,7 +148,7 @@ impl Membership {
         if membership.get_node(&id.0).is_some() {
             let ids = BTreeSet::from([id.0]);
             let change = if membership.voter_ids().any(|voter| voter == id.0) {
-                self.check_removal(id)?;
+                self.check_removal(id).await?;
                 ChangeMembers::RemoveVoters(ids)
             } else {
                 ChangeMembers::RemoveNodes(ids)
@@ -187,7 +180,7 @@ impl Membership {
         })?;
         let node = self.probe(id, peer).await?;
 
-        // A probe can take seconds. By the earlier metrics, all members would seem silent.
+        // A probe can take seconds. The earlier metrics may be outdated.
         let metrics = &self.metrics_as_leader()?;
         match metrics.membership_config.membership().get_node(&id.0) {
             Some(known) if *known == node => self.let_vote(metrics, id).await,
@@ -195,7 +188,7 @@ impl Membership {
                 self.set_node(id, node).await?;
                 self.let_vote(metrics, id).await
             }
-            Some(known) if known.peer != node.peer && answers(metrics, id) => {
+            Some(known) if known.peer != node.peer && self.still_runs(id).await? => {
                 Err(refused(format!("member {id} still runs at {}; stop it first", known.peer)))
             }
             Some(_) => {
@@ -204,6 +197,11 @@ impl Membership {
             }
             None => self.add(metrics, id, node, false).await,
         }
+    }
+
+    async fn still_runs(&self, id: MemberId) -> Result<bool, MembershipError> {
+        let roll_call = RollCall::take(self, |call| call.has(id.0)).await?;
+        Ok(roll_call.has(id.0) || answers(&self.metrics_as_leader()?, id))
     }
 
     /// Lets a member vote, if it has caught up.
@@ -215,9 +213,17 @@ impl Membership {
         if behind.is_none_or(|behind| behind > PROMOTE_LAG_MAX_ENTRIES) {
             return Ok(MemberProgress { id, step: MemberStep::CatchingUp, behind });
         }
-        let mut voters: BTreeSet<_> = metrics.membership_config.membership().voter_ids().collect();
+
+        let mut voters = next_voters(metrics);
         voters.insert(id.0);
-        check_majority(metrics, &voters)?;
+        let roll_call =
+            RollCall::take(self, |call| call.has(id.0) && call.check_majority(&voters).is_ok()).await?;
+        // A few large entries can take long on a slow link.
+        if !roll_call.has(id.0) && answers(&self.metrics_as_leader()?, id) {
+            return Ok(MemberProgress { id, step: MemberStep::CatchingUp, behind: behind.max(Some(1)) });
+        }
+        roll_call.check_majority(&voters)?;
+
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id.0]));
         self.carry_out(self.raft.change_membership(change, true)).await?;
         tracing::info!(member = %id, "a member votes from now on");
@@ -262,38 +268,37 @@ impl Membership {
         self.carry_out(self.raft.change_membership(change, true)).await
     }
 
-    /// Checks that enough members answer without this one.
-    pub(crate) fn check_removal(&self, id: MemberId) -> Result<(), MembershipError> {
-        let metrics = self.metrics_as_leader()?;
-        let mut voters: BTreeSet<_> = metrics.membership_config.membership().voter_ids().collect();
+    /// Checks that enough members work without this one.
+    pub(crate) async fn check_removal(&self, id: MemberId) -> Result<(), MembershipError> {
+        if mutant::is(Mutant::ChangeWithoutGuard) {
+            return Ok(());
+        }
+        let mut voters = next_voters(&self.metrics_as_leader()?);
         voters.remove(&id.0);
-        check_majority(&metrics, &voters)
+        RollCall::take(self, |call| call.check_majority(&voters).is_ok()).await?.check_majority(&voters)
     }
 
     /// Checks that another member can take over leadership: `to`, or any.
-    pub(crate) fn check_transfer(&self, to: Option<MemberId>) -> Result<(), MembershipError> {
+    pub(crate) async fn check_transfer(&self, to: Option<MemberId>) -> Result<(), MembershipError> {
         let metrics = self.metrics_as_leader()?;
-        check_contact(&metrics)?;
-        let mut others = metrics.membership_config.membership().voter_ids().filter(|id| *id != metrics.id);
-        match to {
-            Some(to) if others.all(|id| id != to.0) => {
-                Err(refused(format!("member {to} does not vote, so it cannot lead")))
-            }
-            Some(to) if !answers(&metrics, to) => {
-                Err(refused(format!("member {to} does not respond to the leader")))
-            }
-            None if !others.any(|id| answers(&metrics, MemberId(id))) => {
-                let why = "no other voter responds, so none can take over leadership";
-                Err(refused(why.to_owned()))
-            }
-            _ => Ok(()),
-        }
+        let mut targets = next_voters(&metrics);
+        targets.retain(|id| *id != metrics.id && to.is_none_or(|to| to.0 == *id));
+
+        let has_target = |call: &RollCall| targets.iter().any(|id| call.has(*id));
+        let roll_call = RollCall::take(self, |call| targets.is_empty() || has_target(call)).await?;
+        Err(refused(match to {
+            _ if has_target(&roll_call) => return Ok(()),
+            Some(to) if targets.is_empty() => format!("member {to} does not vote, so it cannot lead"),
+            Some(to) => format!("member {to} does not respond to the leader, or does not store its writes"),
+            None => "no other voter responds, so none can take over leadership".to_owned(),
+        }))
     }
 
     /// Returns Raft's metrics if this member leads and its membership is committed, so that it cannot be undone.
     fn metrics_as_leader(&self) -> Result<Metrics, MembershipError> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let is_committed = metrics.membership_config == metrics.committed_membership_config;
+        let is_committed = metrics.membership_config == metrics.committed_membership_config
+            || mutant::is(Mutant::DoneBeforeCommit);
         match metrics.current_leader {
             Some(leader) if leader == metrics.id && is_committed => Ok(metrics),
             leader => Err(MembershipError::NotLeader(leader.map(MemberId))),
@@ -324,9 +329,10 @@ impl Membership {
     }
 
     async fn carry_out<T>(&self, change: impl Future<Output = Change<T>>) -> Result<(), MembershipError> {
-        let limit = self.commit_timeout;
+        let limit = self.timing.commit_timeout;
         match timeout(limit, change).await {
             Ok(Ok(_)) => Ok(()),
+            Err(_) if mutant::is(Mutant::DoneBeforeCommit) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 Err(MembershipError::NotLeader(forward.leader_id.map(MemberId)))
             }
@@ -341,6 +347,11 @@ impl Membership {
             Err(_) => Err(MembershipError::Unknown(format!("not done within {limit:?}"))),
         }
     }
+}
+
+/// Returns the voters that the next change starts from. If a change is half done, they are its result.
+fn next_voters(metrics: &Metrics) -> BTreeSet<u64> {
+    metrics.membership_config.membership().get_joint_config().last().cloned().unwrap_or_default()
 }
 
 /// Returns true if the member votes, and no change of the membership is under way.
@@ -361,49 +372,10 @@ fn answers(metrics: &Metrics, id: MemberId) -> bool {
     id.0 == metrics.id || last.is_some_and(|last| last.elapsed() < RUNS_WITHIN)
 }
 
-/// Refuses a change after which too few members would answer: nothing could be written then, and nothing could undo the
-/// change.
-fn check_majority(metrics: &Metrics, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
-    let answering = voters.iter().filter(|id| answers(metrics, MemberId(**id))).count();
-    let (all, needed) = (voters.len(), voters.len() / 2 + 1);
-    if answering >= needed {
-        return Ok(());
-    }
-    check_contact(metrics)?;
-    Err(refused(format!(
-        "the cluster would have {all} voters, and only {answering} of them respond, but {needed} are needed; \
-         start the others first, or remove those that are lost"
-    )))
-}
-
-/// A leader that hears no majority cannot tell who runs: it may be newly elected, stalled or cut off. The caller retries.
-fn check_contact(metrics: &Metrics) -> Result<(), MembershipError> {
-    let is_alone = metrics.membership_config.membership().voter_ids().eq([metrics.id]);
-    let is_heard = metrics.last_quorum_acked.as_ref().is_some_and(|last| last.elapsed() < RUNS_WITHIN);
-    if is_alone || is_heard { Ok(()) } else { Err(MembershipError::NotLeader(None)) }
-}
-
 fn progress(id: MemberId, step: MemberStep) -> MemberProgress {
     MemberProgress { id, step, behind: None }
 }
 
 fn refused(reason: String) -> MembershipError {
     MembershipError::Refused(reason)
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::metrics::SerdeInstant;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_leader_that_was_just_elected_does_not_take_the_others_for_dead() {
-        let (mut metrics, voters) = (Metrics::new_initial(1), BTreeSet::from([1, 2]));
-        let changed = check_majority(&metrics, &voters);
-        assert!(matches!(changed, Err(MembershipError::NotLeader(None))), "{changed:?}");
-        metrics.last_quorum_acked = Some(SerdeInstant::new(TypeConfig::now()));
-        let changed = check_majority(&metrics, &voters);
-        assert!(matches!(changed, Err(MembershipError::Refused(_))), "{changed:?}");
-    }
 }

@@ -14,6 +14,7 @@ mod obstacle;
 mod position_reports;
 mod probe;
 mod readmission;
+mod roll_call;
 mod status;
 mod upgrade;
 

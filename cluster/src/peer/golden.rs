@@ -236,7 +236,8 @@ fn outcomes() -> Vec<(String, Response)> {
         MembershipError::Refused("why".to_owned()),
         MembershipError::Unknown("why".to_owned()),
     ];
-    assert_complete::<MembershipError>(memberships.len());
+    // `Pending` is never sent.
+    assert_complete::<MembershipError>(memberships.len() + 1);
     let memberships = memberships.into_iter().map(Err);
     let outputs = outputs.into_iter().map(|output| Ok(Committed { revision: Revision(300), output }));
     let rejections = rejections.into_iter().map(|it| Err(ProposeError::Rejected(it)));

@@ -359,7 +359,9 @@ pub(crate) async fn change_members(by: &Member, change: &MemberChange) -> Vec<Me
         match by.change_members(change.clone()).await {
             Ok(progress) if progress.step == MemberStep::Done => return steps,
             Ok(progress) if steps.last() != Some(&progress.step) => steps.push(progress.step),
-            Ok(_) | Err(MembershipError::Unknown(_) | MembershipError::NotLeader(_)) => {}
+            Ok(_)
+            | Err(MembershipError::Unknown(_) | MembershipError::NotLeader(_) | MembershipError::Pending) => {
+            }
             // On a busy machine, running members can be silent for long enough to count as down.
             Err(MembershipError::Refused(why))
                 if why.contains("of them respond") && Instant::now() < deadline => {}

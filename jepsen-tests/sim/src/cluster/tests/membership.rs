@@ -58,14 +58,18 @@ fn the_removal_of_another_member_waits_for_a_delayed_follower() {
 }
 
 #[test]
-fn a_member_that_has_just_crashed_does_not_count_for_a_majority() {
-    for removes_leader in [false, true] {
+fn a_member_that_has_just_crashed_or_lost_its_disk_does_not_count_for_a_majority() {
+    for (removes_leader, only_hangs) in [(false, false), (true, false), (false, true), (true, true)] {
         let scenario = move |cluster: Cluster| async move {
             let leader = until(&[1, 2, 3].map(api), |_| true).await;
             let crashed = 1 + leader % 3;
             let removed = if removes_leader { leader } else { 1 + crashed % 3 };
             sleep(SILENCE).await;
-            cluster.kill(crashed);
+            if only_hangs {
+                cluster.machine(crashed).disk().set_sync_time(3_600_000..=3_600_000);
+            } else {
+                cluster.kill(crashed);
+            }
             sleep(CHANGE_TAKES).await;
 
             let remove = |id| cluster.machine(leader).change(MemberChange::Remove(MemberId(id)));
@@ -87,14 +91,20 @@ fn a_removal_is_not_done_until_it_is_committed() {
         let remove = || cluster.machine(leader).change(MemberChange::Remove(MemberId(1 + slow % 3)));
         cluster.machine(1 + slow % 3).let_exit();
         sleep(SILENCE).await;
-        cluster.machine(slow).disk().set_sync_time(20_000..=20_000);
 
-        let first = remove().await;
+        // The disk stores the entry of the roll call, and hangs at the next one.
+        let disk = cluster.machine(slow).disk();
+        disk.set_sync_time(300..=300);
+        let hang = async {
+            sleep(Duration::from_millis(150)).await;
+            disk.set_sync_time(20_000..=20_000);
+        };
+        let (first, ()) = tokio::join!(remove(), hang);
         assert!(matches!(first, Err(MembershipError::Unknown(_))), "{first:?}");
         let retry = remove().await;
-        assert!(matches!(retry, Err(MembershipError::NotLeader(_))), "{retry:?}");
+        assert!(matches!(retry, Err(MembershipError::Pending)), "{retry:?}");
 
-        cluster.machine(slow).disk().reset_sync_time();
+        disk.reset_sync_time();
         eventually("the removal is committed", LIMIT, async || remove().await.is_ok()).await;
         Ok(())
     };
