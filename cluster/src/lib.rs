@@ -55,6 +55,7 @@ pub use kenger_types::rollout::AUTO_ROLLOUT_AUTHOR;
 pub use leader::Leadership;
 pub use lease::LeaseStats;
 pub use member::{DirectoryLoss, Member, MemberStats, OwnReport};
+pub use membership::Diagnosis;
 pub use outcome::{Committed, HeartbeatOutcome};
 pub use peer::{ClusterOutline, JoinClient, MemberChange};
 pub use rollout::{RolloutPlan, has_auto_rollouts};

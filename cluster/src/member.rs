@@ -33,6 +33,7 @@ use crate::error::{FatalError, MembershipError, ProposeError, ReadError, StartEr
 use crate::feed::{FeedFilter, Subscription};
 use crate::gateways::{Condition, Reader};
 use crate::leader::{Leader, Leadership};
+use crate::membership::Diagnosis;
 use crate::outcome::{Committed, HeartbeatOutcome};
 use crate::peer::{self, MemberChange};
 use crate::read_pool::ReadPool;
@@ -461,14 +462,19 @@ impl Member {
 
     /// Returns the status of the cluster. Asks the other members for theirs.
     pub async fn cluster_status(&self) -> Extended<ClusterStatus, ClusterDetails> {
-        let mut status = self.parts().reporter.cluster().await;
+        let mut status = self.diagnose().await.status;
         self.parts().reporter.add_clock_warnings(&mut status.inner.members);
         status
     }
 
-    /// As [`Member::cluster_status`], without the warnings that [`Member::clock_problems`] has with a code.
-    pub async fn cluster_status_without_clocks(&self) -> ClusterStatus {
-        self.parts().reporter.cluster().await.inner
+    /// Returns the status and the problems that it shows, except for [`Member::clock_problems`]. Writes nothing.
+    pub async fn diagnose(&self) -> Diagnosis {
+        Box::pin(self.parts().reporter.diagnose()).await
+    }
+
+    /// As [`Member::diagnose`], but reports an outage unless a write that changes nothing is committed.
+    pub async fn diagnose_by_commit(&self) -> Diagnosis {
+        Box::pin(self.parts().reporter.diagnose_by_commit()).await
     }
 
     /// Returns a problem for each member whose clock differs too much from [`Member::cluster_time`].

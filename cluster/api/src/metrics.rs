@@ -156,9 +156,9 @@ impl Collector for MemberCollector {
             "1 if this member has applied nearly all committed entries",
             u64::from(stats.is_caught_up),
         )?;
-        let has_leader = leadership.leader.is_some();
-        gauge(out, "member_has_leader", "1 if this member hears from a leader", u64::from(has_leader))?;
-        if has_leader {
+        let help = "1 if this member hears from a leader that commits writes";
+        gauge(out, "member_has_leader", help, u64::from(stats.commits))?;
+        if leadership.leader.is_some() {
             let lag = leadership.lag;
             seconds(out, "member_leader_lag", "Time since this member heard from the leader", lag)?;
         }
@@ -176,7 +176,7 @@ fn encode_raft(out: &mut DescriptorEncoder<'_>, stats: &MemberStats) -> fmt::Res
     gauge(out, "raft_term", "Raft's term", stats.term)?;
     gauge(out, "raft_voters", "Voting members", stats.voters)?;
     if let Some(reachable) = stats.voters_reachable {
-        let help = "Voters that have recently responded to this leader, including itself";
+        let help = "Voters that respond to this leader and whose disks and links work, including itself";
         gauge(out, "raft_voters_reachable", help, reachable)?;
     }
     gauge(out, "raft_last_log_index", "Last stored log index", stats.last_log_index)?;

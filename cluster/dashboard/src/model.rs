@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kenger_types::Reason;
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::certificate::CertificateList;
-use kenger_types::cluster::ClusterStatus;
+use kenger_types::cluster::{ClusterDetails, ClusterStatus};
 use kenger_types::config::ValueType;
 use kenger_types::feed::Change;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
@@ -77,7 +77,7 @@ pub(crate) fn example_rollout(state: RolloutState) -> Rollout {
 #[derive(Debug, Clone, Default)]
 pub struct Figures {
     /// `None` for a moment after the start of the member.
-    pub cluster: Option<Arc<ClusterStatus>>,
+    pub cluster: Option<Arc<Extended<ClusterStatus, ClusterDetails>>>,
     pub gateways: Arc<Vec<WithDiagnostics<Gateway>>>,
     /// Otherwise the leader has not responded, and `gateways` is its last list.
     pub are_gateways_current: bool,

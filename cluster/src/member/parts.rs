@@ -20,8 +20,8 @@ use crate::feed::Hub;
 use crate::gateways::GatewayKeeper;
 use crate::health::Monitor;
 use crate::leader::{
-    FirstWrite, Leader, LeaderCall, LeaderContact, LeadershipChanges, Proposer, Reader, responsive_voters,
-    transfer_leadership,
+    FirstWrite, Leader, LeaderCall, LeaderContact, LeadershipChanges, Proposer, Reader, Standing,
+    responsive_voters, transfer_leadership,
 };
 use crate::lease::LeaseKeeper;
 use crate::membership::{AuthorityKeeper, Membership, Obstacles, StatusReporter};
@@ -230,9 +230,12 @@ impl Parts {
             is_leader: observer.lead().is_some(),
             is_caught_up: observer.is_caught_up(),
             voters: metrics.membership_config.membership().voter_ids().count(),
-            voters_reachable: observer
-                .lead()
-                .map(|_| 1 + responsive_voters(&metrics, REACHABLE_WITHIN).len()),
+            voters_reachable: observer.lead().map(|_| {
+                let responding =
+                    responsive_voters(&metrics, REACHABLE_WITHIN).into_iter().chain([metrics.id]);
+                self.health.view().sound(&responding.map(MemberId).collect()).len()
+            }),
+            commits: observer.leadership().leader.is_some() && observer.standing() != Standing::Stalled,
             last_log_index: metrics.last_log_index.unwrap_or_default(),
             committed_index: metrics.cluster_committed.map_or(0, |log_id| log_id.index()),
             applied_index: machine.applied_index(),

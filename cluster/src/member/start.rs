@@ -29,8 +29,8 @@ use crate::leader::{
 };
 use crate::lease::{Displacer, LeaseKeeper, LeaseSessions, RaftCluster};
 use crate::membership::{
-    AuthorityKeeper, Bootstrap, ClusterClock, ConsistencyChecks, Membership, Obstacles, OwnDigest,
-    PositionReports, Readmission, StatusReporter, Upgrade,
+    AuthorityKeeper, Bootstrap, ClusterClock, ConsistencyChecks, DirectorySize, Membership, Obstacles,
+    OwnDigest, PositionReports, Readmission, StatusReporter, Upgrade,
 };
 use crate::peer::{LocalMember, RunningRaft, Server};
 use crate::raft;
@@ -99,10 +99,9 @@ pub(super) async fn start(
         authorities: Arc::clone(&replica.authorities),
         clock: Arc::new(ClusterClock::new(leader.clone(), replica.state.clone())),
         disk: ArcSwapOption::default(),
-        directory_bytes: StatusReporter::measure_directory(
-            env.disk_io().clone(),
-            identity.directory().to_owned(),
-        ),
+        health: Arc::clone(&health),
+        commit_tests: StatusReporter::test_commits(Arc::clone(&proposer)),
+        directory_size: DirectorySize::new(env.disk_io().clone(), identity.directory().to_owned()),
     });
     let authority_keeper =
         AuthorityKeeper::new(first_write.clone(), Arc::clone(&reporter), Arc::clone(&proposer));

@@ -18,7 +18,9 @@ pub struct MemberStats {
     /// before a restart.
     pub is_caught_up: bool,
     pub voters: usize,
-    /// The voters that respond to this leader, including itself. `None` if this member does not lead.
+    /// True if this member knows a leader, and nothing shows that its writes would fail.
+    pub commits: bool,
+    /// The voters that respond to this leader and whose disks and links work, including itself. `None` if this member does not lead.
     pub voters_reachable: Option<usize>,
     pub last_log_index: u64,
     pub committed_index: u64,

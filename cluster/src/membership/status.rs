@@ -1,33 +1,30 @@
 //! Reports the status of this member, and collects that of the others.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use futures_util::future::join_all;
+use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::Schema;
 use kenger_types::cluster::{ClusterDetails, ClusterStatus, DiskStatus, MemberRole, MemberStatus};
 use kenger_types::{Extended, MemberId, Revision};
 use openraft::ServerState;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::clock::{ClusterClock, skew_warning};
+use super::diagnosis::{Diagnosis, Survey};
 use super::digest::OwnDigest;
+use super::directory_size::DirectorySize;
 use super::obstacle::Obstacles;
 use crate::config::StaticMember;
-use crate::env::{Disk, DiskIo};
-use crate::leader::{LeadTerm, LeaderCall, LeadershipChanges, Rounds};
+use crate::health::Monitor;
+use crate::leader::{LeadTerm, LeaderCall, LeadershipChanges, Proposer, Rounds, Standing};
 use crate::peer::{LocalIdentity, MemberReport, PeerAddress, Purpose, Request, Response, StateDifference};
 use crate::raft::StateHandle;
 use crate::raft_types::{MemberNode, Metrics};
-use crate::storage::RESERVE_FILE;
 use crate::trust::{Authorities, TrustReport};
-
-/// Another member may take this long to report its status.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Reports the status of members.
 pub(crate) struct StatusReporter {
@@ -46,27 +43,29 @@ pub(crate) struct StatusReporter {
     pub(crate) clock: Arc<ClusterClock>,
     /// The last measurement.
     pub(crate) disk: ArcSwapOption<DiskStatus>,
-    pub(crate) directory_bytes: Rounds<(), u64>,
+    pub(crate) directory_size: DirectorySize,
+    pub(crate) health: Arc<Monitor>,
+    pub(crate) commit_tests: Rounds<(), bool>,
 }
 
 impl StatusReporter {
-    /// Measures the data directory on one thread, however many clients ask for the status.
-    pub(crate) fn measure_directory(disk_io: DiskIo, directory: PathBuf) -> Rounds<(), u64> {
+    /// Has one test write in flight, however many clients ask for the problems.
+    pub(crate) fn test_commits(proposer: Arc<Proposer>) -> Rounds<(), bool> {
         Rounds::start(move |_| {
-            let disk_io = disk_io.clone();
-            let directory = directory.clone();
-            async move { Ok(disk_io.run(move |disk| bytes_in(disk, &directory)).await.unwrap_or_default()) }
+            let proposer = Arc::clone(&proposer);
+            async move { Ok(proposer.test_commit(None).await.is_ok()) }
         })
+    }
+
+    /// Another member may take this long to report its status.
+    fn report_timeout(&self) -> Duration {
+        self.leader.timing.stall_limit() / 2
     }
 
     /// Reports the status of this member.
     pub(crate) async fn report(&self) -> MemberReport {
-        let disk_bytes = self.disk_bytes().await;
+        let disk_bytes = self.directory_size.bytes().await;
         self.report_at(&self.leader.observer.metrics(), disk_bytes)
-    }
-
-    async fn disk_bytes(&self) -> u64 {
-        self.directory_bytes.next(()).await.unwrap_or_default()
     }
 
     fn report_at(&self, metrics: &Metrics, disk_bytes: u64) -> MemberReport {
@@ -110,7 +109,7 @@ impl StatusReporter {
         let Some(node) = metrics.membership_config.membership().get_node(&id.0) else { return };
         let (to, request) = (PeerAddress::of(id.0, node), Request::StateDiffers(difference));
         // If it does not arrive, the next comparison finds the difference again.
-        let _ = self.leader.peers.call(&to, Purpose::Client, &request, STATUS_TIMEOUT).await;
+        let _ = self.leader.peers.call(&to, Purpose::Client, &request, self.report_timeout()).await;
     }
 
     /// Returns the reports of the other members, or `None` for a member that does not answer.
@@ -121,10 +120,49 @@ impl StatusReporter {
         listed.into_keys().zip(reports.into_iter().map(Result::ok)).collect()
     }
 
+    /// Diagnoses the cluster by what its members report. Writes nothing.
+    pub(crate) async fn diagnose(&self) -> Diagnosis {
+        let survey = self.survey().await;
+        let commits = self.expects_commit(&survey);
+        survey.diagnose(commits)
+    }
+
+    /// Diagnoses the cluster by a write, without which a disk or link of an idle cluster can fail unnoticed.
+    pub(crate) async fn diagnose_by_commit(&self) -> Diagnosis {
+        let survey = self.survey().await;
+        let is_expected = self.expects_commit(&survey);
+        if survey.status.leader_id.is_none() || mutant::is(Mutant::StatusWithoutCommit) {
+            return survey.diagnose(is_expected);
+        }
+
+        let timing = &self.leader.timing;
+        let limit = if is_expected { timing.commit_timeout } else { timing.stall_limit() / 2 };
+        let commits = matches!(timeout(limit, self.commit_tests.next(())).await, Ok(Ok(true)));
+        let survey = if commits == is_expected { survey } else { self.survey().await };
+        survey.diagnose(commits)
+    }
+
+    fn expects_commit(&self, survey: &Survey) -> bool {
+        if mutant::is(Mutant::StatusWithoutCommit) {
+            return self.leader.observer.metrics().current_leader.is_some();
+        }
+        survey.expects_commit() && self.leader.observer.standing() != Standing::Stalled
+    }
+
+    async fn survey(&self) -> Survey {
+        let (status, view) = tokio::join!(self.cluster(), self.health.fresh_view(self.report_timeout()));
+        let listed = self.listed(&self.leader.observer.metrics());
+        let faults = listed.iter().filter(|(id, _)| status.is_silent(**id)).filter_map(|(id, listed)| {
+            let (address, purpose, _) = self.question(*id, listed);
+            Some((*id, self.leader.peers.fault_of(&address, purpose, view.timing.stall_limit())?))
+        });
+        Survey { faults: faults.collect(), status, view }
+    }
+
     /// Reports the status of all members. Those without an answer in time are `Unreachable`.
     pub(crate) async fn cluster(&self) -> Extended<ClusterStatus, ClusterDetails> {
         let listed = self.listed(&self.leader.observer.metrics());
-        let disk_bytes = self.disk_bytes().await;
+        let disk_bytes = self.directory_size.bytes().await;
         let mut reports = join_all(listed.iter().map(|(id, listed)| self.ask(*id, listed))).await;
         // There may have been an election meanwhile. The leader, the term and this member's role are read at
         // the same time, so that they agree.
@@ -239,6 +277,17 @@ impl StatusReporter {
         }
     }
 
+    fn question(&self, id: MemberId, listed: &Listed) -> (PeerAddress, Purpose, Request) {
+        // A member without a cluster may only probe. Then the report is missing, but not the reason.
+        match &listed.node {
+            Some(node) => (PeerAddress::of(id.0, node), Purpose::Client, Request::Status),
+            None => {
+                let address = PeerAddress { member: id, address: listed.peer.clone(), incarnation: None };
+                (address, Purpose::Probe, Request::Probe(self.members.clone()))
+            }
+        }
+    }
+
     /// Asks another member for its report.
     ///
     /// # Errors
@@ -247,15 +296,8 @@ impl StatusReporter {
         if id == self.identity.member() {
             return Err("this member does not ask itself".to_owned());
         }
-        // A member without a cluster may only probe. Then the report is missing, but not the reason.
-        let (address, purpose, request) = match &listed.node {
-            Some(node) => (PeerAddress::of(id.0, node), Purpose::Client, Request::Status),
-            None => {
-                let address = PeerAddress { member: id, address: listed.peer.clone(), incarnation: None };
-                (address, Purpose::Probe, Request::Probe(self.members.clone()))
-            }
-        };
-        match self.leader.peers.call(&address, purpose, &request, STATUS_TIMEOUT).await {
+        let (address, purpose, request) = self.question(id, listed);
+        match self.leader.peers.call(&address, purpose, &request, self.report_timeout()).await {
             Ok(Response::Status(report)) => Ok(*report),
             Ok(Response::Probe(answer)) if answer.initialized => {
                 Err("belongs to a cluster, and reports to its members only".to_owned())
@@ -312,18 +354,4 @@ fn member_status(
         version: report.map(|report| report.version),
         problem,
     }
-}
-
-/// Returns the bytes of all files under `directory`. A file that is deleted meanwhile does not count.
-fn bytes_in(disk: &dyn Disk, directory: &Path) -> io::Result<u64> {
-    let mut total = 0;
-    for name in disk.names(directory)?.into_iter().filter(|name| name != RESERVE_FILE) {
-        let path = directory.join(name);
-        total += if disk.is_directory(&path) {
-            bytes_in(disk, &path).unwrap_or_default()
-        } else {
-            disk.bytes(&path).unwrap_or_default()
-        };
-    }
-    Ok(total)
 }

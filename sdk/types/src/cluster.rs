@@ -102,6 +102,12 @@ pub struct ClusterDetails {
     /// For how long the leader has led, by its own report. Absent without one, and until all members are upgraded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_seconds: Option<u64>,
+    /// False if writes through the responding member are known to fail. Only `cluster/problems` tries one. Since release 0.7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commits: Option<bool>,
+    /// How many more voters may fail, whichever they are. Since release 0.7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_tolerance: Option<u64>,
 }
 
 impl ClusterStatus {
@@ -110,12 +116,14 @@ impl ClusterStatus {
         self.members.iter().any(|member| member.id == id && !member.is_reachable())
     }
 
-    /// Returns the reason why there is no leader or why it does not answer; `None` if a leader answers.
+    /// Returns the reason why the cluster cannot take writes; `None` if a leader and a majority answer.
     pub fn outage(&self) -> Option<Outage<'_>> {
-        if let Some(leader) = self.leader_id {
-            return self.is_silent(leader).then_some(Outage::SilentLeader(leader));
+        if let Some(leader) = self.leader_id.filter(|leader| self.is_silent(*leader)) {
+            return Some(Outage::SilentLeader(leader));
         }
-        if self.members.iter().any(|member| member.id == self.member_id && member.problem.is_some()) {
+        if self.leader_id.is_none()
+            && self.members.iter().any(|member| member.id == self.member_id && member.problem.is_some())
+        {
             return Some(Outage::WaitsForOperator);
         }
         let (reachable, silent): (Vec<_>, Vec<_>) =
@@ -125,6 +133,8 @@ impl ClusterStatus {
             Outage::NotStarted { all }
         } else if reachable.len() < all / 2 + 1 {
             Outage::NoQuorum { reachable: reachable.len(), all, silent }
+        } else if self.leader_id.is_some() {
+            return None;
         } else {
             Outage::Election
         })

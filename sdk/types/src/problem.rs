@@ -49,7 +49,7 @@ pub struct Problem {
 #[schemars(rename = "ProblemSubject")]
 #[non_exhaustive]
 pub enum Subject {
-    /// The cluster has no leader.
+    /// The cluster accepts no writes.
     Cluster,
     /// A member.
     Member,
@@ -135,8 +135,8 @@ impl ClusterStatus {
 
         let voters = || self.members.iter().filter(|member| member.voter);
         let is_at_risk = voters().filter(|member| member.is_reachable()).count() == voters().count() / 2 + 1;
-        let remedy = match self.leader_id {
-            // Replacing a member needs a leader.
+        let remedy = match self.leader_id.filter(|_| self.outage().is_none()) {
+            // Replacing a member needs a leader with a majority.
             None => reason::check_member(),
             Some(_) if is_at_risk && member.voter => reason::quorum_at_risk(reason::restart_member(id)),
             Some(_) => reason::restart_member(id),

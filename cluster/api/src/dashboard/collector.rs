@@ -112,7 +112,7 @@ impl Collector {
     async fn measure(&mut self) {
         let (member, has_viewers) = (self.api.member().clone(), self.api.latest_figures.has_viewers());
         // It reads the size of the data directory, and asks all members.
-        let cluster = OptionFuture::from(has_viewers.then(|| member.cluster_status_without_clocks()));
+        let cluster = OptionFuture::from(has_viewers.then(|| member.diagnose()));
         let reports = OptionFuture::from(has_viewers.then(|| member.own_reports(REPORT_TIMEOUT)));
         let gateways = async {
             if has_viewers {
@@ -124,7 +124,7 @@ impl Collector {
         let rollouts = OptionFuture::from(is_releasing.then(|| timeout(ANSWER_MAX, member.rollouts())));
         let (cluster, reports, gateways, rollouts) =
             tokio::join!(cluster, reports, timeout(ANSWER_MAX, gateways), rollouts);
-        self.figures.cluster = cluster.clone().map(Arc::new);
+        self.figures.cluster = cluster.as_ref().map(|diagnosis| Arc::new(diagnosis.status.clone()));
         if let Some(Ok(Ok(rollouts))) = rollouts {
             self.figures.rollouts = rollouts;
         }
@@ -134,8 +134,8 @@ impl Collector {
         if let Some(gateways) = &gateways {
             self.figures.gateways = Arc::new(gateways.clone());
         }
-        let sources = cluster.zip(reports).map(|(status, reports)| Sources {
-            status,
+        let sources = cluster.zip(reports).map(|(diagnosis, reports)| Sources {
+            diagnosis,
             reports,
             gateways: gateways.clone(),
         });

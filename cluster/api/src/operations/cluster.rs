@@ -27,7 +27,7 @@ pub(crate) async fn status(
 
 /// Works without a leader, because that is one of the problems.
 pub(crate) async fn problems(api: &Api, caller: &Authorized<role::Read>, (): ()) -> Result<ProblemList> {
-    let sources = Sources::ask(api.member()).await;
+    let sources = Sources::ask(api.member(), api.member().diagnose_by_commit()).await;
     let mut problems = sources.problems(api.member());
 
     let mut gateways = sources.gateways.unwrap_or_default();

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kenger_cluster::problems::ProblemRecord;
-use kenger_cluster::{Member, OwnReport, certificates};
-use kenger_types::cluster::ClusterStatus;
+use kenger_cluster::{Diagnosis, Member, OwnReport, certificates};
 use kenger_types::gateway::{Gateway, WithDiagnostics};
 use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason::code;
@@ -23,24 +22,21 @@ const GATEWAYS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a member has learned from the others.
 pub(crate) struct Sources {
-    pub(crate) status: ClusterStatus,
+    pub(crate) diagnosis: Diagnosis,
     pub(crate) reports: Vec<OwnReport>,
     /// `None` if no leader has responded.
     pub(crate) gateways: Option<Vec<WithDiagnostics<Gateway>>>,
 }
 
 impl Sources {
-    pub(crate) async fn ask(member: &Member) -> Self {
+    pub(crate) async fn ask(member: &Member, diagnosis: impl Future<Output = Diagnosis>) -> Self {
         let gateways = async {
             member.leadership().leader?;
             timeout(GATEWAYS_TIMEOUT, member.gateways()).await.ok()?.ok()
         };
-        let (status, reports, gateways) = tokio::join!(
-            member.cluster_status_without_clocks(),
-            member.own_reports(REPORT_TIMEOUT),
-            gateways
-        );
-        Self { status, reports, gateways }
+        let (diagnosis, reports, gateways) =
+            tokio::join!(diagnosis, member.own_reports(REPORT_TIMEOUT), gateways);
+        Self { diagnosis, reports, gateways }
     }
 
     /// Returns all current problems, sorted.
@@ -49,7 +45,7 @@ impl Sources {
         let now = member.cluster_time();
         let gateways = self.gateways.as_deref().unwrap_or_default();
 
-        let mut found = self.status.problems();
+        let mut found = self.diagnosis.problems.clone();
         found.extend(member.clock_problems());
         for report in &self.reports {
             found.extend(rules::of_api_certificate(report, now));

@@ -36,7 +36,7 @@ pub async fn watch_problems(api: Api) {
         let delay = subscription(&state).map_or(DELAY_DEFAULT_SECONDS, |webhook| webhook.delay_seconds);
         let delay = Duration::from_secs(delay.into());
 
-        let sources = Sources::ask(member).await;
+        let sources = Sources::ask(member, member.diagnose()).await;
         let problems = sources.problems(member);
         if !leads || state.schema() < Schema::V5 {
             tracker = Tracker::default();

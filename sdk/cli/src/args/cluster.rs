@@ -9,7 +9,7 @@ use super::Stale;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show the leader, the state of each member, and all current problems; exits with code 69 if there is no leader
+    /// Show the leader, the state of each member, and all current problems; exits with code 69 unless a test write is committed
     #[command(after_help = "Example: kengerctl cluster status -o wide")]
     Status,
     /// Make the gateways of an earlier cluster follow this one

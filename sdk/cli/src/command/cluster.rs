@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kenger_sdk::{Answer, Client, Consistency, Error};
 use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberStatus};
-use kenger_types::problem::{ProblemList, Subject};
+use kenger_types::problem::{Problem, ProblemList, Subject};
 use kenger_types::{Extended, MemberId};
 use tokio::time::{Instant, timeout_at};
 
@@ -15,8 +15,9 @@ use crate::confirm::confirm;
 use crate::error::CommandError;
 use crate::output::{Output, Table, age, bytes};
 
-/// The time that other members have to name a leader after the first one could not.
-const BETTER_WITHIN: Duration = Duration::from_secs(1);
+/// The time that other members have to report a working cluster after the first one could not. A distant one needs several
+/// round trips for its connection, and waits for silent members itself.
+const BETTER_WITHIN: Duration = Duration::from_secs(3);
 
 type Status = Extended<ClusterStatus, ClusterDetails>;
 
@@ -43,7 +44,7 @@ pub(super) async fn run(
     }
 }
 
-/// Asks all members at once, because some may hang. Prefers a member that knows the leader: one without a cluster, or behind
+/// Asks all members at once, because some may hang. Prefers a member that commits writes: one without a cluster, or behind
 /// a cut cable, knows less than the others.
 async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
     let ask = |endpoint| client.cluster_details_of(endpoint);
@@ -56,12 +57,14 @@ async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
             Some(deadline) => timeout_at(deadline, next).await.ok().flatten(),
         };
         match answer {
-            Some(Ok(answer)) if answer.data.leader_id.is_some() => return Ok(answer),
+            Some(Ok(answer)) if commits(&answer.data) => return Ok(answer),
             Some(Err(Error::Unavailable { failures: more })) => {
                 failures.extend(more);
                 continue;
             }
-            Some(Ok(answer)) => best = Some(answer),
+            Some(Ok(answer)) => {
+                best = best.into_iter().chain([answer]).max_by_key(|answer| reachable(&answer.data))
+            }
             Some(Err(error)) => refused = Some(error),
             None => return best.ok_or_else(|| refused.unwrap_or(Error::Unavailable { failures })),
         }
@@ -70,15 +73,45 @@ async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
 }
 
 async fn status(client: &Client, output: Output) -> Result<(), CommandError> {
-    let Answer { data: status, endpoint, .. } = best_status(client).await?;
-    let problems = client.cluster_problems_of(&endpoint).await.unwrap_or_else(|error| {
-        output.remark(&format!("only the problems of members are listed: {error}"));
-        status.problems().into()
-    });
+    let mut asked = best_status(client).await?;
+    let mut problems = problems_of(client, &asked, output).await;
 
-    let status = Extended { inner: status, extension: problems };
+    // The test write has revealed a fault or outlasted an election, or the member has just failed. Another may know better.
+    if !problems.as_ref().is_ok_and(|list| outage(list).is_none() == commits(&asked.data)) {
+        asked = best_status(client).await?;
+        problems = problems_of(client, &asked, output).await;
+    }
+
+    let mut status = Extended { inner: asked.data, extension: problems? };
+    if let Some(commits) = &mut status.inner.extension.commits {
+        *commits = outage(&status.extension).is_none();
+    }
     output.answer(&status, || text(&status, output.is_wide()) + &problems_text(&status.extension))?;
-    status.outage_problem().map_or(Ok(()), |outage| Err(CommandError::Unavailable(outage.to_string())))
+    outage(&status.extension).map_or(Ok(()), |outage| Err(CommandError::Unavailable(outage.to_string())))
+}
+
+/// Since release 0.7, a member reports an outage unless it can commit a test write.
+async fn problems_of(client: &Client, asked: &Answer<Status>, output: Output) -> Result<ProblemList, Error> {
+    let listed = client.cluster_problems_of(&asked.endpoint).await;
+    let status = &asked.data;
+    match listed {
+        listed if status.extension.commits.is_some() => listed,
+        // Earlier releases trust a leader without a majority.
+        Ok(list) if outage(&list).is_none() && !commits(status) => Ok(status.problems().into()),
+        Ok(list) => Ok(list),
+        Err(error) => {
+            output.remark(&format!("only the problems of members are listed: {error}"));
+            Ok(status.problems().into())
+        }
+    }
+}
+
+fn commits(status: &Status) -> bool {
+    status.extension.commits.unwrap_or_else(|| status.outage().is_none())
+}
+
+fn outage(list: &ProblemList) -> Option<&Problem> {
+    list.problems.iter().find(|problem| problem.subject == Subject::Cluster)
 }
 
 /// Omits an outage, which is the command's error.
@@ -97,7 +130,7 @@ fn text(status: &Status, wide: bool) -> String {
             None => format!("member {id}"),
         },
     };
-    let reachable = status.members.iter().filter(|member| member.is_reachable()).count();
+    let reachable = reachable(status);
     let replaces = match status.replaces.as_slice() {
         [] => String::new(),
         clusters => {
@@ -107,11 +140,12 @@ fn text(status: &Status, wide: bool) -> String {
     };
     let text = format!(
         "cluster   {cluster}\n{replaces}leader    {leader}\nterm      {} (each election adds a random number)\n\
-         revision  {}\n{}members   {reachable} of {} reachable\n\n",
+         revision  {}\n{}members   {reachable} of {} reachable\n{}\n",
         status.term,
         status.revision,
         checksum(status),
-        status.members.len()
+        status.members.len(),
+        tolerance(status)
     );
     let mut titles = vec![">ID", "ROLE", "API", ">REVISION", ">LAG", ">UPTIME", "VERSION"];
     if wide {
@@ -122,6 +156,20 @@ fn text(status: &Status, wide: bool) -> String {
         table.row(row(member, status.member_id));
     }
     text + &table.render()
+}
+
+fn reachable(status: &Status) -> usize {
+    status.members.iter().filter(|member| member.is_reachable()).count()
+}
+
+/// Returns a line that says how many more voters may fail.
+fn tolerance(status: &Status) -> String {
+    let voters = status.members.iter().filter(|member| member.voter).count();
+    match status.extension.failure_tolerance.filter(|_| commits(status)) {
+        None => String::new(),
+        Some(0) => format!("may fail  none of {voters}\n"),
+        Some(count) => format!("may fail  {count} of {voters}\n"),
+    }
 }
 
 /// Returns a line with the last checksum of the state, and how many members have it. A member that has just started has an

@@ -15,7 +15,7 @@ use super::call::{Call, Repeat, decode};
 use super::{Answer, Client};
 use crate::{Endpoint, Error};
 
-/// The time that a member takes for one step, because it waits until a majority has stored the change.
+/// The time that a member takes for one step or a test write, because it waits until a majority has stored the change.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
 impl Client {
@@ -53,7 +53,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]. Members before release 0.5 respond with `path_not_found`; [`ClusterStatus::problems`] has a part.
     pub async fn cluster_problems(&self) -> Result<ProblemList, Error> {
-        Ok(self.call(&Call::get(path::CLUSTER_PROBLEMS)).await?.data)
+        Ok(self.call(&Call::get(path::CLUSTER_PROBLEMS).wait(STEP_MAX)).await?.data)
     }
 
     /// As [`Client::cluster_problems`], as seen by the member at `endpoint`.
@@ -61,7 +61,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]. Only this member is asked.
     pub async fn cluster_problems_of(&self, endpoint: &Endpoint) -> Result<ProblemList, Error> {
-        let raw = self.send_to(endpoint, &Call::get(path::CLUSTER_PROBLEMS)).await?;
+        let raw = self.send_to(endpoint, &Call::get(path::CLUSTER_PROBLEMS).wait(STEP_MAX)).await?;
         Ok(decode(endpoint.clone(), &raw)?.data)
     }
 

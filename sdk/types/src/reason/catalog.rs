@@ -440,6 +440,69 @@ reasons! {
     quorum_at_risk(remedy: Reason)
         "{remedy}; if one more member fails, nothing can be changed any more",
         "{remedy}；再有一个成员出现故障，就无法做任何更改";
+    not_committing(member: Number)
+        "writes through member {member} are not committed, although a majority is running",
+        "多数成员正在运行，但经由成员 {member} 的写入无法提交";
+    repair_members()
+        "repair the disks and links that the other problems name; if there are none, run `kenger doctor` on each member's \
+         machine; until then, gateways keep serving, and reads with `--stale` work",
+        "请修复其他问题中指出的磁盘和链路；如果没有其他问题，请在每个成员的机器上运行 `kenger doctor`；\
+         在此之前网关继续转发请求，也可以用 `--stale` 读取";
+    regain_quorum()
+        "bring back the missing members as their problems say; until then, gateways keep serving, and only reads with \
+         `--stale` work; if they are permanently lost, stop the surviving members and run `kenger recover` on one of them",
+        "请按各成员的问题提示恢复缺少的成员；在此之前网关继续转发请求，但只能用 `--stale` 读取；\
+         如果它们已永久丢失，请停止幸存的成员，并在其中一个上运行 `kenger recover`";
+    change_blocked(old: Text, new: Text)
+        "a change of the membership is pending, and needs a majority of both the old voters ({old}) and the new ones ({new})",
+        "成员变更尚未完成，它同时需要旧投票成员（{old}）和新投票成员（{new}）的多数";
+    change_unfinished(member: Number)
+        "the change of the membership that concerns member {member} is not finished",
+        "涉及成员 {member} 的成员变更尚未完成";
+    finish_change(command: Text)
+        "unless the change is still running, finish it with `kengerctl member {command}`",
+        "如果该变更已不在进行，请用 `kengerctl member {command}` 完成它";
+    start_member(peer: Text)
+        "if it is stopped, start it with its data directory; if it is running, make it reachable at {peer}",
+        "如果它已停止，请用原有的数据目录启动它；如果它正在运行，请确保能通过 {peer} 访问它";
+    wake_member(peer: Text)
+        "check that its machine is up, that its process is not frozen, and that no firewall blocks {peer}",
+        "请确认它的机器正在运行、进程没有卡死，且没有防火墙阻断 {peer}";
+    free_address(peer: Text)
+        "another program responds at {peer}: stop that program, or change the member's address in its settings; then start \
+         the member",
+        "{peer} 上响应的是其他程序：请停止该程序，或在成员的设置中更改其地址，然后启动该成员";
+    share_secret(member: Number)
+        "it is running with another peer secret than member {member}: give both the cluster's `peer_secret`, and restart the \
+         one that you have changed",
+        "它正在运行，但 peer secret 与成员 {member} 的不同：请为两者设置集群的 `peer_secret`，并重启被修改的成员";
+    restore_identity(member: Number, peer: Text)
+        "restart the process at {peer} with the id and the data directory of member {member}",
+        "请用成员 {member} 的 id 和数据目录重启 {peer} 上的进程";
+    or_replace_member(remedy: Reason, member: Number)
+        "{remedy}; if its data is lost, start it with an empty directory and run `kengerctl member replace {member}`",
+        "{remedy}；如果它的数据已丢失，请用空目录启动它，再运行 `kengerctl member replace {member}`";
+    disk_stalled(member: Number, seconds: Number)
+        "the disk of member {member} hangs: a write to the log has been waiting for {seconds} s",
+        "成员 {member} 的磁盘没有响应：日志写入已等待 {seconds} 秒";
+    repair_disk()
+        "check the disk and the kernel log of its machine; the member continues when the disk does, or after a reboot",
+        "请检查该机器的磁盘和内核日志；磁盘恢复或机器重启后，成员会继续工作";
+    inbound_link_failing(member: Number, others: Text, cause: Reason)
+        "member {member} is running, but connections to it from member {others} fail: {cause}",
+        "成员 {member} 正在运行，但从成员 {others} 到它的连接失败：{cause}";
+    outbound_link_failing(member: Number, others: Text, cause: Reason)
+        "member {member} is running, but its connections to member {others} fail: {cause}",
+        "成员 {member} 正在运行，但它到成员 {others} 的连接失败：{cause}";
+    link_only_open() "only those that are already open work", "只有已建立的连接可用";
+    link_closed() "they are refused", "连接被拒绝";
+    link_silent() "they time out", "连接超时";
+    link_stalled() "the data that is sent does not arrive", "发出的数据没有到达";
+    link_foreign() "another process responds at the address", "该地址上响应的是其他进程";
+    link_other_secret() "the peer secrets differ", "peer secret 不一致";
+    repair_link(peers: Text)
+        "check the firewalls and the MTU on the way to {peers}, and that `listen_peer` there matches that address",
+        "请检查通往 {peers} 的防火墙和 MTU，并确认对方的 `listen_peer` 与该地址一致";
     member_waits(member: Number) "member {member} waits for an operator", "成员 {member} 正在等待人工处理";
     member_warning(member: Number, warning: Text)
         "member {member} warns: {warning}",
