@@ -49,6 +49,13 @@ impl Progress {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn count_write(&self) {
+        let mut state = self.lock();
+        if state.gets_receipts {
+            state.window.count_write(Instant::now());
+        }
+    }
+
     pub(super) fn count_arrival(&self) {
         let mut state = self.lock();
         state.has_received = true;
@@ -81,6 +88,10 @@ impl Progress {
         loop {
             sleep(SILENCE_CHECK).await;
             let mut state = self.lock();
+            // The first ping measures the round trip, which is best done before there is work.
+            if !state.gets_receipts {
+                self.ping_due.notify_one();
+            }
             if std::mem::take(&mut state.has_received) || state.unanswered == 0 {
                 continue;
             }
@@ -180,7 +191,7 @@ impl PacedWriter<'_> {
 
         let mut state = self.progress.lock();
         state.gets_receipts = true;
-        state.window.count_ping(Instant::now());
+        state.window.count_ping();
         Ok(())
     }
 
@@ -190,6 +201,7 @@ impl PacedWriter<'_> {
     }
 
     async fn flush(&mut self) -> io::Result<()> {
+        self.progress.count_write();
         SinkExt::<Bytes>::flush(&mut self.writer).await
     }
 }
