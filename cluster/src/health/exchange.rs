@@ -63,7 +63,7 @@ impl Monitor {
     }
 
     /// An attempt counts only while the open connections work, and a single one may fail by chance.
-    async fn test_new_connection(&self, other: &PeerAddress) {
+    pub(super) async fn test_new_connection(&self, other: &PeerAddress) {
         let is_linked = || self.leader.peers.fault(other, self.leader.timing.stall_limit()).is_none();
         let fails = || async {
             is_linked()

@@ -112,6 +112,13 @@ impl View {
         candidates
     }
 
+    /// Returns the voters that `leader` has trouble with, and that all of `rivals` claim to serve.
+    pub(crate) fn disputed(&self, leader: MemberId, rivals: &Members) -> Members {
+        let mut disputed = &self.voters() - &self.linked_with(leader, |fault| fault != LinkFault::Untested);
+        disputed.retain(|member| rivals.iter().all(|rival| self.served_by(*rival).contains(member)));
+        disputed
+    }
+
     /// Returns few of `members` that explain all faults between them that `count`, the one with the most faults first.
     pub(crate) fn culprits(&self, members: &Members, counts: impl Fn(LinkFault) -> bool) -> Vec<MemberId> {
         let mut rest = members.clone();

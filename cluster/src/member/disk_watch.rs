@@ -77,7 +77,11 @@ async fn hand_over(parts: &Arc<Parts>, own: &DiskStatus) {
     if !own.is_slow() || parts.leader.observer.lead().is_none() {
         return;
     }
-    let voters = parts.reporter.voters();
+    // Leadership would come back from a member with worse links.
+    let view = parts.health.view();
+    let mut voters = view.voters();
+    voters.retain(|voter| view.better_than(*voter).is_empty());
+
     let reports = parts.reporter.others().await.into_iter().filter(|(id, _)| voters.contains(id));
     let Some(next) = much_faster(own, reports) else { return };
     tracing::warn!("member {next} has a much faster disk: transferring leadership to it");

@@ -11,9 +11,12 @@ use kenger_types::MemberId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::parts::Parts;
-use crate::health::{MUCH_SLOWER, Rehearsal, View};
+use crate::health::{MUCH_SLOWER, Members, Rehearsal, View};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Maximum number of members that rehearse concurrently.
+const CANDIDATES_MAX: usize = 2;
 
 // The following are multiples of `Timing::stall_limit`.
 
@@ -23,6 +26,8 @@ const PATIENCE: u32 = 2;
 const PATIENCE_AFTER_YIELD: u32 = 10;
 /// The pause after a rehearsal doubles up to this, because it adds load to a cluster that is already slow.
 const PAUSE_MAX: u32 = 8;
+/// If the leader would be allowed longer than this, the others are slow too, and its rehearsal would only add load.
+const OWN_REHEARSAL_MAX: u32 = 2;
 /// The others have this long to begin an election.
 const MUTED_MAX: u32 = 4;
 
@@ -73,16 +78,19 @@ async fn wait_for_doubt(parts: &Parts) {
 
 /// Returns a member that has just shown that it would do better.
 async fn find_successor(parts: &Parts) -> Option<MemberId> {
-    let Parts { health, config, leader, .. } = parts;
+    let Parts { health, config, .. } = parts;
     let stall_limit = config.timing.stall_limit();
     let rehearsal = Rehearsal(health);
     let view = health.view();
     let better = view.better_than(config.id);
     let candidates = if better.is_empty() { view.candidates(config.id) } else { better };
+    let candidates = candidates.into_iter().take(CANDIDATES_MAX).collect();
+    // Any majority is better than none.
+    let is_urgent = !view.is_majority(&view.served_by(config.id));
+    let disputed = if is_urgent { Members::new() } else { view.disputed(config.id, &candidates) };
 
-    let started = leader.env.now();
-    let fastest = rehearsal.fastest_of(&candidates).await?;
-    let much_longer = (started.elapsed() * MUCH_SLOWER).max(stall_limit / 2);
+    let (fastest, took) = rehearsal.fastest_of(&candidates, disputed).await?;
+    let much_longer = took.saturating_mul(MUCH_SLOWER).max(stall_limit / 2);
 
     // The rehearsal has put the others' disks and links to work, which may have changed their vitals.
     let is_outranked = async {
@@ -97,6 +105,7 @@ async fn find_successor(parts: &Parts) -> Option<MemberId> {
     // This member makes progress, but perhaps far too little. Under overload, that may be true of whoever leads.
     let is_much_slower = do_commits_stall(parts)
         && !has_anyone_yielded(&view)
+        && much_longer <= OWN_REHEARSAL_MAX * stall_limit
         && timeout(much_longer, rehearsal.run()).await.is_err();
     is_much_slower.then_some(fastest)
 }

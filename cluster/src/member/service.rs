@@ -74,7 +74,7 @@ impl Service for PeerSession {
                 Response::LastHeard(heard.map(|heard| heard.into_iter().collect()))
             }),
             // A stopping leader asks for the status before it transfers leadership to this member.
-            Request::Status | Request::Rehearse if parts.stopping().is_cancelled() => {
+            Request::Status | Request::Rehearse(_) if parts.stopping().is_cancelled() => {
                 answer(async { Response::Refused("the member is stopping".to_owned()) })
             }
             Request::Status => {
@@ -100,8 +100,14 @@ impl Service for PeerSession {
                 parts.health.record(from, *vitals);
                 answer(async move { Response::Vitals(parts.health.vitals()) })
             }
-            Request::Rehearse => answer(async move { done_in_time(Rehearsal(&parts.health).run().await) }),
-            Request::Sync(_) => answer(async move { done_in_time(Rehearsal(&parts.health).sync().await) }),
+            Request::Rehearse(disputed) => answer(async move {
+                or_too_slow(
+                    Rehearsal(&parts.health).run_as_candidate(&disputed).await.map(Response::Rehearsed),
+                )
+            }),
+            Request::Sync(_) => answer(async move {
+                or_too_slow(Rehearsal(&parts.health).sync().await.then_some(Response::Noted))
+            }),
             Request::TlsReport => answer(async move { parts.tls_reporter.respond() }),
             Request::Clock => answer(async move { parts.reporter.clock.respond() }),
             Request::ChangeMembers(change, actor) => {
@@ -115,8 +121,8 @@ fn answer(work: impl Future<Output = Response> + Send + 'static) -> BoxAnswer {
     Box::pin(work)
 }
 
-fn done_in_time(is_done: bool) -> Response {
-    if is_done { Response::Noted } else { Response::Refused("not done in time".to_owned()) }
+fn or_too_slow(response: Option<Response>) -> Response {
+    response.unwrap_or_else(|| Response::Refused("not done in time".to_owned()))
 }
 
 fn or_refused<T, E: std::fmt::Display>(

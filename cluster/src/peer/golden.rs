@@ -77,7 +77,7 @@ fn requests() -> Vec<Request> {
         Request::Clock,
         Request::Ping(Bytes::from_static(b"padding")),
         Request::Vitals(vitals()),
-        Request::Rehearse,
+        Request::Rehearse([MemberId(3)].into()),
         Request::Sync(Bytes::from_static(b"padding")),
     ]
 }
@@ -169,6 +169,7 @@ fn responses() -> Vec<Response> {
         Response::Clock { own_ms: 1_700_000_000_123, cluster_ms: Some(1_700_000_060_123) },
         Response::Receipt { bytes: 1 << 20, echo: Bytes::from_static(b"padding") },
         Response::Vitals(vitals()),
+        Response::Rehearsed(Duration::from_millis(12)),
     ]
 }
 

@@ -1,5 +1,8 @@
 //! The requests between members and their answers. Variants and fields are only added at the end.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use bytes::Bytes;
 use kenger_state::{Actor, Command, Schema, since};
 use kenger_types::api::NodeAddress;
@@ -70,8 +73,8 @@ pub(crate) enum Request {
     Ping(Bytes),
     /// Brings the sender's vitals, and asks for the receiver's.
     Vitals(Box<Vitals>),
-    /// Asks the receiver to show that it could commit an entry, see [`crate::health::Rehearsal`].
-    Rehearse,
+    /// Asks the receiver to show that it could commit an entry, and reach these members; see [`crate::health::Rehearsal`].
+    Rehearse(BTreeSet<MemberId>),
     /// Asks the receiver to sync its log. The bytes stand for an entry, and are discarded.
     Sync(Bytes),
 }
@@ -108,7 +111,7 @@ impl Request {
             Request::Clock => "clock",
             Request::Ping(_) => "ping",
             Request::Vitals(_) => "vitals",
-            Request::Rehearse => "rehearse",
+            Request::Rehearse(_) => "rehearse",
             Request::Sync(_) => "sync",
         }
     }
@@ -123,7 +126,7 @@ impl Request {
             | Request::StateDiffers(_) => Schema::V2,
             Request::TlsReport => Schema::V4,
             Request::Clock => Schema::V5,
-            Request::Ping(_) | Request::Vitals(_) | Request::Rehearse | Request::Sync(_) => Schema::V7,
+            Request::Ping(_) | Request::Vitals(_) | Request::Rehearse(_) | Request::Sync(_) => Schema::V7,
             _ => Schema::V1,
         }
     }
@@ -138,7 +141,7 @@ impl Request {
             | Request::PreVote(_)
             | Request::TransferLeader(_)
             | Request::Vitals(_)
-            | Request::Rehearse => {
+            | Request::Rehearse(_) => {
                 matches!(purpose, Purpose::Control)
             }
             Request::SnapshotBegin(_)
@@ -190,7 +193,7 @@ pub(crate) enum Response {
     LastHeard(Result<Vec<(NodeId, u64)>, ReadError>),
     /// To [`Request::Status`].
     Status(Box<MemberReport>),
-    /// To [`Request::Position`], [`Request::StateDiffers`], [`Request::Rehearse`] and [`Request::Sync`].
+    /// To [`Request::Position`], [`Request::StateDiffers`] and [`Request::Sync`].
     Noted,
     /// To [`Request::ChangeMembers`].
     MembersChanged(Result<MemberProgress, MembershipError>),
@@ -207,6 +210,8 @@ pub(crate) enum Response {
     Receipt { bytes: u64, echo: Bytes },
     /// To [`Request::Vitals`].
     Vitals(Box<Vitals>),
+    /// To [`Request::Rehearse`]: how long the commit took.
+    Rehearsed(Duration),
 }
 
 impl Response {
@@ -218,7 +223,7 @@ impl Response {
             }
             Response::TlsReport(_) => Schema::V4,
             Response::Clock { .. } => Schema::V5,
-            Response::Receipt { .. } | Response::Vitals(_) => Schema::V7,
+            Response::Receipt { .. } | Response::Vitals(_) | Response::Rehearsed(_) => Schema::V7,
             _ => Schema::V1,
         }
     }
@@ -245,6 +250,7 @@ impl Response {
             Response::Clock { .. } => "clock",
             Response::Receipt { .. } => "receipt",
             Response::Vitals(_) => "vitals",
+            Response::Rehearsed(_) => "rehearsed",
         }
     }
 }

@@ -146,6 +146,11 @@ impl Peers {
         self.link(to, purpose).open();
     }
 
+    /// Returns true if full-sized packets pass to a member and back. If not, the link has a [fault](Self::fault) afterwards.
+    pub(crate) async fn test_link(&self, to: &PeerAddress, limit: Duration) -> bool {
+        self.call(to, Purpose::Snapshot, &Request::Ping(Bytes::from_static(&PADDING)), limit).await.is_ok()
+    }
+
     /// Starts to open the [`STANDING`] connections that are missing.
     pub(crate) fn keep_connected(&self, to: &PeerAddress) {
         for purpose in STANDING {
