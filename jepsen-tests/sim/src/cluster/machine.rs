@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::disk::ModelDisk;
+use super::links::Links;
 use super::net::{API_PORT, Connector, PEER_PORT, SimListener, host};
 
 /// The Unix time in milliseconds at which all wall clocks start.
@@ -42,6 +43,7 @@ struct Inner {
     id: u64,
     settings: Settings,
     disk: ModelDisk,
+    links: Links,
     simulated_ms: Arc<AtomicU64>,
     /// The error of this machine's wall clock.
     wall_offset_ms: AtomicI64,
@@ -60,11 +62,13 @@ impl Machine {
         settings: &Settings,
         rng: &mut fastrand::Rng,
         simulated_ms: &Arc<AtomicU64>,
+        links: Links,
     ) -> Self {
         Self(Arc::new(Inner {
             id,
             settings: settings.clone(),
             disk: ModelDisk::new(rng.fork()),
+            links,
             simulated_ms: Arc::clone(simulated_ms),
             wall_offset_ms: AtomicI64::new(0),
             seed: rng.u64(..),
@@ -81,6 +85,11 @@ impl Machine {
 
     pub(crate) fn disk(&self) -> &ModelDisk {
         &self.0.disk
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_uplink(&self, uplink: super::links::Uplink) {
+        self.0.links.set(self.0.id, uplink);
     }
 
     pub(crate) fn step_wall_clock(&self, ms: i64) {
@@ -142,7 +151,8 @@ impl Machine {
         let start = self.0.starts.fetch_add(1, Ordering::Relaxed);
         let entropy =
             SeededEntropy(Mutex::new(fastrand::Rng::with_seed(self.0.seed ^ start.rotate_left(40))));
-        Env::new(Arc::new(Connector), Arc::new(SimWallClock(self.clone())), Arc::new(entropy))
+        let connector = Connector { member: self.0.id, links: self.0.links.clone() };
+        Env::new(Arc::new(connector), Arc::new(SimWallClock(self.clone())), Arc::new(entropy))
             .with_disk(self.0.disk.session(), Workers::Inline)
             .without_tls()
     }

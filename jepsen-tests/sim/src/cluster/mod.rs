@@ -1,6 +1,7 @@
 //! A simulated cluster: turmoil's hosts and links, with a [`Machine`] for each member.
 
 mod disk;
+mod links;
 mod machine;
 mod net;
 #[cfg(test)]
@@ -123,8 +124,9 @@ where
         .enable_random_order()
         .build();
     let simulated_ms = Arc::new(AtomicU64::new(0));
+    let links = links::Links::default();
     let machines: Vec<_> = (1..=settings.members + settings.spares)
-        .map(|id| Machine::new(id, settings, &mut rng, &simulated_ms))
+        .map(|id| Machine::new(id, settings, &mut rng, &simulated_ms, links.clone()))
         .collect();
     for machine in &machines {
         let machine = machine.clone();

@@ -16,6 +16,8 @@ use kenger_cluster::env::{BoxStream, Listener, Network};
 use tokio::task::JoinHandle;
 use turmoil::net::{TcpListener, TcpStream};
 
+use super::links::Links;
+
 pub(crate) const PEER_PORT: u16 = 5001;
 pub(crate) const API_PORT: u16 = 5000;
 
@@ -24,14 +26,17 @@ pub(crate) fn host(member: u64) -> String {
 }
 
 /// Opens connections between members.
-pub(crate) struct Connector;
+pub(crate) struct Connector {
+    pub(super) member: u64,
+    pub(super) links: Links,
+}
 
 impl Network for Connector {
     fn connect<'a>(
         &'a self,
         address: &'a str,
     ) -> Pin<Box<dyn Future<Output = io::Result<BoxStream>> + Send + 'a>> {
-        Box::pin(async move { Ok(Box::new(TcpStream::connect(address).await?) as BoxStream) })
+        Box::pin(self.links.connect(host(self.member), address))
     }
 }
 

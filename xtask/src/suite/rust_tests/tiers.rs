@@ -31,6 +31,8 @@ const ALL: &[&str] = &[
     "jepsen-tests::process read_storms::heartbeats_",
     "kenger-judge::rollouts goals::a_good_version_",
     "kenger-judge::rollouts goals::users_with_",
+    "kenger-sim cluster::tests::half_working::a_follower_",
+    "kenger-sim cluster::tests::half_working::leadership_stays_",
     "kenger-sim cluster::tests::latency::",
     "kenger-state::memory ",
     "kenger-state::properties later_commands_",

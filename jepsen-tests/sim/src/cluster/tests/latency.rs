@@ -35,7 +35,7 @@ async fn on_each(members: &[u64], work: impl AsyncFn(u64) + Copy + 'static) {
     tasks.join_all().await;
 }
 
-fn set_rtt(cluster: &Cluster, rtt_ms: u64) {
+pub(super) fn set_rtt(cluster: &Cluster, rtt_ms: u64) {
     for a in cluster.members() {
         for b in 1..a {
             cluster
@@ -44,24 +44,24 @@ fn set_rtt(cluster: &Cluster, rtt_ms: u64) {
     }
 }
 
-fn set_fsync(cluster: &Cluster, members: &[u64], fsync_ms: u64) {
+pub(super) fn set_fsync(cluster: &Cluster, members: &[u64], fsync_ms: u64) {
     for id in members {
         cluster.machine(*id).disk().set_sync_time(fsync_ms..=fsync_ms);
     }
 }
 
-fn all_but(cluster: &Cluster, excluded: u64) -> Vec<u64> {
+pub(super) fn all_but(cluster: &Cluster, excluded: u64) -> Vec<u64> {
     cluster.members().into_iter().filter(|id| *id != excluded).collect()
 }
 
 /// Returns the leader and its term, as member `id` knows them.
-async fn leader_at(id: u64) -> (u64, u64) {
+pub(super) async fn leader_at(id: u64) -> (u64, u64) {
     let known = async || api(id).status().await.and_then(|status| Some((status.leader_id?.0, status.term)));
     eventually_some("a leader", LIMIT, known).await
 }
 
 /// Waits until `members` serve linearizable reads, which takes a leader that has committed an entry of its term.
-async fn assert_elected(what: &'static str, members: &[u64], within: Duration) {
+pub(super) async fn assert_elected(what: &'static str, members: &[u64], within: Duration) {
     let started = Instant::now();
     on_each(members, async move |id| eventually(what, LIMIT, async || api(id).nodes().await.is_some()).await)
         .await;
@@ -71,7 +71,7 @@ async fn assert_elected(what: &'static str, members: &[u64], within: Duration) {
 }
 
 /// Checks that every request succeeds on every member, with and without concurrent writes, and that the term stays.
-async fn assert_stable(members: &[u64]) {
+pub(super) async fn assert_stable(members: &[u64]) {
     let before = leader_at(members[0]).await;
     let use_member = async |id: u64| {
         let api = api(id);

@@ -1,0 +1,112 @@
+//! Links that half work, which turmoil does not have: a firewall, an MTU black hole, and a slow link with a long queue.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use kenger_cluster::env::BoxStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
+use turmoil::net::TcpStream;
+
+use super::lock;
+
+const PACKET_MAX_BYTES: usize = 1_400;
+const RETRANSMISSION_INTERVAL: Duration = Duration::from_millis(200);
+const SEGMENT_BYTES: usize = 4 << 10;
+
+/// The faults of a member's links with all other members.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Uplink {
+    pub(crate) drops_new_connections: bool,
+    pub(crate) drops_large_sent: bool,
+    pub(crate) drops_large_received: bool,
+    /// For each direction, shared by all connections.
+    pub(crate) bytes_per_second: Option<u32>,
+}
+
+/// Clones are the same links. Only members that had an [`Uplink`] when a connection was opened can fail on it.
+#[derive(Clone, Default)]
+pub(crate) struct Links(Arc<Mutex<BTreeMap<String, Host>>>);
+
+#[derive(Default)]
+struct Host {
+    uplink: Uplink,
+    /// The simulated times at which the queues for sending and for receiving are empty.
+    busy_until: [Duration; 2],
+}
+
+impl Links {
+    #[cfg(test)]
+    pub(crate) fn set(&self, member: u64, uplink: Uplink) {
+        lock(&self.0).entry(super::host(member)).or_default().uplink = uplink;
+    }
+
+    fn uplink(&self, host: &str) -> Uplink {
+        lock(&self.0).get(host).map(|host| host.uplink).unwrap_or_default()
+    }
+
+    pub(super) async fn connect(&self, from: String, address: &str) -> io::Result<BoxStream> {
+        let to = address.split(':').next().unwrap_or_default().to_owned();
+        while self.uplink(&to).drops_new_connections {
+            sleep(RETRANSMISSION_INTERVAL).await;
+        }
+        let stream = TcpStream::connect(address).await?;
+        if [&from, &to].iter().all(|host| !lock(&self.0).contains_key(*host)) {
+            return Ok(Box::new(stream));
+        }
+
+        let (caller, near) = tokio::io::duplex(16 * SEGMENT_BYTES);
+        let (near_reader, near_writer) = tokio::io::split(near);
+        let (far_reader, far_writer) = stream.into_split();
+        tokio::spawn(self.clone().carry([from.clone(), to.clone()], near_reader, far_writer));
+        tokio::spawn(self.clone().carry([to, from], far_reader, near_writer));
+        Ok(Box::new(caller))
+    }
+
+    /// Carries one direction of a connection.
+    async fn carry(
+        self,
+        ends: [String; 2],
+        mut reader: impl AsyncRead + Unpin,
+        mut writer: impl AsyncWrite + Unpin,
+    ) {
+        let (queue, mut queued) = mpsc::unbounded_channel();
+        let send = async {
+            let mut buffer = vec![0; SEGMENT_BYTES];
+            while let Ok(bytes @ 1..) = reader.read(&mut buffer).await {
+                let _ = queue.send((Instant::now() + self.enqueue(&ends, bytes), buffer[..bytes].to_vec()));
+            }
+            drop(queue);
+        };
+
+        let drops_large =
+            || self.uplink(&ends[0]).drops_large_sent || self.uplink(&ends[1]).drops_large_received;
+        let deliver = async {
+            while let Some((at, segment)) = queued.recv().await {
+                sleep_until(at).await;
+                while segment.len() > PACKET_MAX_BYTES && drops_large() {
+                    sleep(RETRANSMISSION_INTERVAL).await;
+                }
+                writer.write_all(&segment).await?;
+            }
+            writer.shutdown().await
+        };
+        let _ = tokio::join!(send, deliver);
+    }
+
+    /// Returns how long a segment waits in the queues of its sender and its receiver.
+    fn enqueue(&self, ends: &[String; 2], bytes: usize) -> Duration {
+        let now = turmoil::sim_elapsed().unwrap_or_default();
+        let mut hosts = lock(&self.0);
+        let delays = ends.iter().enumerate().filter_map(|(direction, end)| {
+            let Host { uplink, busy_until } = hosts.get_mut(end)?;
+            let transmission = Duration::from_secs(bytes as u64) / uplink.bytes_per_second?;
+            busy_until[direction] = busy_until[direction].max(now) + transmission;
+            Some(busy_until[direction] - now)
+        });
+        delays.max().unwrap_or_default()
+    }
+}
