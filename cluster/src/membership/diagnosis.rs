@@ -131,7 +131,7 @@ impl Survey {
             _ => or_replace(reason::wake_member(peer)),
         };
 
-        // A rejection ends with advice of its own, which does not know whether there is a quorum.
+        // A rejection ends with advice that does not know whether there is a quorum.
         let cause = member.problem.as_deref().unwrap_or_default();
         let cause =
             cause.split_once("; ").filter(|(_, advice)| advice.contains('`')).map_or(cause, |(fact, _)| fact);

@@ -120,7 +120,7 @@ pub(super) fn check_members(members: &[StaticMember]) -> Result<(), String> {
         1 | 3 | 5 => Ok(()),
         count => Err(format!(
             "a cluster has 1, 3 or 5 members, not {count}: with an even number it survives no more failures than \
-             with one member less"
+             with one member less. To add a member to a running cluster, list it and two of the others, or use `join`"
         )),
     }
 }

@@ -51,8 +51,9 @@ pub(crate) enum MemberCommand {
     List,
     /// Add a member, and make it a voter once it has caught up
     ///
-    /// First start the member with an empty data directory and a list of members that names all others and itself: it then
-    /// waits for this command. If the command is interrupted, run it again.
+    /// First start the member with an empty data directory, and with a `--members` list of three: itself and two others,
+    /// of which at least one is in the cluster. It then waits for this command. A member that is started with `--join`
+    /// adds itself instead. If the command is interrupted, run it again.
     #[command(after_help = "Example: kengerctl member add 4 192.0.2.4:5001")]
     Add {
         /// Id that the member was started with

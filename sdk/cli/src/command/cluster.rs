@@ -44,7 +44,7 @@ pub(super) async fn run(
     }
 }
 
-/// Asks all members at once, because some may hang. Prefers a member that commits writes: one without a cluster, or behind
+/// Asks all members concurrently, because some may hang. Prefers a member that commits writes: one without a cluster, or behind
 /// a cut cable, knows less than the others.
 async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
     let ask = |endpoint| client.cluster_details_of(endpoint);
@@ -63,7 +63,10 @@ async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
                 continue;
             }
             Some(Ok(answer)) => {
-                best = best.into_iter().chain([answer]).max_by_key(|answer| reachable(&answer.data))
+                best = best
+                    .into_iter()
+                    .chain([answer])
+                    .max_by_key(|answer| (answer.data.cluster_id.is_some(), reachable(&answer.data)));
             }
             Some(Err(error)) => refused = Some(error),
             None => return best.ok_or_else(|| refused.unwrap_or(Error::Unavailable { failures })),

@@ -34,7 +34,7 @@ pub(super) async fn run(client: &Client, command: MemberCommand, output: Output)
         }
         MemberCommand::Remove { id, yes } => {
             check_removal(client, id, yes).await?;
-            let done = "no longer belongs to the cluster, and its process ends";
+            let done = "no longer belongs to the cluster, and exits if it is running";
             until_done(output, done, async || client.member_remove(id).await).await
         }
         MemberCommand::Replace { id, peer } => {
