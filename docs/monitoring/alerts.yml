@@ -22,10 +22,10 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: No member reports a leader
+          summary: No member reports a leader that commits writes
           description: >-
             Writes, rollouts and certificate renewals have stopped; gateways keep their last known nodes.
-            Start a majority of the members and check the network between them. If a majority is lost for
+            Repair the members, disks and links that `kengerctl cluster status` names. If a majority is lost for
             good, see `kenger recover`.
 
       - alert: KengerQuorumAtRisk
@@ -40,8 +40,7 @@ groups:
         annotations:
           summary: Only {{ $value }} voters respond; one more failure stops all writes
           description: >-
-            Do not restart another member. Start those that `kengerctl cluster status` shows as missing,
-            or replace them with `kengerctl member replace`.
+            Do not restart another member. `kengerctl cluster status` has the cause and the remedy.
 
       - alert: KengerMemberOutOfSync
         expr: >-

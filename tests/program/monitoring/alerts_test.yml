@@ -41,14 +41,14 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, cluster: split }
             exp_annotations:
-              summary: No member reports a leader
+              summary: No member reports a leader that commits writes
               description: &KengerNoLeader >-
                 Writes, rollouts and certificate renewals have stopped; gateways keep their last known nodes.
-                Start a majority of the members and check the network between them. If a majority is lost for
+                Repair the members, disks and links that `kengerctl cluster status` names. If a majority is lost for
                 good, see `kenger recover`.
           - exp_labels: { severity: critical, cluster: down }
             exp_annotations:
-              summary: No member reports a leader
+              summary: No member reports a leader that commits writes
               description: *KengerNoLeader
 
   - name: clusters of several sizes lose voters
@@ -79,8 +79,7 @@ tests:
             exp_annotations:
               summary: Only 2 voters respond; one more failure stops all writes
               description: &KengerQuorumAtRisk >-
-                Do not restart another member. Start those that `kengerctl cluster status` shows as missing,
-                or replace them with `kengerctl member replace`.
+                Do not restart another member. `kengerctl cluster status` has the cause and the remedy.
           - exp_labels: { severity: critical, cluster: 3 of 4 }
             exp_annotations:
               summary: Only 3 voters respond; one more failure stops all writes
