@@ -9,27 +9,37 @@ use super::recorder::Recorder;
 use crate::history::{Micros, Record};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The machine is overloaded while the thread of the clients waits for a CPU for more than this share of the time.
-const WAITING_PERCENT_MAX: u64 = 75;
+/// The machine is overloaded while the thread of the clients waits for a CPU for more than this share of the time,
+const WAITING_PERCENT_MAX: u64 = 40;
+/// and this many times longer than it runs. A machine that is merely busy must not excuse the cluster.
+const SLOWDOWN_MAX: u64 = 20;
 
 /// Monitors the calling thread until `stop` is cancelled. Notes nothing if the kernel has no scheduler statistics.
 pub async fn monitor_overload(recorder: Recorder, stop: CancellationToken) {
-    while let Some(waited_before) = time_waited_for_cpu() {
+    while let Some(before) = ThreadTimes::read() {
         let from = recorder.now();
-        if stop.run_until_cancelled(sleep(INTERVAL)).await.is_none() {
-            return;
-        }
+        let slept = stop.run_until_cancelled(sleep(INTERVAL)).await;
+        let Some(after) = slept.and_then(|()| ThreadTimes::read()) else { return };
 
         let until = recorder.now();
-        let waited = time_waited_for_cpu().map_or(0, |total| total - waited_before);
-        if 100 * waited > WAITING_PERCENT_MAX * (until - from) {
+        let waited = after.waiting - before.waiting;
+        let ran = after.running - before.running;
+        if 100 * waited > WAITING_PERCENT_MAX * (until - from) && waited > SLOWDOWN_MAX * ran {
             recorder.note(Record::Overload(from..until));
         }
     }
 }
 
-fn time_waited_for_cpu() -> Option<Micros> {
-    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    let nanos: u64 = statistics.split(' ').nth(1)?.parse().ok()?;
-    Some(nanos / 1_000)
+/// The time that a thread has spent on a CPU, and waiting for one.
+struct ThreadTimes {
+    running: Micros,
+    waiting: Micros,
+}
+
+impl ThreadTimes {
+    fn read() -> Option<Self> {
+        let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+        let mut nanos = statistics.split(' ').map_while(|field| field.parse::<u64>().ok());
+        Some(Self { running: nanos.next()? / 1_000, waiting: nanos.next()? / 1_000 })
+    }
 }
