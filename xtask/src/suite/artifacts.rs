@@ -32,9 +32,12 @@ impl Suite {
             self.check("package contents", self.pytest(&["tests/package"]));
         }
 
+        // An engine that the step starts runs until this function returns.
         let mut engine = None;
         self.step("docker", |suite| suite.docker_engine(options).map(|own| engine = Some(own)).into());
-        let Some(_own_engine) = engine else { return };
+        if engine.is_none() && self.selection.has("docker") {
+            return;
+        }
 
         if self.build_artifact("docker image", TEST_IMAGE, &["image", "--built"]) {
             self.step("containers", |suite| {
@@ -76,7 +79,7 @@ impl Suite {
     /// Runs a task of xtask, and exports the last line of its output as `variable`. Returns false if it failed.
     fn build_artifact(&mut self, name: &str, variable: &'static str, task: &[&str]) -> bool {
         let step = self.background(name, Schedule::Normal, Ok(self.built("xtask", task)));
-        self.join(step).map(|artifact| self.export(variable, artifact)).is_some()
+        self.join(step).map(|artifact| self.export(variable, artifact)).is_some() || !self.selection.has(name)
     }
 
     /// Makes sure that a Docker engine runs. Returns the engine if it had to be started.

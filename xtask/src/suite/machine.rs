@@ -24,11 +24,14 @@ enum Probe {
     Runs(&'static [&'static str]),
 }
 
-pub(super) const HAS_VENV: &[&str] = &["python3", "-c", "import ensurepip, venv"];
+const HAS_VENV: &[&str] = &["python3", "-c", "import ensurepip, venv"];
 
-pub(super) const TOOLS: &[Tool] = &[
+pub(super) const PYTHON: &[Tool] = &[
     Tool { probe: Probe::Program("python3"), package: "python3", needed_for: "Python clients" },
     Tool { probe: Probe::Runs(HAS_VENV), package: "python3-venv", needed_for: "Python clients" },
+];
+
+pub(super) const TOOLS: &[Tool] = &[
     Tool {
         probe: Probe::Runs(&["test", "-e", "/usr/lib/nginx/modules/ngx_http_lua_module.so"]),
         package: "libnginx-mod-http-lua",

@@ -1,4 +1,4 @@
-//! `cargo xtask test`: runs one of three tiers of tests, on a fresh Linux machine. [`plan`] has the steps of each tier.
+//! `cargo xtask test`: runs a tier of tests or named steps, on a fresh Linux machine. [`steps`] lists them, and [`plan`] runs them.
 //!
 //! A failed step does not keep later steps from running, so that one run reports everything. Only a failed build leaves out the
 //! tests. A test that cannot run on this machine prints `SKIPPED: name: reason`; the summary repeats these lines, and with `CI` set
@@ -11,6 +11,7 @@ mod machine;
 mod plan;
 mod python;
 mod rust_tests;
+mod steps;
 mod summary;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use background::{BackgroundStep, Schedule};
+use steps::{Selection, Step};
 use summary::{Outcome, Summary};
 
 use crate::process;
@@ -33,7 +35,7 @@ const BIN_DIR: &str = "KENGER_BIN_DIR";
 const STEP_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// Selects the tests.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct Options {
     /// Run only the tests that need no root, network or system packages.
     #[arg(long, alias = "quick", conflicts_with = "all")]
@@ -41,6 +43,13 @@ pub(crate) struct Options {
     /// Also run the slow tests: all faults and mutants, packages, containers, upgrades and other registries' clients.
     #[arg(long, alias = "upgrade")]
     all: bool,
+    /// Print all steps, or those that `--step` would run.
+    #[arg(long, conflicts_with_all = ["unit", "filters"])]
+    list: bool,
+    /// Run only these steps of any tier, and those that they need. With `--all`, run their long form.
+    #[arg(long = "step", value_name = "NAME,…", value_delimiter = ',', value_parser = steps::parse)]
+    #[arg(conflicts_with_all = ["unit", "filters"])]
+    steps: Vec<&'static Step>,
     /// Leave out the tests with containers.
     #[arg(long)]
     no_docker: bool,
@@ -61,6 +70,13 @@ enum Tier {
 }
 
 impl Options {
+    fn selection(&self) -> Selection {
+        if !self.steps.is_empty() {
+            return Selection::with_prerequisites(&self.steps);
+        }
+        Selection::of_tier(if self.list { Tier::All } else { self.tier() })
+    }
+
     fn tier(&self) -> Tier {
         match (self.unit, self.all) {
             (true, _) => Tier::Unit,
@@ -72,23 +88,28 @@ impl Options {
 
 /// Runs the tests of the repository at `root`.
 pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
-    let mut suite = Suite::new(root);
+    if options.list {
+        print!("{}", options.selection().table());
+        return ExitCode::SUCCESS;
+    }
+
+    let mut suite = Suite::new(root, options.selection());
     machine::facts().iter().for_each(|fact| println!("{fact}"));
     let before = suite.changed_files();
 
-    suite.run_tier(options);
+    suite.run_steps(options);
 
     // While a developer edits files, a difference says nothing about the tests.
     if std::env::var_os("CI").is_some() {
-        suite.step("the work tree is as it was", |suite| suite.nothing_changed(before));
-        suite.step("no unexpected skips", |suite| suite.no_unexpected_skips(options));
+        suite.record("the work tree is as it was", |suite| suite.nothing_changed(before));
+        suite.record("no unexpected skips", |suite| suite.no_unexpected_skips(options));
     }
     suite.finish()
 }
 
 /// Runs the checks of the Rust code that need no build.
 pub(crate) fn lint(root: &Path) -> ExitCode {
-    let mut suite = Suite::new(root);
+    let mut suite = Suite::new(root, Selection::of_tier(Tier::All));
     suite.text_checks();
     suite.check("clippy", lints::clippy(Tier::All));
     suite.finish()
@@ -113,15 +134,23 @@ struct Suite {
     root: PathBuf,
     target: PathBuf,
     environment: Environment,
+    selection: Selection,
     summary: Summary,
     started: Instant,
 }
 
 impl Suite {
-    fn new(root: &Path) -> Self {
+    fn new(root: &Path, selection: Selection) -> Self {
         let target = target(root);
         let environment = Environment::from([(BIN_DIR, target.join("debug").into())]);
-        Self { root: root.to_path_buf(), target, environment, summary: Summary::default(), started: now() }
+        Self {
+            root: root.to_path_buf(),
+            target,
+            environment,
+            selection,
+            summary: Summary::default(),
+            started: now(),
+        }
     }
 
     fn finish(self) -> ExitCode {
@@ -141,13 +170,17 @@ impl Suite {
         command
     }
 
-    /// Starts a background step, unless `command` says that this machine cannot run it.
+    /// Starts a background step if it is selected, unless `command` says that this machine cannot run it.
     fn background(
         &mut self,
         name: &str,
         schedule: Schedule<'_>,
         command: Result<Command, Outcome>,
     ) -> Option<BackgroundStep> {
+        if !self.selection.has(name) {
+            return None;
+        }
+
         let log = self.target.join("suite").join(format!("{}.log", name.replace(' ', "-")));
         let started = command.and_then(|mut command| {
             command.current_dir(&self.root).envs(&self.environment);
@@ -171,11 +204,25 @@ impl Suite {
 
     /// Runs a program as a step, unless `command` says that this machine cannot run it. Returns false if it failed.
     fn check(&mut self, name: &str, command: Result<Command, Outcome>) -> bool {
-        self.step(name, |suite| command.map_or_else(Done::from, |mut command| suite.run(&mut command)))
+        self.prepare_and_check(name, |_| command)
     }
 
-    /// Runs one step and adds its outcome to the summary. Returns false if it failed.
+    /// As [`Self::check`], for a command whose preparation installs something.
+    fn prepare_and_check(
+        &mut self,
+        name: &str,
+        prepare: impl FnOnce(&Self) -> Result<Command, Outcome>,
+    ) -> bool {
+        self.step(name, |suite| prepare(suite).map_or_else(Done::from, |mut command| suite.run(&mut command)))
+    }
+
+    /// Runs a step if it is selected. Returns false if it failed.
     fn step(&mut self, name: &str, run: impl FnOnce(&mut Self) -> Done) -> bool {
+        !self.selection.has(name) || self.record(name, run)
+    }
+
+    /// Runs something and adds its outcome to the summary. Returns false if it failed.
+    fn record(&mut self, name: &str, run: impl FnOnce(&mut Self) -> Done) -> bool {
         println!("\n── {name}");
         let started = now();
         let Done { outcome, tally } = run(self);

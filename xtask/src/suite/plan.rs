@@ -1,4 +1,4 @@
-//! The steps of each tier, and their order.
+//! What the steps do, and their order. A step that is not selected does nothing.
 //!
 //! Most tests wait more than they compute, so steps that only compute run beside them, see [`background`](super::background).
 
@@ -32,7 +32,7 @@ const RELEASES: [(&str, &str); 3] = [
 const CLUSTERS: &str = "3";
 
 impl Suite {
-    pub(super) fn run_tier(&mut self, options: &Options) {
+    pub(super) fn run_steps(&mut self, options: &Options) {
         let tier = options.tier();
         if tier == Tier::Unit || !options.filters.is_empty() {
             let build = Ok(rust_tests::build_command(tier));
@@ -46,46 +46,44 @@ impl Suite {
         let build = self.background("build", Schedule::Normal, build);
         self.text_checks();
         self.step("system packages", |_| machine::install_tools(machine::TOOLS).into());
-        if tier == Tier::All {
-            self.step("java", |_| machine::install_tools(machine::JAVA).into());
-        }
+        self.step("java", |_| machine::install_tools(machine::JAVA).into());
         self.step("python packages", Self::python_packages);
-        self.check("licenses and bans", lints::licenses_and_bans(&self.target));
-        self.check("workflows", lints::workflows(&self.root, &self.target));
+        self.prepare_and_check("licenses and bans", |suite| lints::licenses_and_bans(&suite.target));
+        self.prepare_and_check("workflows", |suite| lints::workflows(&suite.root, &suite.target));
         self.python_lints();
-        if self.join(build).is_none() {
-            return;
+
+        let mut tests = Vec::new();
+        if self.selection.has("build") {
+            if self.join(build).is_none() {
+                return;
+            }
+            // It needs cargo's lock, which the background steps hold.
+            tests = rust_tests::list(&self.root, tier).unwrap_or_else(|why| {
+                self.record("list of tests", |_| Outcome::Failed(why).into());
+                Vec::new()
+            });
         }
 
-        // It needs cargo's lock, which the background steps hold.
-        let tests = rust_tests::list(&self.root, tier);
         let computing = self.start_computing_steps(tier);
-        match &tests {
-            Ok(tests) => self.step("tests", |suite| suite.run_tests(rust_tests::of_tier(tests, tier))),
-            Err(why) => self.step("tests", |_| Outcome::Failed(why.clone()).into()),
-        };
+        self.step("tests", |suite| suite.run_tests(rust_tests::of_tier(&tests, tier)));
         self.python_sdk();
         self.interfaces();
         self.faults(tier);
-        if tier == Tier::All {
-            self.discovery();
-            self.check("restrictions before real servers", self.pytest(&["tests/access"]));
-        }
+        self.discovery();
+        self.check("restrictions before real servers", self.pytest(&["tests/access"]));
         for step in computing {
             self.join(step);
         }
 
-        if let (Tier::All, Ok(tests)) = (tier, tests) {
-            // Rollouts compare latencies, so nothing compiles beside them.
-            self.check(
-                "releases of real sites",
-                self.pytest(&["--numprocesses=4", "--dist=worksteal", "tests/releases"]),
-            );
-            self.python_servers();
-            self.discovery_applications();
-            self.upgrades(&tests);
-            self.packages_and_containers(options, &tests);
-        }
+        // Rollouts compare latencies, so nothing compiles beside them.
+        self.check(
+            "releases of real sites",
+            self.pytest(&["--numprocesses=4", "--dist=worksteal", "tests/releases"]),
+        );
+        self.python_servers();
+        self.discovery_applications();
+        self.upgrades(&tests);
+        self.packages_and_containers(options, &tests);
     }
 
     pub(super) fn text_checks(&mut self) {
@@ -96,13 +94,14 @@ impl Suite {
     fn start_computing_steps(&mut self, tier: Tier) -> Vec<Option<BackgroundStep>> {
         let simulation = self.background("simulation", Schedule::Low, Ok(self.simulation(tier)));
 
-        let mut builds = vec![("clippy", lints::clippy(tier)), ("doc tests", Ok(lints::doc_tests()))];
-        if tier == Tier::All {
-            builds.push(("rustdoc", Ok(lints::rustdoc())));
-            builds.extend(RELEASES.map(|(name, commit)| {
-                (name, self.require_commit(commit).map(|()| upgrade::build_command(&self.root, commit)))
-            }));
-        }
+        let mut builds = vec![
+            ("clippy", lints::clippy(tier)),
+            ("doc tests", Ok(lints::doc_tests())),
+            ("rustdoc", Ok(lints::rustdoc())),
+        ];
+        builds.extend(RELEASES.map(|(name, commit)| {
+            (name, self.require_commit(commit).map(|()| upgrade::build_command(&self.root, commit)))
+        }));
 
         // Each of them holds cargo's lock, so they take turns.
         let mut steps: Vec<Option<BackgroundStep>> = Vec::new();

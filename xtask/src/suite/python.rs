@@ -8,7 +8,6 @@ use kenger_testkit::{TEST_PYTHON, run};
 use super::{Done, Outcome, Suite, machine};
 use crate::packages::{self, INSTALL_LIMIT};
 use crate::process;
-use crate::workspace::find_program;
 
 const SDK: &str = "sdk/python";
 const SERVER_REQUIREMENTS: &str = "xtask/python-requirements-servers.txt";
@@ -41,8 +40,8 @@ const LINTS: &[(&str, &str, &[&str])] = &[
 
 impl Suite {
     pub(super) fn python_packages(&mut self) -> Done {
-        if find_program("python3").is_none() || !machine::succeeds(machine::HAS_VENV) {
-            return Outcome::Skipped("this machine has no python3 with venv".to_owned()).into();
+        if let Err(outcome) = machine::install_tools(machine::PYTHON) {
+            return outcome.into();
         }
         machine::python(&self.target).map(|python| self.export(TEST_PYTHON, python)).into()
     }
@@ -61,15 +60,13 @@ impl Suite {
     /// Tests the SDK as users install it. The original package must pass the same tests of behaviour.
     pub(super) fn python_sdk(&mut self) {
         let sdk = self.root.join(SDK);
-        let installed = self.python().and_then(|python| {
-            install_sdk(&python, &sdk, &self.target.join("suite/python-sdk")).map_err(Outcome::Failed)
-        });
-        let command = installed.map(|python| {
+        self.prepare_and_check("python sdk", |suite| {
+            let environment = suite.target.join("suite/python-sdk");
+            let python = install_sdk(&suite.python()?, &sdk, &environment).map_err(Outcome::Failed)?;
             let mut command = pytest(&python, &sdk, &["--numprocesses=4", "--dist=loadgroup"]);
-            command.env("KENGER_BIN", self.target.join("debug/kenger"));
-            command
+            command.env("KENGER_BIN", suite.target.join("debug/kenger"));
+            Ok(command)
         });
-        self.check("python sdk", command);
 
         let original = self.python().map(|python| pytest(&python, &sdk, &["tests/test_behaviour.py"]));
         self.check("original python package", original);
