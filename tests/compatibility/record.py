@@ -13,7 +13,9 @@ from pathlib import Path
 
 import acme
 import consul_kv
+import deployments
 import front_door
+import history
 import interface
 import restrictions
 import stored
@@ -56,6 +58,8 @@ def record_cluster(member: Member, output: Path) -> None:
     consul_kv.populate(member)
     restrictions.populate(member)
     webhook.populate(member)
+    deployments.populate(member)
+    history.populate(member)
 
     host = new_host()
     member.gateway(stored.NAMESPACE, host, front_door.gateway_flags(host))
@@ -64,6 +68,7 @@ def record_cluster(member: Member, output: Path) -> None:
 
     content = stored.registry_content(member) | front_door.registry_content(member)
     content |= consul_kv.registry_content(member) | webhook.registry_content(member)
+    content |= deployments.registry_content(member)
     write_json(output / f"{member.engine}.json", content)
     (output / f"{member.engine}.backup").write_bytes(fetch(member.api, "/api/cluster/backup"))
     if member.engine == ENGINES[0]:
@@ -84,6 +89,9 @@ def record_gateway(member: Member, host: str, output: Path) -> None:
     shutil.copyfile(cache, output / "gateway.cache")
     shutil.copyfile(keys, output / "gateway.cache.keys")
     eventually(lambda: shutil.copyfile(f"{cache}.webhook", output / "gateway.cache.webhook"))
+
+    history.visit(host, Path(f"{cache}.history"))
+    shutil.copyfile(f"{cache}.history", output / "gateway.cache.history")
 
 
 def record_machine(kenger: Path, output: Path) -> None:

@@ -105,6 +105,9 @@ class Crate:
                 return f"impl {self.bounds(bounds)}"
             case "dyn_trait", dynamic:
                 return f"dyn {' + '.join(self.path(each['trait']) for each in dynamic['traits'])}"
+            case "function_pointer", {"sig": signature}:
+                inputs = ", ".join(self.type(each) for _, each in signature["inputs"])
+                return f"fn({inputs}) -> {self.type(signature['output'])}"
             case "qualified_path", path:
                 return f"{self.type(path['self_type'])}::{path['name']}"
         raise ValueError(f"unsupported type: {value}")

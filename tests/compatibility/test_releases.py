@@ -9,7 +9,9 @@ from urllib.parse import urlencode
 
 import acme
 import consul_kv
+import deployments
 import front_door
+import history
 import interface
 import restrictions
 import stored
@@ -54,6 +56,8 @@ def assert_registry_is_whole(member, recording):
         content |= front_door.registry_content(member)
     if is_since(recording, 0, 5):
         content |= consul_kv.registry_content(member) | webhook.registry_content(member)
+    if is_since(recording, 0, 6):
+        content |= deployments.registry_content(member)
     assert_whole(recording, content)
 
 
@@ -75,11 +79,14 @@ def assert_registry_acts(member, recording):
     if not is_since(recording, 0, 5):
         return
 
-    restrictions.assert_enforced(host)
+    restrictions.assert_enforced(host, is_since(recording, 0, 6))
     consul_kv.assert_usable(member, expected_content(recording))
     with webhook.listening_receiver() as messages:
         member.ctl("webhook", "test")
     assert "test" in [message["event"] for message in messages]
+
+    if is_since(recording, 0, 6):
+        deployments.assert_settings_are_unsealed(member)
 
 
 def assert_tokens_apply(member, tokens):
@@ -189,7 +196,7 @@ def test_gateway_starts_from_cache_without_registry(recording, tmp_path):
             assert_whole(recording, stored.gateway_content(host))
             return
 
-        member.gateway(stored.NAMESPACE, host, front_door.gateway_flags(host))
+        _, gateway = member.gateway(stored.NAMESPACE, host, front_door.gateway_flags(host))
         assert_whole(recording, stored.gateway_content(host) | front_door.gateway_content(host))
         assert_gateway_serves(host, expected_content(recording.with_name("sled.json")))
 
@@ -200,8 +207,10 @@ def test_gateway_starts_from_cache_without_registry(recording, tmp_path):
 
         if is_since(recording, 0, 5):
             with webhook.listening_receiver() as messages:
-                restrictions.assert_enforced(host)
+                restrictions.assert_enforced(host, is_since(recording, 0, 6))
                 wait_until("the gateway reports the outage", lambda: "registry_unreachable" in json.dumps(messages))
+        if is_since(recording, 0, 6):
+            history.assert_kept(gateway, member.cache_file(host).with_suffix(".cache.history"))
 
 
 def test_interface_only_grows(tmp_path):

@@ -90,6 +90,11 @@ async fn an_old_gateway_does_not_serve_a_restricted_route() {
 #[tokio::test]
 async fn new_options_of_routes_wait_for_the_last_member() {
     let Some(old) = old_kenger() else { return skip("routes with earlier members", NO_OLD_BIN) };
+    if command_of(&old).arg("--version").output().unwrap().stdout.starts_with(b"kenger 0.6") {
+        // It has these options.
+        return;
+    }
+
     let mut cluster = Cluster::start(Settings { program: Some(old), ..Settings::default() }).await;
     let users = cluster.directory().join("htpasswd");
     std::fs::write(&users, format!("ann:$apr1$salt${}", "a".repeat(22))).unwrap();
