@@ -141,6 +141,26 @@ async fn a_filtered_stream_has_its_namespaces_only_and_bookmarks_for_the_others(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_idle_stream_has_comments_if_the_subscriber_asks() {
+    const KEEPALIVE: &str = "x-kenger-keepalive-ms";
+    let server = one(Options::default()).await;
+    for path in ["/api/upstream/watch", "/api/config/watch"] {
+        let ask = async |ms| server.request(Method::GET, path).header(KEEPALIVE, ms).send().await.unwrap();
+        assert_eq!(ask("soon").await.status(), 400);
+        assert_eq!(ask("99999999").await.headers()[KEEPALIVE], "5000");
+
+        let mut response = ask("0").await;
+        assert_eq!(response.headers()[KEEPALIVE], "250");
+        let mut text = String::new();
+        while !text.contains("\n\n:\n\n") {
+            assert!(text.matches("event: bookmark").count() < 3, "{text}");
+            text += &String::from_utf8_lossy(&response.chunk().await.unwrap().unwrap());
+        }
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_idle_stream_has_a_bookmark_every_five_seconds() {
     let server = one(Options::default()).await;
     register(&server, "a", 1).await;

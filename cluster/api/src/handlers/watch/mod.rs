@@ -1,5 +1,6 @@
 //! `/api/upstream/watch` and `/api/config/watch`: the change feed as server-sent events.
 
+mod keepalive;
 mod query;
 mod stream;
 
@@ -44,6 +45,7 @@ impl Reply for Feed {
         description.request_header::<Revision>(LAST_EVENT_ID.as_str(), "Takes precedence over `since`.");
         description.request_header::<ClusterId>(header::CLUSTER, "The cluster that the client has followed.");
         description.request_header::<String>(header::RESOURCES, "Kinds of resources, separated by commas.");
+        description.request_header::<u64>(header::KEEPALIVE_MS, "Asks for a comment after this idle time.");
         description
             .empty_response(error::documented::REDIRECT, "With `from=leader`: another member is the leader.");
     }
@@ -82,6 +84,7 @@ async fn open(
     let query = input.into();
     let after = cursor(&query, &headers)?;
     let condition = condition(&query)?;
+    let keepalive_ms = keepalive::interval_ms(&headers)?;
     if condition == Condition::IsLeader
         && let Some(redirect) = redirect_to_leader(&api, &uri, client.security.is_tls)?
     {
@@ -109,7 +112,7 @@ async fn open(
     // Until the stream ends, it counts against the caller's limit, and its connection counts as in use.
     let held = (place, client.activity.in_use());
     let stream = EventStream::new(&api, cluster_id, subscription, condition, (caller, gateway), held);
-    Ok(api.mark_stale(stale, stream.into_response()))
+    Ok(api.mark_stale(stale, stream.into_response(keepalive_ms)))
 }
 
 /// Returns the condition under which the stream continues.

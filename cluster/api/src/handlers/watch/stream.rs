@@ -7,19 +7,20 @@
 //! this member's memory: it falls behind in the feed's ring buffer, and is cut off when its place there is
 //! overwritten.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::response::Response;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use kenger_cluster::connections::InUse;
 use kenger_cluster::{FeedEvent, FeedItem, Leadership, Reader, Subscription};
+use kenger_types::api::header;
 use kenger_types::feed::{BookmarkEvent, BookmarkExtension, Change, LeaderEvent};
 use kenger_types::{ClusterId, Extended, Revision};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
+use super::keepalive::{self, COMMENT};
 use crate::access::{Caller, CallerWatch, Reservation};
 use crate::api::Api;
 use crate::wire::{events, response};
@@ -29,9 +30,6 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A gateway of release 0.1 does not name the cluster that it follows. If it rejects this one, it disconnects within this time.
 const REJECTS_WITHIN: Duration = Duration::from_secs(1);
-
-/// Keeps an idle connection open (HTML standard, "Server-sent events").
-const COMMENT: Bytes = Bytes::from_static(b":\n\n");
 
 /// A stream ends when its condition is no longer true.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,12 +116,15 @@ impl EventStream {
         }
     }
 
-    pub(super) fn into_response(self) -> Response {
-        let events = stream::unfold(self, |mut stream| async move {
-            let event = stream.next().await?;
-            Some((Ok::<_, Infallible>(event), stream))
-        });
-        response::events(events)
+    pub(super) fn into_response(self, keepalive_ms: Option<u64>) -> Response {
+        let leadership = self.leadership.clone();
+        let events = stream::unfold(self, |mut stream| async move { Some((stream.next().await?, stream)) });
+        let Some(keepalive_ms) = keepalive_ms else { return response::events(events.map(Ok)) };
+
+        let events = keepalive::insert(events, Duration::from_millis(keepalive_ms), leadership);
+        let mut response = response::events(events.map(Ok));
+        response.headers_mut().insert(header::KEEPALIVE_MS, keepalive_ms.into());
+        response
     }
 
     /// Returns the next event; `None` at the end.
@@ -161,7 +162,7 @@ impl EventStream {
                     return Some(self.bookmark(self.subscription.revision(), true));
                 }
                 Ok(()) = self.reports_wanted.changed(), if may_report => self.wants_report = true,
-                () = tokio::time::sleep_until(self.bookmark_due) => return Some(self.keepalive()),
+                () = tokio::time::sleep_until(self.bookmark_due) => return Some(self.idle_event()),
             }
         }
     }
@@ -213,7 +214,7 @@ impl EventStream {
     }
 
     /// Returns the event of an idle stream: a bookmark, or a comment if the first event is not sent yet.
-    fn keepalive(&mut self) -> Bytes {
+    fn idle_event(&mut self) -> Bytes {
         if self.phase == Phase::Begin {
             self.bookmark_due = Instant::now() + BOOKMARK_INTERVAL;
             return COMMENT;
