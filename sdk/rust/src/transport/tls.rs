@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::error::SendError;
+use super::error::{SendError, describe};
 use crate::credentials::Loaded;
 
 /// One way to verify a member. Each needs its own handshake, because the member selects its certificate by SNI.
@@ -97,7 +97,7 @@ impl Verification {
                  cannot unseal the CA (see its log)"
                     .to_owned(),
             ),
-            _ => SendError::NotConnected(format!("the TLS handshake failed: {error}")),
+            _ => SendError::NotConnected(format!("the TLS handshake failed: {}", describe(error))),
         }
     }
 
