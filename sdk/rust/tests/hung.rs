@@ -148,11 +148,10 @@ async fn the_client_can_prefer_the_first_endpoint_that_answers() {
 #[tokio::test(start_paused = true)]
 async fn a_probe_has_time_for_a_tls_handshake() {
     let network = Arc::new(Network::default());
-    let builder =
-        Client::builder().endpoints(["hung:5000", "far:5000", "fine:5000"]).pins([Pin::of(b"a CA")]);
+    let builder = Client::builder().endpoints(["far:5000", "fine:5000"]).pins([Pin::of(b"a CA")]);
     let client = builder.transport(Arc::<Network>::clone(&network)).build().unwrap();
     client.heartbeat(&node()).await.unwrap();
-    assert_eq!(*network.requests.lock().unwrap(), ["hung", "far"]);
+    assert_eq!(*network.requests.lock().unwrap(), ["far"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,8 @@ use kenger_types::api::{header, path};
 use tokio::time::timeout;
 
 use super::answer::{AttemptError, check_response};
-use super::failures::{Failures, into_error};
+use super::failover::{Attempt, Repeat};
+use super::progress::Progress;
 use super::{Client, Consistency};
 use crate::transport::{Chunks, RequestBuilder, TransportError, TransportResponse};
 use crate::{Endpoint, EndpointError, Error};
@@ -27,6 +28,7 @@ pub struct BackupDownload {
     /// The length of the file.
     pub bytes: u64,
     received: u64,
+    progress: Progress,
     body: Box<dyn Chunks>,
 }
 
@@ -36,42 +38,61 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn backup(&self, consistency: Consistency) -> Result<BackupDownload, Error> {
-        let mut failures = Failures::default();
-        for endpoint in self.order() {
-            match self.open_backup(&endpoint, consistency).await {
-                Ok(download) => return Ok(download),
-                Err(AttemptError::Refused(error, reason)) => {
-                    return Err(Error::refused(endpoint, error, reason));
+        self.backup_with(consistency, |download| std::future::ready(Ok(download))).await
+    }
+
+    /// Downloads a backup with `receive`, and returns the result of the first download that succeeds.
+    ///
+    /// If a download breaks or stalls, `receive` is called again with that of another member. A stalled one continues
+    /// meanwhile, so each call needs a separate destination.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn backup_with<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        consistency: Consistency,
+        receive: impl Fn(BackupDownload) -> F,
+    ) -> Result<T, Error> {
+        let receive = &receive;
+        let send = |attempt| async move {
+            match receive(self.open_backup(attempt, consistency).await?).await {
+                Err(Error::Unavailable { mut failures }) if failures.len() == 1 => {
+                    Err(AttemptError::Unknown(None, failures.remove(0).reason))
                 }
-                Err(error) => failures.push((endpoint, error)),
+                result => Ok(result),
             }
-        }
-        Err(into_error(failures, self.endpoints()))
+        };
+        self.send_repeatedly(Repeat::Read, None, send).await?.1
     }
 
     async fn open_backup(
         &self,
-        endpoint: &Endpoint,
+        attempt: Attempt,
         consistency: Consistency,
     ) -> Result<BackupDownload, AttemptError> {
-        let mut request = RequestBuilder::new(Method::GET, endpoint, path::BACKUP);
+        let Attempt { endpoint, progress, .. } = attempt;
+        // The timeout is long, so the wait for the head counts as a stall too.
+        progress.record();
+
+        let mut request = RequestBuilder::new(Method::GET, &endpoint, path::BACKUP);
         if consistency == Consistency::Stale {
             request = request.query(&[("consistency", "stale")]);
         }
         let sent = timeout(SILENCE_MAX, self.transport().send(self.add_reason(request))).await;
         let TransportResponse { status, headers, mut body } =
             sent.unwrap_or_else(|_| Err(silent().into()))?;
+        progress.record();
+
         if !status.is_success() {
-            let text = body.next().await.ok().flatten().unwrap_or_default();
-            check_response(status, &text)?;
+            let text = timeout(SILENCE_MAX, body.next()).await.ok().and_then(Result::ok).flatten();
+            check_response(status, &text.unwrap_or_default())?;
         }
         let (Some(bytes), Some(revision)) =
             (number(&headers, CONTENT_LENGTH.as_str()), number(&headers, header::REVISION))
         else {
             return Err(AttemptError::Unexpected("the response is not a backup".to_owned()));
         };
-        let (endpoint, revision) = (endpoint.clone(), Revision(revision));
-        Ok(BackupDownload { endpoint, revision, bytes, received: 0, body })
+        Ok(BackupDownload { endpoint, revision: Revision(revision), bytes, received: 0, progress, body })
     }
 }
 
@@ -85,6 +106,7 @@ impl BackupDownload {
         let reason = match next {
             Ok(Some(chunk)) => {
                 self.received += chunk.len() as u64;
+                self.progress.record();
                 return Ok(Some(chunk));
             }
             Ok(None) if self.received == self.bytes => return Ok(None),

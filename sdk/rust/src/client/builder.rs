@@ -125,7 +125,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Limits the time that a call waits for one endpoint before it tries the next one. Applies only to calls
+    /// Limits the time that a call waits for a silent endpoint before it tries the next one. Applies only to calls
     /// that can safely be sent twice. Default: 4 s.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {

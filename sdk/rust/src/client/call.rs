@@ -1,43 +1,26 @@
-//! Sends calls to the endpoints, and decides which calls may be sent a second time.
+//! Builds the requests of calls, limits their time, and reads their responses.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
-use kenger_types::Revision;
 use kenger_types::api::Envelope;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::answer::{AttemptError, RawAnswer, check_response};
-use super::failures::{Failures, into_error};
+use super::failover::Attempt;
+pub(super) use super::failover::{CallError, Repeat};
+use super::failures::into_error;
+use super::progress::Progress;
 use super::{Answer, Client, Consistency};
 use crate::transport::{AnyTransport, RequestBuilder, SendError, TransportResponse};
-use crate::{Endpoint, EndpointError, Error};
+use crate::{Endpoint, Error};
 
 /// The size limit of a response in bytes.
 pub const RESPONSE_MAX_BYTES: usize = 256 << 20;
-
-/// The effect of sending the same request twice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Repeat {
-    /// None, because the request is a read.
-    Read,
-    /// The same as sending it once.
-    Idempotent,
-    /// Unsafe: the second request may undo other changes, or fail because the first one succeeded.
-    Never,
-}
-
-impl Repeat {
-    /// A write is idempotent only without a condition on the revision: the first request makes the condition
-    /// false.
-    pub(super) fn idempotent_unless(condition: Option<Revision>) -> Self {
-        if condition.is_some() { Repeat::Never } else { Repeat::Idempotent }
-    }
-}
 
 /// A request that is not yet bound to an endpoint.
 #[derive(Debug)]
@@ -94,20 +77,6 @@ impl Call {
     }
 }
 
-/// The error of a call that tried one or more endpoints.
-#[derive(Debug)]
-pub(super) struct CallError {
-    pub(super) error: Error,
-    /// One of the attempts may have been carried out.
-    pub(super) after_unknown: bool,
-}
-
-impl From<CallError> for Error {
-    fn from(error: CallError) -> Self {
-        error.error
-    }
-}
-
 impl Client {
     /// Makes a call and decodes the `data` of the answer.
     pub(super) async fn call<T: DeserializeOwned>(&self, call: &Call) -> Result<Answer<T>, Error> {
@@ -116,101 +85,42 @@ impl Client {
     }
 
     /// Tries one endpoint after another until one answers, starting with the preferred one.
-    ///
-    /// A call that must not be sent twice moves on only if nothing was done. Each attempt goes to an endpoint
-    /// that has just answered a probe, because an endpoint that hangs would leave the outcome unknown.
     pub(super) async fn send(&self, call: &Call) -> Result<(Endpoint, RawAnswer), CallError> {
         let deadline = Instant::now() + self.inner.timeout + call.wait;
-        let mut order = self.order();
-        let mut failures = Failures::default();
-        let mut unknown: Option<EndpointError> = None;
-        while let Some(next) = order.first() {
-            let endpoint = &match call.repeat {
-                Repeat::Read | Repeat::Idempotent => next.clone(),
-                Repeat::Never => match self.first_to_answer(&order, deadline).await {
-                    Ok(endpoint) => endpoint.clone(),
-                    Err(unreachable) => {
-                        failures.extend(unreachable);
-                        break;
-                    }
-                },
-            };
-            order.retain(|other| other != endpoint);
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                break;
+        let send = |attempt| self.attempt(attempt, call, deadline);
+        match call.repeat {
+            Repeat::Read | Repeat::Idempotent => {
+                self.send_repeatedly(call.repeat, Some(deadline), send).await
             }
-            let answer = self.attempt(endpoint, call, left, order.is_empty()).await;
-            match answer.and_then(RawAnswer::require_json) {
-                Ok(raw) => {
-                    self.inner.endpoints.prefer(endpoint);
-                    return Ok((endpoint.clone(), raw));
-                }
-                Err(AttemptError::Unknown(code, reason)) => {
-                    self.inner.endpoints.avoid(endpoint);
-                    let failed = EndpointError { endpoint: endpoint.clone(), code, reason: reason.clone() };
-                    match call.repeat {
-                        Repeat::Read => {}
-                        Repeat::Idempotent => unknown = Some(failed),
-                        Repeat::Never => {
-                            let error = Error::OutcomeUnknown { failure: failed, repeatable: false };
-                            return Err(CallError { error, after_unknown: true });
-                        }
-                    }
-                    failures.push((endpoint.clone(), AttemptError::Unknown(code, reason)));
-                }
-                Err(AttemptError::Refused(error, reason)) => {
-                    self.inner.endpoints.prefer(endpoint);
-                    let error = Error::refused(endpoint.clone(), error, reason);
-                    return Err(CallError { error, after_unknown: unknown.is_some() });
-                }
-                Err(
-                    error @ (AttemptError::NotDone(..)
-                    | AttemptError::Untrusted(_)
-                    | AttemptError::Unexpected(_)),
-                ) => {
-                    self.inner.endpoints.avoid(endpoint);
-                    failures.push((endpoint.clone(), error));
-                }
-            }
-            tracing::debug!(%endpoint, path = call.path, "call failed, trying the next endpoint");
+            Repeat::Never => self.send_once(deadline, send).await,
         }
-        Err(match unknown {
-            Some(failure) => {
-                CallError { error: Error::OutcomeUnknown { failure, repeatable: true }, after_unknown: true }
-            }
-            None => CallError { error: into_error(failures, self.endpoints()), after_unknown: false },
-        })
     }
 
     /// Sends a read to one endpoint.
     pub(super) async fn send_to(&self, endpoint: &Endpoint, call: &Call) -> Result<RawAnswer, Error> {
-        self.exchange(endpoint, call, self.inner.timeout).await.map_err(|error| match error {
-            AttemptError::Refused(error, reason) => Error::refused(endpoint.clone(), error, reason),
-            error => into_error(vec![(endpoint.clone(), error)], std::slice::from_ref(endpoint)),
+        self.exchange(endpoint, call, self.inner.timeout, &Progress::start()).await.map_err(|error| {
+            match error {
+                AttemptError::Refused(error, reason) => Error::refused(endpoint.clone(), error, reason),
+                error => into_error(vec![(endpoint.clone(), error)], std::slice::from_ref(endpoint)),
+            }
         })
     }
 
-    /// Sends a call to one endpoint and waits at most `left`. Gives up earlier if another endpoint can still
-    /// be tried.
+    /// Sends a call to one endpoint. Gives up before the deadline if the endpoint is silent and another one can be tried.
     async fn attempt(
         &self,
-        endpoint: &Endpoint,
+        attempt: Attempt,
         call: &Call,
-        left: Duration,
-        is_last: bool,
+        deadline: Instant,
     ) -> Result<RawAnswer, AttemptError> {
-        if call.repeat == Repeat::Never {
-            return self.exchange(endpoint, call, left).await;
-        }
-        // The last endpoint gets all the time that is left, unless the caller retries soon.
-        let attempt_timeout = self.attempt_timeout + call.wait;
-        let timeout = if is_last && !self.retries_soon { left } else { left.min(attempt_timeout) };
+        let Attempt { endpoint, progress, is_last } = attempt;
+        let left = deadline.saturating_duration_since(Instant::now());
+        let silence_max = self.attempt_timeout + call.wait;
+        let is_retried = !is_last || (self.retries_soon && call.repeat != Repeat::Never);
         tokio::select! {
-            answer = self.exchange(endpoint, call, timeout) => answer,
-            () = self.hangs(endpoint), if !is_last => {
-                Err(AttemptError::Unknown(None, "no response to the request, nor to a health check".to_owned()))
-            }
+            biased;
+            answer = self.exchange(&endpoint, call, left, &progress) => answer?.require_json(),
+            () = progress.silence(silence_max), if is_retried && silence_max < left => Err(no_response(silence_max)),
         }
     }
 
@@ -220,6 +130,7 @@ impl Client {
         endpoint: &Endpoint,
         call: &Call,
         timeout: Duration,
+        progress: &Progress,
     ) -> Result<RawAnswer, AttemptError> {
         let mut request = RequestBuilder::new(call.method.clone(), endpoint, call.path).query(&call.query);
         if let Some((name, value)) = &call.header {
@@ -228,26 +139,36 @@ impl Client {
         if let Some(body) = &call.body {
             request = request.header(CONTENT_TYPE, "application/json").body(body.clone());
         }
-        match tokio::time::timeout(timeout, exchange(self.transport(), self.add_reason(request))).await {
+        match tokio::time::timeout(timeout, exchange(self.transport(), self.add_reason(request), progress))
+            .await
+        {
             Ok(Ok(raw)) => check_response(raw.status, &raw.body).map(|()| raw),
             Ok(Err(error)) => Err(error.into()),
-            Err(_) => Err(AttemptError::Unknown(None, format!("no response within {timeout:.0?}"))),
+            Err(_) => Err(no_response(timeout)),
         }
     }
+}
+
+fn no_response(timeout: Duration) -> AttemptError {
+    AttemptError::Unknown(None, format!("no response within {timeout:.0?}"))
 }
 
 /// Sends a request and reads the whole response.
 pub(super) async fn exchange(
     transport: &AnyTransport,
     request: RequestBuilder,
+    progress: &Progress,
 ) -> Result<RawAnswer, SendError> {
     let TransportResponse { status, headers, body: mut chunks } = transport.send(request).await?;
+    progress.record();
+
     let mut body = Vec::new();
     while let Some(chunk) = chunks.next().await? {
         if body.len() + chunk.len() > RESPONSE_MAX_BYTES {
             return Err(SendError::Lost(format!("the response is larger than {RESPONSE_MAX_BYTES} bytes")));
         }
         body.extend_from_slice(&chunk);
+        progress.record();
     }
     Ok(RawAnswer { status, headers, body })
 }

@@ -42,10 +42,23 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn config_entry(&self, key: &ConfigKey) -> Result<Option<ConfigEntry>, Error> {
+        Ok(self.config_entry_with(key, Consistency::Linearizable).await?.data)
+    }
+
+    /// As [`Client::config_entry`], with a choice of consistency.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn config_entry_with(
+        &self,
+        key: &ConfigKey,
+        consistency: Consistency,
+    ) -> Result<Answer<Option<ConfigEntry>>, Error> {
         // A search returns the entry with exactly this key first.
-        let query = ConfigQuery { key: Some(key.to_string()), page_size: Some(1), ..ConfigQuery::default() };
-        let first = self.config(&query).await?.data.items.into_iter().next();
-        Ok(first.filter(|entry| entry.key == *key))
+        let query = ConfigQuery { key: Some(key.to_string()), page: None, page_size: Some(1), consistency };
+        let Answer { data, endpoint, revision, leader_lag } = self.config(&query).await?;
+        let data = data.items.into_iter().next().filter(|entry| entry.key == *key);
+        Ok(Answer { data, endpoint, revision, leader_lag })
     }
 
     /// Adds a configuration entry. Never sent twice.

@@ -15,6 +15,8 @@ struct State {
     all: Vec<Endpoint>,
     /// The index of the endpoint that the next call tries first.
     preferred: usize,
+    /// The endpoint that failed last, until a call succeeds.
+    avoided: Option<Endpoint>,
 }
 
 impl State {
@@ -26,7 +28,7 @@ impl State {
 impl Endpoints {
     pub(super) fn new(configured: impl IntoIterator<Item = Endpoint>) -> Self {
         let configured = unique(configured);
-        Self { state: Mutex::new(State { all: configured.clone(), preferred: 0 }), configured }
+        Self { state: Mutex::new(State { all: configured.clone(), preferred: 0, avoided: None }), configured }
     }
 
     pub(super) fn configured(&self) -> &[Endpoint] {
@@ -55,6 +57,7 @@ impl Endpoints {
         let mut state = self.state();
         if let Some(index) = state.index_of(endpoint) {
             state.preferred = index;
+            state.avoided = None;
         }
     }
 
@@ -64,7 +67,12 @@ impl Endpoints {
         let mut state = self.state();
         if let Some(index) = state.index_of(endpoint) {
             state.preferred = (index + 1) % state.all.len();
+            state.avoided = Some(endpoint.clone());
         }
+    }
+
+    pub(super) fn is_avoided(&self, endpoint: &Endpoint) -> bool {
+        self.state().avoided.as_ref() == Some(endpoint)
     }
 
     /// Replaces the learned endpoints.
@@ -73,7 +81,8 @@ impl Endpoints {
 
         let mut state = self.state();
         let preferred = all.iter().position(|endpoint| *endpoint == state.all[state.preferred]);
-        *state = State { all, preferred: preferred.unwrap_or(0) };
+        state.preferred = preferred.unwrap_or(0);
+        state.all = all;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -1,5 +1,8 @@
 //! Detects endpoints that hang: the kernel still accepts connections for a stopped process, which never
 //! answers. An endpoint that is only slow still answers a health check.
+//!
+//! No fixed time tells a member that hangs from a distant one. So an endpoint hangs only in comparison with another
+//! one that responds.
 
 use std::time::Duration;
 
@@ -7,25 +10,31 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Method;
 use kenger_types::api::path;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::Client;
 use super::answer::AttemptError;
 use super::call::exchange;
 use super::failures::{Failures, into_error};
+use super::progress::Progress;
 use crate::transport::{RequestBuilder, SendError};
 use crate::{Endpoint, Error};
 
 /// If an endpoint has not answered a call for this time, the client probes it.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
-/// If an endpoint has not answered a probe for this time either, the client tries the next endpoint.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
+/// If it has not answered the probe for this time either, the client also probes the next endpoint.
+const NEXT_PROBE_AFTER: Duration = Duration::from_millis(250);
+/// The pause between the probes of an endpoint that responds to them, but not yet to the call.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum time for a probe whose failure is costly: it ends a request, or sends a write to the endpoint that failed last.
+pub(super) const PATIENCE: Duration = Duration::from_millis(1_500);
+/// A response that has begun and then pauses for this time has stalled, even if the member responds to probes.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// The time limit of [`Client::prefer_responsive`].
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
-    /// Probes the endpoints and prefers the first to answer. Useful before a [`watch`](Self::watch),
-    /// which waits longer for an endpoint that hangs than calls do.
+    /// Probes the endpoints and prefers the first to answer.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if no endpoint answers within two seconds, or [`Error::Untrusted`].
@@ -34,6 +43,50 @@ impl Client {
         let first = self.first_to_answer(&order, Instant::now() + SEARCH_TIMEOUT).await;
         self.inner.endpoints.prefer(first.map_err(|failures| into_error(failures, self.endpoints()))?);
         Ok(())
+    }
+
+    /// Returns once `endpoint` has ignored a health check for 1.5 seconds while another endpoint responds. Run it beside a
+    /// request on a [`Connection`](crate::Connection). It sends nothing in the first 250 ms.
+    pub async fn until_unresponsive(&self, endpoint: &Endpoint) {
+        self.until_unresponsive_for(endpoint, &Progress::start(), PATIENCE).await;
+    }
+
+    pub(super) async fn until_unresponsive_for(
+        &self,
+        endpoint: &Endpoint,
+        progress: &Progress,
+        patience: Duration,
+    ) {
+        progress.silence(PROBE_AFTER).await;
+        let mut others = self.order();
+        others.retain(|other| other != endpoint);
+        Box::pin(self.hangs(endpoint, &others, progress, patience)).await;
+    }
+
+    /// Returns one of `others` once a call that can be sent twice should go there too.
+    pub(super) async fn alternative<'a>(
+        &self,
+        endpoint: &Endpoint,
+        others: &'a [Endpoint],
+        progress: &Progress,
+    ) -> &'a Endpoint {
+        progress.silence(PROBE_AFTER).await;
+
+        let stalled = async {
+            loop {
+                progress.silence(STALLED_AFTER).await;
+                if progress.received_at().is_some() {
+                    return self.responsive(others).await;
+                }
+                sleep(PROBE_INTERVAL).await;
+            }
+        };
+        let patience = NEXT_PROBE_AFTER * (1 + self.transport().handshakes_max());
+        tokio::select! {
+            biased;
+            other = Box::pin(self.hangs(endpoint, others, progress, patience)) => other,
+            other = Box::pin(stalled) => other,
+        }
     }
 
     /// Returns the first endpoint that responds to a probe. Starts the next probe when the earlier
@@ -59,28 +112,69 @@ impl Client {
                 None if probes.is_empty() => return Err(failures),
                 None => {}
             }
+            let next_has_failed =
+                order.as_slice().first().is_some_and(|next| self.inner.endpoints.is_avoided(next));
+            let delay = if next_has_failed { PATIENCE } else { NEXT_PROBE_AFTER };
             tokio::select! {
                 Some(probed) = probes.next() => match probed {
                     Ok(endpoint) => return Ok(endpoint),
                     Err((endpoint, error)) => failures.push((endpoint.clone(), error)),
                 },
-                () = sleep(PROBE_TIMEOUT), if order.len() > 0 => {}
+                () = sleep(delay), if order.len() > 0 => {}
             }
         }
     }
 
-    /// Returns once the endpoint seems to hang. Never returns if it answers a probe.
-    pub(super) async fn hangs(&self, endpoint: &Endpoint) {
-        sleep(PROBE_AFTER).await;
-        // The probe may need a new connection: two round trips in plaintext, and up to two more for each handshake.
-        let limit = PROBE_TIMEOUT * (1 + self.transport().handshakes_max());
-        if matches!(timeout(limit, self.probe(endpoint)).await, Ok(Ok(()))) {
-            std::future::pending::<()>().await;
+    /// Returns one of `others` that responds while `endpoint` sends nothing and ignores a probe for at least `patience`.
+    async fn hangs<'a>(
+        &self,
+        endpoint: &Endpoint,
+        others: &'a [Endpoint],
+        progress: &Progress,
+        patience: Duration,
+    ) -> &'a Endpoint {
+        if others.is_empty() {
+            return std::future::pending().await;
+        }
+
+        loop {
+            let received_at = progress.received_at();
+            let patience_ends = Instant::now() + patience;
+            let overtaken = async {
+                sleep(NEXT_PROBE_AFTER).await;
+                let other = self.responsive(others).await;
+                // The probe of `endpoint` may need a new connection, so the other one makes as many round trips: one for
+                // TCP, or two for each attempt at TLS.
+                for _ in 0..(2 * self.transport().handshakes_max()).max(1) {
+                    self.responsive(std::slice::from_ref(other)).await;
+                }
+                sleep_until(patience_ends).await;
+                other
+            };
+            tokio::select! {
+                biased;
+                Ok(()) = self.probe(endpoint) => sleep(PROBE_INTERVAL).await,
+                other = overtaken => if progress.received_at() == received_at {
+                    return other;
+                },
+            }
+            progress.silence(PROBE_AFTER).await;
+        }
+    }
+
+    /// Probes the endpoints until one responds.
+    async fn responsive<'a>(&self, endpoints: &'a [Endpoint]) -> &'a Endpoint {
+        loop {
+            match self.first_to_answer(endpoints, Instant::now() + self.timeout()).await {
+                Ok(endpoint) => return endpoint,
+                Err(_) => sleep(PROBE_INTERVAL).await,
+            }
         }
     }
 
     /// Waits for any answer. The error is the reason why there is none.
     async fn probe(&self, endpoint: &Endpoint) -> Result<(), SendError> {
-        exchange(self.transport(), RequestBuilder::new(Method::GET, endpoint, path::HEALTHZ)).await.map(drop)
+        let request = RequestBuilder::new(Method::GET, endpoint, path::HEALTHZ);
+        exchange(self.transport(), request, &Progress::start()).await.map(drop)
     }
 }

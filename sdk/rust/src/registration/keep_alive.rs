@@ -121,6 +121,8 @@ pub(super) struct KeepAlive<R> {
     /// `None` until the node's own time to live or the cluster's default is known.
     ttl: Option<Duration>,
     registered: bool,
+    /// How long the last registration or heartbeat took, whatever its result.
+    last_call: Duration,
     status: watch::Sender<RegistrationStatus>,
 }
 
@@ -144,6 +146,7 @@ impl<R: Registry> KeepAlive<R> {
             retry: Backoff::new(RETRY_MIN, TTL_ASSUMED, options.seed),
             ttl,
             registered: false,
+            last_call: Duration::ZERO,
             status,
         }
     }
@@ -151,9 +154,12 @@ impl<R: Registry> KeepAlive<R> {
     /// Keeps the node registered until `stop`, then drains and deregisters it.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), Error> {
         while !stop.is_cancelled() {
+            let began = Instant::now();
             // `stop` does not interrupt a request: a registration that arrives after the deregistration would
             // bring the node back.
             let wait = if self.registered { self.heartbeat().await } else { self.register().await };
+            self.last_call = began.elapsed();
+
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 () = stop.cancelled() => {}
@@ -303,8 +309,9 @@ impl<R: Registry> KeepAlive<R> {
         interval.clamp(INTERVAL_MIN, ttl / HEARTBEATS_PER_TTL_MIN)
     }
 
+    /// Grows until it suffices for distant members, up to the attempt timeout of the client.
     fn attempt_timeout(&self) -> Duration {
-        (self.interval() / ATTEMPTS_PER_INTERVAL).max(ATTEMPT_TIMEOUT_MIN)
+        (self.interval() / ATTEMPTS_PER_INTERVAL).max(ATTEMPT_TIMEOUT_MIN).max(2 * self.last_call)
     }
 
     /// Returns the wait before the next heartbeat: the interval with a random deviation.
