@@ -228,7 +228,8 @@ async fn the_watch_leaves_a_leader_that_hangs_for_the_new_one() {
     let silent_since = Instant::now();
     assert_eq!(events(&mut watch, 2).await, ["connected", "change 6"]);
     assert!(silent_since.elapsed() < Duration::from_secs(12), "{:?}", silent_since.elapsed());
-    assert_eq!(old.count(), 1, "the leader that hangs is not tried again");
+    let asked = old.seen().iter().filter(|request| request.target.contains("from=leader")).count();
+    assert_eq!(asked, 1, "the member that hangs is not taken for the leader again");
 }
 
 #[tokio::test]
@@ -400,7 +401,8 @@ async fn a_member_that_is_behind_does_not_reset_the_watch() {
 #[tokio::test]
 async fn a_stream_without_events_ends_after_fifteen_seconds() {
     let comments = ": still here\n\n".to_owned();
-    let member = Member::answering(open(&[bookmark(5), snapshot(5), comments])).await;
+    let member =
+        Member::answering_in_turn(vec![open(&[bookmark(5), snapshot(5), comments]), Reply::Hang]).await;
     let mut watch = watch(&[&member], WatchOptions::default());
     assert_eq!(events(&mut watch, 2).await, ["connected", "snapshot 5"]);
     // Nothing more arrives, so that simulated time passes at once.

@@ -22,9 +22,19 @@ pub(super) struct Attempt {
     pub(super) from_leader: bool,
 }
 
+/// What the rounds are for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Goal {
+    Connect,
+    LeaderOnly,
+    /// Any stream instead of the silent one of this endpoint.
+    Replace(Endpoint),
+}
+
 /// The attempts of the present round.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Attempts {
+    goal: Goal,
     endpoints: Vec<Endpoint>,
     /// The index of the endpoint that worked last.
     preferred: usize,
@@ -43,6 +53,7 @@ pub(super) struct Attempts {
 impl Attempts {
     pub(super) fn new(endpoints: Vec<Endpoint>, wants_leader: bool) -> Self {
         let mut attempts = Self {
+            goal: Goal::Connect,
             endpoints,
             preferred: 0,
             wants_leader,
@@ -74,27 +85,47 @@ impl Attempts {
             .unwrap_or(0)
     }
 
-    /// Returns a separate round that accepts only the leader's feed and leaves out the endpoint `silent`, unless
-    /// that is a proxy, which may choose another member.
-    pub(super) fn leader_only(&self, endpoints: Vec<Endpoint>, silent: Option<&Endpoint>) -> Self {
-        let mut attempts = Self { preferred: self.preferred_among(&endpoints), ..Self::new(endpoints, true) };
-        attempts.leader.clone_from(&self.leader);
+    /// Returns separate rounds that accept only the leader's feed.
+    pub(super) fn leader_only(&self) -> Self {
+        let mut attempts = Self { goal: Goal::LeaderOnly, ..self.clone() };
         attempts.begin_round();
-        attempts.queue.retain(|attempt| Some(&attempt.endpoint) != silent || attempt.endpoint.is_proxy());
-        // Prevents the second pass, which accepts any member.
-        attempts.any_member = true;
         attempts
+    }
+
+    /// Returns separate rounds that try the endpoint `silent` last. It may be a proxy that chooses another member, or only
+    /// the connection may be broken.
+    pub(super) fn instead_of(&self, silent: &Endpoint) -> Self {
+        let mut attempts = Self { goal: Goal::Replace(silent.clone()), ..self.clone() };
+        attempts.avoid(silent);
+        attempts.begin_round();
+        attempts
+    }
+
+    /// Makes later rounds end with this endpoint.
+    pub(super) fn avoid(&mut self, avoided: &Endpoint) {
+        self.leader.take_if(|leader| leader == avoided);
+        if let Some(index) = self.endpoints.iter().position(|endpoint| endpoint == avoided) {
+            self.preferred = (index + 1) % self.endpoints.len();
+        }
     }
 
     /// Starts a new round, which may try all endpoints again.
     pub(super) fn begin_round(&mut self) {
         self.redirects = 0;
         self.unreachable = None;
-        self.any_member = false;
+        // A search for the leader has no second pass.
+        self.any_member = self.goal == Goal::LeaderOnly;
         self.queue = self.pass(self.wants_leader);
         if let Some(leader) = self.leader.clone().filter(|_| self.wants_leader) {
             self.queue.retain(|attempt| attempt.endpoint != leader);
             self.queue.push_front(Attempt { endpoint: leader, from_leader: true });
+        }
+
+        if self.wants_leader
+            && let Goal::Replace(silent) = &self.goal
+        {
+            self.queue.retain(|attempt| attempt.endpoint != *silent);
+            self.unreachable = Some(silent.clone());
         }
     }
 
@@ -105,6 +136,10 @@ impl Attempts {
             && !std::mem::replace(&mut self.any_member, true)
         {
             self.queue = self.pass(false);
+            // It may hang, and would delay the others.
+            self.queue
+                .make_contiguous()
+                .sort_by_key(|attempt| Some(&attempt.endpoint) == self.unreachable.as_ref());
         }
         self.queue.pop_front()
     }
@@ -261,7 +296,18 @@ mod tests {
         assert_eq!(rest(&mut attempts), "1");
 
         attempts.set_leader(Some(&address(3)));
-        assert_eq!(rest(&mut attempts.leader_only(vec![proxy.clone()], Some(&proxy))), "1!");
+        assert_eq!(rest(&mut attempts.leader_only()), "1!");
+        assert_eq!(rest(&mut attempts.instead_of(&proxy)), "1");
+    }
+
+    #[test]
+    fn a_silent_endpoint_is_tried_last_even_if_the_others_call_it_the_leader() {
+        assert_eq!(rest(&mut attempts(false).instead_of(&endpoint(2))), "3 1 2");
+
+        let mut attempts = attempts(true).instead_of(&endpoint(1));
+        attempts.next();
+        assert!(attempts.redirected(endpoint(1)));
+        assert_eq!(rest(&mut attempts), "3! 2 3 1");
     }
 
     #[test]

@@ -43,12 +43,6 @@ impl Cursor {
         self.from_leader
     }
 
-    /// Returns true if the present stream has delivered an event. The first one may be a snapshot, which
-    /// takes longer.
-    pub(super) fn has_received(&self) -> bool {
-        self.opened.is_none()
-    }
-
     /// Starts a stream that continues after [`Cursor::revision`]. `from_leader`: the request was for the
     /// leader's feed; `stale`: it accepted a member that is behind.
     pub(super) fn begin_stream(&mut self, endpoint: Endpoint, from_leader: bool, stale: bool) {

@@ -5,15 +5,14 @@
 
 mod attempts;
 mod cursor;
+mod dialer;
 mod event;
-mod leader_search;
 mod resources;
+mod search;
 mod stream;
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
 use std::time::Duration;
 
 use kenger_types::feed::FeedExtension;
@@ -29,9 +28,10 @@ use crate::backoff::Backoff;
 use crate::{Client, Endpoint, Error};
 use attempts::{Attempt, Attempts};
 use cursor::Cursor;
-use leader_search::{LeaderSearch, LeaderStream};
+use dialer::{Dialer, Opening};
 use resources::KnownResources;
-use stream::{FeedEvent, OpenError, Stream};
+use search::{Defect, Search};
+use stream::{FeedEvent, Stream};
 
 /// The wait after the first round in which all endpoints failed.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -42,9 +42,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const STEADY_AFTER: Duration = Duration::from_secs(5);
 /// After a stream that delivered an event, the next wait is at most as long as after this many failures.
 const FAILURES_AFTER_DELIVERY: u32 = 2;
-/// If the leader sends no event for this time, which is longer than the interval of the bookmarks, the watch
-/// searches for another leader.
-const OVERDUE_AFTER: Duration = Duration::from_secs(6);
 
 impl Client {
     /// Follows the change feed. Connects when [`Watch::next`] is called.
@@ -77,12 +74,14 @@ impl Client {
         let is_filtered = options.config || !namespaces.is_empty();
         Ok(Watch {
             cursor: Cursor::new(options.expected_cluster, options.last_revision, is_filtered),
-            attempts: Attempts::new(self.order(), options.from_leader),
-            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX, options.seed),
+            dialer: Dialer::new(
+                Attempts::new(self.order(), options.from_leader),
+                Backoff::new(BACKOFF_MIN, BACKOFF_MAX, options.seed),
+            ),
             request: stream::Request { options, kinds: Vec::new() },
             resources: KnownResources::default(),
             client: self.clone(),
-            state: State::Choosing,
+            streaming: None,
             ready: VecDeque::new(),
         })
     }
@@ -94,27 +93,17 @@ pub struct Watch {
     request: stream::Request,
     cursor: Cursor,
     resources: KnownResources,
-    attempts: Attempts,
-    backoff: Backoff,
-    state: State,
+    dialer: Dialer<Stream>,
+    streaming: Option<Box<Streaming>>,
     ready: VecDeque<Extended<WatchEvent, FeedExtension>>,
 }
 
-enum State {
-    /// Pauses between two rounds of attempts.
-    WaitingUntil(Instant),
-    Choosing,
-    Connecting(Attempt, Opening),
-    Streaming {
-        attempt: Attempt,
-        opened_at: Instant,
-        last_event_at: Instant,
-        stream: Box<Stream>,
-        search: LeaderSearch,
-    },
+struct Streaming {
+    attempt: Attempt,
+    opened_at: Instant,
+    stream: Stream,
+    search: Option<Search>,
 }
-
-type Opening = Pin<Box<dyn Future<Output = Result<Stream, OpenError>> + Send>>;
 
 impl Watch {
     /// Also follows the resources of kind `K`, which [`Watch::next_extended`] returns. Call it before the first event.
@@ -142,37 +131,10 @@ impl Watch {
             if let Some(event) = self.ready.pop_front() {
                 return event;
             }
-            match &mut self.state {
-                State::WaitingUntil(until) => {
-                    tokio::time::sleep_until(*until).await;
-                    self.attempts.set_endpoints(self.client.known_endpoints());
-                    self.attempts.begin_round();
-                    self.state = State::Choosing;
-                }
-                State::Choosing => self.choose(),
-                State::Connecting(_, opening) => {
-                    let opened = opening.await;
-                    self.opened(opened);
-                }
-                State::Streaming { attempt, last_event_at, stream, search, .. } => {
-                    let (client, request, attempts, cursor) =
-                        (&self.client, &self.request, &self.attempts, &self.cursor);
-                    let begin = || {
-                        let is_silent = cursor.has_received() && last_event_at.elapsed() >= OVERDUE_AFTER;
-                        (is_silent || !cursor.is_from_leader()).then(|| {
-                            let attempts = attempts.leader_only(
-                                client.known_endpoints(),
-                                is_silent.then_some(&attempt.endpoint),
-                            );
-                            let (cluster, after) = (cursor.cluster(), cursor.revision());
-                            leader_search::search(client.clone(), request.clone(), attempts, cluster, after)
-                        })
-                    };
-                    tokio::select! {
-                        received = stream.next() => self.received(received),
-                        found = search.next(begin), if attempts.wants_leader() => self.switch_to_leader(found),
-                    }
-                }
+            if self.streaming.is_some() {
+                self.read().await;
+            } else {
+                self.connect().await;
             }
         }
     }
@@ -187,34 +149,46 @@ impl Watch {
         self.cursor.cluster()
     }
 
-    fn choose(&mut self) {
-        self.state = match self.attempts.next() {
-            None => State::WaitingUntil(Instant::now() + self.backoff.next()),
-            Some(attempt) => {
-                let (cluster, after) = (self.cursor.cluster(), self.cursor.revision());
-                let request = self.request.build(&attempt, cluster, after);
-                State::Connecting(attempt, Box::pin(stream::open(self.client.transport().clone(), request)))
-            }
+    /// Waits until an attempt has opened a stream or failed.
+    async fn connect(&mut self) {
+        let open = |attempt: &Attempt| -> Opening<Stream> {
+            let request = self.request.build(attempt, self.cursor.cluster(), self.cursor.revision());
+            Box::pin(stream::open(self.client.transport().clone(), request))
         };
+        match self.dialer.next(&self.client, open).await {
+            Ok((attempt, stream)) => self.begin(attempt, stream),
+            Err(Disconnected { endpoint, reason }) => self.report(endpoint, reason),
+        }
     }
 
-    fn opened(&mut self, opened: Result<Stream, OpenError>) {
-        let State::Connecting(attempt, _) = std::mem::replace(&mut self.state, State::Choosing) else {
-            return;
-        };
-        match opened {
-            Ok(stream) => self.begin(attempt, stream),
-            Err(OpenError::Redirected(leader)) => {
-                let reason = format!("redirected to {leader}, after too many other redirects");
-                if !self.attempts.redirected(leader) {
-                    self.report(attempt.endpoint, DisconnectReason::Unavailable(reason));
-                }
+    /// Waits until the stream delivers something, becomes overdue, or is replaced by a better one.
+    async fn read(&mut self) {
+        let Some(Streaming { attempt, stream, search, .. }) = self.streaming.as_deref_mut() else { return };
+        let attempts = &mut self.dialer.attempts;
+
+        let overdue_at = stream.overdue_at();
+        let is_overdue = overdue_at <= Instant::now();
+        let lacks_leader = attempts.wants_leader() && !self.cursor.is_from_leader();
+        let defect = is_overdue.then_some(Defect::Silent).or(lacks_leader.then_some(Defect::NotFromLeader));
+        if defect != search.as_ref().map(|search| search.defect) {
+            attempts.set_endpoints(self.client.known_endpoints());
+            *search =
+                defect.map(|defect| Search::new(defect, &attempt.endpoint, attempts, self.request.clone()));
+        }
+
+        let found = async { Some(search.as_mut()?.next(&self.client, &self.cursor).await) };
+        tokio::select! {
+            // After a pause of the consumer, the stream only seems overdue.
+            biased;
+            received = stream.next() => if let Some(received) = received.transpose() {
+                self.received(received);
+            },
+            // The new stream may repeat some events.
+            Some((attempt, (stream, first))) = found => {
+                self.begin(attempt, stream);
+                self.received(Ok(first));
             }
-            Err(OpenError::NotConnected(reason)) => {
-                self.attempts.unreachable(&attempt);
-                self.report(attempt.endpoint, DisconnectReason::Connection(reason));
-            }
-            Err(OpenError::Other(reason)) => self.report(attempt.endpoint, reason),
+            () = tokio::time::sleep_until(overdue_at), if !is_overdue => {}
         }
     }
 
@@ -222,28 +196,20 @@ impl Watch {
     fn begin(&mut self, attempt: Attempt, stream: Stream) {
         let stale = self.request.is_stale(&attempt);
         self.cursor.begin_stream(attempt.endpoint.clone(), attempt.from_leader, stale);
-        let (now, stream) = (Instant::now(), Box::new(stream));
-        let search = LeaderSearch::new();
-        self.state = State::Streaming { attempt, opened_at: now, last_event_at: now, stream, search };
-    }
-
-    /// Replaces the present stream with the leader's, which may repeat some events.
-    fn switch_to_leader(&mut self, LeaderStream { attempt, stream, first }: LeaderStream) {
-        self.begin(attempt, stream);
-        self.received(Ok(first));
+        self.streaming =
+            Some(Box::new(Streaming { attempt, opened_at: Instant::now(), stream, search: None }));
     }
 
     fn received(&mut self, received: Result<FeedEvent, DisconnectReason>) {
-        let State::Streaming { attempt, last_event_at, .. } = &mut self.state else { return };
-        *last_event_at = Instant::now();
+        let Some(Streaming { attempt, .. }) = self.streaming.as_deref() else { return };
         let mut extension = FeedExtension::default();
         let events = match received {
             Ok(FeedEvent::Leader(event)) => self.cursor.leader(&event).and_then(|()| {
-                self.attempts.set_leader(event.leader.as_ref());
+                self.dialer.attempts.set_leader(event.leader.as_ref());
                 Err(DisconnectReason::LeaderLost(event))
             }),
             Ok(FeedEvent::Bookmark(event)) => {
-                self.attempts.set_leader(event.leader.as_ref());
+                self.dialer.attempts.set_leader(event.leader.as_ref());
                 let revision = event.revision;
                 self.cursor.bookmark(event.inner).and_then(|events| {
                     if self.cursor.revision() == Some(revision) {
@@ -267,8 +233,11 @@ impl Watch {
             Ok(events) => {
                 for event in events {
                     match event {
-                        WatchEvent::Connected(_) => self.attempts.connected(attempt),
-                        _ => self.backoff.ease(FAILURES_AFTER_DELIVERY),
+                        WatchEvent::Connected(_) => {
+                            self.dialer.attempts.connected(attempt);
+                            self.dialer.cancel_running();
+                        }
+                        _ => self.dialer.backoff.ease(FAILURES_AFTER_DELIVERY),
                     }
                     match event {
                         WatchEvent::Snapshot(_) => self.resources.snapshot(&extension),
@@ -288,26 +257,30 @@ impl Watch {
 
     /// Handles the end of a stream, and decides when to retry.
     fn ended(&mut self, reason: DisconnectReason) {
-        let State::Streaming { attempt, opened_at, .. } = std::mem::replace(&mut self.state, State::Choosing)
-        else {
-            return;
-        };
+        let Some(streaming) = self.streaming.take() else { return };
+        let Streaming { attempt, opened_at, .. } = *streaming;
         if opened_at.elapsed() >= STEADY_AFTER {
-            self.backoff.reset();
+            self.dialer.backoff.reset();
         }
         match reason {
             DisconnectReason::Gap { .. }
             | DisconnectReason::Unreadable(_)
-            | DisconnectReason::ResourcesDiffer => self.cursor.forget_revision(),
+            | DisconnectReason::ResourcesDiffer => {
+                self.cursor.forget_revision();
+                self.dialer.cancel_running();
+            }
+            DisconnectReason::LeaderLost(_) | DisconnectReason::Idle(_) => {
+                self.dialer.attempts.avoid(&attempt.endpoint);
+            }
             // Tries the next endpoint at once: it may belong to the right cluster, or be up to date.
             DisconnectReason::ForeignCluster { .. } | DisconnectReason::Behind { .. } => {
                 return self.report(attempt.endpoint, reason);
             }
             _ => {}
         }
-        let at_once = matches!(reason, DisconnectReason::LeaderLost(_)) && self.backoff.is_fresh();
-        let wait = self.backoff.next();
-        self.state = State::WaitingUntil(if at_once { Instant::now() } else { Instant::now() + wait });
+        let at_once = matches!(reason, DisconnectReason::LeaderLost(_)) && self.dialer.backoff.is_fresh();
+        let wait = self.dialer.backoff.next();
+        self.dialer.pause(if at_once { Duration::ZERO } else { wait });
         self.report(attempt.endpoint, reason);
     }
 
@@ -321,7 +294,7 @@ impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Watch")
             .field("cursor", &self.cursor)
-            .field("attempts", &self.attempts)
+            .field("attempts", &self.dialer.attempts)
             .finish_non_exhaustive()
     }
 }

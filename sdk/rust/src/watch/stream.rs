@@ -24,6 +24,13 @@ use crate::transport::{AnyTransport, RequestBuilder, SendError, TransportRespons
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stream without an event for this time has failed: three intervals of the bookmarks.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The interval of the comments that a watch asks for. Those that prefer the leader are few, and need changes soonest.
+const KEEPALIVE_MS: u64 = 1_000;
+const LEADER_KEEPALIVE_MS: u64 = 250;
+/// A stream is overdue after two intervals of its comments and this time.
+const KEEPALIVE_MARGIN: Duration = Duration::from_millis(250);
+/// The same limit for a member that sends no comments. Longer than the interval of the bookmarks.
+const BOOKMARK_OVERDUE_AFTER: Duration = Duration::from_secs(6);
 /// The size limit of an event. A snapshot has some hundred thousand nodes.
 const EVENT_MAX_BYTES: usize = 256 << 20;
 /// The part of an error response that is read for its message.
@@ -102,7 +109,11 @@ impl Request {
         if let Some(revision) = after {
             request = request.header("last-event-id", revision.to_string());
         }
-        request.header(ACCEPT, "text/event-stream").header(CACHE_CONTROL, "no-store")
+        let keepalive_ms = if self.options.from_leader { LEADER_KEEPALIVE_MS } else { KEEPALIVE_MS };
+        request
+            .header(header::KEEPALIVE_MS, keepalive_ms)
+            .header(ACCEPT, "text/event-stream")
+            .header(CACHE_CONTROL, "no-store")
     }
 }
 
@@ -179,34 +190,58 @@ pub(super) struct Stream {
     parser: Parser,
     events: VecDeque<SseEvent>,
     idle_at: Instant,
+    overdue_after: Duration,
+    overdue_at: Instant,
 }
 
 impl Stream {
     fn new(response: TransportResponse) -> Self {
-        let idle_at = Instant::now() + IDLE_TIMEOUT;
-        Self { response, parser: Parser::new(EVENT_MAX_BYTES), events: VecDeque::new(), idle_at }
+        let keepalive_ms = response.headers.get(header::KEEPALIVE_MS);
+        let keepalive_ms = keepalive_ms.and_then(|value| value.to_str().ok()?.parse::<u16>().ok());
+        let overdue_after = keepalive_ms.map(|ms| 2 * Duration::from_millis(ms.into()) + KEEPALIVE_MARGIN);
+
+        let now = Instant::now();
+        Self {
+            response,
+            parser: Parser::new(EVENT_MAX_BYTES),
+            events: VecDeque::new(),
+            idle_at: now + IDLE_TIMEOUT,
+            overdue_after: overdue_after.unwrap_or(BOOKMARK_OVERDUE_AFTER),
+            // Without comments, nothing arrives while the member encodes a snapshot.
+            overdue_at: now + overdue_after.unwrap_or(IDLE_TIMEOUT),
+        }
     }
 
-    /// Waits for the next event. Skips events of unknown types. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Result<FeedEvent, DisconnectReason> {
-        loop {
-            while let Some(event) = self.events.pop_front() {
-                if let Some(event) = decode(&event)? {
-                    return Ok(event);
-                }
-            }
-            let chunk = tokio::time::timeout_at(self.idle_at, self.response.body.next()).await;
-            let chunk = chunk.map_err(|_| DisconnectReason::Idle(IDLE_TIMEOUT))?;
-            let chunk = chunk.map_err(|error| DisconnectReason::Connection(error.into_reason()))?;
-            // An incomplete event is dropped with the stream.
-            let Some(chunk) = chunk else { return Err(DisconnectReason::Ended) };
-            let pushed = self.parser.push(&chunk, &mut self.events);
-            pushed.map_err(|TooLarge| DisconnectReason::TooLarge(EVENT_MAX_BYTES))?;
-            // A large snapshot may take longer than the timeout. Comments do not extend it.
-            if !self.events.is_empty() || self.parser.is_within_event() {
-                self.idle_at = Instant::now() + IDLE_TIMEOUT;
-            }
+    /// Returns the time by which a healthy member sends something.
+    pub(super) fn overdue_at(&self) -> Instant {
+        self.overdue_at
+    }
+
+    /// Waits for the next event. Returns `None` for any other sign of life: a comment, a part of an event, or an event of
+    /// an unknown type. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Result<Option<FeedEvent>, DisconnectReason> {
+        if self.events.is_empty() {
+            self.read_chunk().await?;
         }
+        let event = self.events.pop_front().map_or(Ok(None), |event| decode(&event));
+        self.overdue_at = Instant::now() + self.overdue_after;
+        event
+    }
+
+    async fn read_chunk(&mut self) -> Result<(), DisconnectReason> {
+        let chunk = tokio::time::timeout_at(self.idle_at, self.response.body.next()).await;
+        let chunk = chunk.map_err(|_| DisconnectReason::Idle(IDLE_TIMEOUT))?;
+        let chunk = chunk.map_err(|error| DisconnectReason::Connection(error.into_reason()))?;
+        // An incomplete event is dropped with the stream.
+        let Some(chunk) = chunk else { return Err(DisconnectReason::Ended) };
+
+        let pushed = self.parser.push(&chunk, &mut self.events);
+        pushed.map_err(|TooLarge| DisconnectReason::TooLarge(EVENT_MAX_BYTES))?;
+        // A large snapshot may take longer than the timeout. Comments do not extend it.
+        if !self.events.is_empty() || self.parser.is_within_event() {
+            self.idle_at = Instant::now() + IDLE_TIMEOUT;
+        }
+        Ok(())
     }
 }
 
