@@ -101,6 +101,8 @@ struct Forwarding<'a> {
     is_idempotent: bool,
     /// It is a write that a member may have received without responding.
     may_be_applied: bool,
+    /// A member has been sent the request and has not responded yet.
+    is_in_flight: bool,
 }
 
 /// A member's response, and the connection on which its body arrives.
@@ -180,6 +182,7 @@ impl RegistryApi {
             body: &body,
             is_idempotent: head.method.is_safe() || is_idempotent_write(&head, &body),
             may_be_applied: false,
+            is_in_flight: false,
             head,
         };
         let can_move = forwarding.is_idempotent && wait(&forwarding.head).is_some();
@@ -189,10 +192,15 @@ impl RegistryApi {
             let outcome = tokio::select! {
                 outcome = forwarding.follow(&member) => outcome,
                 () = self.feed_moves_from(&tried), if can_move => {
-                    forwarding.may_be_applied |= !forwarding.head.method.is_safe();
                     Err("the feed has moved to another member".to_owned())
                 }
+                // Waiting requests are too many to probe for each.
+                () = self.client.until_unresponsive(&member), if !can_move => {
+                    self.pool.close_idle(&member);
+                    Err("no response to the request, nor to a health check".to_owned())
+                }
             };
+            forwarding.end_exchange();
             match outcome {
                 // Nothing was done, and another member may be able to do it.
                 Ok(response) if is_unavailable(&response.0) => {
@@ -359,14 +367,16 @@ impl Forwarding<'_> {
             .map_err(|error| Failure::Other(error.to_string()))?;
         let limit = RESPONSE_TIMEOUT + wait(&self.head).unwrap_or_default();
 
-        let mut is_sent = false;
         let response = timeout(limit, async {
             connection.sender.ready().await?;
-            is_sent = true;
+            self.is_in_flight = true;
             connection.sender.send_request(request).await
         });
         let failure = match response.await {
-            Ok(Ok(response)) => return Ok((response, connection)),
+            Ok(Ok(response)) => {
+                self.is_in_flight = false;
+                return Ok((response, connection));
+            }
             Ok(Err(error)) => Failure::Closed(error),
             Err(_) => {
                 // If the member's machine is down, each of its connections would delay another request.
@@ -374,8 +384,12 @@ impl Forwarding<'_> {
                 Failure::Other(format!("no response within {limit:?}"))
             }
         };
-        self.may_be_applied |= is_sent && !self.head.method.is_safe();
+        self.end_exchange();
         Err(failure)
+    }
+
+    fn end_exchange(&mut self) {
+        self.may_be_applied |= std::mem::take(&mut self.is_in_flight) && !self.head.method.is_safe();
     }
 }
 

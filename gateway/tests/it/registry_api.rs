@@ -97,6 +97,20 @@ fn a_write_is_sent_again_only_if_that_does_no_harm() {
     });
 }
 
+#[test]
+fn a_request_leaves_a_member_that_ignores_health_checks() {
+    run(async {
+        let frozen = Service::answering(|_| std::future::pending()).await;
+        let fine = member(200).await;
+        let gateway = gateway(&[frozen.address, fine.address]).await;
+
+        let (heartbeat, write) =
+            tokio::join!(post(&gateway, HEARTBEAT, "{}"), post(&gateway, NOT_IDEMPOTENT, "{}"));
+        assert_eq!((heartbeat.status, write.status), (200, 504));
+        assert!(write.text().contains("nor to a health check"), "{}", write.text());
+    });
+}
+
 const HEARTBEAT: &str = "/api/upstream/heartbeat";
 const NOT_IDEMPOTENT: &str = "/api/upstream/node/weight";
 
