@@ -139,6 +139,8 @@ async fn config_commands_read_values_of_each_type_from_arguments_files_and_stand
     assert_eq!(cluster.ctl("config get a.text").await, (0, "two\nlines\u{1b}\n".to_owned(), String::new()));
     assert_eq!(cluster.ctl("config get a.limits").await.1, "{\"rate\":[1.5,null]}\n");
     assert_eq!(cluster.ctl("config get a.timeout").await.1, "60\n");
+    let (_, value, remark) = cluster.ctl("config get a.timeout --stale").await;
+    assert_eq!((value.as_str(), remark.contains("possibly outdated")), ("60\n", true));
 
     let entry = cluster.json("config get a.timeout").await;
     assert_eq!((&entry["value_type"], &entry["description"]), (&json!("int"), &json!("seconds")));

@@ -15,6 +15,8 @@ pub(crate) enum ConfigCommand {
     Get {
         /// Key of the entry
         key: ConfigKey,
+        #[command(flatten)]
+        stale: Stale,
     },
     /// Add an entry, or change its value
     Set(ConfigSetArgs),

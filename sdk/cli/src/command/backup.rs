@@ -1,11 +1,11 @@
 //! The command `backup`.
 
-use std::io::{IsTerminal, Write, stdout};
+use std::io::{self, IsTerminal, Write, stdout};
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use kenger_atomic_file::AtomicFile;
-use kenger_sdk::{BackupDownload, Client};
+use kenger_sdk::{BackupDownload, Client, Error};
 use kenger_types::Revision;
 use serde::Serialize;
 
@@ -29,37 +29,59 @@ pub(super) async fn run(client: &Client, args: BackupArgs, output: Output) -> Re
                 "the backup is not text: redirect the output to a file".to_owned(),
             ));
         }
-        let download = client.backup(consistency(stale.stale)).await?;
-        return receive(download, &mut stdout().lock(), output).await;
+        // A download that breaks starts again with another member, and what was written cannot be taken back.
+        let (_, content) = download(client, stale.stale, || Ok(Vec::new()), output).await??;
+        stdout().write_all(&content)?;
+        return Ok(stdout().flush()?);
     }
-    let failed = |error: std::io::Error| CommandError::Other(format!("{}: {error}", file.display()));
-    let download = client.backup(consistency(stale.stale)).await?;
-    if stale.stale {
-        output.remark(&format!("possibly outdated state of {}", download.endpoint));
-    }
-    let (revision, length) = (download.revision, download.bytes);
+
+    let failed = |error: io::Error| CommandError::Other(format!("{}: {error}", file.display()));
     // Only the user who makes a backup may read it, because it has the hashes of all tokens.
-    let mut written = AtomicFile::create(&file).map_err(failed)?;
-    receive(download, &mut written, output).await?;
+    let create = || AtomicFile::create(&file);
+    let (source, written) = download(client, stale.stale, create, output).await?.map_err(failed)?;
     written.commit().map_err(failed)?;
+
+    let BackupDownload { endpoint, revision, bytes: length, .. } = source;
+    if stale.stale {
+        output.remark(&format!("possibly outdated state of {endpoint}"));
+    }
     output.done(&Written { file: &file, revision, bytes: length }, || {
         format!("wrote the state at revision {revision} to {} ({})", file.display(), bytes(length))
     })
 }
 
-async fn receive(
-    mut download: BackupDownload,
-    file: &mut impl Write,
+/// Returns the first download that is complete, and its destination. The inner error is that of a destination.
+async fn download<W: Write>(
+    client: &Client,
+    stale: bool,
+    create: impl Fn() -> io::Result<W>,
     output: Output,
-) -> Result<(), CommandError> {
-    let bar = if output.wants_progress() { ProgressBar::new(download.bytes) } else { ProgressBar::hidden() };
+) -> Result<io::Result<(BackupDownload, W)>, Error> {
+    let bar = if output.wants_progress() { ProgressBar::no_length() } else { ProgressBar::hidden() };
     let style = ProgressStyle::with_template("backup [{bar:30}] {bytes} of {total_bytes}, {eta} left");
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> "));
-    while let Some(chunk) = download.next().await? {
-        file.write_all(&chunk)?;
-        bar.inc(chunk.len() as u64);
-    }
-    file.flush()?;
+
+    let result = client.backup_with(consistency(stale), |download| receive(download, create(), &bar)).await;
     bar.finish_and_clear();
-    Ok(())
+    result
+}
+
+async fn receive<W: Write>(
+    mut download: BackupDownload,
+    mut destination: io::Result<W>,
+    bar: &ProgressBar,
+) -> Result<io::Result<(BackupDownload, W)>, Error> {
+    bar.set_length(download.bytes);
+
+    let mut received = 0;
+    while let Ok(writer) = &mut destination
+        && let Some(chunk) = download.next().await?
+    {
+        if let Err(error) = writer.write_all(&chunk) {
+            return Ok(Err(error));
+        }
+        received += chunk.len() as u64;
+        bar.set_position(received.max(bar.position()));
+    }
+    Ok(destination.map(|destination| (download, destination)))
 }

@@ -19,8 +19,10 @@ use crate::output::{Output, Table, since};
 
 pub(super) async fn run(client: &Client, command: ConfigCommand, output: Output) -> Result<(), CommandError> {
     match command {
-        ConfigCommand::Get { key } => {
-            let entry = client.config_entry(&key).await?.ok_or_else(|| not_found(&key))?;
+        ConfigCommand::Get { key, stale } => {
+            let answer = client.config_entry_with(&key, consistency(stale.stale)).await?;
+            remark_staleness(&answer, stale.stale, output);
+            let entry = answer.data.ok_or_else(|| not_found(&key))?;
             output.value(&entry, text(&entry.value))
         }
         ConfigCommand::Set(args) => set(client, args, output).await,
