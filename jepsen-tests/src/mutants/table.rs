@@ -123,7 +123,7 @@ fn entry(mutant: Mutant) -> Entry {
         Mutant::NoWayBack => (run(&["rollout"], &[], 120), &["rollouts/no_way_back"], 2),
         Mutant::StalledLeaderStays => (run(&["probes"], &["mtu-leader"], 18), &["majority/no_write"], 2),
         Mutant::StatusWithoutCommit => (
-            Schedule { members: 5, ..run(&["probes"], &["lose-majority"], 36) },
+            Schedule { members: 5, ..run(&["probes"], &["lose-majority"], 18) },
             &["status/false_success"],
             2,
         ),

@@ -27,6 +27,11 @@ pub trait Nemesis {
         Duration::from_secs(2)..=Duration::from_secs(6)
     }
 
+    /// Returns the time that is added to the pause after each fault.
+    fn extra_pause(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Returns what a run of this length must achieve with this nemesis, apart from the number of faults. Of
     /// all nemeses in a run the highest values count.
     fn floor(&self, _seconds: u64) -> Floor {

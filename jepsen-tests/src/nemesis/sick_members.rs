@@ -15,6 +15,8 @@ use crate::history::Timers;
 
 /// Longer than the checker `majority` allows for a restart and an outage together.
 pub(super) const LONG_FAULT: RangeInclusive<Duration> = Duration::from_secs(14)..=Duration::from_secs(15);
+/// After a long fault that stops all writes, the workloads need time to reach their floors.
+pub(super) const PAUSE_AFTER_OUTAGE: Duration = Duration::from_secs(8);
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 /// A write that needs packets of the full size.
 const SEVERAL_PACKETS_BYTES: usize = 3_000;
@@ -42,6 +44,14 @@ impl Nemesis for SickMembers {
 
     fn duration(&self, _timers: &Timers) -> RangeInclusive<Duration> {
         LONG_FAULT
+    }
+
+    fn extra_pause(&self) -> Duration {
+        if matches!(self.choice, MemberChoice::Majority | MemberChoice::All) {
+            PAUSE_AFTER_OUTAGE
+        } else {
+            Duration::ZERO
+        }
     }
 
     fn faults_min(&self, _seconds: u64) -> u64 {

@@ -88,7 +88,8 @@ impl Schedule {
         let scheduled = &mut self.nemeses[index];
         if scheduled.active.is_some() {
             scheduled.end(testbed).await;
-            scheduled.next = Instant::now() + random_time(&mut testbed.rng, &PAUSE);
+            scheduled.next =
+                Instant::now() + random_time(&mut testbed.rng, &PAUSE) + scheduled.nemesis.extra_pause();
             return;
         }
 

@@ -14,7 +14,7 @@ use crate::history::Timers;
 use crate::nemesis::condition::{ActiveCondition, Condition};
 use crate::nemesis::interface::{Injected, Nemesis};
 use crate::nemesis::members;
-use crate::nemesis::sick_members::LONG_FAULT;
+use crate::nemesis::sick_members::{LONG_FAULT, PAUSE_AFTER_OUTAGE};
 
 /// Conditions in which a member neither responds nor stores anything.
 const DOWN: [Condition; 3] = [Condition::Killed, Condition::Frozen, Condition::Isolated];
@@ -101,6 +101,10 @@ impl<P: Procedure + 'static> Nemesis for Interruption<P> {
 
     fn duration(&self, _timers: &Timers) -> RangeInclusive<Duration> {
         if self.timing == Timing::During { FAULT_MIN..=*LONG_FAULT.end() } else { LONG_FAULT }
+    }
+
+    fn extra_pause(&self) -> Duration {
+        if self.timing == Timing::FollowersHung { PAUSE_AFTER_OUTAGE } else { Duration::ZERO }
     }
 
     fn faults_min(&self, _seconds: u64) -> u64 {
