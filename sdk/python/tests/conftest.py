@@ -135,7 +135,9 @@ def fake_registry(port: int = 0) -> Iterator[FakeRegistry]:
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"] or 0)) or "{}")
             scheme = "https" if isinstance(self.request, ssl.SSLSocket) else "http"
             registry.authorizations.append((scheme, self.headers["Authorization"]))
-            if registry.prefix and not self.path.startswith(f"{registry.prefix}/api/"):
+            if self.path == f"{registry.prefix}/healthz":
+                status, answer = ok({"status": "up"})
+            elif registry.prefix and not self.path.startswith(f"{registry.prefix}/api/"):
                 status, answer = 404, b"Not Found"
             elif self.headers["Authorization"] == f"Bearer {TOKEN}" or self.path.endswith("/api/tls/ca"):
                 status, answer = registry.answer(self.path, body)

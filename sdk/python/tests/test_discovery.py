@@ -106,7 +106,7 @@ def test_an_invalid_event_leads_to_a_snapshot():
     feed = _feed.Feed(http, "/", {})
     read(feed, "invalid event")
     read(feed, "ended")
-    assert http.headers[1] == {"X-Kenger-Cluster": "ours"}
+    assert http.headers[1] == {"X-Kenger-Cluster": "ours", "X-Kenger-Keepalive-Ms": "1000"}
 
 
 def test_another_cluster_counts_only_if_it_replaces_ours():
@@ -120,7 +120,7 @@ def test_another_cluster_counts_only_if_it_replaces_ours():
     assert read(feed, "cluster replaces ours") == []
     assert read(feed, "ended") == [("snapshot", 2)]
     read(feed, "ended")
-    assert http.headers[3] == {"X-Kenger-Cluster": "new", "Last-Event-ID": "2"}
+    assert http.headers[3] == {"X-Kenger-Cluster": "new", "Last-Event-ID": "2", "X-Kenger-Keepalive-Ms": "1000"}
 
 
 def test_an_unavailable_registry_is_a_timeout(registry):

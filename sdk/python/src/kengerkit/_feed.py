@@ -8,12 +8,16 @@ from typing import Any, Callable, Optional
 
 import requests
 
+from ._failures import is_timeout
 from .exceptions import ServerError
-from .http import HttpClient
+from .http import KEEPALIVE_HEADER, HttpClient
 
 Json = dict[str, Any]
 
-#: Seconds without data after which a stream has failed: three intervals of the bookmarks.
+#: The interval of comments on an idle stream. It grows while the link is too slow to deliver an event in time.
+KEEPALIVE_MS_MIN = 1000
+KEEPALIVE_MS_MAX = 5000
+#: Seconds without data after which a stream without comments has failed: three intervals of the bookmarks.
 IDLE_TIMEOUT = 15.0
 #: Maximum size of an event. A snapshot has some hundred thousand nodes.
 EVENT_BYTES_MAX = 256 << 20
@@ -30,6 +34,8 @@ class Feed:
         self._params = params
         self._cluster: Optional[str] = None
         self._revision: Optional[int] = None
+        #: The number of streams in a row that timed out before any progress.
+        self._stalls = 0
         self._response: Optional[requests.Response] = None
 
     def read(self, receive: Callable[[str, Json], bool], timeout: Optional[float] = None) -> None:
@@ -37,18 +43,21 @@ class Feed:
 
         `receive` gets each snapshot, change and bookmark once, with its name.
         """
-        headers = {}
+        headers = {KEEPALIVE_HEADER: str(min(KEEPALIVE_MS_MIN * max(self._stalls, 1), KEEPALIVE_MS_MAX))}
         if self._cluster is not None:
             headers["X-Kenger-Cluster"] = self._cluster
         if self._revision is not None:
             headers["Last-Event-ID"] = str(self._revision)
 
         with self._http.stream(self._path, self._params, headers, timeout or IDLE_TIMEOUT) as self._response:
+            index = 0
             try:
                 for index, (name, event) in enumerate(parse_events(self._response.iter_content(None))):
                     if self._advance(name, event, is_first=index == 0) and not receive(name, event):
                         return
-            except requests.RequestException:
+            except requests.RequestException as error:
+                # Only a second event shows progress, because the first one may be just a bookmark.
+                self._stalls = self._stalls + 1 if index == 0 and is_timeout(error) else 0
                 raise
             except (ValueError, LookupError, TypeError, AttributeError) as error:
                 # Resuming would bring the same event again, or skip it.

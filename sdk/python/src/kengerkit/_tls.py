@@ -16,9 +16,11 @@ from requests.adapters import BaseAdapter, HTTPAdapter
 from urllib3.exceptions import HTTPError
 
 from ._credentials import Trust, certificates
+from ._failures import describe
 from .exceptions import TrustError
 
 CA_PATH = "/api/tls/ca"
+HEALTH_PATH = "/healthz"
 #: Maximum number of bytes that are read from an unverified server.
 CA_BYTES_MAX = 64 << 10
 #: How OpenSSL before and since 3.2 reports a plaintext response to its handshake.
@@ -44,7 +46,8 @@ class TlsAdapter(BaseAdapter):
     def send(self, request: requests.PreparedRequest, *_: Any, **options: Any) -> requests.Response:
         member = _member(request)
         # The path under which a proxy serves the registry.
-        prefix = urlsplit(request.url or "").path.rpartition("/api/")[0]
+        path = urlsplit(request.url or "").path
+        prefix = path.removesuffix(HEALTH_PATH) if path.endswith(HEALTH_PATH) else path.rpartition("/api/")[0]
         rejection = None
         for pool in self._candidates(member, prefix, options):
             try:
@@ -111,7 +114,7 @@ class _Pool(HTTPAdapter):
             return TrustError(f"the certificate of {member} is not valid for {self._source}: {cause.verify_message}")
         if getattr(cause, "reason", None) in PLAINTEXT_REASONS:
             return TrustError(f"{member} does not support TLS; a pin or CA file needs members of release 0.4 or later")
-        return NotSentError(f"the TLS handshake with {member} failed: {cause}")
+        return NotSentError(f"the TLS handshake with {member} failed: {describe(cause)}")
 
 
 class _HandshakeError(Exception):
@@ -162,7 +165,7 @@ def _download_cas(member: str, server_name: str, options: dict[str, Any]) -> dic
     except (TrustError, NotSentError):
         raise
     except (requests.RequestException, HTTPError, ValueError) as error:
-        raise NotSentError(f"cannot download the CA of {member}: {error}") from error
+        raise NotSentError(f"cannot download the CA of {member}: {describe(error)}") from error
     finally:
         pool.close()
     return {hashlib.sha256(der).hexdigest(): der for der in offered}

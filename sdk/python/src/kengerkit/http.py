@@ -13,9 +13,9 @@ import requests
 from requests.adapters import BaseAdapter
 from urllib3.exceptions import NewConnectionError
 
-from . import _settings
+from . import _failures, _settings
 from ._credentials import Credentials, FilePath, Pins
-from ._tls import NotSentError, TlsAdapter
+from ._tls import HEALTH_PATH, NotSentError, TlsAdapter
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, TrustError, ValidationError
 
 BaseUrl = Union[str, Sequence[str]]
@@ -24,6 +24,14 @@ BaseUrl = Union[str, Sequence[str]]
 NOTHING_DONE = (429, 503)
 #: Seconds to connect to one address of a member before the next is tried. Allows for one retransmitted SYN.
 CONNECT_TIMEOUT = 2.0
+#: Seconds of silence after which the other members get a request first. It applies to each round trip.
+PATIENCE_MIN = 1.5
+#: The same for a health check, which needs no leader.
+PROBE_TIMEOUT = 1.0
+#: Asks for comments on an idle stream. The response has their interval, unless the member is older than release 0.7.
+KEEPALIVE_HEADER = "X-Kenger-Keepalive-Ms"
+#: A stream has failed after this many of these intervals without data.
+KEEPALIVES_MISSED_MAX = 2.25
 
 
 class _Session(requests.Session):
@@ -77,6 +85,8 @@ class HttpClient:
         #: The member that gets the next request.
         self.base_url = self.members[0]
         self.timeout = timeout
+        #: Grows while the members are slow.
+        self._patience = PATIENCE_MIN
         self.session = _Session()
         self.session.headers["Content-Type"] = "application/json"
         self._pid = os.getpid()
@@ -118,8 +128,10 @@ class HttpClient:
                 if not response.ok or not response.headers.get("Content-Type", "").startswith("text/event-stream"):
                     _parse(response)
                     raise KengerKitError(f"{response.url} is no event stream; is this the address of the registry?")
+                _limit_silence(response, timeout)
                 yield response
-            except Exception:
+            except Exception as error:
+                _failures.reword(error, member)
                 self._leave(member)
                 raise
 
@@ -130,41 +142,92 @@ class HttpClient:
     def _send(
         self, method: str, path: str, *, repeatable: bool, timeout: float, **body: Any
     ) -> tuple[str, requests.Response]:
-        """Returns the member that responded last, and its response."""
+        """Returns the member that responded last, and its response.
+
+        A member that is late goes to the end of the queue, where it gets the whole timeout.
+        """
         if self._pid != os.getpid():
             # The connections belong to the process that this one was forked from.
             self.session, self._pid = copy.deepcopy(self.session), os.getpid()
         self._refresh_credentials()
 
         path = "/" + path.lstrip("/")
+        asks_to_wait = "wait" in (body.get("params") or body.get("json") or ())
+        queue = self._order()
+        late: set[str] = set()
+        errors: list[requests.RequestException] = []
+        answer: Optional[tuple[str, requests.Response]] = None
+        while allowed := [member for member in queue if not self._is_downgrade(member)]:
+            member = allowed[0]
+            queue.remove(member)
+
+            # A request that can be sent again is its own probe.
+            can_defer = len(allowed) > 1 and member not in late
+            is_hurried = can_defer and repeatable and not (asks_to_wait or late)
+            needs_probe = answer is not None or (can_defer and not is_hurried)
+            if needs_probe and self._hangs(member, timeout):
+                if member not in late:
+                    late.add(member)
+                    queue.append(member)
+                continue
+
+            limit = _at_most(timeout, self._patience) if is_hurried else timeout
+            try:
+                response = self._exchange(method, member, path, limit, **body)
+            except requests.RequestException as error:
+                if not (repeatable or _was_not_sent(error)):
+                    raise
+                errors.append(error)
+                if limit != timeout and _failures.is_timeout(error):
+                    late.add(member)
+                    queue.append(member)
+                continue
+
+            answer = member, response
+            status = response.status_code
+            if status < 500 and status not in NOTHING_DONE:
+                if not asks_to_wait:
+                    self._patience = max(PATIENCE_MIN, 2 * response.elapsed.total_seconds())
+                return answer
+            self._leave(member)
+            if not (repeatable or status in NOTHING_DONE):
+                return answer
+
+        # A 503 would say that nothing was done.
+        if answer and (method == "GET" or all(map(_was_not_sent, errors))):
+            return answer
+        untrusted = [error for error in errors if isinstance(error, TrustError)]
+        # A member that is down must not hide a wrong pin.
+        raise untrusted[-1] if untrusted and _was_not_sent(errors[-1]) else errors[-1]
+
+    def _exchange(self, method: str, member: str, path: str, timeout: float, **body: Any) -> requests.Response:
+        self.base_url = member
         # Callers of 0.2.1 may also pass None or a tuple, as `requests` takes them.
         timeouts = (min(timeout, CONNECT_TIMEOUT), timeout) if isinstance(timeout, (int, float)) else timeout
-        untrusted = None
-        for is_last in [False] * (len(self.members) - 1) + [True]:
-            member = self._current_member()
-            try:
-                response = self.session.request(method, member + path, timeout=timeouts, **body)
-            except requests.RequestException as error:
-                if isinstance(error, requests.exceptions.SSLError) and _is_https(member):
-                    self._unverified.add(member)
-                self._leave(member)
-                if isinstance(error, TrustError):
-                    untrusted = error
-                elif is_last and untrusted and _was_not_sent(error):
-                    # A member that is down must not hide a wrong pin.
-                    raise untrusted from None
-                if is_last or not (repeatable or _was_not_sent(error)):
-                    raise
-                continue
-            self._unverified.discard(member)
-            status = response.status_code
-            if status in NOTHING_DONE or (repeatable and status >= 500):
-                self._leave(member)
-                if not is_last:
-                    response.close()
-                    continue
-            return member, response
-        raise AssertionError("the last member's answer or error ends the loop")
+        try:
+            response = self.session.request(method, member + path, timeout=timeouts, **body)
+            if not response.ok:
+                # Frees the connection of a stream.
+                _ = response.content
+        except requests.RequestException as error:
+            if isinstance(error, requests.exceptions.SSLError) and _is_https(member):
+                self._unverified.add(member)
+            if not _was_not_sent(error):
+                _failures.reword(error, member)
+            self._leave(member)
+            raise
+        self._unverified.discard(member)
+        return response
+
+    def _hangs(self, member: str, timeout: float) -> bool:
+        """Sends a health check. Any error but a timeout is left for the request itself to report."""
+        no_token: dict[str, Any] = {"Authorization": None}
+        limit = _at_most(timeout, PROBE_TIMEOUT)
+        try:
+            self.session.get(member + HEALTH_PATH, headers=no_token, timeout=limit, allow_redirects=False)
+        except requests.RequestException as error:
+            return _failures.is_timeout(error)
+        return False
 
     def _refresh_credentials(self) -> None:
         secret, trust = self._credentials.current()
@@ -175,19 +238,42 @@ class HttpClient:
             self.session.headers["Authorization"] = f"Bearer {secret}"
             self.token = self._secret = secret
 
-    def _current_member(self) -> str:
-        """Skips plaintext members after a TLS failure, which must not expose the token."""
-        member = self.base_url
-        if self._unverified and not self.session.tls and not _is_https(member):
-            index = self.members.index(member) if member in self.members else 0
-            self.base_url = member = next(filter(_is_https, self.members[index:] + self.members), member)
-        return member
+    def _order(self) -> list[str]:
+        """Returns the members, starting with the current one, which a caller may have set to any address."""
+        current = self.base_url
+        if current not in self.members:
+            is_replacement = len(self.members) == 1 and not self._is_downgrade(current)
+            return [current] if is_replacement else [current, *self.members]
+        index = self.members.index(current)
+        return self.members[index:] + self.members[:index]
+
+    def _is_downgrade(self, member: str) -> bool:
+        """Plaintext members are skipped after a TLS failure, which must not expose the token."""
+        has_failed = not self._unverified.isdisjoint(self.members)
+        return has_failed and not self.session.tls and not _is_https(member)
 
     def _leave(self, member: str) -> None:
         """Changes to the next member, unless another thread has done that already."""
         if self.base_url == member:
             index = self.members.index(member) if member in self.members else -1
             self.base_url = self.members[(index + 1) % len(self.members)]
+
+
+def _at_most(timeout: object, limit: float) -> float:
+    return min(timeout, limit) if isinstance(timeout, (int, float)) else limit
+
+
+def _limit_silence(stream: requests.Response, timeout: float) -> None:
+    """Sets the timeout of a stream's body, which depends on its head."""
+    interval_ms = stream.headers.get(KEEPALIVE_HEADER, "")
+    if interval_ms.isdecimal():
+        timeout = _at_most(timeout, KEEPALIVES_MISSED_MAX * int(interval_ms) / 1000)
+
+    # `requests` has no interface for this, and `connection.sock` is None after `Connection: close`. A stream that has
+    # ended has no socket.
+    raw: Any = stream.raw
+    with contextlib.suppress(AttributeError):
+        raw._fp.fp.raw._sock.settimeout(timeout)
 
 
 def _member_urls(texts: Sequence[str]) -> list[str]:

@@ -1,0 +1,45 @@
+"""Finds out why a request failed. `requests` and urllib3 wrap the cause differently in each phase and version."""
+
+import socket
+import ssl
+from collections.abc import Iterator
+from typing import Optional
+
+#: Maximum number of nested errors that are examined.
+CAUSES_MAX = 8
+
+
+def is_timeout(error: BaseException) -> bool:
+    return any(isinstance(cause, socket.timeout) for cause in _causes(error))
+
+
+def describe(error: BaseException) -> str:
+    """Says why a connection broke, without the texts of OpenSSL."""
+    return "no response in time" if is_timeout(error) else _tls_break(error) or str(error)
+
+
+def reword(error: BaseException, member: str) -> None:
+    """Replaces the message of a broken TLS connection. The class stays, because callers catch it."""
+    if reason := _tls_break(error):
+        error.args = (f"{member}: {reason}",)
+
+
+def _tls_break(error: BaseException) -> Optional[str]:
+    for cause in _causes(error):
+        if isinstance(cause, (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError)):
+            return "the connection was closed"
+        if isinstance(cause, ssl.SSLError) and not isinstance(cause, ssl.SSLCertVerificationError):
+            # Such as TLSV1_ALERT_ACCESS_DENIED.
+            reason = getattr(cause, "reason", None) or "protocol error"
+            return f"the connection broke ({reason.rpartition('ALERT_')[2].replace('_', ' ').lower()})"
+    return None
+
+
+def _causes(error: BaseException) -> Iterator[BaseException]:
+    for _ in range(CAUSES_MAX):
+        yield error
+        cause = error.__cause__ or error.__context__
+        # What lies behind the error of a socket is one that the caller was handling.
+        if cause is None or isinstance(error, (ConnectionError, socket.timeout, ssl.SSLError)):
+            return
+        error = cause
