@@ -98,12 +98,12 @@ impl Client {
 
     /// Sends a read to one endpoint.
     pub(super) async fn send_to(&self, endpoint: &Endpoint, call: &Call) -> Result<RawAnswer, Error> {
-        self.exchange(endpoint, call, self.inner.timeout, &Progress::start()).await.map_err(|error| {
-            match error {
+        self.exchange(endpoint, call, self.inner.timeout + call.wait, &Progress::start()).await.map_err(
+            |error| match error {
                 AttemptError::Refused(error, reason) => Error::refused(endpoint.clone(), error, reason),
                 error => into_error(vec![(endpoint.clone(), error)], std::slice::from_ref(endpoint)),
-            }
-        })
+            },
+        )
     }
 
     /// Sends a call to one endpoint. Gives up before the deadline if the endpoint is silent and another one can be tried.
