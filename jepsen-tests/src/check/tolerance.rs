@@ -24,9 +24,9 @@ const SPAN_MIN: Micros = 8_000_000;
 const SECONDS_MIN: usize = 6;
 /// A node with this many failed heartbeats within its TTL has not stopped sending them.
 const FAILED_HEARTBEATS_MIN: usize = 3;
-/// A follower may need the missed bytes twice: as log entries, and as a snapshot once these are purged.
-const CATCH_UP_TRANSFERS_MAX: u64 = 2;
-/// For the follower's start, and the other traffic on its link.
+/// The follower's other traffic may take up to half of its link.
+const CATCH_UP_SLOWDOWN_MAX: u64 = 2;
+/// For the follower's start.
 const CATCH_UP_MARGIN: Micros = 5_000_000;
 const SECOND: Micros = 1_000_000;
 
@@ -84,7 +84,7 @@ fn check_catch_ups(history: &ParsedHistory<'_>, finding: &mut FindingBuilder) {
         finding.applies();
         let took = history.working_time(&(catch_up.from..catch_up.until));
         finding.figure("catching up (ms)", took / 1_000);
-        if took > CATCH_UP_TRANSFERS_MAX * catch_up.link_time + CATCH_UP_MARGIN {
+        if took > CATCH_UP_SLOWDOWN_MAX * catch_up.link_time + CATCH_UP_MARGIN {
             let what = format!(
                 "member {} was behind for {}, and its link needs {}",
                 catch_up.member,

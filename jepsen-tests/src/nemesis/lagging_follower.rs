@@ -11,8 +11,8 @@ use super::condition::{ActiveCondition, Condition, NARROW_BYTES_PER_SECOND};
 use super::interface::{Injected, Nemesis};
 use super::large_write::large_write;
 use super::members::{self, MemberChoice};
-use crate::actors::{Recorder, Testbed};
-use crate::harness::Api;
+use crate::actors::{Recorder, Setup, Testbed};
+use crate::harness::{Api, Settings};
 use crate::history::{CatchUpRecord, Micros, Record, Timers};
 
 const WRITES: usize = 10;
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(super) struct LaggingFollower {
-    /// There is one fault in a run. In a second one, a snapshot would also carry the values of the first.
+    /// There is one fault in a run. Each one makes the state larger.
     has_written: bool,
     active: Option<(ActiveCondition, DropGuard)>,
 }
@@ -34,6 +34,12 @@ impl LaggingFollower {
 }
 
 impl Nemesis for LaggingFollower {
+    /// Keeps as much of the log as in production. Otherwise the follower may need several snapshots, whose size is unknown.
+    fn prepare<'a>(&'a mut self, setup: &'a mut Setup) -> LocalBoxFuture<'a, Result<(), String>> {
+        setup.settings.snapshot_keep_entries = Settings::default().snapshot_keep_entries;
+        Box::pin(async { Ok(()) })
+    }
+
     /// Longer than the checker `tolerance` allows for catching up.
     fn duration(&self, _timers: &Timers) -> RangeInclusive<Duration> {
         Duration::from_secs(22)..=Duration::from_secs(23)

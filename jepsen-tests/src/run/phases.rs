@@ -51,11 +51,11 @@ pub(super) async fn run(plan: &Plan, state: &RunState) -> Result<Vec<String>, Ru
     };
     let mut nemeses = plan.create_nemeses();
     let mut workloads = plan.create_workloads();
+    workloads.iter_mut().for_each(|workload| workload.prepare(&mut setup));
     for (name, nemesis) in &mut nemeses {
         let prepared = nemesis.prepare(&mut setup).await;
         prepared.map_err(|reason| RunError::Unsupported(format!("{name}: {reason}")))?;
     }
-    workloads.iter_mut().for_each(|workload| workload.prepare(&mut setup));
     let timers = timers(&setup.settings);
     state.set_run(Run {
         command: plan.command(),
