@@ -203,6 +203,10 @@ impl Suite {
             upgrade::under_load(&mut command, upgrade::SECONDS_DEFAULT);
             suite.run(&mut command)
         });
+        self.with_release("upgrade under faults", upgrade::LATEST_RELEASE, |suite| {
+            let mut command = suite.built("jepsen-tests", &["run", "--nodes", "3", "--time-limit", "20"]);
+            suite.run(command.args(["--nemesis", "during-upgrade", "--workload", "gateway,probes"]))
+        });
         self.with_release("rollouts with the latest release", upgrade::LATEST_RELEASE, |suite| {
             let tests = rust_tests::named(tests, rust_tests::MIXED_RELEASES);
             suite.run_tests(tests.filter(|test| !test.id.starts_with(rust_tests::JOINING_PLAINTEXT)))

@@ -63,6 +63,7 @@ const STEPS: &[Step] = &[
     step("build of discovery applications", All, &[SYSTEM, PYTHON, "java", "go"]),
     step("discovery applications", All, &[BUILD, "consul", "build of discovery applications"]),
     step("upgrade under load", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
+    step("upgrade under faults", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
     step("rollouts with the latest release", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
     step("rollouts and joins with 0.3", All, &[BUILD, SYSTEM, PYTHON, "build of 0.3"]),
     step("upgrade from 0.1", All, &[BUILD, SYSTEM, PYTHON, "build of 0.1"]),
