@@ -108,3 +108,13 @@ def test_an_interrupted_handshake_is_described_without_openssl(pin):
         with pytest.raises(requests.ConnectionError, match=r"the connection (was closed|broke)") as raised:
             KengerClient(f"https://127.0.0.1:{server.getsockname()[1]}", TOKEN, pin=pin).config.list()
     assert "ssl" not in str(raised.value).lower()
+
+
+@pytest.mark.parametrize("status", [200, 404, 501])
+def test_another_program_at_a_members_address_fails_no_call(registry, status):
+    registry.answers["list"] = ok({"from": "registry"})
+    registry.answers["add"] = ok({"id": 1})
+    with scripted(b"HTTP/1.1 %d X\r\nConnection: close\r\n\r\n<html>" % status) as (foreign, seen):
+        assert KengerClient([foreign, registry.url], TOKEN, TIMEOUT).config.list() == {"from": "registry"}
+        assert KengerClient([foreign, registry.url], TOKEN, TIMEOUT).config.set("key", "value") == {"id": 1}
+    assert "POST" not in [request.command for request in seen]

@@ -165,7 +165,7 @@ class HttpClient:
             can_defer = len(allowed) > 1 and member not in late
             is_hurried = can_defer and repeatable and not (asks_to_wait or late)
             needs_probe = answer is not None or (can_defer and not is_hurried)
-            if needs_probe and self._hangs(member, timeout):
+            if needs_probe and self._fails_probe(member, timeout, is_strict=member not in late):
                 if member not in late:
                     late.add(member)
                     queue.append(member)
@@ -185,7 +185,7 @@ class HttpClient:
 
             answer = member, response
             status = response.status_code
-            if status < 500 and status not in NOTHING_DONE:
+            if status < 500 and status not in NOTHING_DONE and not _is_foreign(response, is_stream="stream" in body):
                 if not asks_to_wait:
                     self._patience = max(PATIENCE_MIN, 2 * response.elapsed.total_seconds())
                 return answer
@@ -219,15 +219,18 @@ class HttpClient:
         self._unverified.discard(member)
         return response
 
-    def _hangs(self, member: str, timeout: float) -> bool:
-        """Sends a health check. Any error but a timeout is left for the request itself to report."""
+    def _fails_probe(self, member: str, timeout: float, *, is_strict: bool) -> bool:
+        """Sends a health check. Any error but a timeout is left for the request itself to report.
+
+        Another program's response counts only if `is_strict`, because a proxy may forward just the API.
+        """
         no_token: dict[str, Any] = {"Authorization": None}
         limit = _at_most(timeout, PROBE_TIMEOUT)
         try:
-            self.session.get(member + HEALTH_PATH, headers=no_token, timeout=limit, allow_redirects=False)
+            response = self.session.get(member + HEALTH_PATH, headers=no_token, timeout=limit, allow_redirects=False)
         except requests.RequestException as error:
             return _failures.is_timeout(error)
-        return False
+        return is_strict and _is_foreign(response, is_stream=False)
 
     def _refresh_credentials(self) -> None:
         secret, trust = self._credentials.current()
@@ -257,6 +260,13 @@ class HttpClient:
         if self.base_url == member:
             index = self.members.index(member) if member in self.members else -1
             self.base_url = self.members[(index + 1) % len(self.members)]
+
+
+def _is_foreign(response: requests.Response, *, is_stream: bool) -> bool:
+    """Returns whether another program has responded at a member's address."""
+    if is_stream and response.ok:
+        return not response.headers.get("Content-Type", "").startswith("text/event-stream")
+    return not response.content.lstrip().startswith(b"{")
 
 
 def _at_most(timeout: object, limit: float) -> float:
