@@ -102,9 +102,10 @@ impl Monitor {
 
         if observer.holds_quorum() {
             let serves = view.served_by(me);
+            let has_majority = view.is_majority(&view.replicas_of(me));
             let limit = if view.is_majority(&serves) { timing.commit_timeout } else { timing.stall_limit() };
             view.vitals.entry(me).or_default().lead =
-                Some(Lead { commits: self.commit_wait() < limit, serves });
+                Some(Lead { commits: has_majority && self.commit_wait() < limit, serves });
         }
         view
     }
@@ -183,6 +184,9 @@ impl Monitor {
 fn standing(view: &View, me: MemberId, named: Option<MemberId>) -> Standing {
     let mut members = named.into_iter().chain(view.vitals.keys().copied());
     let Some((leader, lead)) = members.find_map(|id| Some((id, view.lead_of(id)?))) else {
+        if view.members.contains(&me) && !view.is_majority(&view.served_by(me)) {
+            return Standing::CutOff;
+        }
         let denies_leading = named.is_some_and(|id| id != me && view.vitals.contains_key(&id));
         return if denies_leading { Standing::Leaderless } else { Standing::Served };
     };

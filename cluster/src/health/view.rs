@@ -79,6 +79,13 @@ impl View {
         self.members.iter().copied().filter(works).collect()
     }
 
+    /// Returns the members that can store the entries of `leader`.
+    pub(super) fn replicas_of(&self, leader: MemberId) -> Members {
+        let mut replicas = self.linked_with(leader, |_| false);
+        replicas.retain(|member| !self.fault(leader, *member).is_some_and(LinkFault::breaks_link));
+        replicas
+    }
+
     /// Returns the members that can replicate from `leader`, and forward requests to it.
     pub(crate) fn served_by(&self, leader: MemberId) -> Members {
         self.linked_with(leader, LinkFault::breaks_link)

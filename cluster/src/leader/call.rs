@@ -83,7 +83,7 @@ impl LeaderCall {
                 Err(none) => none.into(),
             };
             // The client is served sooner by another member.
-            if self.observer.standing() == Standing::LeftOut {
+            if self.is_waiting_futile() {
                 return Err(error);
             }
 
@@ -95,6 +95,14 @@ impl LeaderCall {
             if self.env.now() >= deadline {
                 return Err(error);
             }
+        }
+    }
+
+    fn is_waiting_futile(&self) -> bool {
+        match self.observer.standing() {
+            Standing::LeftOut => true,
+            Standing::CutOff => self.observer.leadership().lag > self.timing.leader_wait,
+            _ => false,
         }
     }
 

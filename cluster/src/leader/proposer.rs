@@ -145,8 +145,8 @@ impl Proposer {
                 Err(_) if started.elapsed() >= limit => {
                     format!("a quorum did not confirm it within {} ms", limit.as_millis())
                 }
-                Err(_) if self.leader.observer.standing() == Standing::LeftOut => {
-                    "the leader was replaced before a quorum confirmed it".to_owned()
+                Err(_) if matches!(self.leader.observer.standing(), Standing::LeftOut | Standing::CutOff) => {
+                    "the leader was replaced or cut off before a quorum confirmed it".to_owned()
                 }
                 Err(_) => continue,
             };

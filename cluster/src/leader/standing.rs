@@ -8,6 +8,8 @@ pub(crate) enum Standing {
     Served,
     /// The leader serves a majority, but this member's disk or links keep it out.
     LeftOut,
+    /// This member knows no leader, and has no working links with a majority.
+    CutOff,
     /// The leader is heard, but has no majority.
     Leaderless,
     /// The leader has a majority, but writes do not commit.
@@ -19,7 +21,7 @@ pub(crate) enum Standing {
 impl Standing {
     /// Returns false if clients should not rely on this member to be up to date.
     pub(super) const fn has_leader(self) -> bool {
-        !matches!(self, Self::LeftOut | Self::Leaderless)
+        !matches!(self, Self::LeftOut | Self::CutOff | Self::Leaderless)
     }
 }
 

@@ -102,7 +102,7 @@ async fn find_successor(parts: &Parts) -> Option<MemberId> {
         return Some(fastest);
     }
 
-    // This member makes progress, but perhaps far too little. Under overload, that may be true of whoever leads.
+    // This member makes progress, but perhaps far too little. Under overload, that may be true of any leader.
     let is_much_slower = do_commits_stall(parts)
         && !has_anyone_yielded(&view)
         && much_longer <= OWN_REHEARSAL_MAX * stall_limit

@@ -332,3 +332,20 @@ fn leadership_stays_when_the_leader_is_only_the_first_to_notice_a_followers_faul
         });
     }
 }
+
+#[test]
+fn a_member_that_is_cut_off_keeps_no_client_waiting() {
+    simulate(&settings(3), async |cluster, leader, followers| {
+        for &follower in followers {
+            cluster.change(move |sim| sim.hold(host(leader), host(follower)));
+        }
+        sleep(CHANGE_TAKES).await;
+
+        for limit in [3 * SECOND, SECOND / 5] {
+            let started = Instant::now();
+            assert!(!write(leader, 10).await);
+            assert!(started.elapsed() < limit, "{:?}", started.elapsed());
+            sleep(SECOND).await;
+        }
+    });
+}
