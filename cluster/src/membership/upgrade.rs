@@ -73,7 +73,9 @@ impl Upgrade {
     /// release.
     async fn raise(&self, term: LeadTerm) -> String {
         let (mut common, mut obstacles) = (Schema::NEWEST, Vec::new());
-        for (member, report) in self.reporter.others().await {
+        let is_known = self.first_write.is_held() && self.reporter.leader.peers.support(Schema::NEWEST);
+        let reports = if is_known { Vec::new() } else { self.reporter.others().await };
+        for (member, report) in reports {
             let Some(MemberReport { version: release, .. }) = report else {
                 return format!("member {member} does not respond");
             };

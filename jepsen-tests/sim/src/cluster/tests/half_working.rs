@@ -349,3 +349,15 @@ fn a_member_that_is_cut_off_keeps_no_client_waiting() {
         }
     });
 }
+
+#[test]
+fn a_member_that_fails_during_the_first_election_blocks_no_kind_of_write() {
+    let scenario = |cluster: Cluster| async move {
+        // It responds to the founder's probes, and then cannot store the founder's start.
+        set_fsync(&cluster, &[3], FOREVER_MS);
+        assert_elected("first start", &[1, 2], LIMIT).await;
+        assert_writes_within(2, 10, SECOND).await;
+        Ok(())
+    };
+    run(1, &settings(3), 2 * LIMIT, scenario).unwrap();
+}
