@@ -1,6 +1,7 @@
 //! Turns what a member has learned about the others into a verdict, and into problems whose remedies work in that state.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberStatus, Outage};
 use kenger_types::problem::{Problem, Subject};
@@ -22,6 +23,7 @@ pub struct Diagnosis {
 pub(super) struct Survey {
     pub(super) status: Extended<ClusterStatus, ClusterDetails>,
     pub(super) view: View,
+    pub(super) leaderless_for: Duration,
     /// Why members have sent no report. Unlike the view, it is also known during an upgrade and before the first start.
     pub(super) faults: BTreeMap<MemberId, LinkFault>,
 }
@@ -105,7 +107,12 @@ impl Survey {
             );
         }
 
-        let election_helps = view.is_majority(&sound) && sound.contains(&status.member_id);
+        // Another member's log may have a change of the membership after which these members are no majority.
+        let is_overdue = self.leaderless_for > 2 * view.timing.commit_timeout;
+        if is_overdue && running.len() < status.members.len() && view.is_majority(&sound) {
+            return problem(reason::no_leader(status.member_id.0), reason::regain_quorum());
+        }
+        let election_helps = !is_overdue && view.is_majority(&sound) && sound.contains(&status.member_id);
         status.outage_problem().filter(|_| election_helps).unwrap_or(not_committing)
     }
 

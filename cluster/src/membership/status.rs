@@ -156,7 +156,8 @@ impl StatusReporter {
             let (address, purpose, _) = self.question(*id, listed);
             Some((*id, self.leader.peers.fault_of(&address, purpose, view.timing.stall_limit())?))
         });
-        Survey { faults: faults.collect(), status, view }
+        let leaderless_for = self.leader.observer.leadership().lag.min(self.started.elapsed());
+        Survey { faults: faults.collect(), leaderless_for, status, view }
     }
 
     /// Reports the status of all members. Those without an answer in time are `Unreachable`.

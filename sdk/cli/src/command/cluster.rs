@@ -63,10 +63,7 @@ async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
                 continue;
             }
             Some(Ok(answer)) => {
-                best = best
-                    .into_iter()
-                    .chain([answer])
-                    .max_by_key(|answer| (answer.data.cluster_id.is_some(), reachable(&answer.data)));
+                best = best.into_iter().chain([answer]).max_by_key(|answer| knowledge(&answer.data));
             }
             Some(Err(error)) => refused = Some(error),
             None => return best.ok_or_else(|| refused.unwrap_or(Error::Unavailable { failures })),
@@ -159,6 +156,12 @@ fn text(status: &Status, wide: bool) -> String {
         table.row(row(member, status.member_id));
     }
     text + &table.render()
+}
+
+/// Ranks the reports of an outage. A member with a shorter log may not know that the membership has changed.
+fn knowledge(status: &Status) -> impl Ord + use<> {
+    let own = status.members.iter().find(|member| member.id == status.member_id);
+    (status.cluster_id.is_some(), own.and_then(|own| own.last_log_index), reachable(status))
 }
 
 fn reachable(status: &Status) -> usize {
