@@ -240,9 +240,10 @@ fn outcome(result: ClientWriteResult<TypeConfig>) -> Result<Committed, ProposeEr
             ForwardReason::LeaseExpired => "this member gets no response from a majority".to_owned(),
         }),
         ClientWriteError::PreconditionFailed(reason) => ProposeError::NoLeader(reason.to_string()),
-        error @ (ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::ChangeMembershipError(_)) => {
-            ProposeError::Unknown(error.to_string())
+        ClientWriteError::LogEntryDiscarded(_) => {
+            ProposeError::Unknown("the leader was replaced before a quorum confirmed it".to_owned())
         }
+        ClientWriteError::ChangeMembershipError(error) => ProposeError::Unknown(error.to_string()),
     })
 }
 

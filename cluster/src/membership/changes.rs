@@ -343,6 +343,9 @@ impl Membership {
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
                 Err(refused(error.to_string()))
             }
+            Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => {
+                Err(MembershipError::Unknown("the leader was replaced".to_owned()))
+            }
             Ok(Err(error)) => Err(MembershipError::Unknown(error.to_string())),
             Err(_) => Err(MembershipError::Unknown(format!("not done within {limit:?}"))),
         }
