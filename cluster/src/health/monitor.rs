@@ -145,8 +145,9 @@ impl Monitor {
 
     /// Never returns.
     pub(crate) async fn run(self: Arc<Self>, elections: Arc<ElectionGate>) {
-        let LeaderCall { observer, timing, env, .. } = &self.leader;
-        let mut served_at = env.now();
+        let LeaderCall { observer, timing, .. } = &self.leader;
+        // In ticks, so that a pause of this process does not count.
+        let mut unserved_for = Duration::ZERO;
         let mut term = 0;
         loop {
             sleep(TICK).await;
@@ -162,9 +163,11 @@ impl Monitor {
             // Vitals lag behind an election or a reconnect, so a finding must outlast them.
             let standing = standing(&view, observer.id(), metrics.current_leader.map(MemberId));
             if std::mem::replace(&mut term, metrics.current_term.0) != term || standing == Standing::Served {
-                served_at = env.now();
+                unserved_for = Duration::ZERO;
+            } else {
+                unserved_for += TICK;
             }
-            if standing == Standing::Served || served_at.elapsed() >= timing.stall_limit() {
+            if standing == Standing::Served || unserved_for >= timing.stall_limit() {
                 observer.set_standing(term, standing);
             }
         }
