@@ -32,6 +32,7 @@ const ALL: &[&str] = &[
     "kenger-judge::rollouts goals::a_good_version_",
     "kenger-judge::rollouts goals::users_with_",
     "kenger-sim cluster::tests::half_working::a_follower_",
+    "kenger-sim cluster::tests::half_working::a_leader_whose_links_",
     "kenger-sim cluster::tests::half_working::leadership_stays_",
     "kenger-sim cluster::tests::latency::",
     "kenger-state::memory ",
