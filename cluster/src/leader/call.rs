@@ -82,22 +82,19 @@ impl LeaderCall {
                 },
                 Err(none) => none.into(),
             };
-            // The client is served sooner by another member.
-            if self.is_waiting_futile() {
-                return Err(error);
-            }
-
             let until = deadline.min(self.env.now() + RETRY_PAUSE);
             tokio::select! {
                 () = self.stopping.cancelled() => return Err(NoAnswer::Stopping.into()),
                 _ = timeout_at(until, changes.changed()) => {}
             }
-            if self.env.now() >= deadline {
+            // Only after the pause, on which callers rely that retry in a loop.
+            if self.env.now() >= deadline || self.is_waiting_futile() {
                 return Err(error);
             }
         }
     }
 
+    /// Returns true if the client is served sooner by another member.
     fn is_waiting_futile(&self) -> bool {
         match self.observer.standing() {
             Standing::LeftOut => true,

@@ -361,3 +361,16 @@ fn a_member_that_fails_during_the_first_election_blocks_no_kind_of_write() {
     };
     run(1, &settings(3), 2 * LIMIT, scenario).unwrap();
 }
+
+#[test]
+fn a_member_that_starts_long_before_the_others_keeps_responding() {
+    simulate(&settings(3), async |cluster, leader, followers| {
+        followers.iter().for_each(|id| cluster.kill(*id));
+        restart(cluster, leader).await;
+        sleep(4 * SECOND).await;
+        assert_eq!(problems(leader).await[0], "no_quorum ");
+
+        cluster.start(followers[0]);
+        assert_writes_within(leader, 10, 3 * SECOND).await;
+    });
+}
