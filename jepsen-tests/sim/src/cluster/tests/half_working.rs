@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use jepsen_tests::harness::eventually;
+use kenger_cluster::MemberChange;
 use kenger_cluster::config::{Compaction, LeaseTimes};
 use kenger_types::api::{NodeAddress, path};
 use kenger_types::problem::ProblemList;
-use kenger_types::{Metadata, NodeStatus};
+use kenger_types::{MemberId, Metadata, NodeStatus};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -372,5 +373,20 @@ fn a_member_that_starts_long_before_the_others_keeps_responding() {
 
         cluster.start(followers[0]);
         assert_writes_within(leader, 10, 3 * SECOND).await;
+    });
+}
+
+#[test]
+fn a_member_that_has_missed_its_removal_promises_no_election() {
+    simulate(&settings(3), async |cluster, leader, followers| {
+        let removed = followers[0];
+        cluster.kill(removed);
+        cluster.machine(leader).change(MemberChange::Remove(MemberId(removed))).await.unwrap();
+        cluster.kill(followers[1]);
+        sleep(SECOND).await;
+
+        cluster.start(removed);
+        sleep(11 * SECOND).await;
+        assert_eq!(problem_list(removed).await.problems[0].remedy.code(), "regain_quorum");
     });
 }
