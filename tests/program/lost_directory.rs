@@ -115,6 +115,26 @@ async fn a_founder_whose_cluster_has_no_majority_waits_also_after_a_restart() {
 }
 
 #[tokio::test]
+async fn a_founder_is_readmitted_only_while_a_majority_of_the_others_stores_writes() {
+    let places = [(); 5].map(|()| Place::new());
+    let (founder, mut others) = grow(&places).await;
+    let [first, second, _, fourth, _] = &places;
+    drop(founder);
+    shell(first, "rm -r data");
+
+    others.truncate(2);
+    let waiting = first.start(SECRET, None);
+    waiting.line("waits to rejoin");
+    assert!(!try_write(second, "lost"));
+    let members = second.ctl("member list").unwrap();
+    assert_eq!(members.as_array().unwrap().iter().filter(|member| member["voter"] == true).count(), 5);
+
+    // The fifth member stays down.
+    let _majority = fourth.start(SECRET, Some(second));
+    wait_for_key(first, "kept").await;
+}
+
+#[tokio::test]
 async fn a_founder_whose_readmission_stops_halfway_asks_for_its_vote() {
     let places = [(); 2].map(|()| Place::new());
     let [first, second] = &places;

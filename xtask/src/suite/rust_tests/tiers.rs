@@ -54,6 +54,7 @@ const ALL: &[&str] = &[
     "kenger-judge::rollouts corpus::good_releases_",
     "kenger-judge::rollouts corpus::no_broken_",
     "kenger-sim cluster::tests::a_power_cut_at_any_moment_",
+    "kenger::program lost_directory::a_founder_is_readmitted_only_",
     "kenger::program auto_rollout::a_good_version_of_a_slow_quiet_site_",
     "kenger::program auto_rollout::a_new_version_takes_the_place_",
     "kenger::program certificates::acme::an_unreachable_host_",
