@@ -56,7 +56,7 @@ pub use leader::Leadership;
 pub use lease::LeaseStats;
 pub use member::{DirectoryLoss, Member, MemberStats, OwnReport};
 pub use membership::Diagnosis;
-pub use outcome::{Committed, HeartbeatOutcome};
+pub use outcome::{Committed, HeartbeatOutcome, NodeAges};
 pub use peer::{ClusterOutline, JoinClient, MemberChange};
 pub use rollout::{RolloutPlan, has_auto_rollouts};
 pub use secret::PeerSecret;

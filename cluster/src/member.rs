@@ -34,8 +34,8 @@ use crate::feed::{FeedFilter, Subscription};
 use crate::gateways::{Condition, Reader};
 use crate::leader::{Leader, Leadership};
 use crate::membership::Diagnosis;
-use crate::outcome::{Committed, HeartbeatOutcome};
-use crate::peer::{self, MemberChange};
+use crate::outcome::{Committed, HeartbeatOutcome, NodeAges};
+use crate::peer::{self, MemberChange, Purpose, Request, Response};
 use crate::read_pool::ReadPool;
 use crate::rollout::hold_command;
 use crate::secret::PeerSecret;
@@ -298,6 +298,27 @@ impl Member {
             Leader::This => keeper.last_heard(filter).map(Arc::new),
             Leader::Other(_) => reader.last_heard(filter.selected().cloned().collect()).await,
         }
+    }
+
+    /// Returns how long ago the leader heard from these nodes, and omits unknown ones. Needs [`Schema::V7`].
+    ///
+    /// # Errors
+    /// No leader responded.
+    pub async fn node_ages(&self, ids: Vec<NodeId>) -> Result<Vec<NodeAges>, ReadError> {
+        let Parts { leader: call, keeper, .. } = self.parts();
+        let Leader::Other(leader) = call.leader()? else { return keeper.ages(&ids) };
+        let extract = |response| match response {
+            Response::NodeAges(ages) => Ok(ages),
+            other => Err(other),
+        };
+
+        let limit = call.timing.election_timeout_max;
+        call.ask(&leader, Purpose::Lease, &Request::NodeAges(ids), limit, extract).await
+    }
+
+    /// Returns the time to live of a node that has not registered one.
+    pub fn default_ttl(&self) -> Duration {
+        self.parts().config.lease.ttl
     }
 
     /// Takes the report of a gateway.

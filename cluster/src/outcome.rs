@@ -1,7 +1,9 @@
 //! The answers to writes and heartbeats, for callers and between members.
 
+use std::time::Duration;
+
 use kenger_state::Output;
-use kenger_types::{NodeStatus, Revision};
+use kenger_types::{NodeId, NodeStatus, Revision};
 use serde::{Deserialize, Serialize};
 
 /// A command that is durable on a majority and applied.
@@ -24,4 +26,16 @@ pub enum HeartbeatOutcome {
     },
     /// There is no such node.
     NotFound,
+}
+
+/// How long ago the current leader heard from a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeAges {
+    /// The node.
+    pub id: NodeId,
+    /// Its last heartbeat or registration.
+    pub heard: Option<Duration>,
+    /// Its last registration or return.
+    pub registered: Option<Duration>,
 }

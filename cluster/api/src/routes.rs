@@ -20,8 +20,8 @@ use crate::endpoint::{Endpoint, Ignored, from_handler, get, post, undocumented};
 use crate::error::HttpError;
 use crate::handlers::{backup, ca, email, heartbeat, probe, sync, watch};
 use crate::operations::{
-    self, Authorized, audit, certificate, cluster, config, crash, gateway, inventory, invitation, namespace,
-    node, resource, role, rollout, split, tls, token, webhook,
+    self, Authorized, audit, certificate, cluster, config, crash, gateway, heard, inventory, invitation,
+    namespace, node, resource, role, rollout, split, tls, token, webhook,
 };
 use crate::token::Role;
 
@@ -36,6 +36,7 @@ fn api_endpoints() -> Vec<Endpoint> {
         post(path::NAMESPACE_UPDATE, Write, namespace::update, "Change or rename a namespace"),
         post(path::NAMESPACE_DELETE, Write, namespace::delete, "Delete a namespace and its nodes"),
         get(path::NODE_LIST, Read, node::list, "List nodes"),
+        post(path::NODE_HEARD, Read, heard::list, "Show when the leader last heard from nodes"),
         post(path::NODE_REGISTER, Write, node::register, "Register a node"),
         post(
             path::NODE_REGISTER_STATIC,

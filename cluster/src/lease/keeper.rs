@@ -17,7 +17,7 @@ use super::sessions::{LeaseSessions, Pause};
 use super::table::LeaseStats;
 use crate::error::ReadError;
 use crate::feed::FeedFilter;
-use crate::outcome::HeartbeatOutcome;
+use crate::outcome::{HeartbeatOutcome, NodeAges};
 
 /// Takes heartbeats and expires silent nodes. Dropping it ends its tasks.
 pub(crate) struct LeaseKeeper {
@@ -77,6 +77,14 @@ impl LeaseKeeper {
     /// This member does not lead.
     pub(crate) fn last_heard(&self, filter: &FeedFilter) -> Result<HashMap<NodeId, u64>, ReadError> {
         self.recorder.last_heard(filter)
+    }
+
+    /// Returns how long ago this member heard from these nodes.
+    ///
+    /// # Errors
+    /// This member does not lead.
+    pub(crate) fn ages(&self, ids: &[NodeId]) -> Result<Vec<NodeAges>, ReadError> {
+        self.recorder.ages(ids)
     }
 
     /// Acknowledges no heartbeat and expires no node while the pause is held. Must be called before

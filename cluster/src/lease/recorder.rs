@@ -13,7 +13,7 @@ use super::sessions::{LeaseSessions, Session};
 use super::table::Liveness;
 use crate::error::{ProposeError, ReadError};
 use crate::feed::FeedFilter;
-use crate::outcome::HeartbeatOutcome;
+use crate::outcome::{HeartbeatOutcome, NodeAges};
 
 /// Records heartbeats while this member leads, and refuses them while it does not.
 pub(super) struct Recorder {
@@ -87,6 +87,11 @@ impl Recorder {
     pub(super) fn last_heard(&self, filter: &FeedFilter) -> Result<HashMap<NodeId, u64>, ReadError> {
         let (session, _) = self.session()?;
         self.sessions.last_heard(session, filter).ok_or_else(not_leading)
+    }
+
+    pub(super) fn ages(&self, ids: &[NodeId]) -> Result<Vec<NodeAges>, ReadError> {
+        let (session, _) = self.session()?;
+        self.sessions.ages(session, ids).ok_or_else(not_leading)
     }
 
     fn session(&self) -> Result<(Session, Arc<kenger_state::State>), ReadError> {

@@ -18,6 +18,7 @@ use crate::config::{LeaseTimes, millis};
 use crate::env::Env;
 use crate::feed::FeedFilter;
 use crate::leader::LeadTerm;
+use crate::outcome::NodeAges;
 
 /// Most nodes in one `Expire` command.
 pub(super) const EXPIRE_MAX_NODES: usize = 1_000;
@@ -267,6 +268,12 @@ impl LeaseSessions {
             })?;
         }
         Some(heard_at_ms)
+    }
+
+    /// Omits unknown nodes. `None` if the session is over.
+    pub(super) fn ages(&self, session: Session, ids: &[NodeId]) -> Option<Vec<NodeAges>> {
+        let now = self.env.now();
+        self.with(session, |open| ids.iter().filter_map(|id| open.table.ages(*id, now)).collect())
     }
 
     /// Returns counts for metrics. `None` if no session is open.

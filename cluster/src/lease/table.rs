@@ -1,6 +1,6 @@
 //! Holds the leases of one session. Reads no clock, takes no lock and never waits.
 //!
-//! A lease takes about 80 bytes. A scan of 100,000 leases takes a millisecond. It is made only when the
+//! A lease takes about 90 bytes. A scan of 100,000 leases takes a millisecond. It is made only when the
 //! earliest deadline of the last scan has come, which is about once in a time to live while all nodes send
 //! heartbeats.
 
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::clock::LeaseTime;
 use crate::config::LeaseTimes;
+use crate::outcome::NodeAges;
 
 /// The leases of all nodes in the state. Follows the state by its [`LeaseEffect`]s.
 #[derive(Debug)]
@@ -39,8 +40,10 @@ struct Lease {
     is_proposed: bool,
     /// The time to live counts from here.
     renewed: LeaseTime,
-    /// The last heartbeat or registration in this session. Only shown to users.
+    /// The last heartbeat or registration in this session. It decides nothing about the lease.
     heard: Option<Offset>,
+    /// The last registration or return in this session.
+    registered: Option<Offset>,
 }
 
 /// An instant in half its size: nanoseconds since an origin, counted from 1.
@@ -105,6 +108,7 @@ impl LeaseTable {
             is_proposed: false,
             renewed: at,
             heard: None,
+            registered: None,
         };
         let leases: BTreeMap<_, _> = state.nodes().map(|node| (node.id, lease(node))).collect();
         let earliest = leases.values().map(|lease| lease.deadline(&times)).min().unwrap_or(LeaseTime::NEVER);
@@ -146,6 +150,7 @@ impl LeaseTable {
                     is_proposed: false,
                     renewed: at,
                     heard: Some(Offset::between(self.created, now)),
+                    registered: Some(Offset::between(self.created, now)),
                 },
             ),
             LeaseEffect::Offline { id, epoch } => {
@@ -244,6 +249,13 @@ impl LeaseTable {
     /// Returns the last heartbeat or registration of a node in this session.
     pub(super) fn last_heard(&self, id: NodeId) -> Option<Instant> {
         Some(self.leases.get(&id)?.heard?.after(self.created))
+    }
+
+    /// Returns `None` if there is no such node.
+    pub(super) fn ages(&self, id: NodeId, now: Instant) -> Option<NodeAges> {
+        let lease = self.leases.get(&id)?;
+        let age = |offset: Offset| now.saturating_duration_since(offset.after(self.created));
+        Some(NodeAges { id, heard: lease.heard.map(age), registered: lease.registered.map(age) })
     }
 
     /// Scans all leases. The caller sets `given_back`, which only the clock knows.

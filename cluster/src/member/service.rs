@@ -73,6 +73,7 @@ impl Service for PeerSession {
                 let heard = parts.keeper.last_heard(&FeedFilter::namespaces(namespaces));
                 Response::LastHeard(heard.map(|heard| heard.into_iter().collect()))
             }),
+            Request::NodeAges(ids) => answer(async move { Response::NodeAges(parts.keeper.ages(&ids)) }),
             // A stopping leader asks for the status before it transfers leadership to this member.
             Request::Status | Request::Rehearse(_) if parts.stopping().is_cancelled() => {
                 answer(async { Response::Refused("the member is stopping".to_owned()) })

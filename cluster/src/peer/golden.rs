@@ -23,7 +23,7 @@ use crate::codec::golden::{
 };
 use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
-use crate::outcome::{Committed, HeartbeatOutcome};
+use crate::outcome::{Committed, HeartbeatOutcome, NodeAges};
 use crate::raft_types::{LogId, TypeConfig, Vote};
 use crate::trust::{SealState, TrustReport};
 
@@ -79,6 +79,7 @@ fn requests() -> Vec<Request> {
         Request::Vitals(vitals()),
         Request::Rehearse([MemberId(3)].into()),
         Request::Sync(Bytes::from_static(b"padding")),
+        Request::NodeAges(vec![NodeId(12)]),
     ]
 }
 
@@ -170,6 +171,11 @@ fn responses() -> Vec<Response> {
         Response::Receipt { bytes: 1 << 20, echo: Bytes::from_static(b"padding") },
         Response::Vitals(vitals()),
         Response::Rehearsed(Duration::from_millis(12)),
+        Response::NodeAges(Ok(vec![NodeAges {
+            id: NodeId(12),
+            heard: Some(Duration::from_millis(34)),
+            registered: None,
+        }])),
     ]
 }
 

@@ -19,7 +19,7 @@ use super::raft_message::{AppendResponse, VoteRequest};
 use super::vitals::Vitals;
 use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
-use crate::outcome::{Committed, HeartbeatOutcome};
+use crate::outcome::{Committed, HeartbeatOutcome, NodeAges};
 use crate::raft_types::TypeConfig;
 use crate::storage::Position;
 use crate::trust::TrustReport;
@@ -77,6 +77,8 @@ pub(crate) enum Request {
     Rehearse(BTreeSet<MemberId>),
     /// Asks the receiver to sync its log. The bytes stand for an entry, and are discarded.
     Sync(Bytes),
+    /// Asks the leader how long ago it heard from these nodes.
+    NodeAges(Vec<NodeId>),
 }
 
 /// The state of a member differs from that of others after a log entry.
@@ -113,6 +115,7 @@ impl Request {
             Request::Vitals(_) => "vitals",
             Request::Rehearse(_) => "rehearse",
             Request::Sync(_) => "sync",
+            Request::NodeAges(_) => "node ages",
         }
     }
 
@@ -126,7 +129,11 @@ impl Request {
             | Request::StateDiffers(_) => Schema::V2,
             Request::TlsReport => Schema::V4,
             Request::Clock => Schema::V5,
-            Request::Ping(_) | Request::Vitals(_) | Request::Rehearse(_) | Request::Sync(_) => Schema::V7,
+            Request::Ping(_)
+            | Request::Vitals(_)
+            | Request::Rehearse(_)
+            | Request::Sync(_)
+            | Request::NodeAges(_) => Schema::V7,
             _ => Schema::V1,
         }
     }
@@ -159,7 +166,9 @@ impl Request {
             | Request::StateDiffers(_)
             | Request::TlsReport
             | Request::Clock => matches!(purpose, Purpose::Client),
-            Request::Heartbeats(_) | Request::LastHeard(_) => matches!(purpose, Purpose::Lease),
+            Request::Heartbeats(_) | Request::LastHeard(_) | Request::NodeAges(_) => {
+                matches!(purpose, Purpose::Lease)
+            }
             Request::Ping(_) => true,
         }
     }
@@ -212,6 +221,8 @@ pub(crate) enum Response {
     Vitals(Box<Vitals>),
     /// To [`Request::Rehearse`]: how long the commit took.
     Rehearsed(Duration),
+    /// To [`Request::NodeAges`].
+    NodeAges(Result<Vec<NodeAges>, ReadError>),
 }
 
 impl Response {
@@ -223,7 +234,10 @@ impl Response {
             }
             Response::TlsReport(_) => Schema::V4,
             Response::Clock { .. } => Schema::V5,
-            Response::Receipt { .. } | Response::Vitals(_) | Response::Rehearsed(_) => Schema::V7,
+            Response::Receipt { .. }
+            | Response::Vitals(_)
+            | Response::Rehearsed(_)
+            | Response::NodeAges(_) => Schema::V7,
             _ => Schema::V1,
         }
     }
@@ -251,6 +265,7 @@ impl Response {
             Response::Receipt { .. } => "receipt",
             Response::Vitals(_) => "vitals",
             Response::Rehearsed(_) => "rehearsed",
+            Response::NodeAges(_) => "node ages",
         }
     }
 }

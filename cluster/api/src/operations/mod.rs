@@ -10,6 +10,7 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod crash;
 pub(crate) mod gateway;
+pub(crate) mod heard;
 pub(crate) mod heartbeat;
 pub(crate) mod inventory;
 pub(crate) mod invitation;

@@ -15,6 +15,7 @@ mod cut_off;
 mod departed;
 mod failover;
 mod gateways;
+mod heard;
 mod heartbeat;
 mod inventory;
 mod invitations;

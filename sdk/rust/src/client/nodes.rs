@@ -1,8 +1,8 @@
 //! Calls about nodes.
 
 use kenger_types::api::{
-    HeartbeatAck, HeartbeatBatch, HeartbeatBatchAck, NodeAddress, NodeDelete, NodeDeregister, NodeDrain,
-    NodeRegister, NodeUpdate, NodeWeight, path,
+    HeardQuery, HeartbeatAck, HeartbeatBatch, HeartbeatBatchAck, NodeAddress, NodeDelete, NodeDeregister,
+    NodeDrain, NodeHeard, NodeRegister, NodeUpdate, NodeWeight, path,
 };
 use kenger_types::gateway::DrainProgress;
 use kenger_types::{Extended, NamespaceName, Node, NodeExtension, NodeStatus, Wait};
@@ -53,6 +53,14 @@ impl Client {
         query: &NodeQuery,
     ) -> Result<Answer<Vec<Extended<Node, NodeExtension>>>, Error> {
         self.call(&query.call()).await
+    }
+
+    /// Returns when the leader last heard from some nodes.
+    ///
+    /// # Errors
+    /// See [`Error`]. Fails with `path_not_found` until all members run release 0.7 or later.
+    pub async fn nodes_heard(&self, query: &HeardQuery) -> Result<Vec<NodeHeard>, Error> {
+        Ok(self.call(&Call::post(path::NODE_HEARD, query, Repeat::Idempotent)?).await?.data)
     }
 
     /// Registers a node, or updates its registration. Idempotent without `if_revision`: it then tries all

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 mod config;
+mod heard;
 mod heartbeat;
 mod namespace;
 mod node;
@@ -19,6 +20,7 @@ mod sync;
 pub mod tls;
 
 pub use config::*;
+pub use heard::*;
 pub use heartbeat::*;
 pub use namespace::*;
 pub use node::*;

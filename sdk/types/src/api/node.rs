@@ -12,6 +12,8 @@ use crate::{
 pub(crate) mod paths {
     /// `GET`: [nodes](crate::Node), filtered by `ns`, `status` and `version`.
     pub const NODE_LIST: &str = "/api/upstream/node/list";
+    /// `POST` [`HeardQuery`](crate::api::HeardQuery), responds with a list of [`NodeHeard`](crate::api::NodeHeard). Since release 0.7.
+    pub const NODE_HEARD: &str = "/api/upstream/node/heard";
     /// `POST` [`NodeRegister`](super::NodeRegister).
     pub const NODE_REGISTER: &str = "/api/upstream/node/register";
     /// `POST` [`NodeRegister`](super::NodeRegister), without `ttl_seconds`: a node that needs no heartbeats.
