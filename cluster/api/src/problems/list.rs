@@ -57,7 +57,10 @@ impl Sources {
         }
         found.extend(rules::of_namespaces(&state, gateways));
         found.extend(rules::of_releases(&state, gateways));
-        found.extend(state.namespaces().filter_map(|namespace| heartbeats::problem(&state, namespace, now)));
+        let ttl = member.default_ttl();
+        found.extend(
+            state.namespaces().filter_map(|namespace| heartbeats::problem(&state, namespace, ttl, now)),
+        );
         found.extend(crashes::problems(&state, now));
         found.extend(rules::of_hosts(&state, gateways, now));
 

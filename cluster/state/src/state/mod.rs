@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use kenger_types::resource::{Kind, ResourceKey};
-use kenger_types::silence::are_silent_nodes_candidates;
+use kenger_types::silence::{Peak, are_silent_nodes_candidates};
 use kenger_types::{
     ClusterId, ConfigId, FeedDigest, Host, NamespaceId, NamespaceName, NodeId, NodeStatus, Port, Revision,
     Share, Shares,
@@ -214,18 +214,25 @@ impl State {
     /// An offline node is left out if another namespace has a trusted claim to its address: another service
     /// answers there now.
     pub fn candidates_of(&self, id: NamespaceId) -> Vec<Arc<NodeRecord>> {
-        let with_silent = self.has_silent_candidates(id);
-        let stable = self.silent_stable_share(id);
-        let may_be_silent = |node: &NodeRecord| {
+        let partition = self.partition_of(id);
+        let stable_share = self.silent_stable_share(id);
+        let is_stable = |node: &NodeRecord| {
             let version = node.metadata.version().unwrap_or_default();
-            with_silent || stable.is_some_and(|(shares, position)| shares.position(version) == Some(position))
+            stable_share.is_some_and(|(shares, position)| shares.position(version) == Some(position))
+        };
+        let stable = stable_share.map(|_| self.silent_peak(id, &is_stable));
+
+        // A node that had fallen silent before the others registered was replaced by them.
+        let may_be_silent = |node: &NodeRecord| {
+            let has_reached = |peak: Peak| node.updated_at_ms >= peak.at_ms;
+            partition.is_some_and(has_reached) || (is_stable(node) && stable.is_some_and(has_reached))
         };
         let is_candidate = |node: &&Arc<NodeRecord>| {
             node.status == NodeStatus::Online || (may_be_silent(node) && !self.is_address_reused(node))
         };
 
         let mut nodes: Vec<_> = self.nodes_of(id).filter(is_candidate).cloned().collect();
-        if with_silent || stable.is_some() {
+        if partition.is_some() || stable.is_some() {
             nodes.extend(self.expired_nodes_of(id).filter(|node| may_be_silent(node)).cloned());
             nodes.sort_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
         }
@@ -249,18 +256,23 @@ impl State {
         (!is_online).then_some((shares, position))
     }
 
-    fn has_silent_candidates(&self, id: NamespaceId) -> bool {
+    /// Returns the peak of the silent nodes if they may receive traffic.
+    fn partition_of(&self, id: NamespaceId) -> Option<Peak> {
         let (nodes, online) = self.counts(id);
-        let departed_weight = self.departed.expired_weight(id);
-        if nodes == online && departed_weight == 0 {
-            return false;
+        if nodes == online && self.departed.expired_weight(id) == 0 {
+            return None;
         }
-        let weight_of = |status| {
-            let nodes = self.nodes_of(id).filter(|node| node.status == status);
-            nodes.map(|node| u64::from(node.weight().get())).sum::<u64>()
-        };
-        let silent_weight = weight_of(NodeStatus::Offline) + departed_weight;
-        are_silent_nodes_candidates(weight_of(NodeStatus::Online), silent_weight)
+
+        let online = self.nodes_of(id).filter(|node| node.status == NodeStatus::Online);
+        let online_weight = online.map(|node| u64::from(node.weight().get())).sum();
+        let peak = self.silent_peak(id, &|_| true);
+        are_silent_nodes_candidates(online_weight, peak.weight).then_some(peak)
+    }
+
+    fn silent_peak(&self, id: NamespaceId, counts: &dyn Fn(&NodeRecord) -> bool) -> Peak {
+        let offline = self.nodes_of(id).filter(|node| node.status == NodeStatus::Offline);
+        let silent = offline.chain(self.expired_nodes_of(id)).filter(|node| counts(node));
+        Peak::of(silent.map(|node| (node.created_at_ms..=node.updated_at_ms, node.weight().get().into())))
     }
 
     /// Returns whether the split of its namespace has no share for the node's version.
