@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kenger_types::{NamespaceName, Node, Revision, Split};
+use kenger_types::{NamespaceName, Node, Revision, ServiceVersion, Split};
 
 use crate::routing::Router;
 
@@ -20,6 +20,13 @@ impl RegistryCopy {
 
     pub fn names(&self) -> Vec<NamespaceName> {
         self.0.read_all_namespaces(|view| view.names().cloned().collect()).unwrap_or_default()
+    }
+
+    /// Returns the versions of a namespace that rollouts have rejected.
+    pub fn rejected_versions(&self, name: &NamespaceName) -> Vec<ServiceVersion> {
+        let rejected =
+            self.0.read_all_namespaces(|view| Some(view.namespace(name)?.rejected_versions().to_vec()));
+        rejected.flatten().unwrap_or_default()
     }
 
     /// Returns the split of a namespace, and its online nodes.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kenger_adapters::dns::{Config, Pool, Server, Source};
 use kenger_gateway::{RegistryCopy, RunError};
-use kenger_types::{NamespaceName, Revision};
+use kenger_types::{NamespaceName, Revision, ServiceVersion};
 use tokio_util::sync::CancellationToken;
 
 /// A replaced process keeps responding for this long, until its successor has bound the address.
@@ -60,5 +60,9 @@ impl Source for GatewaySource {
 
     fn pool(&self, name: &NamespaceName) -> Option<Pool> {
         self.0.online_nodes(name).map(|(split, nodes)| Pool { split, nodes })
+    }
+
+    fn rejected_versions(&self, name: &NamespaceName) -> Vec<ServiceVersion> {
+        self.0.rejected_versions(name)
     }
 }

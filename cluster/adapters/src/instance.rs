@@ -15,6 +15,8 @@ pub(crate) struct Instance<'a> {
     listed_weight: u32,
     /// The split has no share for its version.
     lacks_share: bool,
+    /// See [`NamespaceRecord::rejects`]. It is no fallback, because clients would send it writes.
+    is_rejected: bool,
 }
 
 impl Instance<'_> {
@@ -69,6 +71,7 @@ pub(crate) fn with_portless<'a>(view: &'a View, namespace: &NamespaceRecord) -> 
         weight: Weight::ZERO,
         listed_weight: 0,
         lacks_share: split.is_some_and(|split| split.shares.of(Candidate::from(node).version) == Share::NONE),
+        is_rejected: namespace.rejects(Candidate::from(node).version),
     };
     let mut all: Vec<_> = view.nodes(namespace).map(|node| instance(node)).collect();
     weigh(split, all.iter_mut().collect(), NodeRecord::weight);
@@ -83,8 +86,10 @@ pub(crate) fn with_portless<'a>(view: &'a View, namespace: &NamespaceRecord) -> 
 
 /// Divides the traffic among a group of instances.
 pub(crate) fn weigh(split: Option<&Split>, group: Vec<&mut Instance<'_>>, own: fn(&NodeRecord) -> Weight) {
+    let weight =
+        |instance: &Instance<'_>| if instance.is_rejected { Weight::ZERO } else { own(instance.node) };
     let candidates: Vec<_> =
-        group.iter().map(|it| Candidate { weight: own(it.node), ..it.node.into() }).collect();
+        group.iter().map(|it| Candidate { weight: weight(it), ..it.node.into() }).collect();
     let weights = effective_weights(split, &candidates);
 
     // Unless an operator has intervened, clients read what they have registered, without the rounding of a scale.

@@ -38,12 +38,18 @@ struct Group<'a> {
 pub struct FoldedWeights(HashMap<NodeId, Weight>);
 
 impl FoldedWeights {
-    /// Returns `None` if the namespace has no split, or if no node of a version with a share takes traffic: then all nodes
-    /// have their own weights.
+    /// Returns `None` if all nodes have their own weights: there is no split, or no node of a version with a share takes traffic.
+    /// A rejected version always has 0, because these clients would send it writes.
     pub(crate) fn new(state: &Registry, namespace: &NamespaceRecord) -> Option<Self> {
         let split = namespace.split.as_ref()?;
         let nodes = state.candidates_of(namespace.id);
-        Self::of_candidates(split, &nodes.iter().map(|node| Candidate::from(&**node)).collect::<Vec<_>>())
+        let (rejected, others): (Vec<_>, Vec<_>) = nodes
+            .iter()
+            .map(|node| Candidate::from(&**node))
+            .partition(|node| namespace.rejects(node.version));
+
+        let own_weights = || Self(others.iter().map(|node| (node.id, node.weight)).collect());
+        Self::of_candidates(split, &others).or_else(|| (!rejected.is_empty()).then(own_weights))
     }
 
     /// Returns `None` if no node of a version with a share takes traffic: then all nodes have their own weights.

@@ -112,7 +112,8 @@ fn resource_bytes(effect: &ResourceEffect) -> usize {
 fn extension_bytes(extension: &NamespaceExtension) -> usize {
     let options = &extension.rollout_options;
     let texts: usize = options.flags().iter().chain(&options.accepted).map(String::len).sum();
-    ENCODED_CHANGE_BYTES + 2 * texts
+    let versions: usize = extension.rejected_versions.iter().map(|version| version.as_str().len()).sum();
+    ENCODED_CHANGE_BYTES + 2 * (texts + versions)
 }
 
 fn split_bytes(split: &Split) -> usize {

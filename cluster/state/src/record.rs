@@ -10,7 +10,7 @@ use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigEntry, ConfigValue};
 use kenger_types::feed::NamespaceExtension;
 use kenger_types::reason::{Reason, legacy};
-use kenger_types::rollout::Rollout;
+use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::{
@@ -90,7 +90,23 @@ impl NamespaceRecord {
     pub fn extension(&self) -> NamespaceExtension {
         let mut extension = NamespaceExtension::default();
         extension.rollout_options = self.rollout_options.clone();
+        for rollout in self.rollouts.iter() {
+            if self.rejects(rollout.to.as_str()) && !extension.rejects(rollout.to.as_str()) {
+                extension.rejected_versions.push(rollout.to.clone());
+            }
+        }
         extension
+    }
+
+    /// Returns whether a version has no share, and was the new one of its latest rollout, which was rolled back or aborted.
+    pub fn rejects(&self, version: &str) -> bool {
+        let mut rollouts = self.rollouts.iter().rev();
+        let latest = rollouts.find(|rollout| [rollout.from.as_str(), rollout.to.as_str()].contains(&version));
+        let has_failed = latest.is_some_and(|rollout| {
+            rollout.to.as_str() == version
+                && matches!(rollout.state, RolloutState::RolledBack | RolloutState::Aborted)
+        });
+        has_failed && self.split.as_ref().is_some_and(|split| split.shares.of(version) == Share::NONE)
     }
 }
 

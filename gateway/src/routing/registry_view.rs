@@ -16,6 +16,7 @@ use kenger_types::resource::{Kind, Resource};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::{
     ClusterId, Extended, FeedDigest, HealthPath, Namespace, NamespaceName, Node, NodeStatus, Revision,
+    ServiceVersion,
 };
 
 use super::nodes::endpoint::Address;
@@ -71,6 +72,10 @@ impl NamespaceView {
     /// Returns the options of the namespace's last rollout.
     pub(crate) fn rollout_options(&self) -> &RolloutOptions {
         &self.extension.rollout_options
+    }
+
+    pub(crate) fn rejected_versions(&self) -> &[ServiceVersion] {
+        &self.extension.rejected_versions
     }
 
     /// Returns the node's own health path, or else that of the namespace.

@@ -61,7 +61,9 @@ def test_picks_follow_the_contract(case, monkeypatch):
     namespace = {"name": "web", "rollout": case.get("rollout")}
     if "shares" in case:
         namespace["split"] = {"shares": case["shares"]}
-    snapshot = event("snapshot", 1, namespaces=[namespace], nodes=list(map(wire_node, case["nodes"])))
+    nodes = list(map(wire_node, case["nodes"]))
+    extensions = {"web": case.get("extension", {})}
+    snapshot = event("snapshot", 1, namespaces=[namespace], nodes=nodes, namespace_extensions=extensions)
     points = ((n + 0.5) / PICKS for n in range(PICKS))
     monkeypatch.setattr(discovery, "_random", SimpleNamespace(random=points.__next__))
 

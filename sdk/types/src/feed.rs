@@ -45,7 +45,7 @@ use crate::resource::{Resource, ResourceKey};
 use crate::rollout_options::RolloutOptions;
 use crate::{
     ClusterId, FeedDigest, Host, MemberId, Namespace, NamespaceId, NamespaceName, Node, NodeId, Port,
-    Revision,
+    Revision, ServiceVersion,
 };
 
 pub(crate) mod paths {
@@ -189,6 +189,16 @@ impl FromIterator<(NamespaceName, NamespaceExtension)> for FeedExtension {
 pub struct NamespaceExtension {
     /// The options of [`Namespace::rollout`].
     pub rollout_options: RolloutOptions,
+    /// The versions without a share whose latest rollout was rolled back or aborted. They must get no write. Since release 0.7.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rejected_versions: Vec<ServiceVersion>,
+}
+
+impl NamespaceExtension {
+    /// Returns whether this is one of the [rejected versions](Self::rejected_versions).
+    pub fn rejects(&self, version: &str) -> bool {
+        self.rejected_versions.iter().any(|rejected| rejected.as_str() == version)
+    }
 }
 
 /// Reports the feed's position and the leader when there are no changes. Each stream has one at its start

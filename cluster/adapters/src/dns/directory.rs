@@ -51,12 +51,21 @@ impl Directory {
         }
 
         // Both may contain dots. The longest namespace wins.
-        let found = self.pool(name).map(|pool| targets(&pool)).or_else(|| {
+        let found = self.pool(name).map(|pool| targets(&self.without_rejected(pool))).or_else(|| {
             name.match_indices('.')
                 .find_map(|(dot, _)| of_version(self.pool(&name[dot + 1..])?, &name[..dot]))
         });
         self.targets.insert(name.to_owned(), found.clone());
         found
+    }
+
+    /// A rejected version is no fallback, because clients would send it writes.
+    fn without_rejected(&self, mut pool: Pool) -> Pool {
+        let rejected = pool.nodes.first().map(|node| self.source.rejected_versions(&node.ns));
+        for version in rejected.unwrap_or_default() {
+            pool.nodes.retain(|node| candidate(node).version != version.as_str());
+        }
+        pool
     }
 
     fn pool(&mut self, name: &str) -> Option<Pool> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kenger_api::adapter::Registry;
-use kenger_types::{NamespaceName, Node, Revision, Split};
+use kenger_types::{NamespaceName, Node, Revision, ServiceVersion, Split};
 
 /// A copy of the registry. It must keep its last state while the cluster has no leader.
 pub trait Source: Send + Sync + 'static {
@@ -13,6 +13,11 @@ pub trait Source: Send + Sync + 'static {
     fn names(&self) -> Vec<NamespaceName>;
 
     fn pool(&self, name: &NamespaceName) -> Option<Pool>;
+
+    /// Returns the versions of a namespace that rollouts have rejected.
+    fn rejected_versions(&self, _name: &NamespaceName) -> Vec<ServiceVersion> {
+        Vec::new()
+    }
 }
 
 /// The nodes of a namespace.
@@ -42,5 +47,10 @@ impl Source for Registry {
             split: namespace.split.clone(),
             nodes: view.nodes(namespace).map(|node| node.view().into()).collect(),
         })
+    }
+
+    fn rejected_versions(&self, name: &NamespaceName) -> Vec<ServiceVersion> {
+        let extension = self.view().and_then(|view| Some(view.namespace(name).ok()??.extension()));
+        extension.unwrap_or_default().rejected_versions
     }
 }

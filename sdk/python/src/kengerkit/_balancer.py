@@ -60,7 +60,7 @@ class _Standing(enum.IntEnum):
     PROVEN = enum.auto()
     CANARY = enum.auto()
     OTHER = enum.auto()
-    #: It was rolled back or aborted.
+    #: It was rolled back or aborted. It never serves, because the call may be a write.
     REJECTED = enum.auto()
 
 
@@ -79,6 +79,7 @@ class Balancer:
 
     def __init__(self, namespace: Json, nodes: Iterable[Node]) -> None:
         candidates = [_candidate(node, namespace) for node in nodes if node.weight > 0]
+        candidates = [it for it in candidates if it.rank[0] != _Standing.REJECTED]
         best = min((it.rank for it in candidates), default=None)
         candidates = [it for it in candidates if it.rank == best]
 
@@ -107,6 +108,8 @@ def _candidate(node: Node, namespace: Json) -> _Candidate:
         if split["shares"].get(entry):
             pool = entry
             share = split["shares"][entry]
+        elif node.version in namespace.get("rejected_versions", ()):
+            standing = _Standing.REJECTED
         else:
             standing = _standing_of_held(node.version, namespace.get("rollout"))
     return _Candidate(node, (standing, not node.is_online, node.is_draining), pool, share)

@@ -45,7 +45,7 @@ class Discovery(Watch[_View, list[Node]]):
         """Picks a node at random, by the split's shares and the nodes' weights. Never blocks.
 
         Draining nodes, offline nodes and held versions are fallbacks, in this order. `exclude` is for a retry after a
-        failed connection. Raises NoNodeError if no node is left.
+        failed connection. Raises NoNodeError if no node is left. A version that was rolled back is never picked.
         """
         view = self._follower.state
         if view is None:
@@ -61,13 +61,15 @@ class Discovery(Watch[_View, list[Node]]):
         if not view.namespace:
             raise NoNodeError(f"the namespace {self.namespace!r} does not exist")
         other = "other " if excluded else ""
-        raise NoNodeError(f"the namespace {self.namespace!r} has no {other}node with a weight above 0")
+        has_rejected = any(node.weight > 0 and node.address not in excluded for node in view.nodes.values())
+        rejected = ", except in a version that was rolled back" if has_rejected else ""
+        raise NoNodeError(f"the namespace {self.namespace!r} has no {other}node with a weight above 0{rejected}")
 
 
 def _apply(view: Optional[_View], event: Json) -> _View:
     if view is None:
         # Silent nodes are left out: only health checks could tell whether they still exist.
-        namespace: Json = next(iter(event["namespaces"]), {})
+        namespace = _extended(next(iter(event["namespaces"]), {}), event)
         nodes = {node["id"]: parse_node(node) for node in event["nodes"]}
         return _View(namespace, nodes, Balancer(namespace, nodes.values()))
 
@@ -75,7 +77,7 @@ def _apply(view: Optional[_View], event: Json) -> _View:
     nodes = dict(view.nodes)
     for change in event["changes"]:
         if change["type"] == "namespace_put":
-            namespace = change["namespace"]
+            namespace = _extended(change["namespace"], event)
         elif change["type"] == "namespace_deleted":
             namespace = {}
             nodes.clear()
@@ -86,6 +88,11 @@ def _apply(view: Optional[_View], event: Json) -> _View:
         else:
             raise ValueError(f"unknown change {change['type']!r}")
     return _View(namespace, nodes, Balancer(namespace, nodes.values()))
+
+
+def _extended(namespace: Json, event: Json) -> Json:
+    """Adds the properties that the feed sends beside the namespace."""
+    return {**namespace, **event.get("namespace_extensions", {}).get(namespace.get("name"), {})}
 
 
 def _compare(previous: Optional[_View], view: _View) -> Optional[list[Node]]:

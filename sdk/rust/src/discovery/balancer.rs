@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kenger_types::feed::NamespaceExtension;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{Namespace, Node, NodeStatus, Share};
 
@@ -16,7 +17,7 @@ enum Standing {
     Proven,
     Canary,
     Other,
-    /// It was rolled back or aborted.
+    /// It was rolled back or aborted. It never serves, because the call may be a write.
     Rejected,
 }
 
@@ -79,9 +80,16 @@ impl<'a> Candidate<'a> {
 pub(super) struct Balancer(Vec<(f64, Arc<Node>)>);
 
 impl Balancer {
-    pub(super) fn new<'a>(namespace: Option<&Namespace>, nodes: impl Iterator<Item = &'a Arc<Node>>) -> Self {
-        let mut candidates: Vec<_> =
-            nodes.map(|node| Candidate::new(node, namespace)).filter(|it| it.weight > 0).collect();
+    pub(super) fn new<'a>(
+        namespace: Option<&Namespace>,
+        extension: &NamespaceExtension,
+        nodes: impl Iterator<Item = &'a Arc<Node>>,
+    ) -> Self {
+        let mut candidates: Vec<_> = nodes
+            .filter(|node| !extension.rejects(node.metadata.version().unwrap_or_default()))
+            .map(|node| Candidate::new(node, namespace))
+            .filter(|it| it.weight > 0 && it.rank.standing != Standing::Rejected)
+            .collect();
         let best = candidates.iter().map(|it| it.rank).min();
         candidates.retain(|it| Some(it.rank) == best);
 
@@ -153,7 +161,9 @@ mod tests {
             let excluded = case["exclude"].as_array().cloned().unwrap_or_default();
             let nodes = case["nodes"].as_array().unwrap().iter();
             let nodes: Vec<_> = nodes.filter(|it| !excluded.contains(&it["port"])).map(node).collect();
-            let balancer = Balancer::new(Some(&namespace(case)), nodes.iter());
+            let extension =
+                serde_json::from_value(case.get("extension").cloned().unwrap_or(json!({}))).unwrap();
+            let balancer = Balancer::new(Some(&namespace(case)), &extension, nodes.iter());
 
             let mut picks = BTreeMap::<String, u32>::new();
             for node in (0..PICKS).filter_map(|n| balancer.pick((f64::from(n) + 0.5) / f64::from(PICKS))) {

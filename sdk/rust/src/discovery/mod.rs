@@ -8,7 +8,7 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_types::{NamespaceName, Node};
+use kenger_types::{Extended, NamespaceName, Node};
 use tokio::sync::watch::{Receiver, Sender, channel};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -73,8 +73,8 @@ impl Discovery {
 
     /// Picks a node at random, by the split's shares and the nodes' weights. Does no IO.
     ///
-    /// Draining nodes, offline nodes and held versions are fallbacks, in this order. `None`: no node has a weight, or
-    /// the first state has not arrived.
+    /// Draining nodes, offline nodes and held versions are fallbacks, in this order. A version that was rolled back is never
+    /// picked. `None`: no other node has a weight, or the first state has not arrived.
     pub fn pick(&self) -> Option<Arc<Node>> {
         self.view()?.pick()
     }
@@ -144,12 +144,13 @@ async fn follow(namespace: NamespaceName, mut watch: Watch, sender: Sender<State
     // Views are built outside of the channel's lock, which each pick takes.
     let publish = |view| sender.send_modify(|state| state.view = Some(Arc::new(view)));
     loop {
-        match watch.next().await {
-            WatchEvent::Snapshot(event) => publish(NamespaceView::from_snapshot(event)),
+        let Extended { inner: event, extension } = watch.next_extended().await;
+        match event {
+            WatchEvent::Snapshot(event) => publish(NamespaceView::from_snapshot(event, extension)),
             WatchEvent::Change(event) => {
                 let view = sender.borrow().view.clone();
                 if let Some(view) = view {
-                    publish(view.after(event));
+                    publish(view.after(event, extension));
                 }
             }
             WatchEvent::Connected(_) => sender.send_modify(|state| state.failures.clear()),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kenger_types::feed::{Change, ChangeEvent, SnapshotEvent};
+use kenger_types::feed::{Change, ChangeEvent, FeedExtension, NamespaceExtension, SnapshotEvent};
 use kenger_types::{Namespace, Node, NodeId, Revision};
 
 use super::balancer::Balancer;
@@ -13,29 +13,41 @@ use super::balancer::Balancer;
 pub struct NamespaceView {
     revision: Revision,
     namespace: Option<Namespace>,
+    extension: NamespaceExtension,
     nodes: BTreeMap<NodeId, Arc<Node>>,
     balancer: Balancer,
 }
 
 impl NamespaceView {
-    fn new(revision: Revision, namespace: Option<Namespace>, nodes: BTreeMap<NodeId, Arc<Node>>) -> Self {
-        let balancer = Balancer::new(namespace.as_ref(), nodes.values());
-        Self { revision, namespace, nodes, balancer }
+    fn new(
+        revision: Revision,
+        namespace: Option<Namespace>,
+        extension: NamespaceExtension,
+        nodes: BTreeMap<NodeId, Arc<Node>>,
+    ) -> Self {
+        let balancer = Balancer::new(namespace.as_ref(), &extension, nodes.values());
+        Self { revision, namespace, extension, nodes, balancer }
     }
 
     /// Reads the snapshot of a feed that is restricted to one namespace. Silent nodes are left out: only health checks
     /// could tell whether they still exist.
-    pub(super) fn from_snapshot(event: SnapshotEvent) -> Self {
+    pub(super) fn from_snapshot(event: SnapshotEvent, mut extensions: FeedExtension) -> Self {
         let nodes = event.nodes.into_iter().map(|node| (node.id, Arc::new(node))).collect();
-        Self::new(event.revision, event.namespaces.into_iter().next(), nodes)
+        let namespace = event.namespaces.into_iter().next();
+        let extension = namespace.as_ref().map(|namespace| extensions.take(&namespace.name));
+        Self::new(event.revision, namespace, extension.unwrap_or_default(), nodes)
     }
 
-    pub(super) fn after(&self, event: ChangeEvent) -> Self {
+    pub(super) fn after(&self, event: ChangeEvent, mut extensions: FeedExtension) -> Self {
         let mut current = self.namespace.clone();
+        let mut extension = self.extension.clone();
         let mut nodes = self.nodes.clone();
         for change in event.changes {
             match change {
-                Change::NamespacePut { namespace } => current = Some(namespace),
+                Change::NamespacePut { namespace } => {
+                    extension = extensions.take(&namespace.name);
+                    current = Some(namespace);
+                }
                 Change::NamespaceDeleted { .. } => {
                     current = None;
                     nodes.clear();
@@ -48,7 +60,7 @@ impl NamespaceView {
                 }
             }
         }
-        Self::new(event.revision, current, nodes)
+        Self::new(event.revision, current, extension, nodes)
     }
 
     /// Returns the revision of the last snapshot or change.
@@ -73,6 +85,7 @@ impl NamespaceView {
     pub(super) fn pick_except(&self, excluded: &[Arc<Node>]) -> Option<Arc<Node>> {
         let is_excluded =
             |node: &Node| excluded.iter().any(|it| it.host == node.host && it.port == node.port);
-        Balancer::new(self.namespace(), self.nodes().filter(|node| !is_excluded(node))).pick(fastrand::f64())
+        Balancer::new(self.namespace(), &self.extension, self.nodes().filter(|node| !is_excluded(node)))
+            .pick(fastrand::f64())
     }
 }
