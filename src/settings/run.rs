@@ -17,6 +17,7 @@ use super::reader::source::Source;
 use super::reader::{Reader, duration, parse};
 
 const REGISTRY_DEFAULT: &str = "http://127.0.0.1:5000";
+const HEARTBEAT_INTERVAL_DEFAULT: Duration = Duration::from_secs(2);
 const HEARTBEAT_INTERVALS: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(7 * 86_400);
 /// The ports of `--port auto`. They are below Linux's ephemeral range, so no outgoing connection takes one.
@@ -46,7 +47,7 @@ pub(crate) struct RunConfig {
     pub(crate) health_path: Option<HealthPath>,
     pub(crate) metadata: Metadata,
     pub(crate) zone: Option<Zone>,
-    pub(crate) heartbeat_interval: Option<Duration>,
+    pub(crate) heartbeat_interval: Duration,
     pub(crate) drain: Duration,
     /// Extends `drain` while the program has open connections.
     pub(crate) drain_max: Duration,
@@ -141,9 +142,9 @@ impl Program for Run {
         let members_file = credentials::members_file(r);
         let heartbeat_interval = r
             .setting("heartbeat_interval")
-            .help("Interval between heartbeats")
-            .default_text("a third of the node's time to live")
-            .optional("TIME", |text| duration(text, &HEARTBEAT_INTERVALS));
+            .help("Interval between heartbeats, at most half of the time to live. A server that has restarted gets requests after the next one")
+            .default_text("2s")
+            .optional("TIME", |text| duration(text, &HEARTBEAT_INTERVALS)).unwrap_or(HEARTBEAT_INTERVAL_DEFAULT);
         let drain = r
             .setting("drain")
             .variable("KENGER_REGISTRY_DRAIN_TIMEOUT")

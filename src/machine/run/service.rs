@@ -142,7 +142,7 @@ impl<'a> Service<'a> {
         }
 
         let options = KeepOptions {
-            interval: self.config.heartbeat_interval,
+            interval: Some(self.config.heartbeat_interval),
             drain_timeout: self.drain_timeout(),
             stop_timeout: DEREGISTER_TIMEOUT,
             ..KeepOptions::default()
