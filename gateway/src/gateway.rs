@@ -129,7 +129,7 @@ impl Gateway {
         let (router, feed) = (Arc::clone(&sources.router), Arc::clone(&sources.feed));
         let registry_changed = router.registry_changed();
         let own = listeners.iter().copied().chain([admin]).collect();
-        let dialer = Arc::new(Dialer::new(own, config.node_networks.clone()));
+        let dialer = setup::dialer(&config, own, Arc::clone(&router));
         let reporter = Arc::new(Reporter {
             rates: RequestRates::default(),
             client: client.clone(),
@@ -438,6 +438,11 @@ fn spawn_tasks(reporter: &Reporter, sources: &Sources, dialer: &Arc<Dialer>) -> 
     let (router, counters) = (Arc::clone(&sources.router), Arc::clone(&sources.health));
     spawn(&mut tasks, "the health checks", health::run(Arc::clone(dialer), router, counters));
     let (router, feed) = (Arc::clone(&sources.router), Arc::clone(&sources.feed));
+    spawn(
+        &mut tasks,
+        "the questions about nodes",
+        discovery::confirm_nodes(reporter.client.clone(), Arc::clone(&router), Arc::clone(&feed)),
+    );
     let (client, identity) = (reporter.client.clone(), (reporter.process, reporter.name.clone()));
     spawn(&mut tasks, "discovery", async move {
         if let Err(error) = discovery::follow(client, identity, router, feed).await {

@@ -80,6 +80,12 @@ impl RequestHead {
         }
     }
 
+    /// Returns whether the method is safe (RFC 9110, section 9.2.1), and opens no tunnel that could carry writes.
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self.method_and_target().0, b"GET" | b"HEAD" | b"OPTIONS")
+            && self.values("upgrade").next().is_none()
+    }
+
     pub(crate) fn into_buffer(self) -> Vec<u8> {
         self.0
     }

@@ -33,6 +33,8 @@ const ALONE_AFTER: Duration = Duration::from_secs(3);
 /// The last report of a gateway may take this long.
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const REGRESSIONS_MAX: usize = 16;
+/// Maximum number of namespaces for which a report names a failing address.
+const FAILING_ADDRESSES_MAX: usize = 8;
 
 /// Sends the reports of one gateway.
 #[derive(Debug)]
@@ -178,6 +180,7 @@ impl Reporter {
             self.router.ineffective_checks(Diagnostics::INEFFECTIVE_CHECKS_MAX);
         report.diagnostics.rollouts = self.router.step_reports();
         report.diagnostics.regressions = self.router.regressions(REGRESSIONS_MAX);
+        report.diagnostics.failing_addresses = self.router.failing_addresses(FAILING_ADDRESSES_MAX);
         report.diagnostics.admin = Some(self.admin);
         report.diagnostics.ingress.clone_from(&self.ingress);
         if let Some((store, ingress)) = self.certificates.as_ref().zip(report.diagnostics.ingress.as_mut()) {

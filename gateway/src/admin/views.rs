@@ -62,6 +62,12 @@ fn with_details(health: &NodeHealth, mut node: Value) -> Value {
     if let Some(check) = &health.ineffective_check {
         node["warning"] = check.to_string().into();
     }
+    if !health.addresses.is_empty() {
+        let address = |health: &NodeHealth| {
+            with_details(health, json!({"ip": health.ip, "healthy": health.is_healthy}))
+        };
+        node["addresses"] = health.addresses.iter().map(address).collect();
+    }
     node
 }
 

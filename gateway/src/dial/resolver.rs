@@ -1,49 +1,61 @@
-//! Resolves the host names of nodes in the background and caches the addresses. While the name server does
-//! not respond or fails, the last addresses remain in use.
+//! Knows which addresses belong to the host names of nodes.
+//!
+//! Containers swap addresses within a second, so a new connection waits for a current lookup. While the lookups of a name fail or
+//! are slow, nothing waits, and the name keeps its last addresses until another name takes them.
 
 use std::collections::HashMap;
-use std::ffi::CStr;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kenger_types::Host;
+use kenger_types::log::THROTTLED;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// A used name is looked up again when its last lookup began this long ago.
+use super::lookup::{Lookup, all_addresses};
+
+/// The result of a lookup is current for this time. It limits the rate of lookups for a node without keep-alive.
+const CURRENT_FOR: Duration = Duration::from_millis(100);
+/// A name with open connections is looked up at this interval.
 const REFRESH_AFTER: Duration = Duration::from_secs(5);
-/// The same for a name that has no address, or whose addresses refuse connections.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// An address no longer belongs to a name when no lookup has returned it for this long. A name server may
-/// return another subset of a name's addresses each time.
-const STALE_AFTER: Duration = Duration::from_secs(30);
+/// Longest wait for a lookup, except for the first one of a name.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The time that other names have to claim the address of a name whose lookups have begun to fail.
+const CLAIMS_WAIT: Duration = Duration::from_millis(250);
+/// While lookups of a name hang, the next one begins after this time for each of them.
+const OVERLAP_AFTER: Duration = Duration::from_secs(1);
 /// A name is removed from the cache when it was not used for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 /// Pause between searches for unused names.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
-/// Most lookups at the same time. Each blocks a thread until the name server responds.
+/// Maximum number of concurrent lookups. Each blocks a thread until the name server responds. Only half of them may overlap with
+/// another one of the same name.
 const LOOKUPS_MAX: usize = 64;
-/// Most addresses of one name that are used.
-const ADDRESSES_MAX: usize = 64;
 
-/// The result of a lookup: the addresses of the name, or `None` if the name server did not respond.
-type Lookup = Option<Vec<IpAddr>>;
-type LookUp = dyn Fn(&Host) -> Lookup + Send + Sync;
+type Query = dyn Fn(&Host) -> Lookup + Send + Sync;
+/// Gets the new addresses of a name before any connection acts on them. It must not call the resolver.
+pub(crate) type AddressListener = Box<dyn Fn(&Host, &[IpAddr]) + Send + Sync>;
+
+/// How new a lookup must be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// At most [`CURRENT_FOR`] old.
+    Current,
+    /// Begun after the call, because the node may just have ended.
+    New,
+}
 
 #[derive(derive_more::Debug)]
 #[debug("Resolver {{ .. }}")]
 pub(super) struct Resolver {
-    shared: Arc<Shared>,
+    cache: Mutex<Cache>,
+    query: Box<Query>,
+    listener: AddressListener,
+    permits: Semaphore,
     /// Lookups run here, and not in the runtimes of the workers.
     runtime: Handle,
-}
-
-struct Shared {
-    cache: Mutex<Cache>,
-    look_up: Box<LookUp>,
-    lookups: Semaphore,
 }
 
 #[derive(Default)]
@@ -56,276 +68,232 @@ struct Cache {
 
 struct Name {
     /// The result of the last lookup that succeeded.
-    addresses: Arc<[IpAddr]>,
-    /// The addresses of the last [`STALE_AFTER`], with the time when each was last returned.
-    recent: Vec<(IpAddr, Instant)>,
-    /// The time when the last lookup began.
-    looked_up_at: Option<Instant>,
-    is_looking_up: bool,
-    /// The first lookup has not ended.
-    is_new: bool,
-    /// No address accepted a connection since the last lookup.
-    is_unreachable: bool,
+    addresses: Vec<IpAddr>,
+    /// Those of them that another name has gained since.
+    claimed: Vec<IpAddr>,
+    last: Option<Finished>,
+    /// The number of lookups that have not ended.
+    running: u32,
+    started_at: Instant,
+    /// The start of the first lookup after `last`.
+    pending_since: Option<Instant>,
+    /// When other names were asked for their claims, since the lookups began to fail.
+    claims_asked_at: Option<Instant>,
     used_at: Instant,
     looked_up: watch::Sender<()>,
 }
 
+#[derive(Clone, Copy)]
+struct Finished {
+    began: Instant,
+    ended: Instant,
+    /// It got a response within [`WAIT_MAX`].
+    is_timely: bool,
+}
+
 impl Resolver {
-    /// Creates a resolver that runs `look_up` on threads of the current runtime that may block.
-    pub(super) fn new(look_up: impl Fn(&Host) -> Lookup + Send + Sync + 'static) -> Self {
-        let lookups = Semaphore::new(LOOKUPS_MAX);
-        let shared = Shared { cache: Mutex::default(), look_up: Box::new(look_up), lookups };
-        Self { shared: Arc::new(shared), runtime: Handle::current() }
+    /// Creates a resolver that runs `query` on threads of the current runtime that may block.
+    pub(super) fn new(query: Box<Query>, listener: AddressListener) -> Arc<Self> {
+        let permits = Semaphore::new(LOOKUPS_MAX);
+        Arc::new(Self { cache: Mutex::default(), query, listener, permits, runtime: Handle::current() })
     }
 
-    /// Returns the addresses of a name. Waits only for the first lookup, and only until `timeout` after it
-    /// began: a name server that does not respond delays only the first requests.
-    pub(super) async fn resolve(&self, host: &Host, timeout: Duration) -> Option<Arc<[IpAddr]>> {
-        let (mut looked_up, deadline) = {
-            let mut cache = self.shared.lock();
-            let name = self.use_name(&mut cache, host);
-            if !name.addresses.is_empty() {
-                return Some(Arc::clone(&name.addresses));
-            }
-            let began = name.looked_up_at.filter(|_| name.is_new)?;
-            (name.looked_up.subscribe(), began + timeout)
+    /// Waits for a lookup unless the last one is new enough, or the name's lookups fail. `timeout` applies to its first lookup.
+    pub(super) async fn update(self: &Arc<Self>, host: &Host, freshness: Freshness, timeout: Duration) {
+        let asked_at = Instant::now();
+        let is_enough = |last: Finished| match freshness {
+            Freshness::Current => asked_at < last.ended + CURRENT_FOR,
+            Freshness::New => asked_at <= last.began,
         };
-        tokio::time::timeout_at(deadline, looked_up.changed()).await.ok()?.ok()?;
-        let cache = self.shared.lock();
-        cache
-            .names
-            .get(host)
-            .map(|name| Arc::clone(&name.addresses))
-            .filter(|addresses| !addresses.is_empty())
+
+        loop {
+            let (mut looked_up, deadline) = {
+                let mut cache = self.lock();
+                let name = self.use_name(&mut cache, host);
+                if name.last.is_some_and(is_enough) && name.claimed.is_empty() {
+                    return;
+                }
+                if name.is_failing() {
+                    self.start_if_due(host, name, CURRENT_FOR);
+                } else if name.pending_since.is_none() {
+                    self.start(host, name);
+                }
+
+                let wait = match name.last {
+                    None => timeout,
+                    Some(last) if last.is_timely => WAIT_MAX,
+                    Some(_) => return,
+                };
+                (name.looked_up.subscribe(), name.pending_since.unwrap_or(asked_at) + wait)
+            };
+            if !matches!(timeout_at(deadline, looked_up.changed()).await, Ok(Ok(()))) {
+                return;
+            }
+        }
+    }
+
+    /// Lets all other names claim the addresses of this one, once after its lookups have begun to fail. Docker forwards the name of a
+    /// stopped container to the machine's name server, so what looks like an outage may mean that the address is free.
+    pub(super) async fn await_claims(self: &Arc<Self>, host: &Host) {
+        let asked_at = {
+            let mut cache = self.lock();
+            let Some(name) = cache.names.get_mut(host).filter(|name| name.is_failing()) else { return };
+            let is_first = name.claims_asked_at.is_none();
+            let asked_at = *name.claims_asked_at.get_or_insert_with(Instant::now);
+            if is_first {
+                for (host, name) in &mut cache.names {
+                    if name.running == 0 || (name.started_at.elapsed() >= CURRENT_FOR && self.may_overlap()) {
+                        self.start(host, name);
+                    }
+                }
+            }
+            asked_at
+        };
+
+        if asked_at.elapsed() < CLAIMS_WAIT {
+            sleep_until(asked_at + CLAIMS_WAIT).await;
+        }
+    }
+
+    /// Returns whether an address belongs to a name, as far as is known.
+    pub(super) fn has(&self, host: &Host, ip: IpAddr) -> bool {
+        let cache = self.lock();
+        cache.names.get(host).is_some_and(|name| name.addresses.contains(&ip) && !name.claimed.contains(&ip))
+    }
+
+    /// Looks a name up in the background, unless that was done within [`REFRESH_AFTER`].
+    pub(super) fn refresh(self: &Arc<Self>, host: &Host) {
+        let mut cache = self.lock();
+        let name = self.use_name(&mut cache, host);
+        self.start_if_due(host, name, REFRESH_AFTER);
     }
 
     pub(super) fn is_server_down(&self) -> bool {
-        self.shared.lock().is_server_down
+        self.lock().is_server_down
     }
 
-    /// Returns the addresses that lookups have returned within [`STALE_AFTER`], or `None` if there are none.
-    /// Keeps the name in use.
-    pub(super) fn recent(&self, host: &Host) -> Option<Arc<[IpAddr]>> {
-        let mut cache = self.shared.lock();
-        let name = self.use_name(&mut cache, host);
-        (!name.recent.is_empty()).then(|| name.recent.iter().map(|(ip, _)| *ip).collect())
-    }
-
-    /// Makes the next use of a name look it up earlier, because no address accepted a connection.
-    pub(super) fn refresh_soon(&self, host: &Host) {
-        if let Some(name) = self.shared.lock().names.get_mut(host) {
-            name.is_unreachable = true;
-        }
-    }
-
-    /// Returns the cache entry of a name, and begins a lookup if it is time for one.
     fn use_name<'a>(&self, cache: &'a mut Cache, host: &Host) -> &'a mut Name {
         let now = Instant::now();
-        if !cache.names.contains_key(host) {
-            cache.clean_up(now);
+        if !cache.names.contains_key(host)
+            && cache.cleaned_up_at.is_none_or(|at| now - at >= CLEANUP_INTERVAL)
+        {
+            cache.cleaned_up_at = Some(now);
+            let unused =
+                cache.names.extract_if(|_, name| name.running == 0 && now - name.used_at >= FORGET_AFTER);
+            unused.for_each(|(host, _)| (self.listener)(&host, &[]));
         }
+
         let name = cache.names.entry(host.clone()).or_insert_with(|| Name::new(now));
         name.used_at = now;
-        if !name.is_looking_up && name.looked_up_at.is_none_or(|at| now - at >= name.refresh_after()) {
-            (name.is_looking_up, name.looked_up_at) = (true, Some(now));
-            self.runtime.spawn(look_up(Arc::clone(&self.shared), host.clone()));
-        }
         name
     }
-}
 
-async fn look_up(shared: Arc<Shared>, host: Host) {
-    // The semaphore is never closed.
-    let _permit = shared.lookups.acquire().await;
-    let (blocking, name) = (Arc::clone(&shared), host.clone());
-    let lookup = tokio::task::spawn_blocking(move || (blocking.look_up)(&name)).await.unwrap_or(None);
-    let mut cache = shared.lock();
-    let is_server_down = lookup.is_none();
-    if is_server_down != std::mem::replace(&mut cache.is_server_down, is_server_down) {
-        if is_server_down {
-            tracing::warn!(%host, "the name server does not respond; known addresses remain in use");
-        } else {
-            tracing::info!("the name server responds again");
+    fn start_if_due(self: &Arc<Self>, host: &Host, name: &mut Name, interval: Duration) {
+        let is_due = name.started_at.elapsed() >= interval.max(OVERLAP_AFTER * name.running);
+        if is_due && (name.running == 0 || self.may_overlap()) {
+            self.start(host, name);
         }
     }
-    if let Some(name) = cache.names.get_mut(&host) {
-        name.update(lookup, Instant::now());
-    }
-}
 
-impl Shared {
+    fn may_overlap(&self) -> bool {
+        self.permits.available_permits() > LOOKUPS_MAX / 2
+    }
+
+    fn start(self: &Arc<Self>, host: &Host, name: &mut Name) {
+        let now = Instant::now();
+        name.running += 1;
+        name.started_at = now;
+        name.pending_since.get_or_insert(now);
+        self.runtime.spawn(Arc::clone(self).look_up(host.clone(), name.addresses.clone(), now));
+    }
+
+    async fn look_up(self: Arc<Self>, host: Host, known: Vec<IpAddr>, began: Instant) {
+        // The semaphore is never closed.
+        let _permit = self.permits.acquire().await;
+        let resolver = Arc::clone(&self);
+        let name = host.clone();
+        let lookup = tokio::task::spawn_blocking(move || all_addresses(&known, || (resolver.query)(&name)));
+        self.record(&host, began, lookup.await.unwrap_or(None));
+    }
+
+    fn record(self: &Arc<Self>, host: &Host, began: Instant, lookup: Lookup) {
+        let Cache { names, is_server_down, .. } = &mut *self.lock();
+        let Some(name) = names.get_mut(host) else { return };
+        name.running -= 1;
+        if name.last.is_some_and(|last| last.began > began) {
+            return;
+        }
+
+        match (std::mem::replace(is_server_down, lookup.is_none()), &lookup) {
+            (false, None) => {
+                tracing::warn!(target: THROTTLED, %host, "the name server does not respond; known addresses remain in use");
+            }
+            (true, Some(_)) => tracing::info!(target: THROTTLED, "the name server responds again"),
+            _ => {}
+        }
+        if let Some(addresses) = lookup.as_ref().filter(|addresses| **addresses != name.addresses) {
+            (self.listener)(host, addresses);
+        }
+
+        for ip in name.finish(began, lookup) {
+            let holders =
+                names.iter_mut().filter(|(other, name)| *other != host && name.addresses.contains(&ip));
+            for (holder, name) in holders {
+                name.lose_to_claim(ip);
+                if name.pending_since.is_none() {
+                    self.start(holder, name);
+                }
+            }
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Cache> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Cache {
-    fn clean_up(&mut self, now: Instant) {
-        if self.cleaned_up_at.is_none_or(|at| now - at >= CLEANUP_INTERVAL) {
-            self.cleaned_up_at = Some(now);
-            self.names.retain(|_, name| name.is_looking_up || now - name.used_at < FORGET_AFTER);
-        }
     }
 }
 
 impl Name {
     fn new(now: Instant) -> Self {
         Self {
-            addresses: Arc::new([]),
-            recent: Vec::new(),
-            looked_up_at: None,
-            is_looking_up: false,
-            is_new: true,
-            is_unreachable: false,
+            addresses: Vec::new(),
+            claimed: Vec::new(),
+            last: None,
+            running: 0,
+            started_at: now,
+            pending_since: None,
+            claims_asked_at: None,
             used_at: now,
             looked_up: watch::Sender::default(),
         }
     }
 
-    fn refresh_after(&self) -> Duration {
-        if self.addresses.is_empty() || self.is_unreachable { RETRY_AFTER } else { REFRESH_AFTER }
+    fn is_failing(&self) -> bool {
+        self.last.is_some_and(|last| !last.is_timely)
+            || self.pending_since.is_some_and(|since| since.elapsed() >= WAIT_MAX)
     }
 
-    fn update(&mut self, lookup: Lookup, now: Instant) {
-        (self.is_looking_up, self.is_new, self.is_unreachable) = (false, false, false);
-        if let Some(mut addresses) = lookup {
-            addresses.truncate(ADDRESSES_MAX);
-            self.recent.retain(|(ip, at)| now - *at < STALE_AFTER && !addresses.contains(ip));
-            self.recent.extend(addresses.iter().map(|ip| (*ip, now)));
-            self.addresses = addresses.into();
+    /// Two names may share an address, so this lasts only until the next lookup succeeds.
+    fn lose_to_claim(&mut self, ip: IpAddr) {
+        if !self.claimed.contains(&ip) {
+            self.claimed.push(ip);
         }
+    }
+
+    /// Returns the addresses that the name has gained. Its first lookup shows no change.
+    fn finish(&mut self, began: Instant, lookup: Lookup) -> Vec<IpAddr> {
+        let ended = Instant::now();
+        let is_timely = lookup.is_some() && ended - began < WAIT_MAX;
+        let is_first = self.last.replace(Finished { began, ended, is_timely }).is_none();
+        self.pending_since = None;
+        self.claims_asked_at.take_if(|_| is_timely);
         self.looked_up.send_replace(());
-    }
-}
 
-/// Looks a name up with the C library (`/etc/hosts`, DNS), as other programs of this machine do.
-pub(super) fn ask_system(host: &Host) -> Lookup {
-    match (host.as_str(), 0).to_socket_addrs() {
-        Ok(addresses) => {
-            let mut unique: Vec<IpAddr> = Vec::new();
-            for address in addresses {
-                if !unique.contains(&address.ip()) {
-                    unique.push(address.ip());
-                }
-            }
-            Some(unique)
-        }
-        // Only the text of the error distinguishes an unknown name from a name server that does not respond.
-        Err(error) => {
-            let is_server_down =
-                error.raw_os_error().is_some() || error.to_string().ends_with(&*try_again_message());
-            tracing::debug!(%host, %error, "a name was not resolved");
-            if is_server_down { None } else { Some(Vec::new()) }
-        }
+        let Some(addresses) = lookup else { return Vec::new() };
+        self.claimed.clear();
+        let before = std::mem::replace(&mut self.addresses, addresses);
+        self.addresses.iter().filter(|ip| !is_first && !before.contains(ip)).copied().collect()
     }
-}
-
-/// Returns the text of the C library's error `EAI_AGAIN`: the name server does not respond or fails.
-fn try_again_message() -> String {
-    // SAFETY: returns a static, terminated text for any number.
-    let text = unsafe { CStr::from_ptr(nix::libc::gai_strerror(nix::libc::EAI_AGAIN)) };
-    text.to_string_lossy().into_owned()
 }
 
 #[cfg(test)]
-mod tests {
-    use std::net::Ipv4Addr;
-
-    use super::*;
-
-    const TIMEOUT: Duration = Duration::from_secs(10);
-
-    fn ip(last: u8) -> IpAddr {
-        Ipv4Addr::new(192, 0, 2, last).into()
-    }
-
-    /// Returns a resolver, and the result of its next lookups.
-    fn resolver() -> (Resolver, Arc<Mutex<Lookup>>) {
-        let result = Arc::new(Mutex::new(Some(vec![ip(1)])));
-        let returned = Arc::clone(&result);
-        (Resolver::new(move |_| returned.lock().unwrap().clone()), result)
-    }
-
-    async fn resolved(resolver: &Resolver) -> Option<Vec<IpAddr>> {
-        resolver.resolve(&"web".parse().unwrap(), TIMEOUT).await.map(|addresses| addresses.to_vec())
-    }
-
-    /// Waits for running lookups, which use threads of their own.
-    async fn settle(resolver: &Resolver) {
-        while resolver.shared.lock().names.values().any(|name| name.is_looking_up) {
-            tokio::task::yield_now().await;
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn known_addresses_are_used_during_a_lookup_and_while_the_server_is_down() {
-        let (resolver, result) = resolver();
-        assert_eq!(resolved(&resolver).await, Some(vec![ip(1)]));
-        *result.lock().unwrap() = None;
-        for _ in 0..100 {
-            tokio::time::advance(REFRESH_AFTER).await;
-            assert_eq!(resolved(&resolver).await, Some(vec![ip(1)]));
-            settle(&resolver).await;
-        }
-        *result.lock().unwrap() = Some(vec![ip(2)]);
-        tokio::time::advance(REFRESH_AFTER).await;
-        assert_eq!(resolved(&resolver).await, Some(vec![ip(1)]), "the lookup delays no request");
-        settle(&resolver).await;
-        assert_eq!(resolved(&resolver).await, Some(vec![ip(2)]));
-        *result.lock().unwrap() = Some(Vec::new());
-        tokio::time::advance(REFRESH_AFTER).await;
-        resolved(&resolver).await;
-        settle(&resolver).await;
-        assert_eq!(resolved(&resolver).await, None, "another node may have its address by now");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_address_is_recent_until_no_lookup_has_returned_it_for_a_while() {
-        let (resolver, result) = resolver();
-        let host = "web".parse().unwrap();
-        assert_eq!(resolver.recent(&host), None);
-        settle(&resolver).await;
-        *result.lock().unwrap() = Some(vec![ip(2)]);
-        let mut recent = Vec::new();
-        for _ in 0..10 {
-            tokio::time::advance(REFRESH_AFTER).await;
-            resolver.recent(&host);
-            settle(&resolver).await;
-            recent.push(resolver.recent(&host).unwrap().len());
-        }
-        assert_eq!(recent, [2, 2, 2, 2, 2, 1, 1, 1, 1, 1]);
-        assert_eq!(resolver.recent(&host).unwrap()[..], [ip(2)]);
-    }
-
-    #[tokio::test]
-    async fn a_name_server_that_does_not_respond_delays_only_the_first_requests() {
-        let (release, hang) = std::sync::mpsc::channel::<()>();
-        let hang = Mutex::new(hang);
-        let resolver = Resolver::new(move |_| {
-            let _ = hang.lock().unwrap().recv();
-            None
-        });
-        let (host, timeout) = ("web".parse().unwrap(), Duration::from_millis(200));
-        let mut waits = Vec::new();
-        for _ in 0..3 {
-            let began = Instant::now();
-            assert_eq!(resolver.resolve(&host, timeout).await, None);
-            waits.push(began.elapsed());
-        }
-        assert!(waits[0] >= timeout && waits[1] < timeout / 2 && waits[2] < timeout / 2, "{waits:?}");
-        drop(release);
-        settle(&resolver).await;
-        tokio::time::sleep(RETRY_AFTER).await;
-        let began = Instant::now();
-        assert_eq!(resolver.resolve(&host, timeout).await, None);
-        assert!(began.elapsed() < timeout / 2, "the next lookup delays no request");
-    }
-
-    #[test]
-    fn the_system_resolves_localhost_and_knows_that_another_name_does_not_exist() {
-        let lookup = |host: &str| ask_system(&host.parse().unwrap());
-        assert!(lookup("localhost").unwrap().iter().all(IpAddr::is_loopback));
-        // Without a name server, the result is `None`.
-        assert!(matches!(lookup("no-such-name.invalid").as_deref(), None | Some([])));
-    }
-}
+mod tests;

@@ -1,11 +1,12 @@
 //! Keeps the last known state of the registry in a file, so that a gateway can start without the registry.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::feed::{FeedExtension, SnapshotEvent};
-use kenger_types::{Extended, Timestamp};
+use kenger_types::{Extended, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -29,7 +30,7 @@ const PAUSE_PER_WRITE_TIME: u32 = 20;
 /// The content of a cache file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cached {
-    /// The wall-clock time of the write. Only used to display the age of the cache.
+    /// The wall-clock time of the write.
     pub(crate) saved_at: Timestamp,
     #[serde(flatten)]
     pub(crate) scope: CacheScope,
@@ -40,6 +41,9 @@ pub(crate) struct Cached {
     /// Since release 0.4. Earlier releases ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) local_stops: Vec<LocalStop>,
+    /// The nodes whose process the gateway has seen end. Since release 0.7.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) ended_nodes: BTreeSet<NodeId>,
 }
 
 /// Reads a cache file. Returns `None` if it does not exist.
@@ -98,6 +102,7 @@ async fn write(path: &Path, router: &Arc<Router>, status: &FeedStatus) -> bool {
                 snapshot: copy.into_snapshot(),
                 release: RELEASE.to_owned(),
                 local_stops,
+                ended_nodes: router.ended_nodes(),
             }),
             None if local_stops.is_empty() => None,
             // An incomplete state must not be cached, but a stop must be.
@@ -133,6 +138,7 @@ mod tests {
             release: String::new(),
             scope: CacheScope { namespaces: ["demo".parse().unwrap()].into(), ..CacheScope::default() },
             snapshot,
+            ended_nodes: BTreeSet::new(),
             local_stops: vec![LocalStop::new(
                 kenger_types::Revision(9),
                 kenger_types::reason::canary_failed(),

@@ -5,6 +5,7 @@
 //! count. An error never changes a routing table.
 
 pub(crate) mod cache;
+mod confirm;
 mod status;
 
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ use kenger_types::route::{Route, RouteKey};
 use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::Instant;
 
+pub(crate) use self::confirm::confirm_nodes;
 use crate::clock::wall_clock_now;
 use crate::routing::{FeedUpdate, Router, decode_policy};
 use cache::Cached;
@@ -53,7 +55,7 @@ pub(crate) async fn load_local_stops(file: PathBuf, router: &Router) {
 }
 
 fn restore(cached: Cached, file: &Path, router: &Router, status: &FeedStatus) {
-    let Cached { saved_at, scope, snapshot, release, local_stops } = cached;
+    let Cached { saved_at, scope, snapshot, release, local_stops, ended_nodes } = cached;
     warn_of_unreadable_resources(&snapshot.extension);
 
     let age_ms = wall_clock_now().unix_ms().saturating_sub(saved_at.unix_ms());
@@ -62,7 +64,9 @@ fn restore(cached: Cached, file: &Path, router: &Router, status: &FeedStatus) {
         return tracing::warn!(file = %file.display(), %error, "the cache cannot be used");
     }
     router.stop_canaries(&local_stops);
-    status.set_cache_loaded(Duration::from_millis(age_ms));
+    let age = Duration::from_millis(age_ms);
+    router.restore_ended(&ended_nodes, Instant::now().checked_sub(age).unwrap_or_else(Instant::now));
+    status.set_cache_loaded(age);
     let file = file.display();
     tracing::info!(%file, %revision, %cluster_id, age_ms, "routing by the cache until the registry responds");
 }

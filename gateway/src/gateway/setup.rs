@@ -124,3 +124,9 @@ fn https_port(config: &Config, addresses: &[SocketAddr]) -> Option<u16> {
     let position = config.listeners.iter().position(|listener| listener.kind == ListenerKind::Https)?;
     Some(addresses[position].port())
 }
+
+/// Returns a dialer that tells the router the addresses of host names.
+pub(super) fn dialer(config: &Config, own: Vec<SocketAddr>, router: Arc<Router>) -> Arc<Dialer> {
+    let networks = config.node_networks.clone();
+    Arc::new(Dialer::new(own, networks, Box::new(move |host, ips| router.set_addresses(host, ips))))
+}

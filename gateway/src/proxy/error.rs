@@ -103,7 +103,9 @@ impl ProxyError {
             ProxyError::NoNode(NoNodeReason::NoSuchNamespace) => {
                 (6, "no_such_namespace", StatusCode::SERVICE_UNAVAILABLE)
             }
-            ProxyError::NoNode(NoNodeReason::NoNodes) => (7, "no_nodes", StatusCode::SERVICE_UNAVAILABLE),
+            ProxyError::NoNode(NoNodeReason::NoNodes | NoNodeReason::OnlyRejected) => {
+                (7, "no_nodes", StatusCode::SERVICE_UNAVAILABLE)
+            }
             ProxyError::NoNode(NoNodeReason::AllOffline) => {
                 (8, "no_node_online", StatusCode::SERVICE_UNAVAILABLE)
             }
@@ -111,7 +113,9 @@ impl ProxyError {
                 (9, "all_weights_zero", StatusCode::SERVICE_UNAVAILABLE)
             }
             ProxyError::ResolveFailed => (10, "resolve_failed", StatusCode::BAD_GATEWAY),
-            ProxyError::ConnectFailed => (11, "connect_failed", StatusCode::BAD_GATEWAY),
+            ProxyError::ConnectFailed | ProxyError::NoNode(NoNodeReason::AllEnded) => {
+                (11, "connect_failed", StatusCode::BAD_GATEWAY)
+            }
             ProxyError::ConnectTimeout => (12, "connect_timeout", StatusCode::GATEWAY_TIMEOUT),
             ProxyError::Disconnected => (13, "upstream_disconnected", StatusCode::BAD_GATEWAY),
             ProxyError::BadResponse => (14, "bad_response", StatusCode::BAD_GATEWAY),
@@ -175,6 +179,12 @@ impl ProxyError {
             ProxyError::NoNode(NoNodeReason::AllOffline) => "no node of the namespace is online",
             ProxyError::NoNode(NoNodeReason::AllWeightsZero) => {
                 "each online node of the namespace has a weight of 0"
+            }
+            ProxyError::NoNode(NoNodeReason::AllEnded) => {
+                "the process of each node has ended, and none has registered again"
+            }
+            ProxyError::NoNode(NoNodeReason::OnlyRejected) => {
+                "only a version that was rolled back is running, and it gets no writes"
             }
             ProxyError::ResolveFailed => "the host name of the node has no address",
             ProxyError::AddressBarred => "this gateway may not connect to the address of the node",

@@ -29,6 +29,7 @@ pub(crate) use restricted_paths::RestrictedPaths;
 pub(crate) use router::{CacheScope, FeedUpdate, Router};
 pub(crate) use routes::{CurrentRoutes, NamedRoute, Routes};
 pub(crate) use tables::decisions::LocalStop;
+pub(crate) use tables::doubt::Confirmation;
 pub(crate) use tables::group::Backend;
 pub(crate) use tables::policy::decode_policy;
 pub(crate) use tables::selection::{NoNodeReason, Serving};

@@ -1,5 +1,6 @@
 //! Owns the routes and the routing tables of all served namespaces, and keeps them up to date.
 
+mod identity;
 mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,13 +69,15 @@ pub(crate) struct Router {
     state: Mutex<State>,
     /// Notified when an endpoint is in no table any more.
     endpoint_removed: watch::Sender<()>,
-    /// Notified when the registry's state has changed.
+    /// Notified when the registry's state has changed, or which of its nodes have ended.
     registry_changed: watch::Sender<()>,
     signals: Arc<EndpointSignals>,
     /// Notified when a draining node begins to serve, or the served namespaces may have changed.
     pub(crate) report_due: Notify,
     /// Notified at each new [`LocalStop`].
     pub(crate) canary_stopped: Notify,
+    /// Notified when other nodes are in doubt.
+    pub(crate) doubts_changed: Notify,
 }
 
 #[derive(Debug)]
@@ -109,6 +112,7 @@ impl Router {
             signals: Arc::clone(&namespaces.shared.endpoints.signals),
             report_due: Notify::new(),
             canary_stopped: Notify::new(),
+            doubts_changed: Notify::new(),
             state: Mutex::new(State {
                 view: RegistryView::default(),
                 is_partial: false,
@@ -456,6 +460,10 @@ impl Router {
         }
         if has_removed || has_published || updates.iter().any(|update| update.needs_draining_node) {
             self.report_due.notify_one();
+        }
+        if updates.iter().any(|update| update.have_doubts_changed) {
+            self.doubts_changed.notify_one();
+            self.registry_changed.send_replace(());
         }
         updates.iter().for_each(TableUpdate::log);
     }

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_types::api::NodeHeard;
 use kenger_types::feed::Change;
 use kenger_types::{Namespace, NamespaceName, Node, NodeStatus, Port, Revision};
 use tokio::time::Instant;
@@ -14,7 +15,9 @@ use crate::config::HealthConfig;
 use crate::testing::{change, deleted, namespace, node, put, snapshot};
 
 mod affinity;
+mod doubts;
 mod failover;
+mod names;
 mod outliers;
 mod policy;
 mod renames;
@@ -33,6 +36,8 @@ struct Sim {
     router: Router,
     /// The results of health checks, by port. All other ports are healthy.
     results: BTreeMap<u16, CheckResult>,
+    /// The registry hears nothing from the nodes with these ports. All others register whenever they have failed.
+    dead: Vec<u16>,
     revision: u64,
 }
 
@@ -48,7 +53,7 @@ impl Sim {
     fn of(config: HealthConfig, names: &[&str], nodes: Vec<Node>) -> Self {
         let router = Router::new(names.iter().map(|name| name.parse().unwrap()), 1, config);
         router.apply([FeedUpdate::Snapshot(snapshot(10, names, nodes).into())]).unwrap();
-        Self { router, results: BTreeMap::new(), revision: 10 }
+        Self { router, results: BTreeMap::new(), dead: Vec::new(), revision: 10 }
     }
 
     fn apply(&mut self, changes: Vec<Change>) {
@@ -69,6 +74,12 @@ impl Sim {
                 |check: &DueCheck| self.results.get(&check.endpoint.port.get()).cloned().unwrap_or(GOOD);
             self.router.record_checks(checks.iter().map(|check| (check.id, result(check))));
             self.router.update_reachability();
+            self.router.confirm(&|id| {
+                let mut heard = NodeHeard::never(id);
+                heard.registered_ms_ago = Some(0);
+                let is_dead = self.dead.iter().any(|port| id.0 == u64::from(*port));
+                (!is_dead).then(|| Confirmation::Heard(heard, Instant::now()))
+            });
         }
         tokio::time::advance(end.saturating_duration_since(Instant::now())).await;
         self.router.record_checks([]);
@@ -318,7 +329,7 @@ async fn if_checks_are_off_only_unreachable_and_silent_nodes_are_checked() {
     sim.results.insert(1, REFUSED);
     let checked = sim.pass(60 * SECOND).await;
     assert!(checked.contains(&2) && !checked.contains(&3), "{checked:?}");
-    assert_eq!((sim.ports(), sim.reason(1)), (vec![2, 3], None));
+    assert_eq!((sim.ports(), sim.router.lost_nodes(10)), (vec![3], vec![kenger_types::NodeId(1)]));
 }
 
 #[tokio::test(start_paused = true)]

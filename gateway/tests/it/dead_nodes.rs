@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::support::{Load, RawClient, Service, TestGateway, eventually, node, run};
+use kenger_gateway::{Config, Gateway};
+
+use crate::support::{Load, Service, TestGateway, cache_file, config, eventually, get, node, run};
 
 const CLIENTS: usize = 8;
 
@@ -79,7 +81,7 @@ fn a_machine_that_fails_delays_only_the_first_requests() {
 }
 
 #[test]
-fn a_single_node_serves_again_as_soon_as_it_has_restarted() {
+fn a_single_node_serves_again_once_it_has_restarted_and_registered() {
     run(async {
         let service = Service::named("one").await;
         let rig = TestGateway::start(vec![node(service.address, 100)]).await;
@@ -89,8 +91,32 @@ fn a_single_node_serves_again_as_soon_as_it_has_restarted() {
             assert_eq!(rig.get("/").await.error_code(), Some("connect_failed"));
         }
         let _back = Service::named_at("back", address).await;
-        let mut client = RawClient::connect(rig.address).await;
-        client.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
-        assert_eq!(client.answer().await.text(), "back");
+        eventually("it serves", async || rig.get("/").await.text() == "back").await;
+    });
+}
+
+#[test]
+fn a_restarted_gateway_remembers_that_a_node_has_ended() {
+    run(async {
+        let service = Service::named("one").await;
+        let (_directory, path) = cache_file();
+        let nodes = vec![node(service.address, 100)];
+        let mut rig = TestGateway::with(nodes, |config| config.cache_file = Some(path.clone())).await;
+        assert_eq!(rig.get("/").await.text(), "one");
+
+        rig.registry.hear_nothing();
+        let address = service.kill().await;
+        eventually("the end is seen", async || rig.get("/").await.text().contains("has ended")).await;
+        let stranger = Service::named_at("stranger", address).await;
+
+        rig.gateway.shutdown().await;
+        let config = Config { cache_file: Some(path), ..config(rig.registry.address()) };
+        rig.gateway = Gateway::start(config).await.unwrap();
+        let listener = rig.gateway.listeners()[0];
+        assert_eq!((get(listener, "/").await.error_code(), stranger.requests()), (Some("connect_failed"), 0));
+
+        // Nobody can tell it from the node any more, and the service must not depend on the registry.
+        rig.registry.kill().await;
+        eventually("it serves", async || get(listener, "/").await.status == 200).await;
     });
 }

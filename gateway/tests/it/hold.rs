@@ -5,6 +5,7 @@ use kenger_gateway::config::ListenerKind;
 use serde_json::json;
 
 use crate::draining::{draining, reported};
+use crate::rollouts::{nodes, roll_out};
 use crate::support::service::full;
 use crate::support::{
     RawClient, Service, TestGateway, dead_address, eventually, node, run, with_both_relays,
@@ -110,5 +111,49 @@ fn a_held_request_ends_with_its_client_and_follows_its_route() {
 
         rig.set_route("*", json!({"redirect": "https://b.test"})).await;
         assert_eq!(staying.answer().await.status, 308);
+    });
+}
+
+#[test]
+fn requests_wait_for_the_stable_version_although_a_rejected_one_runs() {
+    with_both_relays(async || {
+        let [stable, rejected] = [Service::named("v1").await, Service::named("v2").await];
+        let rig = TestGateway::start(nodes(&stable, &rejected)).await;
+        roll_out(&rig, 0, json!({"state": "rolled_back"})).await;
+        hold_for(&rig, "1h").await;
+
+        let address = stable.kill().await;
+        let waiting = [send(&rig, POST).await, send(&rig, GET).await];
+        wait_for_held(&rig, 2).await;
+
+        let _restarted = Service::named_at("v1", address).await;
+        for mut client in waiting {
+            assert_eq!(client.answer().await.text(), "v1");
+        }
+        assert_eq!(rejected.requests(), 0);
+    });
+}
+
+#[test]
+fn without_a_hold_a_rejected_version_gets_reads_and_the_writes_that_ask_for_it() {
+    run(async {
+        let [stable, rejected] = [Service::named("v1").await, Service::named("v2").await];
+        let rig = TestGateway::start(nodes(&stable, &rejected)).await;
+        let rules = json!([{"key": {"header": "x-version"}, "value": "new", "version": "v2"}]);
+        roll_out(&rig, 0, json!({"state": "aborted", "rules": rules})).await;
+        stable.kill().await;
+
+        let with = |request: &str, header: &str| request.replace("Host", &format!("{header}\r\nHost"));
+        let websocket = with(GET, "Connection: upgrade\r\nUpgrade: websocket");
+        for write in [POST, &GET.replace("GET", "DELETE"), &websocket].repeat(10) {
+            assert!(matches!(send(&rig, write).await.answer().await.status, 502 | 503), "{write}");
+        }
+        assert_eq!(rejected.requests(), 0);
+
+        for request in [GET, &with(POST, "X-Version: new")] {
+            assert_eq!(send(&rig, request).await.answer().await.text(), "v2");
+        }
+        roll_out(&rig, 50, json!({"state": "aborted"})).await;
+        assert_eq!(send(&rig, POST).await.answer().await.text(), "v2", "an operator has given it a share");
     });
 }

@@ -363,6 +363,9 @@ pub struct Diagnostics {
     /// Describes paths that a completed rollout could not test, and that fail since. Since release 0.6.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub regressions: BTreeMap<NamespaceName, Reason>,
+    /// Describes an address of a node's host name that fails while another one serves. Since release 0.7.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failing_addresses: BTreeMap<NamespaceName, Reason>,
 }
 
 impl Diagnostics {

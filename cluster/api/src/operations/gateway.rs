@@ -43,7 +43,8 @@ pub(crate) async fn report(
         return Err(HttpError::invalid("ineffective_checks", message));
     }
 
-    report.namespaces.keys().chain(diagnostics.regressions.keys()).try_for_each(|name| caller.check(name))?;
+    let with_problems = diagnostics.regressions.keys().chain(diagnostics.failing_addresses.keys());
+    report.namespaces.keys().chain(with_problems).try_for_each(|name| caller.check(name))?;
     if report.namespaces.is_empty() {
         // That means all, and cannot be more than the token allows.
         report.namespaces =
@@ -188,6 +189,7 @@ pub(crate) fn restrict(gateways: &mut Vec<WithDiagnostics<Gateway>>, state: &Reg
     gateways.retain_mut(|WithDiagnostics { inner: gateway, diagnostics, .. }| {
         diagnostics.ineffective_checks.retain(|check| caller.allows(&check.ns));
         diagnostics.regressions.retain(|name, _| caller.allows(name));
+        diagnostics.failing_addresses.retain(|name, _| caller.allows(name));
         diagnostics.scope.retain(|name| caller.allows(name));
         if let Some(rates) = &mut diagnostics.requests_per_minute {
             rates.retain(|name, _| caller.allows(name));

@@ -57,6 +57,7 @@ impl Sources {
         }
         found.extend(rules::of_namespaces(&state, gateways));
         found.extend(rules::of_releases(&state, gateways));
+        found.extend(rules::of_addresses(gateways));
         let ttl = member.default_ttl();
         found.extend(
             state.namespaces().filter_map(|namespace| heartbeats::problem(&state, namespace, ttl, now)),

@@ -87,11 +87,29 @@ pub(super) fn of_releases(state: &State, gateways: &Gateways) -> Vec<Problem> {
     gateways.iter().flat_map(|gateway| &gateway.diagnostics.regressions).filter_map(problem).collect()
 }
 
+/// Checks the addresses of host names. The registry knows such a name as one node, which is fit while one address serves.
+pub(super) fn of_addresses(gateways: &Gateways) -> Vec<Problem> {
+    let problem = |(ns, cause): (&NamespaceName, &Reason)| {
+        Problem::new(
+            Subject::Namespace,
+            ns,
+            reason::address_failing(ns, cause.clone()),
+            reason::check_address(),
+        )
+    };
+    gateways.iter().flat_map(|gateway| &gateway.diagnostics.failing_addresses).map(problem).collect()
+}
+
 /// A node serves if one gateway finds it fit. It may be draining, or have no heartbeats.
 fn why_unserved(state: &State, ns: &NamespaceName, gateways: &[&WithDiagnostics<Gateway>]) -> Option<Reason> {
     let is_weighted = |node: &NodeRecord| node.own_weight().get() > 0 && !node.declared.is_not_serving;
+    let namespace = state.namespace(ns)?;
+    let is_rejected = |node: &NodeRecord| namespace.rejects(node.version().as_str());
+
     let mut cause = None;
-    for node in state.candidates_of(state.namespace(ns)?.id).iter().filter(|node| is_weighted(node)) {
+    for node in
+        state.candidates_of(namespace.id).iter().filter(|node| is_weighted(node) && !is_rejected(node))
+    {
         let is_online = node.status == NodeStatus::Online;
         if is_online && gateways.is_empty() {
             return None;
@@ -109,7 +127,14 @@ fn why_unserved(state: &State, ns: &NamespaceName, gateways: &[&WithDiagnostics<
             }
         }
     }
-    Some(cause.unwrap_or_else(reason::no_weighted_node))
+
+    let only_rejected = || {
+        let node = state
+            .nodes_of(namespace.id)
+            .find(|node| node.status == NodeStatus::Online && is_rejected(node))?;
+        Some(reason::only_rejected(ns, shell_word(node.version().label())))
+    };
+    Some(cause.or_else(only_rejected).unwrap_or_else(reason::no_weighted_node))
 }
 
 pub(super) fn of_certificate(status: &CertificateStatus, now: Timestamp) -> Option<Problem> {

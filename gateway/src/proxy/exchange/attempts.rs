@@ -16,7 +16,8 @@ use crate::head::RequestHead;
 use crate::proxy::dispatch::Destination;
 use crate::proxy::error::{ProxyError, RetryReason};
 use crate::routing::{
-    Backend, Choice, Endpoint, EndpointId, InFlight, Mark, NodeKey, Serving, Session, Side, Table, VersionPin,
+    Backend, Choice, Endpoint, EndpointId, InFlight, Mark, NoNodeReason, NodeKey, Serving, Session, Side,
+    Table, VersionPin,
 };
 
 /// Longest wait for a connection while there are nodes that were not tried. It limits the delay of the first
@@ -100,6 +101,9 @@ impl<'a> Attempts<'a> {
 
         let backend =
             self.pick_logged_in(&table).or_else(|| self.pick(&table)).ok_or(ProxyError::ConnectFailed)?;
+        if !self.may_send(backend, head) {
+            return Err(ProxyError::NoNode(NoNodeReason::OnlyRejected));
+        }
         Ok(self.add(&table, backend, head, claim(&backend.endpoint, true)))
     }
 
@@ -152,7 +156,8 @@ impl<'a> Attempts<'a> {
             self.retry_on_next(&table, RetryReason::Connect).or_else(|| self.retry_on_stable(&table))
         } else {
             self.retry_on_stable(&table).or_else(|| self.retry_on_next(&table, reason?))
-        }?;
+        };
+        let backend = backend.filter(|backend| self.may_send(backend, head))?;
 
         let uses_idle = was_shielded && self.shield == Shield::Retrying;
         Some(self.add(&table, backend, head, claim(&backend.endpoint, uses_idle)))
@@ -168,7 +173,15 @@ impl<'a> Attempts<'a> {
         self.context.timer.record_progress();
         let table = self.destination.table.load();
         let backend = self.begin_detour(&table, Shield::Seeking(side), RetryReason::VersionSkew)?;
-        Some(self.add(&table, backend, head, claim(&backend.endpoint, true)))
+        self.may_send(backend, head).then(|| self.add(&table, backend, head, claim(&backend.endpoint, true)))
+    }
+
+    /// A rejected version gets only reads, unless a rule of the split asks for it. Tables pick it last, so no other node is left.
+    #[inline]
+    fn may_send(&self, backend: &Backend, head: &RequestHead) -> bool {
+        !backend.is_rejected
+            || head.is_read()
+            || matches!(&self.choice, Choice::Version(version) if version.as_str() == &*backend.version_name)
     }
 
     /// Connects to the picked node by `open`. Gives up early if there are nodes that were not tried.
@@ -179,7 +192,6 @@ impl<'a> Attempts<'a> {
         open: impl FnOnce(InFlight, Duration) -> F,
     ) -> Result<C, ProxyError> {
         let RequestContext { client, timer, .. } = self.context;
-        // Passed to the dialer, which divides it among the addresses of a name.
         let timeout = {
             let table = self.destination.table.load();
             let timeout = client.worker.config.timeouts(table.policy.timeouts).connect;
@@ -192,7 +204,11 @@ impl<'a> Attempts<'a> {
         let connected = open(usage, timeout).await;
         timer.record_progress();
 
-        connected.inspect_err(|_| outcome.finish(Outcome::NoResponse, &endpoint))
+        connected.inspect_err(|error| match error {
+            // The name has other addresses than the table had, which is not the version's fault.
+            ProxyError::ResolveFailed if !endpoint.is_live() => outcome.dismiss(),
+            _ => outcome.finish(Outcome::NoResponse, &endpoint),
+        })
     }
 
     fn retry_on_next<'t>(&mut self, table: &'t Table, reason: RetryReason) -> Option<&'t Backend> {

@@ -51,8 +51,14 @@ pub(super) async fn wait(
 }
 
 fn admit(context: &RequestContext<'_>, held_since: &mut Option<Instant>, error: ProxyError) -> Option<Slot> {
-    // Both leave the request intact. After a crash, connections fail before the table changes.
-    if !matches!(error, ProxyError::NoNode(_) | ProxyError::ConnectFailed) {
+    // These leave the request intact. After a crash, connections fail before the table changes.
+    if !matches!(
+        error,
+        ProxyError::NoNode(_)
+            | ProxyError::ConnectFailed
+            | ProxyError::ConnectTimeout
+            | ProxyError::ResolveFailed
+    ) {
         return None;
     }
     let table = Arc::clone(&context.destination()?.table);

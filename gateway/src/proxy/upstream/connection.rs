@@ -1,7 +1,6 @@
 //! One connection to a node.
 
 use std::io;
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::task::Context;
 use std::time::Duration;
@@ -18,7 +17,7 @@ use crate::tcp_keepalive;
 
 /// If a machine acknowledges no data for this long, the connection is closed. Without this limit, requests
 /// over idle connections to a dead machine would wait for the whole response timeout.
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
+pub(super) const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 /// Requests with a larger body have no such limit, because the kernel cannot distinguish a dead machine from
 /// a process that reads slowly.
 const LIMITED_BODY_BYTES_MAX: u64 = 16 << 10;
@@ -32,8 +31,6 @@ pub(crate) struct UpstreamConnection {
     pub(crate) usage: InFlight,
     pub(crate) stream: Stream,
     pub(crate) key: PoolKey,
-    /// The address of the other end; the endpoint may have only a name.
-    pub(super) ip: IpAddr,
     /// The time when the connection went into the pool.
     idle_since: Option<Instant>,
     /// Sent data must be acknowledged within [`UNACKNOWLEDGED_MAX`].
@@ -45,18 +42,16 @@ pub(crate) struct UpstreamConnection {
 }
 
 impl UpstreamConnection {
-    /// Sets the options of a new connection, and returns the address of the other end.
-    pub(super) fn prepare(tcp: &TcpStream) -> io::Result<IpAddr> {
-        limit_unacknowledged(tcp, Some(UNACKNOWLEDGED_MAX))?;
-        Ok(tcp.peer_addr()?.ip())
+    /// Sets the options of a new connection.
+    pub(super) fn prepare(tcp: &TcpStream) -> io::Result<()> {
+        limit_unacknowledged(tcp, Some(UNACKNOWLEDGED_MAX))
     }
 
-    pub(super) fn new(usage: InFlight, key: PoolKey, stream: Stream, ip: IpAddr, open: Rc<()>) -> Self {
+    pub(super) fn new(usage: InFlight, key: PoolKey, stream: Stream, open: Rc<()>) -> Self {
         Self {
             usage,
             stream,
             key,
-            ip,
             idle_since: None,
             has_unacknowledged_limit: true,
             has_keepalive: false,

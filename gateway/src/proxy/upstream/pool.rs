@@ -7,7 +7,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::connect::{connect, connect_error, handshake_timeout, http2_error};
-use super::connection::UpstreamConnection;
+use super::connection::{UNACKNOWLEDGED_MAX, UpstreamConnection};
 use super::http2::{self, Http2Pool, Http2Stream};
 use super::keep_alive::KeepAlive;
 use super::key::PoolKey;
@@ -45,8 +44,6 @@ struct EndpointPool {
     /// The connection that was used last is at the end.
     idle: VecDeque<Box<UpstreamConnection>>,
     keep_alive: KeepAlive,
-    /// If the endpoint has a name: its recent addresses. Connections to other addresses are closed.
-    addresses: Option<Arc<[IpAddr]>>,
 }
 
 impl Pool {
@@ -77,6 +74,7 @@ impl Pool {
         loop {
             let mut upstream = pool.idle.pop_back()?;
             if upstream.stream.is_known_to_be_closed() || (!is_repeatable && upstream.stream.is_closed()) {
+                pool.endpoint.record_closed();
                 pool.keep_alive.record_closed(upstream.idle_until_closed(Instant::now()));
                 continue;
             }
@@ -106,6 +104,11 @@ impl Pool {
         let mut endpoints = self.endpoints.borrow_mut();
         let pool = endpoint_pool(&mut endpoints, upstream.key, &upstream.usage.endpoint);
         pool.keep_alive.record_failed_reuse(upstream.idle_for(sent_at), Instant::now());
+
+        // Later, the kernel may have given up on a broken network.
+        if sent_at.elapsed() < UNACKNOWLEDGED_MAX {
+            pool.endpoint.record_closed();
+        }
     }
 
     /// Keeps a connection whose response was read to the end.
@@ -115,14 +118,12 @@ impl Pool {
         }
         let mut endpoints = self.endpoints.borrow_mut();
         let pool = endpoint_pool(&mut endpoints, upstream.key, &upstream.usage.endpoint);
-        if pool.has_address(upstream.ip) {
-            let idle_max =
-                if upstream.key.is_private() { PRIVATE_IDLE_MAX } else { self.config.idle_per_node_max };
-            upstream.set_idle(now);
-            pool.idle.push_back(upstream);
-            if pool.idle.len() > idle_max {
-                pool.idle.pop_front();
-            }
+        let idle_max =
+            if upstream.key.is_private() { PRIVATE_IDLE_MAX } else { self.config.idle_per_node_max };
+        upstream.set_idle(now);
+        pool.idle.push_back(upstream);
+        if pool.idle.len() > idle_max {
+            pool.idle.pop_front();
         }
     }
 
@@ -137,14 +138,14 @@ impl Pool {
         self.endpoints.borrow_mut().retain(|_, pool| pool.endpoint.is_live());
     }
 
-    /// Closes connections that have been idle for too long, that the node has closed, or to addresses that a name no longer has.
+    /// Closes connections that have been idle for too long, that the node has closed, or whose endpoint is in no table.
     pub(crate) fn sweep(&self) {
         let now = Instant::now();
         self.http2.sweep(&self.dialer, self.config.idle_timeout, now);
         self.endpoints.borrow_mut().retain(|key, pool| {
-            let is_name = pool.endpoint.address.is_none();
+            let is_name = pool.endpoint.is_named;
             if is_name {
-                pool.addresses = self.dialer.recent_addresses(&pool.endpoint.host);
+                self.dialer.refresh(&pool.endpoint.host);
             }
             pool.sweep(self.config.idle_timeout, now);
             let must_remember = !key.is_private() && (is_name || !pool.keep_alive.is_default(now));
@@ -220,9 +221,8 @@ impl Pool {
         }
 
         let stream = connect(&self.dialer, &self.config, &usage, version, timeout).await?;
-        let ip = UpstreamConnection::prepare(stream.socket())
-            .map_err(|error| connect_error(&usage, &error.into()))?;
-        Ok(Box::new(UpstreamConnection::new(usage, key, stream, ip, Rc::clone(&self.open))))
+        UpstreamConnection::prepare(stream.socket()).map_err(|error| connect_error(&usage, &error.into()))?;
+        Ok(Box::new(UpstreamConnection::new(usage, key, stream, Rc::clone(&self.open))))
     }
 }
 
@@ -237,7 +237,6 @@ fn endpoint_pool<'a>(
         endpoint: Arc::clone(endpoint),
         idle: VecDeque::new(),
         keep_alive: KeepAlive::default(),
-        addresses: None,
     })
 }
 
@@ -247,6 +246,7 @@ impl EndpointPool {
         let mut connections = std::mem::take(&mut self.idle);
         connections.retain_mut(|upstream| {
             if upstream.stream.is_known_to_be_closed() {
+                self.endpoint.record_closed();
                 self.keep_alive.record_closed(upstream.idle_until_closed(now));
                 return false;
             }
@@ -256,13 +256,8 @@ impl EndpointPool {
             // A connection that was used since the previous sweep is still in demand.
             let is_retired =
                 self.keep_alive.retire_after().is_some_and(|after| idle >= after.max(SWEEP_INTERVAL));
-            !is_retired && idle < idle_timeout && self.has_address(upstream.ip)
+            !is_retired && idle < idle_timeout
         });
         self.idle = connections;
-    }
-
-    /// Returns whether connections to this address may be kept.
-    fn has_address(&self, ip: IpAddr) -> bool {
-        self.addresses.as_ref().is_none_or(|addresses| addresses.contains(&ip))
     }
 }

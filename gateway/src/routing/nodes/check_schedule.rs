@@ -11,7 +11,7 @@ use std::time::Duration;
 use kenger_types::{HealthPath, NamespaceName};
 use tokio::time::Instant;
 
-use super::endpoint::{Address, Endpoint};
+use super::endpoint::{Endpoint, Location};
 use crate::config::HealthConfig;
 
 /// Waits vary by this percentage, so that several gateways do not check a node at the same moment.
@@ -41,7 +41,7 @@ pub(crate) struct DueCheck {
 #[derive(Debug)]
 struct Check {
     namespace: NamespaceName,
-    address: Address,
+    location: Location,
     next: Next,
     /// Counted in [`CheckSchedule::routine_nodes`].
     is_routine: bool,
@@ -111,12 +111,12 @@ pub(in crate::routing) struct CheckSchedule {
 
 impl CheckSchedule {
     /// Adds a node. The caller must plan its first check.
-    pub(in crate::routing) fn add(&mut self, namespace: &NamespaceName, address: &Address) -> CheckId {
+    pub(in crate::routing) fn add(&mut self, namespace: &NamespaceName, location: &Location) -> CheckId {
         let id = CheckId(self.next_id);
         self.next_id += 1;
         let check = Check {
             namespace: namespace.clone(),
-            address: address.clone(),
+            location: location.clone(),
             next: Next::Never,
             is_routine: false,
         };
@@ -241,12 +241,12 @@ impl CheckSchedule {
         }
     }
 
-    /// Returns a check that is due, with its place and the namespace and address of its node. When the check
+    /// Returns a check that is due, with its place and the namespace and location of its node. When the check
     /// has ended, the caller must plan the next one.
     pub(in crate::routing) fn take_due(
         &mut self,
         places: usize,
-    ) -> Option<(CheckId, CheckPlace, &NamespaceName, &Address)> {
+    ) -> Option<(CheckId, CheckPlace, &NamespaceName, &Location)> {
         let (at, queue) = self.next_queue(places)?;
         if at > Instant::now() {
             return None;
@@ -255,12 +255,12 @@ impl CheckSchedule {
         let place = Arc::clone(&queue.place);
         let check = self.checks.get_mut(&id)?;
         check.next = Next::Running;
-        Some((id, place, &check.namespace, &check.address))
+        Some((id, place, &check.namespace, &check.location))
     }
 
-    /// Returns the namespace and address of the node, or `None` if the node was removed.
-    pub(in crate::routing) fn node(&self, id: CheckId) -> Option<(&NamespaceName, &Address)> {
-        self.checks.get(&id).map(|check| (&check.namespace, &check.address))
+    /// Returns the namespace and location of the node, or `None` if the node was removed.
+    pub(in crate::routing) fn node(&self, id: CheckId) -> Option<(&NamespaceName, &Location)> {
+        self.checks.get(&id).map(|check| (&check.namespace, &check.location))
     }
 }
 
@@ -275,7 +275,8 @@ mod tests {
     fn schedule(checks: usize) -> (CheckSchedule, Vec<CheckId>) {
         let mut schedule = CheckSchedule::default();
         let node = node("demo", 1, 1);
-        let ids = (0..checks).map(|_| schedule.add(&node.ns, &(node.host.clone(), node.port))).collect();
+        let ids =
+            (0..checks).map(|_| schedule.add(&node.ns, &(node.host.clone(), node.port).into())).collect();
         (schedule, ids)
     }
 
@@ -361,12 +362,12 @@ mod tests {
         assert_eq!((running.len(), schedule.next(free)), (PLACES / 2, None));
 
         let node = node("other", 1, 1);
-        let other = schedule.add(&node.ns, &(node.host.clone(), node.port));
+        let other = schedule.add(&node.ns, &(node.host.clone(), node.port).into());
         schedule.plan_first(other);
         assert_eq!(schedule.take_due(free).map(|(id, ..)| id), Some(other));
 
         let node = self::node("demo", 2, 1);
-        let new = schedule.add(&node.ns, &(node.host.clone(), node.port));
+        let new = schedule.add(&node.ns, &(node.host.clone(), node.port).into());
         schedule.plan_first(new);
         assert_eq!(schedule.next(free), None);
         running.pop();

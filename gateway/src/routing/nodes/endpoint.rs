@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::{Add, Sub};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::time::Duration;
 
 use kenger_types::{Host, NamespaceId, Port};
@@ -18,15 +18,33 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use crate::counters::{Counter, Padded};
-use crate::dial::{DialError, Dialer, Transport};
+use crate::dial::{DialError, Dialer, Freshness, Transport};
 
 /// The host and port of a node.
 pub(in crate::routing) type Address = (Host, Port);
 
+/// A node, or one address of a node that has a host name.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::routing) struct Location {
+    pub(in crate::routing) node: Address,
+    /// `None` if the host is an IP address, or a name without a known address.
+    pub(in crate::routing) ip: Option<IpAddr>,
+}
+
+impl From<Address> for Location {
+    fn from(node: Address) -> Self {
+        Self { node, ip: None }
+    }
+}
+
 /// An endpoint is unreachable after this many requests in a row without a response. One refused connection
 /// has the same effect.
 pub(crate) const FAILURES_MAX: u32 = 3;
-/// This bit of [`Endpoint::failures`] marks an endpoint that does not respond.
+/// This bit of [`Endpoint::failures`] marks a process that has not responded yet. It may register before it listens.
+const STARTING: u32 = 1 << 28;
+/// This bit marks an endpoint that has closed a pooled connection.
+const CLOSED: u32 = 1 << 29;
+/// This bit marks an endpoint that does not respond.
 const UNRESPONSIVE: u32 = 1 << 30;
 /// These bits mark an endpoint that has refused a connection.
 const REFUSING: u32 = 3 << 30;
@@ -40,6 +58,15 @@ pub(in crate::routing) enum Reachability {
     Unresponsive,
     /// It refuses connections: the process has ended.
     Refusing,
+}
+
+/// An endpoint that used to respond has not accepted a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::routing) enum Interruption {
+    /// Its container or machine may be gone, or only the network is broken.
+    Vanished = 1,
+    /// It has refused the connection, or has closed another one just before it vanished.
+    Ended,
 }
 
 /// Identifies an endpoint. If all nodes at an address are removed and another one is added later, the new
@@ -156,7 +183,9 @@ pub(crate) struct Endpoint {
     pub(crate) host: Host,
     pub(crate) port: Port,
     pub(crate) transport: Arc<Transport>,
-    /// `None` if the host is a name, which is resolved for each connection.
+    /// The host is a name. Each new connection verifies that `address` still belongs to it.
+    pub(crate) is_named: bool,
+    /// `None` for a name without a known address.
     pub(crate) address: Option<SocketAddr>,
     /// `host:port`, used as the `Host` header if the client has sent none.
     pub(crate) authority: String,
@@ -167,6 +196,8 @@ pub(crate) struct Endpoint {
     /// Counts the requests without a response and the checks without a connection since the last success.
     /// From [`UNRESPONSIVE`] on, the endpoint gets requests only if no other node can serve.
     failures: AtomicU32,
+    /// The worst [`Interruption`] that the router has not seen yet, or 0. Unlike `failures`, no response resets it.
+    interruption: AtomicU8,
     signals: Arc<EndpointSignals>,
 }
 
@@ -178,10 +209,23 @@ impl Endpoint {
     }
 
     pub(crate) async fn connect(&self, dialer: &Dialer, timeout: Duration) -> Result<TcpStream, DialError> {
-        match self.address {
-            Some(address) => dialer.connect(address, timeout).await,
-            None => dialer.connect_by_name(&self.host, self.port, timeout).await,
+        if let Some(address) = self.address.filter(|_| !self.is_named) {
+            return dialer.connect(address, timeout).await;
         }
+
+        let freshness =
+            if self.failures.load(Ordering::Relaxed) == 0 { Freshness::Current } else { Freshness::New };
+        // Boxed, so that the future of every connection does not grow by it.
+        Box::pin(dialer.connect_by_name(&self.host, self.address, freshness, timeout)).await
+    }
+
+    /// Returns whether both are addresses of one node's host name.
+    pub(in crate::routing) fn shares_name_with(&self, other: &Self) -> bool {
+        self.is_named && self.authority == other.authority
+    }
+
+    pub(in crate::routing) fn is_ipv6(&self) -> bool {
+        self.address.is_some_and(|address| address.is_ipv6())
     }
 
     /// Must be called before a table that contains this endpoint becomes current.
@@ -247,7 +291,7 @@ impl Endpoint {
     /// row, the endpoint is unreachable.
     #[cold]
     pub(crate) fn record_failure(&self, limit: u32) {
-        if !self.is_unreachable() && self.failures.fetch_add(1, Ordering::Relaxed) + 1 >= limit {
+        if !self.is_unreachable() && self.failures.fetch_add(1, Ordering::Relaxed) % STARTING + 1 >= limit {
             self.mark(UNRESPONSIVE);
         }
     }
@@ -263,6 +307,39 @@ impl Endpoint {
             _ if is_remote_error(why) => self.mark(UNRESPONSIVE),
             _ => {}
         }
+        if is_remote_error(why) && self.is_unreachable() {
+            self.record_interruption();
+        }
+    }
+
+    /// Records that the node has closed a pooled connection. That is normal, unless it then accepts no new one.
+    #[cold]
+    pub(crate) fn record_closed(&self) {
+        self.failures.fetch_or(CLOSED, Ordering::Relaxed);
+    }
+
+    /// Must be called after the failure of a connection was recorded.
+    pub(in crate::routing) fn record_interruption(&self) {
+        let failures = self.failures.load(Ordering::Relaxed);
+        if failures & STARTING != 0 {
+            return;
+        }
+
+        let has_ended = failures >= REFUSING || (failures >= UNRESPONSIVE && failures & CLOSED != 0);
+        let interruption = if has_ended { Interruption::Ended } else { Interruption::Vanished } as u8;
+        self.interruption.fetch_max(interruption, Ordering::Relaxed);
+    }
+
+    /// Returns the worst interruption since the last call.
+    pub(in crate::routing) fn take_interruption(&self) -> Option<Interruption> {
+        let taken = self.interruption.swap(0, Ordering::Relaxed);
+        [Interruption::Vanished, Interruption::Ended].into_iter().find(|known| *known as u8 == taken)
+    }
+
+    /// Must be called when a new process has registered. Until it has responded, failed connections are no interruption.
+    pub(in crate::routing) fn expect_start(&self) {
+        self.failures.fetch_or(STARTING, Ordering::Relaxed);
+        self.take_interruption();
     }
 
     fn mark(&self, mark: u32) {
@@ -310,7 +387,7 @@ type NamespacedAddress = (NamespaceId, Address);
 /// The endpoints of all nodes that the served namespaces have.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
-    /// One endpoint for each transport, with its number of nodes: during a rename, a namespace is served under two names.
+    /// One endpoint for each IP address and transport, with its number of nodes: during a rename, a namespace is served under two names.
     by_address: HashMap<NamespacedAddress, Vec<(Arc<Endpoint>, usize)>>,
     next_id: u64,
     workers: usize,
@@ -323,22 +400,26 @@ impl Endpoints {
     }
 
     /// Returns the endpoint of a new node. All nodes with the same namespace, address and transport share it.
-    pub(crate) fn acquire(
+    pub(in crate::routing) fn acquire(
         &mut self,
         namespace: NamespaceId,
-        host: &Host,
-        port: Port,
+        location: &Location,
         transport: &Arc<Transport>,
     ) -> Arc<Endpoint> {
+        let (ref host, port) = location.node;
+        let literal = host.as_str().parse::<IpAddr>().ok();
+        let address = literal.or(location.ip).map(|ip| SocketAddr::new(ip, port.get()));
+
         let known = self.by_address.entry((namespace, (host.clone(), port))).or_default();
-        if let Some((endpoint, nodes)) =
-            known.iter_mut().find(|(endpoint, _)| endpoint.transport == *transport)
+        if let Some((endpoint, nodes)) = known
+            .iter_mut()
+            .find(|(endpoint, _)| endpoint.address == address && endpoint.transport == *transport)
         {
             *nodes += 1;
             return Arc::clone(endpoint);
         }
 
-        let counters = match known.first() {
+        let counters = match known.iter().find(|(other, _)| other.address == address) {
             Some((other, _)) => Arc::clone(&other.counters),
             None => (0..self.workers).map(|_| Padded::default()).collect(),
         };
@@ -348,11 +429,13 @@ impl Endpoints {
             host: host.clone(),
             port,
             transport: Arc::clone(transport),
-            address: host.as_str().parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port.get())),
+            is_named: literal.is_none(),
+            address,
             authority: host.authority(port),
             counters,
             tables: AtomicU32::new(0),
-            failures: AtomicU32::new(0),
+            failures: AtomicU32::new(STARTING),
+            interruption: AtomicU8::new(0),
             signals: Arc::clone(&self.signals),
         });
         self.next_id += 1;
@@ -375,10 +458,12 @@ impl Endpoints {
         }
     }
 
-    /// Returns one endpoint for each namespace and address that a current table contains, in no particular order.
+    /// Returns one endpoint for each address of the nodes that a current table contains, in no particular order.
     pub(crate) fn live(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
-        self.by_address.values().filter_map(|known| {
-            known.iter().map(|(endpoint, _)| endpoint).find(|endpoint| endpoint.is_live())
+        self.by_address.values().flat_map(|known| {
+            let endpoints = || known.iter().map(|(endpoint, _)| endpoint);
+            let live = endpoints().find(|endpoint| endpoint.is_live());
+            endpoints().filter(move |endpoint| live.is_some_and(|live| live.transport == endpoint.transport))
         })
     }
 }
@@ -390,7 +475,7 @@ mod tests {
 
     fn endpoint() -> Arc<Endpoint> {
         let node = node("demo", 1, 1);
-        Endpoints::new(1).acquire(NamespaceId(1), &node.host, node.port, &Arc::default())
+        Endpoints::new(1).acquire(NamespaceId(1), &(node.host, node.port).into(), &Arc::default())
     }
 
     #[test]

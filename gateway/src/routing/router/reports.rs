@@ -62,8 +62,22 @@ impl Router {
 
     /// Describes at most `limit` namespaces that fail since their last rollout.
     pub(crate) fn regressions(&self, limit: usize) -> BTreeMap<NamespaceName, Reason> {
+        self.findings(ServedNamespace::regression, limit)
+    }
+
+    /// Describes at most `limit` namespaces in which one address of a host name fails.
+    pub(crate) fn failing_addresses(&self, limit: usize) -> BTreeMap<NamespaceName, Reason> {
+        self.findings(ServedNamespace::failing_address, limit)
+    }
+
+    fn findings(
+        &self,
+        find: fn(&ServedNamespace) -> Option<Reason>,
+        limit: usize,
+    ) -> BTreeMap<NamespaceName, Reason> {
         let state = self.lock();
-        let found = state.namespaces.iter().filter_map(|(name, it)| Some((name.clone(), it.regression()?)));
+        let found =
+            state.namespaces.iter().filter_map(|(name, namespace)| Some((name.clone(), find(namespace)?)));
         found.take(limit).collect()
     }
 

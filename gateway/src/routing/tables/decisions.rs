@@ -33,6 +33,8 @@ pub(super) struct Decisions {
     /// The last rollout, which may have ended.
     rollout: Option<Arc<Rollout>>,
     stop: Option<LocalStop>,
+    /// Also those of earlier rollouts. Members of release 0.6 name none.
+    pub(super) rejected: Vec<ServiceVersion>,
     /// The positions in the split of the [awaited](super::selection::Candidate::is_awaited) versions.
     pub(super) awaited: BTreeSet<usize>,
 }
@@ -68,6 +70,9 @@ impl Decisions {
     }
 
     pub(super) fn role(&self, version: &str) -> Role {
+        if self.rejected.iter().any(|rejected| rejected.as_str() == version) {
+            return Role::Rejected;
+        }
         let (Some(rollout), Some(side)) = (&self.rollout, self.side(version)) else { return Role::Other };
         match side {
             Side::Old if rollout.state.is_active() => Role::Stable,

@@ -6,7 +6,7 @@
 
 use kenger_types::Share;
 
-use super::selection::{Candidate, Health, Presence, Role, SelectionRule, Serving};
+use super::selection::{Candidate, Health, Role, SelectionRule, Serving};
 
 /// How well a set of nodes can serve, from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,10 +127,9 @@ impl Selection {
 
 /// Returns the held nodes that may replace the versions with a share.
 fn standby(candidates: &[Candidate<'_>], panic_percent: u16) -> Option<Pool> {
-    let is_share_served = candidates.iter().any(|node| {
-        let is_usable = node.weight > 0 && node.presence != Presence::Lost;
-        is_usable && !node.is_held() && !node.is_awaited && node.accepts_connections
-    });
+    let is_share_served = candidates
+        .iter()
+        .any(|node| node.is_usable() && !node.is_held() && !node.is_awaited && node.accepts_connections);
     let roles = Role::ALL.into_iter().filter(|role| *role == Role::Stable || !is_share_served);
     let pools = roles.filter_map(|role| {
         let nodes = candidates.iter().filter(|node| node.is_held() && node.role == role);

@@ -34,8 +34,11 @@ pub(crate) struct Backend {
     /// Without affinity, the default value.
     pub(crate) key: NodeKey,
     pub(super) role: Role,
-    weight: u16,
-    /// The weight times [`Candidate::share_percent`].
+    /// See [`Candidate::is_rejected`].
+    pub(crate) is_rejected: bool,
+    /// See [`Candidate::scaled_weight`].
+    weight: u32,
+    /// The same for [`Candidate::share_percent`].
     ramped_weight: u32,
 }
 
@@ -54,10 +57,15 @@ pub(super) fn backends<'a>(
             version: it.version_slot,
             version_name: Arc::clone(&name),
             side: it.side,
-            key: balancing.affinity.as_ref().map(|affinity| affinity.key(it.endpoint)).unwrap_or_default(),
+            key: balancing
+                .affinity
+                .as_ref()
+                .map(|affinity| affinity.key(it.endpoint, it.is_replica))
+                .unwrap_or_default(),
             role: it.role,
-            weight: it.weight,
-            ramped_weight: u32::from(it.weight) * it.share_percent,
+            is_rejected: it.is_rejected(),
+            weight: it.scaled_weight(100),
+            ramped_weight: it.scaled_weight(it.share_percent),
         }
     };
     candidates.map(backend).collect()
@@ -127,7 +135,7 @@ impl Group {
     fn pick_for(&self, session: &Session, is_usable: impl Fn(usize) -> bool) -> Option<usize> {
         let named = session.node().and_then(|key| self.backends.binary_search_by_key(&key, |it| it.key).ok());
         named.filter(|index| is_usable(*index)).or_else(|| {
-            let nodes = self.backends.iter().map(|backend| (backend.key, backend.weight.into()));
+            let nodes = self.backends.iter().map(|backend| (backend.key, backend.weight));
             rendezvous::winner(session.seed(), nodes, is_usable)
         })
     }

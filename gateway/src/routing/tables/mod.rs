@@ -6,9 +6,11 @@
 //! its table when a target has changed, and [`served`] has the namespaces that listeners or routes name.
 //!
 //! A node without heartbeats is *silent*. It may still serve, because perhaps only its connection to the registry is broken. If
-//! the gateway cannot reach it either, it is *lost* and gets no requests. See [`selection::Presence`].
+//! the gateway cannot reach it either, it is *lost* and gets no requests. See [`selection::Presence`]. An online node whose address has
+//! stopped accepting connections is in [`doubt`] until the registry hears from it.
 
 pub(super) mod decisions;
+pub(super) mod doubt;
 mod failover;
 pub(super) mod group;
 pub(super) mod namespace;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kenger_types::silence::are_silent_nodes_candidates;
+use kenger_types::silence::{Peak, are_silent_nodes_candidates};
 
 use crate::routing::nodes::endpoint::Endpoint;
 use crate::routing::versions::release::Side;
@@ -31,6 +31,10 @@ pub(crate) enum NoNodeReason {
     AllOffline,
     /// Each online node has a weight of 0.
     AllWeightsZero,
+    /// See [`Presence::Ended`].
+    AllEnded,
+    /// Only a rejected version could serve, and the request is a write. No table has this reason.
+    OnlyRejected,
 }
 
 /// The state of a node's heartbeats.
@@ -43,6 +47,8 @@ pub(crate) enum Presence {
     /// The heartbeats have stopped, and afterwards the gateway could not reach the node either. It gets no
     /// traffic until the registry receives heartbeats again: another process may have its address.
     Lost,
+    /// It is still online, but the gateway has seen its process end. It gets no traffic until the registry hears from it again.
+    Ended,
 }
 
 /// The health of a node according to checks and traffic, from the best to the worst.
@@ -83,7 +89,13 @@ impl Role {
 pub(crate) struct Candidate<'a> {
     pub(crate) endpoint: &'a Arc<Endpoint>,
     pub(crate) weight: u16,
+    /// The number of addresses that divide the node's weight, see [`divide_weights`].
+    pub(crate) addresses: u32,
+    /// Its host name has another address of the same family.
+    pub(crate) is_replica: bool,
     pub(crate) presence: Presence,
+    /// When it registered and when it went offline, in milliseconds since 1970.
+    pub(crate) lifetime: (u64, u64),
     pub(crate) health: Health,
     /// Also true if it is unreachable only because requests got no response.
     pub(crate) accepts_connections: bool,
@@ -107,16 +119,44 @@ pub(crate) struct Candidate<'a> {
 }
 
 impl Candidate<'_> {
-    /// Returns whether the node has started, and is neither stopping nor gone.
+    /// Returns whether the node has started, and is neither stopping, gone nor rejected.
     pub(super) fn is_ready(&self) -> bool {
-        self.weight > 0
-            && !self.is_draining
-            && self.presence != Presence::Lost
-            && self.health <= Health::Unhealthy
+        self.is_usable() && !self.is_draining && !self.is_rejected() && self.health <= Health::Unhealthy
+    }
+
+    /// Returns whether it may get a request at all.
+    pub(super) fn is_usable(&self) -> bool {
+        self.weight > 0 && matches!(self.presence, Presence::Online | Presence::Silent)
+    }
+
+    /// A share overrules the verdict of a rollout.
+    pub(super) fn is_rejected(&self) -> bool {
+        self.role == Role::Rejected && self.is_held()
+    }
+
+    /// Returns this address's part of `percent` times the node's weight.
+    pub(super) fn scaled_weight(&self, percent: u32) -> u32 {
+        (u32::from(self.weight) * percent / self.addresses).max(self.weight.min(1).into())
     }
 
     pub(super) fn is_held(&self) -> bool {
         self.position.is_none()
+    }
+}
+
+/// Divides the weight of each node among those of its addresses that have started. These must be neighbours in `candidates`.
+pub(super) fn divide_weights(candidates: &mut [Candidate<'_>]) {
+    let nodes = candidates.chunk_by_mut(|a, b| a.endpoint.shares_name_with(b.endpoint));
+    for node in nodes.filter(|node| node.len() > 1) {
+        let started =
+            node.iter().filter(|address| address.is_usable() && address.health <= Health::Unhealthy).count();
+        let addresses = u32::try_from(if started > 0 { started } else { node.len() }).unwrap_or(u32::MAX);
+        let ipv6 = node.iter().filter(|address| address.endpoint.is_ipv6()).count();
+        let is_replica = ipv6.max(node.len() - ipv6) > 1;
+        for address in node {
+            address.addresses = addresses;
+            address.is_replica = is_replica;
+        }
     }
 }
 
@@ -162,18 +202,18 @@ impl SelectionRule {
     /// If less than `panic_percent` of the weight is healthy, unhealthy nodes serve, too. If no node is healthy, `worst` is
     /// worse than [`Health::Unhealthy`].
     fn of(candidates: &[Candidate<'_>], panic_percent: u16) -> Self {
-        let weight = |counts: fn(&&Candidate<'_>) -> bool| -> u64 {
-            candidates.iter().filter(counts).map(|candidate| u64::from(candidate.weight)).sum()
-        };
-        let online = weight(|candidate| {
-            candidate.presence == Presence::Online && candidate.health != Health::Unreachable
-        });
-        let silent = weight(|candidate| candidate.presence != Presence::Online);
-        let do_silent_nodes_serve = are_silent_nodes_candidates(online, silent);
+        let weight = |candidate: &Candidate<'_>| u64::from(candidate.scaled_weight(100));
+        let with = |presence| candidates.iter().filter(move |candidate| candidate.presence == presence);
+        let online =
+            with(Presence::Online).filter(|node| node.health != Health::Unreachable).map(weight).sum();
+        let silent =
+            Peak::of(with(Presence::Silent).map(|node| (node.lifetime.0..=node.lifetime.1, weight(node))));
+        let do_silent_nodes_serve = are_silent_nodes_candidates(online, silent.weight);
+
         let mut rule = Self { do_silent_nodes_serve, ..Self::STRICTEST };
         let mut weight_by_health = [0_u64; 4];
         for candidate in candidates.iter().filter(|candidate| rule.is_present(candidate)) {
-            weight_by_health[candidate.health as usize] += u64::from(candidate.weight);
+            weight_by_health[candidate.health as usize] += weight(candidate);
         }
         let [healthy, unhealthy, starting, _] = weight_by_health;
         (rule.serving, rule.worst) = if healthy > 0 {
@@ -194,7 +234,7 @@ impl SelectionRule {
         match candidate.presence {
             Presence::Online => true,
             Presence::Silent => self.do_silent_nodes_serve,
-            Presence::Lost => false,
+            Presence::Lost | Presence::Ended => false,
         }
     }
 

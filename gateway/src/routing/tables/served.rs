@@ -3,12 +3,13 @@
 //! A namespace retires when it loses its last route. It remains until its last request has ended, so that drains wait for it.
 //! Only changed namespaces are visited, so the cost of a change does not grow with their number.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use kenger_types::gateway::DrainingNode;
-use kenger_types::{ClusterId, NamespaceId, NamespaceName, Revision};
+use kenger_types::{ClusterId, Host, NamespaceId, NamespaceName, Revision};
 use tokio::time::Instant;
 
 use super::namespace::{ServedNamespace, SharedState, TableUpdate};
@@ -53,6 +54,7 @@ impl ServedNamespaces {
                 config,
                 endpoints: Endpoints::new(workers),
                 schedule: CheckSchedule::default(),
+                names: HashMap::new(),
                 cluster_id: None,
                 tcp_namespaces: BTreeSet::new(),
             },
@@ -199,10 +201,24 @@ impl ServedNamespaces {
         is_other
     }
 
+    /// Gives each node with this host name one target for each of these addresses.
+    pub(in crate::routing) fn set_addresses(&mut self, host: &Host, ips: &[IpAddr], view: &RegistryView) {
+        match ips {
+            [] => self.shared.names.remove(host),
+            _ => self.shared.names.insert(host.clone(), ips.to_vec()),
+        };
+
+        self.for_each(|name, namespace, shared| {
+            if let Some(view) = view.namespace(name) {
+                namespace.update_host(view, host, shared);
+            }
+        });
+    }
+
     pub(in crate::routing) fn take_due_checks(&mut self, mut places: usize) -> Vec<DueCheck> {
         let mut checks = Vec::new();
-        while let Some((id, place, name, address)) = self.shared.schedule.take_due(places) {
-            if let Some(check) = self.by_name.get(name).and_then(|it| it.due_check(id, place, address)) {
+        while let Some((id, place, name, location)) = self.shared.schedule.take_due(places) {
+            if let Some(check) = self.by_name.get(name).and_then(|it| it.due_check(id, place, location)) {
                 checks.push(check);
                 places -= 1;
             }
@@ -211,11 +227,11 @@ impl ServedNamespaces {
     }
 
     pub(in crate::routing) fn record_check(&mut self, id: CheckId, result: CheckResult) {
-        let Some((name, address)) = self.shared.schedule.node(id) else { return };
+        let Some((name, location)) = self.shared.schedule.node(id) else { return };
         let Some(namespace) = self.by_name.get_mut(name) else { return };
 
         self.changed.insert(name.clone());
-        namespace.record_check(&address.clone(), result, &mut self.shared);
+        namespace.record_check(&location.clone(), result, &mut self.shared);
     }
 
     /// Returns the draining nodes that are still in use. `are_routes_settled`: retiring namespaces get no more requests.

@@ -129,8 +129,11 @@ impl Table {
         let selected: Vec<_> = candidates.iter().filter(|candidate| selection.selects(candidate)).collect();
         if selected.is_empty() {
             let is_any_online = candidates.iter().any(|candidate| candidate.presence == Presence::Online);
+            let has_any_ended =
+                candidates.iter().any(|node| node.presence == Presence::Ended && node.weight > 0);
             let why = match (candidates.is_empty(), is_any_online) {
                 (true, _) => NoNodeReason::NoNodes,
+                _ if has_any_ended => NoNodeReason::AllEnded,
                 (false, false) => NoNodeReason::AllOffline,
                 (false, true) => NoNodeReason::AllWeightsZero,
             };
@@ -148,8 +151,7 @@ impl Table {
         let places = places(&shares, &groups.iter().map(Option::is_some).collect::<Vec<_>>());
         let spare = |is_held: bool| {
             let spare = candidates.iter().filter(|candidate| {
-                let is_usable = candidate.weight > 0 && candidate.presence != Presence::Lost;
-                is_usable
+                candidate.is_usable()
                     && (candidate.is_held() && candidate.role != Role::Stable) == is_held
                     && (candidate.is_ejected || !selection.selects(candidate))
             });
@@ -318,7 +320,9 @@ impl Table {
             return None;
         }
 
-        let untried = self.held.iter().filter(|backend| !tried(&backend.endpoint));
+        // Waiting for the next node is better than a rejected version.
+        let held = self.held.iter().filter(|backend| !backend.is_rejected || self.hold_timeout.is_none());
+        let untried = held.filter(|backend| !tried(&backend.endpoint));
         untried.min_by_key(|backend| (backend.endpoint.is_unreachable(), backend.role))
     }
 

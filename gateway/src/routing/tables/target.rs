@@ -1,9 +1,12 @@
-//! A target of the health checks: one node of a served namespace. Combines what the registry, the checks and
-//! the requests report about it.
+//! A target of the health checks: one node of a served namespace, or one address of its host name. Combines what the registry, the
+//! checks and the requests report about it.
+
+mod identity;
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +16,7 @@ use kenger_types::{HealthPath, Node, NodeStatus};
 use tokio::time::Instant;
 
 use super::decisions::Decisions;
+use super::doubt::Doubt;
 use super::selection::{Candidate, Health, Presence};
 use crate::config::HealthConfig;
 use crate::routing::nodes::check_history::{CheckHistory, CheckResult};
@@ -31,13 +35,8 @@ const RECHECK_MIN: Duration = Duration::from_millis(100);
 const QUICK_RECHECK_MAX: Duration = Duration::from_secs(1);
 /// Limits the exponent. [`RECHECK_MIN`] reaches the configured interval earlier.
 const DOUBLINGS_MAX: u32 = 16;
-/// A silent node that does not respond for longer is lost: another process may use its address by now.
-const UNRESPONSIVE_MAX: Duration = Duration::from_secs(30);
 /// A new node gets at least this part of its share.
 const SHARE_PERCENT_MIN: u32 = 10;
-/// A lost node counts as silent for this time. Many silent nodes at once mean that services and registry are
-/// disconnected, but nodes that die one by one in the course of a day do not.
-const LOST_COUNTS_FOR: Duration = Duration::from_secs(600);
 
 /// Identifies a version of a service with its health path, as a hash. Nodes with the same key should respond
 /// alike to health checks.
@@ -58,11 +57,14 @@ pub(super) type StrictVersions = HashSet<VersionKey>;
 
 /// The properties of a node that the routing table depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the properties are independent")]
 pub(super) struct TableInput {
     accepts_connections: bool,
     pub(in crate::routing) weight: u16,
     is_draining: bool,
     presence: Presence,
+    pub(super) is_in_doubt: bool,
+    is_forgotten: bool,
     health: Health,
     is_ejected: bool,
     version: VersionKey,
@@ -72,6 +74,10 @@ pub(super) struct TableInput {
 #[derive(Debug, Clone)]
 pub(crate) struct NodeHealth {
     pub(crate) node: Arc<Node>,
+    /// Present if the node has a host name with an address.
+    pub(crate) ip: Option<IpAddr>,
+    /// The health of each address if the name has several. The other fields then describe the best one.
+    pub(crate) addresses: Vec<NodeHealth>,
     pub(crate) health_path: HealthPath,
     pub(crate) is_healthy: bool,
     /// The reason why the node gets no traffic, or may soon get none.
@@ -96,8 +102,14 @@ pub(super) struct Target {
     weight: u16,
     is_draining: bool,
     version: VersionKey,
+    /// Never [`Presence::Ended`], which follows from `doubt`.
     presence: Presence,
-    presence_since: Instant,
+    /// Only while it is online.
+    doubt: Option<Doubt>,
+    /// It is silent, and other nodes have served in its place since this time.
+    replaced_since: Option<Instant>,
+    /// The registry has dropped its record.
+    is_forgotten: bool,
     history: CheckHistory,
     /// The state of the endpoint at the last call of [`Target::update_reachability`].
     reachability: Reachability,
@@ -139,7 +151,9 @@ impl Target {
             is_draining: known.node.draining_weight.is_some(),
             version: VersionKey::new(&known.node, path),
             presence: Presence::Online,
-            presence_since: Instant::now(),
+            doubt: None,
+            replaced_since: None,
+            is_forgotten: false,
             history: CheckHistory::default(),
             reachability: endpoint.reachability(),
             reachability_since: Instant::now(),
@@ -189,27 +203,6 @@ impl Target {
         true
     }
 
-    fn update_presence(&mut self, known: &NodeRecord) {
-        if known.is_online() {
-            (self.presence, self.has_failed_while_silent) = (Presence::Online, false);
-        } else if self.presence == Presence::Online {
-            (self.presence, self.presence_since) = (Presence::Silent, Instant::now());
-            self.update_lost();
-        }
-    }
-
-    /// Marks a silent node as lost if another process may use its address by now.
-    fn update_lost(&mut self) {
-        let is_gone = match self.reachability {
-            Reachability::Reachable => false,
-            Reachability::Unresponsive => self.reachability_since.elapsed() > UNRESPONSIVE_MAX,
-            Reachability::Refusing => true,
-        };
-        if is_gone && self.presence == Presence::Silent {
-            (self.presence, self.presence_since) = (Presence::Lost, Instant::now());
-        }
-    }
-
     /// Must be called when the transport changes. Failures with the old one no longer make the node unreachable.
     pub(super) fn set_endpoint(&mut self, endpoint: Arc<Endpoint>, config: &HealthConfig) {
         self.endpoint = endpoint;
@@ -234,10 +227,12 @@ impl Target {
                 self.endpoint.record_success(true);
             }
             // `NotFound`: the name has no address, so the machine or container may be gone for good.
-            CheckResult::TlsFailed(_)
-            | CheckResult::NoConnection(ErrorKind::TimedOut)
-            | CheckResult::LocalError(ErrorKind::NotFound) => {
+            CheckResult::TlsFailed(_) | CheckResult::LocalError(ErrorKind::NotFound) => {
                 self.endpoint.record_failure(config.fall);
+            }
+            CheckResult::NoConnection(ErrorKind::TimedOut) => {
+                self.endpoint.record_failure(config.fall);
+                self.endpoint.record_interruption();
             }
             CheckResult::NoConnection(why) => self.endpoint.record_connect_error(why),
             CheckResult::Barred(..) => self.endpoint.record_connect_error(ErrorKind::ConnectionRefused),
@@ -247,6 +242,7 @@ impl Target {
         self.update_reachability(config);
         let has_failed = self.history.add(result, config);
         self.has_failed_while_silent |= has_failed && self.presence == Presence::Silent;
+        self.update_lost();
         if self.health(strict) >= Health::Starting {
             self.misses += 1;
         }
@@ -255,7 +251,7 @@ impl Target {
 
     /// Reads the state of the endpoint. Returns whether the state of the node has changed.
     pub(in crate::routing) fn update_reachability(&mut self, config: &HealthConfig) -> bool {
-        let presence_before = self.presence;
+        let presence_before = (self.routing_presence(), self.doubt.is_some());
         let before = std::mem::replace(&mut self.reachability, self.endpoint.reachability());
         if (before == Reachability::Reachable) != (self.reachability == Reachability::Reachable) {
             let was_steady = self.reachability_since.elapsed() >= config.interval;
@@ -268,8 +264,11 @@ impl Target {
                 self.history = CheckHistory { last, ..CheckHistory::default() };
             }
         }
+        if let Some(interruption) = self.endpoint.take_interruption() {
+            self.interrupt(interruption, Instant::now());
+        }
         self.update_lost();
-        (before, presence_before) != (self.reachability, self.presence)
+        (before, presence_before) != (self.reachability, (self.routing_presence(), self.doubt.is_some()))
     }
 
     /// Returns the wait before the next check, or `None` if no check is needed.
@@ -288,7 +287,12 @@ impl Target {
         Some(match self.health(strict) {
             Health::Healthy | Health::Unhealthy if self.history.is_settled() => config.interval,
             Health::Healthy | Health::Unhealthy => RECHECK_MIN.min(config.interval),
-            Health::Unreachable if self.reachability == Reachability::Unresponsive => doubled,
+            // The check of a name looks it up, and its container may be back at another address.
+            Health::Unreachable
+                if self.reachability == Reachability::Unresponsive && !self.endpoint.is_named =>
+            {
+                doubled
+            }
             Health::Starting | Health::Unreachable => doubled.min(QUICK_RECHECK_MAX),
         })
     }
@@ -364,7 +368,9 @@ impl Target {
             accepts_connections: self.accepts_connections(),
             weight: self.weight,
             is_draining: self.is_draining,
-            presence: self.presence,
+            presence: self.routing_presence(),
+            is_in_doubt: self.doubt.is_some(),
+            is_forgotten: self.is_forgotten,
             health: self.health(strict),
             is_ejected: self.is_ejected(),
             version: self.version,
@@ -380,8 +386,6 @@ impl Target {
         decisions: &Decisions,
     ) -> Candidate<'_> {
         let TableInput { weight, is_draining, presence, health, is_ejected, .. } = self.table_input(strict);
-        let counts = self.counts_as_silent_until().is_none_or(|until| Instant::now() < until);
-        let weight = if counts { weight } else { 0 };
         let share_percent = self.share_percent(slow_start);
         let version = self.version_name();
         let position = split.map_or(Some(0), |split| split.position(version));
@@ -389,7 +393,10 @@ impl Target {
         Candidate {
             endpoint,
             weight,
+            addresses: 1,
+            is_replica: false,
             presence,
+            lifetime: self.lifetime(),
             health,
             is_draining,
             is_ejected,
@@ -462,23 +469,6 @@ impl Target {
         !std::mem::replace(&mut self.is_serving, is_serving) && is_serving && self.is_draining
     }
 
-    pub(super) fn is_lost(&self) -> bool {
-        self.presence == Presence::Lost
-    }
-
-    /// Returns true if the node is lost, or is silent and no longer responds to checks with the status that it used to.
-    pub(super) fn seems_gone(&self) -> bool {
-        let responds_differently = self.history.had_expected_status()
-            && self.check_status().is_some()
-            && self.history.passes(true) == Some(false);
-        self.is_lost() || (self.presence == Presence::Silent && responds_differently)
-    }
-
-    /// Returns the end of the time in which a lost node counts as silent; `None` if the node is not lost.
-    pub(super) fn counts_as_silent_until(&self) -> Option<Instant> {
-        self.is_lost().then(|| self.presence_since + LOST_COUNTS_FOR)
-    }
-
     /// Must be called when the node serves because it is fit to.
     pub(super) fn set_trusted(&mut self) {
         self.is_trusted = true;
@@ -502,8 +492,13 @@ impl Target {
         let reasons: Vec<_> = [held, silence, failure].into_iter().flatten().collect();
         NodeHealth {
             node: Arc::clone(&self.node),
+            ip: self.endpoint.address.filter(|_| self.endpoint.is_named).map(|address| address.ip()),
+            addresses: Vec::new(),
             health_path: self.path.clone(),
-            is_healthy: health == Health::Healthy && !self.is_lost() && !self.is_ejected(),
+            is_healthy: health == Health::Healthy
+                && !self.is_lost()
+                && !self.is_ejected()
+                && !self.awaits_heartbeat(),
             reason: (!reasons.is_empty()).then(|| reasons.join("; ")),
             is_ejected: self.is_ejected(),
             check_status: self.check_status(),
@@ -515,6 +510,9 @@ impl Target {
     fn failure(&self, health: Health) -> Option<Reason> {
         if let Some(ejection) = self.outlier.ejection() {
             return Some(ejection.describe());
+        }
+        if health == Health::Healthy && self.awaits_heartbeat() {
+            return Some(reason::awaiting_heartbeat());
         }
         (health != Health::Healthy).then(|| match &self.history.last {
             None | Some(CheckResult::Status(_) | CheckResult::Grpc(_)) if health == Health::Unreachable => {
@@ -528,13 +526,27 @@ impl Target {
 
     /// Returns how the gateway uses the node, and its problem. `None` if the registry can assume both: the node is idle,
     /// and fit to serve or lost.
-    pub(super) fn node_use(&self, strict: &StrictVersions) -> Option<(NodeUse, Option<Reason>)> {
-        let in_flight = self.endpoint.in_flight();
+    pub(super) fn node_use(
+        &self,
+        strict: &StrictVersions,
+        in_flight: u64,
+    ) -> Option<(NodeUse, Option<Reason>)> {
         let problem =
             if self.presence == Presence::Online { self.failure(self.health(strict)) } else { None };
         let is_notable = in_flight > 0 || problem.is_some() || self.presence == Presence::Silent;
         let node = NodeUse { id: self.node.id, in_flight, problem: problem.as_ref().map(Reason::to_string) };
         is_notable.then_some((node, problem))
+    }
+
+    /// Orders the addresses of a node from the best to the worst.
+    pub(super) fn rank(&self, strict: &StrictVersions) -> impl Ord + use<> {
+        (self.is_lost(), self.awaits_heartbeat(), self.health(strict), self.is_ejected())
+    }
+
+    /// Returns why it is not fit to serve, unless it only waits for its first check.
+    pub(super) fn known_failure(&self, strict: &StrictVersions) -> Option<Reason> {
+        let health = self.health(strict);
+        self.failure(health).filter(|_| health != Health::Starting || self.history.last.is_some())
     }
 
     /// Returns the version in the node's metadata; empty if it has none.
@@ -546,7 +558,8 @@ impl Target {
     /// must log the change.
     pub(super) fn must_log(&mut self, health: Health) -> bool {
         let is_unchecked = health == Health::Starting && self.history.last.is_none();
-        let is_unhealthy = self.is_ejected() || (health != Health::Healthy && !is_unchecked);
+        let is_unhealthy =
+            self.is_ejected() || self.awaits_heartbeat() || (health != Health::Healthy && !is_unchecked);
         is_unhealthy != std::mem::replace(&mut self.is_logged_as_unhealthy, is_unhealthy)
     }
 }

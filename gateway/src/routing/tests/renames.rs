@@ -33,7 +33,7 @@ fn ports(routes: &Routes) -> Vec<u16> {
 async fn no_route_reaches_the_service_that_takes_over_its_name() {
     let router = Router::new([], 1, HealthConfig::default()).with_routes(Default::default());
     let current = Arc::clone(router.routes().unwrap());
-    let mut sim = Sim { router, results: BTreeMap::new(), revision: 10 };
+    let mut sim = Sim { router, results: BTreeMap::new(), dead: Vec::new(), revision: 10 };
     name_namespaces(&mut sim, ["web", "next"]);
 
     for names in [["old", "web"], ["web", "old"], ["a", "b"]] {

@@ -1,7 +1,7 @@
 //! Nodes without heartbeats, and nodes that have not registered with a new registry yet.
 
-use kenger_types::ClusterId;
 use kenger_types::feed::{NodeCause, SnapshotEvent};
+use kenger_types::{ClusterId, Timestamp};
 
 use super::*;
 use crate::testing::CLUSTER;
@@ -26,11 +26,10 @@ async fn nodes_that_cannot_reach_the_registry_serve_while_they_respond() {
     let checked = sim.pass(300 * SECOND).await;
     assert_eq!(sim.ports(), [1, 2], "another process may listen there now");
     assert!(!checked.contains(&3) && checked.contains(&1));
-    // The first node that registers again does not get all traffic.
     let back =
         |port| put(Node { id: kenger_types::NodeId(100 + u64::from(port)), ..node("demo", port, 100) });
     sim.apply(vec![back(1)]);
-    assert_eq!(sim.ports(), [1, 2]);
+    assert_eq!(sim.ports(), [1], "it has half of the weight that is alive");
     sim.apply(vec![back(2), back(3)]);
     sim.pass(SECOND).await;
     assert_eq!((sim.ports(), sim.reason(1)), (vec![1, 2, 3], None));
@@ -50,15 +49,61 @@ async fn a_silent_node_is_reported_as_lost_if_it_refuses_connections_or_another_
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_died_long_ago_do_not_count_as_silent() {
+async fn a_partition_lasts_and_the_first_node_that_returns_does_not_get_all_traffic() {
+    let mut sim = Sim::new(equal(&[1, 2, 3]));
+    sim.pass(10 * SECOND).await;
+    sim.apply([1, 2, 3].map(|port| put(offline(port))).into());
+    sim.apply([1, 2, 3].map(expired).into());
+    sim.pass(3_600 * SECOND).await;
+    sim.apply(vec![put(node("demo", 1, 100))]);
+    sim.pass(3_600 * SECOND).await;
+    assert_eq!(sim.ports(), [1, 2, 3]);
+
+    sim.apply([2, 3].map(expired).into());
+    sim.pass(610 * SECOND).await;
+    assert_eq!(sim.ports(), [1], "the registry has dropped their records after a day");
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_nodes_do_not_count_as_silent() {
     let mut sim = Sim::new(equal(&[1, 2, 3]));
     sim.pass(10 * SECOND).await;
     sim.results.insert(1, REFUSED);
     sim.apply([1, 2].map(|port| put(offline(port))).into());
-    sim.pass(590 * SECOND).await;
-    assert_eq!(sim.ports(), [2, 3], "most of the nodes are silent");
-    sim.pass(30 * SECOND).await;
+    sim.pass(SECOND).await;
     assert_eq!(sim.ports(), [3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_were_replaced_one_after_another_get_nothing_although_their_addresses_respond() {
+    let mut sim = Sim::new(equal(&[9]));
+    let minute = |minutes: u16| Timestamp::from_unix_ms(u64::from(minutes) * 60_000);
+    for port in 1..=5 {
+        sim.apply(vec![put(Node {
+            created_at: minute(2 * port),
+            updated_at: minute(2 * port + 1),
+            ..offline(port)
+        })]);
+        sim.pass(10 * SECOND).await;
+        assert_eq!(sim.ports(), [9]);
+    }
+
+    sim.pass(600 * SECOND).await;
+    assert!(sim.pass(60 * SECOND).await.iter().all(|port| *port == 9), "their checks have ended");
+    sim.apply(vec![deleted(&node("demo", 9, 100))]);
+    assert_eq!(sim.table("demo").serving, Serving::Unavailable(NoNodeReason::AllOffline));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_silent_node_serves_while_it_is_sick_but_not_once_another_program_responds() {
+    for (status, serves) in [(500, true), (429, true), (404, false), (401, false), (302, false)] {
+        let mut sim = Sim::new(equal(&[1]));
+        sim.pass(10 * SECOND).await;
+        sim.apply(vec![put(offline(1))]);
+        sim.results.insert(1, CheckResult::Status(status));
+        sim.pass(10 * SECOND).await;
+        assert_eq!(!sim.ports().is_empty(), serves, "{status}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,6 +150,7 @@ async fn silent_nodes_of_a_snapshot_serve_after_a_restart() {
     let sim = Sim {
         router: Router::new([demo()], 1, HealthConfig::default()),
         results: [(2, REFUSED)].into(),
+        dead: Vec::new(),
         revision: 20,
     };
     sim.router.apply([FeedUpdate::Snapshot(event.into())]).unwrap();

@@ -34,6 +34,8 @@ struct State {
     resources: BTreeMap<ResourceKey, Resource>,
     keys: Vec<CertificateKey>,
     denies_keys: bool,
+    /// Otherwise, each node has registered a moment ago.
+    hears_nothing: bool,
     /// The raw text of each event after the first snapshot, with its revision.
     log: Vec<(Revision, String)>,
     /// If set, `/watch` redirects to this address.
@@ -78,6 +80,7 @@ impl Registry {
             resources: BTreeMap::new(),
             keys: Vec::new(),
             denies_keys: false,
+            hears_nothing: false,
             log: Vec::new(),
             leader: None,
             watches: 0,
@@ -201,6 +204,10 @@ impl Registry {
         state.revision = state.revision.next();
     }
 
+    pub(crate) fn hear_nothing(&self) {
+        self.state.lock().unwrap().hears_nothing = true;
+    }
+
     /// Deregisters a node.
     pub(crate) fn delete(&self, node: &Node) {
         self.remove(node, NodeCause::Deregistered);
@@ -298,6 +305,7 @@ async fn serve(
     let mut stream = BufReader::new(stream);
     let mut last_event_id = None;
     let mut is_for_webhook = false;
+    let mut is_for_heard = false;
     let (mut is_post, mut is_for_keys, mut length) = (false, false, 0);
     loop {
         let mut line = String::new();
@@ -308,6 +316,7 @@ async fn serve(
             break;
         }
         is_for_webhook |= line.contains(kenger_types::api::path::WEBHOOK_SETTINGS);
+        is_for_heard |= line.contains(kenger_types::api::path::NODE_HEARD);
         is_post |= line.starts_with("POST");
         is_for_keys |= line.contains(kenger_types::api::path::CERT_KEYS);
         let line = line.to_ascii_lowercase();
@@ -323,6 +332,14 @@ async fn serve(
         stream.read_exact(&mut body).await?;
         let (status, answer) = if is_for_keys {
             state.lock().unwrap().key_response(&body)
+        } else if is_for_heard {
+            let state = state.lock().unwrap();
+            let age = (!state.hears_nothing).then_some(0);
+            let heard = |node: &Node| json!({"id": node.id, "registered_ms_ago": age, "static": false});
+            (
+                200,
+                json!({"code": 0, "message": "ok", "data": Value::from_iter(state.nodes.iter().map(heard))}),
+            )
         } else if is_for_webhook {
             (200, json!({"code": 0, "message": "ok", "data": null}))
         } else {

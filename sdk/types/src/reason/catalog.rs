@@ -246,6 +246,9 @@ reasons! {
     no_heartbeats() "no heartbeats", "没有心跳";
     zero_weight() "its weight is 0", "权重为 0";
     failed_while_silent() "it has failed a check since then", "此后有一次健康检查失败";
+    awaiting_heartbeat()
+        "its address stopped accepting connections, and the registry has not heard from it since",
+        "其地址曾停止接受连接，此后注册中心还没有收到它的心跳";
     ejected(duration: Text, errors: Number, total: Number, other_errors: Number, other_total: Number)
         "ejected for {duration}: {errors} of {total} responses were 5xx, against {other_errors} of {other_total} on \
          other nodes",
@@ -578,6 +581,15 @@ reasons! {
     heartbeats_stopped(ns: Text, silent: Number, all: Number)
         "{silent} of {all} nodes of {ns} have stopped their heartbeats; gateways still use those that respond",
         "{ns} 的 {all} 个节点中有 {silent} 个停止了心跳；网关仍会使用有响应的节点";
+    only_rejected(ns: Text, version: Text)
+        "{version} is running, but it was rolled back and gets no writes until `kengerctl split set {ns} {version}`",
+        "{version} 正在运行，但它已被回滚，运行 `kengerctl split set {ns} {version}` 之前不会收到写请求";
+    address_failing(ns: Text, problem: Reason)
+        "a host name of {ns} has an address that fails: {problem}",
+        "{ns} 的一个主机名下有地址出现故障：{problem}";
+    check_address()
+        "check the container or machine with that address, or remove the address from the name",
+        "请检查该地址对应的容器或机器，或从主机名中移除该地址";
     check_heartbeats()
         "check the connection between these nodes and the members, and their `KENGER_TOKEN`",
         "请检查这些节点到成员的网络连接，以及它们的 `KENGER_TOKEN`";

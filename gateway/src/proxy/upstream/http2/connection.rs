@@ -5,7 +5,6 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
@@ -33,7 +32,6 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) struct Connection {
-    pub(super) ip: IpAddr,
     pub(super) scheme: Scheme,
     pub(super) liveness: RefCell<Liveness>,
     sender: RefCell<SendRequest<Chunk>>,
@@ -71,7 +69,6 @@ impl Connection {
             .handshake(transport.clone());
         let (sender, mut h2) = handshake.await.map_err(io::Error::other)?;
         let connection = Rc::new(Self {
-            ip,
             scheme,
             liveness: RefCell::default(),
             sender: RefCell::new(sender),

@@ -76,12 +76,10 @@ impl Http2Pool {
     pub(crate) fn sweep(&self, dialer: &Dialer, idle_timeout: Duration, now: Instant) {
         self.endpoints.borrow_mut().retain(|key, pool| {
             let endpoint = &pool.endpoint;
-            let addresses =
-                endpoint.address.is_none().then(|| dialer.recent_addresses(&endpoint.host)).flatten();
-            pool.connections.borrow_mut().retain(|connection| {
-                connection.sweep(idle_timeout, now)
-                    && addresses.as_ref().is_none_or(|addresses| addresses.contains(&connection.ip))
-            });
+            if endpoint.is_named {
+                dialer.refresh(&endpoint.host);
+            }
+            pool.connections.borrow_mut().retain(|connection| connection.sweep(idle_timeout, now));
             let is_used = || Rc::strong_count(pool) > 1 || !pool.connections.borrow().is_empty();
             endpoint.is_live() && (!key.is_private() || is_used())
         });

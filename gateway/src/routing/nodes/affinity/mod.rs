@@ -40,8 +40,14 @@ impl SessionAffinity {
         Self { source, secret, cookie_name: CookieName::new(hash(&secret, b"")) }
     }
 
-    pub(in crate::routing) fn key(&self, endpoint: &Endpoint) -> NodeKey {
-        NodeKey(hash(&self.secret, endpoint.authority.as_bytes()))
+    /// Only replicas behind one name differ by their addresses. A single node may have another address for each gateway.
+    pub(in crate::routing) fn key(&self, endpoint: &Endpoint, is_replica: bool) -> NodeKey {
+        match endpoint.address.filter(|_| is_replica) {
+            Some(address) => {
+                NodeKey(hash(&self.secret, format!("{} {address}", endpoint.authority).as_bytes()))
+            }
+            None => NodeKey(hash(&self.secret, endpoint.authority.as_bytes())),
+        }
     }
 
     /// Returns the session of a request, which may begin with it. `head` is the one for the node.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{ServedNamespace, SharedState};
 use crate::routing::nodes::check_history::CheckResult;
 use crate::routing::nodes::check_schedule::{CheckId, CheckPlace, DueCheck};
-use crate::routing::nodes::endpoint::Address;
+use crate::routing::nodes::endpoint::Location;
 
 impl ServedNamespace {
     /// Applies the policy to the health settings. If they or the transport change, all nodes are checked immediately.
@@ -20,14 +20,14 @@ impl ServedNamespace {
             || health.grpc != self.health.grpc
             || health.host != self.health.host
             || health.statuses != self.health.statuses;
-        for (address, target) in &mut self.targets {
+        for (location, target) in &mut self.targets {
             if is_new_check {
                 target.restart_checks(&self.strict_versions);
             }
 
             // A new id discards the result of a check that is still running with the old settings.
             shared.schedule.remove(target.check);
-            target.check = shared.schedule.add(&self.name, address);
+            target.check = shared.schedule.add(&self.name, location);
             if target.next_check_after(&health, &self.strict_versions).is_some() {
                 shared.schedule.plan(target.check, Some(Duration::ZERO));
             }
@@ -43,11 +43,11 @@ impl ServedNamespace {
     /// Records the result of a check, and plans the next check of the node.
     pub(in crate::routing) fn record_check(
         &mut self,
-        address: &Address,
+        location: &Location,
         result: CheckResult,
         shared: &mut SharedState,
     ) {
-        let Some(target) = self.targets.get_mut(address) else { return };
+        let Some(target) = self.targets.get_mut(location) else { return };
         let was_reachable = target.is_reachable();
         let before = target.table_input(&self.strict_versions);
         let ineffective = target.ineffective_check(&self.strict_versions, &self.health);
@@ -66,12 +66,13 @@ impl ServedNamespace {
             _ => shared.schedule.plan(target.check, wait),
         }
         if target.is_lost() {
-            self.lost.push(address.clone());
+            self.lost.push(location.node.clone());
         }
         let after = target.table_input(&self.strict_versions);
         let makes_version_strict =
             target.strict_version().is_some_and(|version| !self.strict_versions.contains(&version));
-        self.needs_rebuild |= makes_version_strict || (before != after && after.weight > 0);
+        self.needs_rebuild |=
+            makes_version_strict || (before != after && (after.weight > 0 || after.is_in_doubt));
         if !was_reachable && target.is_reachable() {
             self.recheck_others(shared);
         }
@@ -88,11 +89,11 @@ impl ServedNamespace {
 
     /// Reads the state of all endpoints.
     pub(in crate::routing) fn update_reachability(&mut self, shared: &mut SharedState) {
-        for (address, target) in &mut self.targets {
+        for (location, target) in &mut self.targets {
             if target.update_reachability(&self.health) {
                 self.needs_rebuild = true;
                 if target.is_lost() {
-                    self.lost.push(address.clone());
+                    self.lost.push(location.node.clone());
                 }
                 if let Some(wait) = target.next_check_after(&self.health, &self.strict_versions) {
                     shared.schedule.plan_earlier(target.check, wait);
@@ -105,9 +106,9 @@ impl ServedNamespace {
         &self,
         id: CheckId,
         place: CheckPlace,
-        address: &Address,
+        location: &Location,
     ) -> Option<DueCheck> {
-        let target = self.targets.get(address)?;
+        let target = self.targets.get(location)?;
         let path = self.health.is_on.then(|| target.path.clone());
         Some(DueCheck {
             id,

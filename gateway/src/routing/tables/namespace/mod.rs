@@ -1,17 +1,19 @@
 //! A namespace that the gateway serves: its nodes, and the table that is built from them.
 //!
-//! This file applies the changes of the registry. [`checks`] and [`ejections`] add what the gateway observes, [`rebuild`] makes
-//! a table of both, and [`reports`] only reads.
+//! This file applies the changes of the registry, and [`targets`] those of single nodes. [`checks`], [`doubts`] and [`ejections`] add
+//! what the gateway observes, [`rebuild`] makes a table of both, and [`reports`] only reads.
 
 mod checks;
+mod doubts;
 mod ejections;
 mod rebuild;
 mod reports;
+mod targets;
 mod transport;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kenger_types::gateway::IneffectiveCheck;
 use kenger_types::policy::{BalancePolicy, Policy};
@@ -19,7 +21,7 @@ use kenger_types::reason::{self, Reason};
 use kenger_types::resource::Resource;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::rollout_options::RolloutOptions;
-use kenger_types::{ClusterId, NamespaceName, Revision, ServiceVersion, Share};
+use kenger_types::{ClusterId, Host, NamespaceName, Revision, ServiceVersion, Share};
 use tokio::time::Instant;
 
 pub(in crate::routing) use self::rebuild::TableUpdate;
@@ -28,23 +30,20 @@ use super::group::Balancing;
 use super::policy::decode_policy;
 use super::selection::Serving;
 use super::table::{SharedTable, Table};
-use super::target::{StrictVersions, TableInput, Target};
+use super::target::{StrictVersions, Target};
 use crate::clock::unix_now;
 use crate::config::HealthConfig;
 use crate::dial::Transport;
 use crate::routing::nodes::affinity::SessionAffinity;
 use crate::routing::nodes::check_schedule::CheckSchedule;
-use crate::routing::nodes::endpoint::{Address, Endpoints};
-use crate::routing::registry_view::{NamespaceView, NodeRecord, TouchedNodes};
+use crate::routing::nodes::endpoint::{Address, Endpoint, Endpoints, Location};
+use crate::routing::registry_view::{NamespaceView, TouchedNodes};
 use crate::routing::versions::choice::RoutingSplit;
 use crate::routing::versions::release::Release;
 use crate::routing::versions::rollout_step::RolloutStep;
 use crate::routing::versions::skew::{Scope, SkewProtection};
 use crate::routing::versions::stable_history::Sample;
 use crate::routing::versions::version_traffic::VersionSlots;
-
-/// When a gateway starts, it distributes the first checks of all nodes over this part of the check interval.
-const FIRST_CHECKS_PART: u32 = 4;
 
 /// The state that all served namespaces share.
 #[derive(Debug)]
@@ -53,6 +52,8 @@ pub(in crate::routing) struct SharedState {
     pub(in crate::routing) config: HealthConfig,
     pub(in crate::routing) endpoints: Endpoints,
     pub(in crate::routing) schedule: CheckSchedule,
+    /// The host names that have addresses.
+    pub(in crate::routing) names: HashMap<Host, Vec<IpAddr>>,
     /// The registry that the gateway follows.
     pub(in crate::routing) cluster_id: Option<ClusterId>,
     /// Their default protocol is `tcp`.
@@ -72,7 +73,13 @@ pub(in crate::routing) struct ServedNamespace {
     health: Arc<HealthConfig>,
     split: Option<RoutingSplit>,
     /// The nodes, with everything that is known about their health.
-    targets: BTreeMap<Address, Target>,
+    targets: BTreeMap<Location, Target>,
+    /// Addresses that the name of a node has lost, while requests may be in flight to them.
+    former_endpoints: Vec<Arc<Endpoint>>,
+    /// The targets that were in doubt when the table was built.
+    in_doubt: Vec<Location>,
+    /// The number of targets that had ended by then.
+    ended: usize,
     /// The versions whose nodes must respond to health checks with the expected status, and not only with any
     /// status below 500. Determined again for each table.
     strict_versions: StrictVersions,
@@ -81,8 +88,8 @@ pub(in crate::routing) struct ServedNamespace {
     /// The table must be rebuilt.
     needs_rebuild: bool,
     has_logged_stretch: bool,
-    /// The table must be rebuilt at this time, even without a change: the weight of a lost node then no
-    /// longer counts (see [`Target::counts_as_silent_until`]), a new node gets a larger share, or an ejection or a hold ends.
+    /// The table must be rebuilt at this time, even without a change: a silent node is then lost, a new node
+    /// gets a larger share, or an ejection or a hold ends.
     rebuild_at: Option<Instant>,
     /// Since when no node is ready, if the policy has a hold timeout.
     gap_since: Option<Instant>,
@@ -114,6 +121,9 @@ impl ServedNamespace {
             health: Arc::new(health),
             split: None,
             targets: BTreeMap::new(),
+            former_endpoints: Vec::new(),
+            in_doubt: Vec::new(),
+            ended: 0,
             strict_versions: StrictVersions::new(),
             ineffective_checks: BTreeSet::new(),
             needs_rebuild: false,
@@ -155,7 +165,7 @@ impl ServedNamespace {
             TouchedNodes::All => {
                 self.set_policy(view.and_then(|view| view.policy.as_ref()), shared);
 
-                let before = self.targets.keys().cloned();
+                let before = self.targets.keys().map(|location| location.node.clone());
                 let now = view.into_iter().flat_map(|view| view.nodes.keys().cloned());
                 for address in &before.chain(now).collect::<BTreeSet<_>>() {
                     self.update_node(view, address, shared);
@@ -169,6 +179,7 @@ impl ServedNamespace {
         self.exists = view.is_some();
         let rollout = view.and_then(|view| view.namespace.rollout.as_ref());
         self.decisions.set_rollout(rollout);
+        self.decisions.rejected = view.map(NamespaceView::rejected_versions).unwrap_or_default().to_vec();
         let active = rollout.filter(|rollout| rollout.state.is_active());
         let release = active.and_then(|rollout| Release::new(shared.cluster_id?, rollout));
         let split =
@@ -255,77 +266,6 @@ impl ServedNamespace {
                 .awaited
                 .extend((0..split.shares().len()).filter(|position| !started.contains(position)));
         }
-    }
-
-    pub(super) fn update_node(
-        &mut self,
-        view: Option<&NamespaceView>,
-        address: &Address,
-        shared: &mut SharedState,
-    ) {
-        let before = self.table_input(address);
-        match view.and_then(|view| Some((view, view.nodes.get(address)?))) {
-            Some((view, known)) => self.put(view, known, address, shared),
-            None => {
-                if let Some(removed) = self.targets.remove(address) {
-                    self.versions.release(removed.version_slot);
-                    shared.schedule.remove(removed.check);
-                    shared.endpoints.release(&removed.endpoint);
-                }
-            }
-        }
-        match self.targets.get(address).is_some_and(Target::is_draining) {
-            true => self.draining.insert(address.clone()),
-            false => self.draining.remove(address),
-        };
-        let after = self.table_input(address);
-        let has_weight = |input: Option<TableInput>| input.is_some_and(|input| input.weight > 0);
-        // A table without endpoints has the reason why no node can serve. The reason also depends on nodes
-        // with a weight of 0.
-        let affects_table = has_weight(before) || has_weight(after) || self.is_unavailable();
-        self.needs_rebuild |= before != after && (affects_table || !self.ineffective_checks.is_empty());
-        if self.targets.get(address).is_some_and(Target::is_lost) {
-            self.lost.push(address.clone());
-        }
-    }
-
-    fn put(&mut self, view: &NamespaceView, known: &NodeRecord, address: &Address, shared: &mut SharedState) {
-        let SharedState { endpoints, schedule, .. } = shared;
-        let config = &self.health;
-        let path = config.path(view.health_path(&known.node));
-        if let Some(target) = self.targets.get_mut(address) {
-            let before = target.node.metadata.clone();
-            let is_changed = target.update(known, path, config);
-            if before.version() != target.node.metadata.version() {
-                self.versions.release(target.version_slot);
-                target.version_slot = self.versions.acquire(target.version_name(), &self.table.traffic);
-            }
-            if is_changed && target.next_check_after(config, &self.strict_versions).is_some() {
-                schedule.plan_earlier(target.check, Duration::ZERO);
-            }
-            return;
-        }
-        let endpoint = endpoints.acquire(view.namespace.id, &address.0, address.1, &self.transport);
-        let check = schedule.add(&self.name, address);
-        let version = known.node.metadata.version().unwrap_or_default();
-        let version_slot = self.versions.acquire(version, &self.table.traffic);
-        let target = Target::new(known, path, (endpoint, version_slot), check, config);
-        if self.is_unavailable() && config.is_on && self.policy.timeouts.hold.is_none() {
-            // The first nodes of a namespace serve before their first check, so that it is not urgent.
-            schedule.spread(check, config.interval / FIRST_CHECKS_PART);
-        } else if target.next_check_after(config, &self.strict_versions).is_some() {
-            schedule.plan_first(check);
-        }
-        self.targets.insert(address.clone(), target);
-    }
-
-    /// Returns the nodes that were lost since the last call. A node may appear more than once.
-    pub(super) fn take_lost(&mut self) -> Vec<Address> {
-        std::mem::take(&mut self.lost)
-    }
-
-    fn table_input(&self, address: &Address) -> Option<TableInput> {
-        self.targets.get(address).map(|target| target.table_input(&self.strict_versions))
     }
 
     fn is_unavailable(&self) -> bool {

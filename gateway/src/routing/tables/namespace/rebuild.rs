@@ -1,5 +1,6 @@
 //! Builds and publishes the table of a namespace.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tokio::time::Instant;
 
 use super::ServedNamespace;
 use crate::clock::unix_now;
-use crate::routing::tables::selection::{Candidate, NoNodeReason, Serving};
+use crate::routing::tables::selection::{Candidate, Health, NoNodeReason, Presence, Serving, divide_weights};
 use crate::routing::tables::table::Table;
 use crate::routing::tables::target::{NodeHealth, Target};
 use crate::routing::versions::release::Side;
@@ -39,19 +40,20 @@ impl ServedNamespace {
         if !std::mem::take(&mut self.needs_rebuild) && self.rebuild_at.is_none_or(|at| now < at) {
             return None;
         }
-        let counted = self.targets.values().filter_map(Target::counts_as_silent_until);
-        self.rebuild_at = counted.filter(|until| now < *until).min();
+        self.rebuild_at = None;
+        let have_doubts_changed = self.review_doubts();
         self.strict_versions = self.targets.values().filter_map(Target::strict_version).collect();
         let strict = &self.strict_versions;
         let config = &self.health;
         // Nodes that begin to serve together need no protection from each other.
         let slow_start = if self.is_unavailable() { Duration::ZERO } else { config.slow_start };
         let split = self.split.as_ref();
-        let candidates: Vec<_> = self
+        let mut candidates: Vec<_> = self
             .targets
             .values()
             .map(|target| target.candidate(strict, slow_start, split, &self.decisions))
             .collect();
+        divide_weights(&mut candidates);
 
         let hold_timeout = self.policy.timeouts.hold.map(Period::get);
         let is_gap = hold_timeout.is_some() && !candidates.iter().any(Candidate::is_ready);
@@ -71,8 +73,7 @@ impl ServedNamespace {
         table.policy = Arc::clone(&self.policy);
         self.prepare_history(&mut table, &candidates);
         table.hold_timeout = hold_timeout.filter(|_| !is_gap || hold_end.is_some());
-        let verdict = |candidate: &Candidate<'_>| (candidate.health, table.selects(candidate));
-        let verdicts: Vec<_> = candidates.iter().map(verdict).collect();
+        let verdicts = verdicts(&table, &candidates);
         self.decisions.awaited.retain(|position| {
             !candidates
                 .iter()
@@ -84,6 +85,7 @@ impl ServedNamespace {
             namespace: self.name.clone(),
             has_removed_endpoint: false,
             needs_draining_node: false,
+            have_doubts_changed,
             changed: 0,
             logged: Vec::new(),
             ignores_split: None,
@@ -94,7 +96,11 @@ impl ServedNamespace {
                 .cloned()
                 .collect(),
         };
-        for (target, (health, is_selected)) in self.targets.values_mut().zip(verdicts) {
+        for (target, verdict) in self.targets.values_mut().zip(verdicts) {
+            let Verdict { health, is_selected, has_online_sibling } = verdict;
+            let lost_at = target.record_replacement(!is_selected, has_online_sibling);
+            self.rebuild_at = self.rebuild_at.into_iter().chain(lost_at).min();
+
             // A node that serves because it is fit, and not because of panic mode, counts as healthy until it fails a
             // check.
             if is_selected && table.serving == Serving::Normal {
@@ -161,6 +167,29 @@ impl ServedNamespace {
     }
 }
 
+/// What a new table means for one target.
+struct Verdict {
+    health: Health,
+    is_selected: bool,
+    /// It has a share, and a healthy online node serves that share.
+    has_online_sibling: bool,
+}
+
+fn verdicts(table: &Table, candidates: &[Candidate<'_>]) -> Vec<Verdict> {
+    let mut served = BTreeSet::new();
+    let fit =
+        candidates.iter().filter(|node| node.presence == Presence::Online && node.health == Health::Healthy);
+    served.extend(fit.filter(|node| table.selects(node)).filter_map(|node| node.position));
+
+    let verdict = |node: &Candidate<'_>| Verdict {
+        health: node.health,
+        is_selected: table.selects(node),
+        has_online_sibling: node.weight > 0
+            && node.position.is_some_and(|position| served.contains(&position)),
+    };
+    candidates.iter().map(verdict).collect()
+}
+
 /// The effects of a new table.
 #[derive(Debug)]
 pub(in crate::routing) struct TableUpdate {
@@ -169,6 +198,7 @@ pub(in crate::routing) struct TableUpdate {
     pub(in crate::routing) has_removed_endpoint: bool,
     /// A draining node begins to serve.
     pub(in crate::routing) needs_draining_node: bool,
+    pub(in crate::routing) have_doubts_changed: bool,
     /// The number of nodes that have become healthy or unhealthy.
     changed: usize,
     /// The first [`LOGGED_MAX`] of them.
@@ -193,12 +223,13 @@ impl TableUpdate {
         for check in &self.ineffective_checks {
             tracing::warn!(%namespace, status = check.status, "{check}");
         }
-        for NodeHealth { node, is_healthy, is_ejected, reason, .. } in logged {
+        for NodeHealth { node, ip, is_healthy, is_ejected, reason, .. } in logged {
             let (node, reason) = (node.host.authority(node.port), reason.as_deref().unwrap_or_default());
+            let ip = ip.map(tracing::field::display);
             if *is_ejected {
-                tracing::warn!(%namespace, node, reason, "outlier detection has ejected a node");
+                tracing::warn!(%namespace, node, ip, reason, "outlier detection has ejected a node");
             } else {
-                tracing::info!(%namespace, node, is_healthy, reason, "the health of a node has changed");
+                tracing::info!(%namespace, node, ip, is_healthy, reason, "the health of a node has changed");
             }
         }
         if *changed > logged.len() {

@@ -12,6 +12,7 @@ use kenger_types::{NodeId, ServiceVersion};
 
 use super::ServedNamespace;
 use crate::clock::{unix_now, unix_seconds};
+use crate::routing::nodes::endpoint::Address;
 use crate::routing::tables::target::{NodeHealth, Target};
 use crate::routing::versions::choice::RoutingSplit;
 
@@ -25,22 +26,22 @@ impl ServedNamespace {
 
     /// Returns the draining nodes that are still in use.
     pub(in crate::routing) fn draining(&self) -> impl Iterator<Item = DrainingNode> {
-        let draining = self.draining.iter().filter_map(|address| self.targets.get(address));
-        let state = |target: &Target| DrainingNode {
-            id: target.node.id,
-            in_flight: target.endpoint.in_flight(),
-            needed: target.is_serving(),
+        let state = |address| {
+            let target = self.targets_of(address).next()?;
+            let needed = self.targets_of(address).any(Target::is_serving);
+            Some(DrainingNode { id: target.node.id, in_flight: self.in_flight(address, target), needed })
         };
-        draining.map(state).filter(|node| node.in_flight > 0 || node.needed)
+        self.draining.iter().filter_map(state).filter(|node| node.in_flight > 0 || node.needed)
     }
 
     /// Returns the nodes that are not fit to serve, and those with requests in flight.
     pub(in crate::routing) fn node_uses(&self) -> impl Iterator<Item = (NodeUse, Option<Reason>)> {
-        self.targets.values().filter_map(|target| target.node_use(&self.strict_versions))
+        self.nodes()
+            .filter_map(|(address, best)| best.node_use(&self.strict_versions, self.in_flight(address, best)))
     }
 
     pub(in crate::routing) fn lost_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.targets.values().filter(|target| target.seems_gone()).map(|target| target.node.id)
+        self.nodes().filter(|(_, best)| best.seems_gone()).map(|(_, best)| best.node.id)
     }
 
     /// Returns the requests since the start, by the version of the nodes.
@@ -79,7 +80,7 @@ impl ServedNamespace {
 
     fn version_health(&self, version: &ServiceVersion) -> VersionHealth {
         let mut health = VersionHealth::default();
-        for target in self.targets.values().filter(|target| target.version_name() == version.as_str()) {
+        for (_, target) in self.nodes().filter(|(_, target)| target.version_name() == version.as_str()) {
             match target.problem(&self.strict_versions, &self.health) {
                 None => health.healthy += 1,
                 Some(problem) if health.problem.is_none() => {
@@ -93,9 +94,33 @@ impl ServedNamespace {
 
     /// Returns the health of all nodes except lost ones.
     pub(in crate::routing) fn node_healths(&self) -> Vec<NodeHealth> {
-        let shown = self.targets.values().filter(|target| !target.is_lost());
-        shown
-            .map(|target| target.node_health(&self.strict_versions, self.split.as_ref(), &self.health))
-            .collect()
+        let health_of =
+            |target: &Target| target.node_health(&self.strict_versions, self.split.as_ref(), &self.health);
+        let describe = |(address, best): (&Address, &Target)| {
+            let mut health = health_of(best);
+            if best.endpoint.is_named && self.targets_of(address).count() > 1 {
+                health.addresses = self.targets_of(address).map(health_of).collect();
+            }
+            health
+        };
+        self.nodes().filter(|(_, best)| !best.is_lost()).map(describe).collect()
+    }
+
+    /// Describes an address that fails while its node serves at another one. Many servers listen only for IPv4, so the other family
+    /// does not count.
+    pub(in crate::routing) fn failing_address(&self) -> Option<Reason> {
+        let failure = |target: &Target| target.known_failure(&self.strict_versions);
+        let mut serving = self
+            .nodes()
+            .filter(|(_, best)| best.endpoint.is_named && best.is_serving() && failure(best).is_none());
+        serving.find_map(|(address, best)| {
+            let mut family =
+                self.targets_of(address).filter(|other| other.endpoint.is_ipv6() == best.endpoint.is_ipv6());
+            family.find_map(|target| {
+                let cause = failure(target)?;
+                let node = format!("{} ({})", target.endpoint.authority, target.endpoint.address?.ip());
+                Some(reason::at_node(node, cause))
+            })
+        })
     }
 }

@@ -18,9 +18,9 @@ impl ServedNamespace {
         }
 
         self.transport = Arc::new(transport);
-        for ((host, port), target) in &mut self.targets {
+        for (location, target) in &mut self.targets {
             // In this order, the address keeps its counters.
-            let endpoint = shared.endpoints.acquire(target.endpoint.namespace, host, *port, &self.transport);
+            let endpoint = shared.endpoints.acquire(target.endpoint.namespace, location, &self.transport);
             shared.endpoints.release(&target.endpoint);
             target.set_endpoint(endpoint, &self.health);
         }

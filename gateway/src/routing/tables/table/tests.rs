@@ -19,14 +19,17 @@ fn table_with_draining(nodes: &[(u16, u16, Presence, Health)], draining: &[u16])
         .iter()
         .map(|(port, weight, ..)| {
             let node = node("demo", *port, *weight);
-            endpoints.acquire(kenger_types::NamespaceId(1), &node.host, node.port, &Arc::default())
+            endpoints.acquire(kenger_types::NamespaceId(1), &(node.host, node.port).into(), &Arc::default())
         })
         .collect();
     let candidates =
         nodes.iter().zip(&endpoints).map(|((_, weight, presence, health), endpoint)| Candidate {
             endpoint,
             weight: *weight,
+            addresses: 1,
+            is_replica: false,
             presence: *presence,
+            lifetime: (0, 0),
             health: *health,
             is_draining: draining.contains(&endpoint.port.get()),
             is_ejected: false,
