@@ -20,6 +20,7 @@ mod monitoring;
 mod private_files;
 mod recovery;
 mod restored_access;
+mod reused_addresses;
 mod run;
 mod scenarios;
 mod settings;

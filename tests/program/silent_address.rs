@@ -30,7 +30,7 @@ impl SilentPort {
 }
 
 /// Wraps a command in a private mount namespace, in which `hosts` is its `/etc/hosts`.
-fn with_hosts(hosts: &Path, inner: &Command) -> Command {
+pub(crate) fn with_hosts(hosts: &Path, inner: &Command) -> Command {
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--mount", "sh", "-ec", r#"mount --bind "$0" /etc/hosts; exec "$@""#]);
     command.arg(hosts).arg(inner.get_program()).args(inner.get_args());

@@ -15,6 +15,7 @@ mod ledger;
 mod lost_members;
 mod secrets;
 mod sidecar;
+mod swap;
 mod traffic;
 
 use compose::{MEMBERS, Project};
