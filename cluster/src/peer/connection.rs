@@ -180,7 +180,7 @@ const fn silence_limit(purpose: Purpose, gets_receipts: bool) -> Duration {
     })
 }
 
-/// A request that was sent. If it is dropped, the request may stay unsent, and the answer is ignored.
+/// A request that was sent. If it is dropped, the request may stay unsent, and the response is ignored.
 pub(crate) struct PendingAnswer {
     id: u64,
     receiver: oneshot::Receiver<Response>,

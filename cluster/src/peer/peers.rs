@@ -90,7 +90,7 @@ impl Peers {
         self.call_until(to, purpose, request, sleep(limit).map(|()| limit)).await
     }
 
-    /// Sends a request and waits for the answer, until `give_up` returns how long that has taken.
+    /// Sends a request and waits for the response, until `give_up` returns how long that has taken.
     pub(crate) async fn call_until(
         &self,
         to: &PeerAddress,

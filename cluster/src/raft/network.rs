@@ -36,7 +36,7 @@ const APPENDS_IN_FLIGHT_MAX: usize = 32;
 /// How long a new commit index waits for entries to travel with. The response to the client does not wait.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
-/// A member may take this long to answer an append that it has received, because it syncs the entries first.
+/// A member may take this long to respond to an append that it has received, because it syncs the entries first.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout of a vote request or a leadership transfer, with its retries. It covers a new connection and several slow fsyncs.

@@ -61,7 +61,7 @@ impl Client {
     /// Tries one endpoint after another, starting with the preferred one, and returns the first response.
     ///
     /// An attempt that seems to hang continues beside the next one, so a wrong suspicion loses nothing. No attempt starts
-    /// after `deadline`, and each must end by itself.
+    /// after `deadline`, and each needs a timeout.
     pub(super) async fn send_repeatedly<T, F: Future<Output = Result<T, AttemptError>>>(
         &self,
         repeat: Repeat,
@@ -107,7 +107,7 @@ impl Client {
         }
     }
 
-    /// Moves on only if nothing was done. Each attempt goes to an endpoint that has just answered a probe, because an
+    /// Moves on only if nothing was done. Each attempt goes to an endpoint that has just responded to a probe, because an
     /// endpoint that hangs would leave the outcome unknown.
     pub(super) async fn send_once<T, F: Future<Output = Result<T, AttemptError>>>(
         &self,

@@ -22,7 +22,7 @@ use crate::{Endpoint, Error};
 
 /// If an endpoint has not answered a call for this time, the client probes it.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
-/// If it has not answered the probe for this time either, the client also probes the next endpoint.
+/// If it has not responded to the probe for this time either, the client also probes the next endpoint.
 const NEXT_PROBE_AFTER: Duration = Duration::from_millis(250);
 /// The pause between the probes of an endpoint that responds to them, but not yet to the call.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
-    /// Probes the endpoints and prefers the first to answer.
+    /// Probes the endpoints and prefers the first to respond.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if no endpoint answers within two seconds, or [`Error::Untrusted`].

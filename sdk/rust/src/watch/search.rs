@@ -1,4 +1,4 @@
-//! Searches for a better stream while a watch still reads the present one.
+//! Searches for a better stream while a watch still reads the current one.
 //!
 //! The watch switches only when the other stream has delivered its first event. So it never gives up a slow or distant
 //! member for nothing.
@@ -15,14 +15,14 @@ use super::stream::{self, FeedEvent, OpenError, Request, Stream};
 use crate::backoff::Backoff;
 use crate::{Client, Endpoint};
 
-/// The first pause between two rounds while the present stream is silent.
+/// The first pause between two rounds while the current stream is silent.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The longest pause between two rounds. Longer than an election takes.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Followers hold a request during an election, which must not delay the next question for the leader.
 const LEADER_LATE_AFTER: Duration = Duration::from_millis(200);
 
-/// What is wrong with the present stream.
+/// What is wrong with the current stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Defect {
     /// Its member hangs, cannot be reached, or has no leader.
@@ -40,14 +40,14 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub(super) fn new(defect: Defect, present: &Endpoint, attempts: &Attempts, mut request: Request) -> Self {
+    pub(super) fn new(defect: Defect, current: &Endpoint, attempts: &Attempts, mut request: Request) -> Self {
         // Only a member that has caught up with a leader is better.
         request.options.stale = false;
 
         let backoff = |min| Backoff::new(min, PAUSE_MAX, request.options.seed);
         let dialer = match defect {
             Defect::Silent => {
-                let mut dialer = Dialer::new(attempts.instead_of(present), backoff(PAUSE_MIN));
+                let mut dialer = Dialer::new(attempts.instead_of(current), backoff(PAUSE_MIN));
                 if attempts.wants_leader() {
                     dialer.late_after = LEADER_LATE_AFTER;
                 }
