@@ -11,7 +11,7 @@ use kenger_state::Schema;
 use kenger_types::cluster::{ClusterDetails, ClusterStatus, DiskStatus, MemberRole, MemberStatus};
 use kenger_types::{Extended, MemberId, Revision};
 use openraft::ServerState;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::clock::{ClusterClock, skew_warning};
 use super::diagnosis::{Diagnosis, Survey};
@@ -135,11 +135,23 @@ impl StatusReporter {
             return survey.diagnose(is_expected);
         }
 
-        let timing = &self.leader.timing;
-        let limit = if is_expected { timing.commit_timeout } else { timing.stall_limit() / 2 };
-        let commits = matches!(timeout(limit, self.commit_tests.next(())).await, Ok(Ok(true)));
+        let test = timeout(self.leader.timing.commit_timeout, self.commit_tests.next(()));
+        let commits = tokio::select! {
+            biased;
+            result = test => matches!(result, Ok(Ok(true))),
+            () = self.until_hopeless(), if !is_expected => false,
+        };
         let survey = if commits == is_expected { survey } else { self.survey().await };
         survey.diagnose(commits)
+    }
+
+    /// Returns once a write need not be awaited any longer. Late reports do not show that: their members may only be busy.
+    async fn until_hopeless(&self) {
+        let observer = &self.leader.observer;
+        sleep(self.report_timeout()).await;
+        while observer.leadership().leader.is_some() && observer.standing() != Standing::Stalled {
+            sleep(self.leader.timing.heartbeat_interval).await;
+        }
     }
 
     fn expects_commit(&self, survey: &Survey) -> bool {

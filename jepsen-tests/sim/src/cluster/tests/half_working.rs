@@ -7,7 +7,7 @@ use jepsen_tests::harness::eventually;
 use kenger_cluster::MemberChange;
 use kenger_cluster::config::{Compaction, LeaseTimes};
 use kenger_types::api::{NodeAddress, path};
-use kenger_types::problem::ProblemList;
+use kenger_types::problem::{ProblemList, Subject};
 use kenger_types::{MemberId, Metadata, NodeStatus};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -280,6 +280,21 @@ fn a_write_that_was_forwarded_to_a_frozen_leader_ends_within_two_seconds() {
         assert!(!write(followers[0], 10).await);
         assert!(write(followers[0], 10).await);
         assert!(started.elapsed() < 2 * SECOND, "{:?}", started.elapsed());
+    });
+}
+
+#[test]
+fn a_late_report_of_the_leader_is_no_outage() {
+    simulate(&settings(3), async |cluster, leader, followers| {
+        let asked = followers[0];
+        for other in [leader, followers[1]] {
+            cluster.change(move |sim| sim.set_link_latency(host(asked), host(other), SECOND * 27 / 100));
+        }
+        sleep(3 * SECOND).await;
+
+        assert!(write(asked, 10).await);
+        let problems = problem_list(asked).await.problems;
+        assert!(problems.iter().all(|problem| problem.subject != Subject::Cluster), "{problems:?}");
     });
 }
 
