@@ -22,6 +22,12 @@ pub(super) async fn connect(
 ) -> Result<Stream, ProxyError> {
     let endpoint = &usage.endpoint;
     let tcp = endpoint.connect(dialer, timeout).await.map_err(|error| connect_error(usage, &error))?;
+    // The kernel repeats a SYN for seconds, until the next owner of the address accepts it.
+    if endpoint.has_ended() {
+        usage.fail();
+        return Err(ProxyError::ConnectFailed);
+    }
+
     let mut stream = Stream::new(tcp);
     let Some(version) = version.filter(|_| endpoint.transport.protocol.is_tls()) else { return Ok(stream) };
 

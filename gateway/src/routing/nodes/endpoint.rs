@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::{Add, Sub};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::time::Duration;
 
 use kenger_types::{Host, NamespaceId, Port};
@@ -198,6 +198,8 @@ pub(crate) struct Endpoint {
     failures: AtomicU32,
     /// The worst [`Interruption`] that the router has not seen yet, or 0. Unlike `failures`, no response resets it.
     interruption: AtomicU8,
+    /// The current table excludes it, because another program may have its address.
+    has_ended: AtomicBool,
     signals: Arc<EndpointSignals>,
 }
 
@@ -336,6 +338,16 @@ impl Endpoint {
         [Interruption::Vanished, Interruption::Ended].into_iter().find(|known| *known as u8 == taken)
     }
 
+    /// Returns whether whoever accepts a connection now may be another program, whatever table the request has read.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.interruption.load(Ordering::Relaxed) == Interruption::Ended as u8
+            || self.has_ended.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::routing) fn set_ended(&self, has_ended: bool) {
+        self.has_ended.store(has_ended, Ordering::Relaxed);
+    }
+
     /// Must be called when a new process has registered. Until it has responded, failed connections are no interruption.
     pub(in crate::routing) fn expect_start(&self) {
         self.failures.fetch_or(STARTING, Ordering::Relaxed);
@@ -436,6 +448,7 @@ impl Endpoints {
             tables: AtomicU32::new(0),
             failures: AtomicU32::new(STARTING),
             interruption: AtomicU8::new(0),
+            has_ended: AtomicBool::new(false),
             signals: Arc::clone(&self.signals),
         });
         self.next_id += 1;

@@ -11,6 +11,9 @@ use tokio::time::Instant;
 use super::selection::Presence;
 use crate::routing::nodes::endpoint::Interruption;
 
+/// The last heartbeat of a process may reach the leader this long after its end.
+const HEARTBEAT_TRANSIT: Duration = Duration::from_secs(1);
+
 /// What the registry has said about a node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Confirmation {
@@ -57,7 +60,8 @@ impl Doubt {
         };
 
         // A process that is stopping, or its sidecar, may send heartbeats after the port has closed.
-        let counts_from = if self.has_ended() { self.last_failure } else { self.since };
+        let counts_from =
+            if self.has_ended() { self.last_failure.max(self.since + HEARTBEAT_TRANSIT) } else { self.since };
         heard.is_static
             || is_after(heard.registered_ms_ago, self.since)
             || (is_reachable && is_after(heard.heard_ms_ago, counts_from))

@@ -79,12 +79,19 @@ async fn a_node_that_registers_before_it_listens_waits_for_no_heartbeat() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_response_does_not_hide_a_refusal_that_the_router_has_not_seen_yet() {
+async fn neither_a_response_nor_a_heartbeat_in_transit_hides_a_refusal() {
     let sim = Sim::running(&[1, 2]).await;
-    sim.endpoint(1).record_connect_error(ErrorKind::ConnectionRefused);
-    sim.endpoint(1).record_success(true);
+    let endpoint = sim.endpoint(1);
+    endpoint.record_connect_error(ErrorKind::ConnectionRefused);
+    endpoint.record_success(true);
+    assert!(endpoint.has_ended(), "before the router has seen it");
+
     sim.router.update_reachability();
-    assert_eq!(sim.ports(), [2]);
+    for (serving, has_ended) in [(vec![2], true), (vec![1, 2], false)] {
+        tokio::time::advance(SECOND * 3 / 4).await;
+        sim.hear(|heard| heard.heard_ms_ago = Some(0));
+        assert_eq!((sim.ports(), endpoint.has_ended()), (serving, has_ended));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -54,6 +54,9 @@ impl ServedNamespace {
             .map(|target| target.candidate(strict, slow_start, split, &self.decisions))
             .collect();
         divide_weights(&mut candidates);
+        for node in &candidates {
+            node.endpoint.set_ended(matches!(node.presence, Presence::Ended | Presence::Lost));
+        }
 
         let hold_timeout = self.policy.timeouts.hold.map(Period::get);
         let is_gap = hold_timeout.is_some() && !candidates.iter().any(Candidate::is_ready);
