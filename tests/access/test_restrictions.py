@@ -21,6 +21,7 @@ REQUESTS = 2_000
 NODE_PORT = 15090
 HTTP_PORT = PROXY_PORT + 2
 STAFF = {"Authorization": "Basic " + b64encode(b"ann:sesame").decode(), "X-Forwarded-For": "192.0.2.1"}
+GUEST = {"Authorization": "Basic " + b64encode(b"gus:welcome").decode()}
 
 
 @dataclass
@@ -54,14 +55,22 @@ def site(request, tmp_path_factory):
         eventually(lambda: get((host, NODE_PORT), "/", {}), b"open")
 
         (directory / "users").write_text("ann:sesame")
+        (directory / "guests").write_text("gus:welcome")
         for route, *flags in [
             ["shop.test"],
             ["shop.test/v1", "--strip-prefix"],
             ["shop.test/admin", f"--password-file={directory / 'users'}"],
             ["shop.test=/metrics", "--allow-from=192.0.2.1"],
             ["shop.test/api/keys", "--allow-from=192.0.2.1"],
+            ["staging.test", f"--password-file={directory / 'guests'}"],
+            *(["staging.test" + path, f"--password-file={directory / 'users'}"] for path in ["/admin", *RESTRICTED]),
+            ["office.test", "--allow-from=192.0.2.2"],
+            ["office.test/admin", "--allow-from=192.0.2.1"],
+            ["limited.test"],
+            ["limited.test/login", "--rate=1/h"],
         ]:
             cluster.ctl("route", "set", route, "web", *flags)
+        cluster.ctl("route", "set", "shop.test/app", "app", "--maintenance")
         cluster.ctl("node", "register", "web", f"{host}:{NODE_PORT}", "--static")
 
         def gateway(*flags):
@@ -73,11 +82,11 @@ def site(request, tmp_path_factory):
         yield Site((host, NODE_PORT), gateway(), gateway("--trusted-proxies=127.0.0.0/8", "--forwarded=keep"))
 
 
-def get(address, target, headers):
+def get(address, target, headers, host="shop.test", method="GET"):
     """Returns the body, or the code of the gateway's own error. `http.client` would reject many of the targets."""
     lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
     with socket.create_connection(address, TIMEOUT_SECONDS) as connection:
-        connection.sendall(f"GET {target} HTTP/1.1\r\nHost: shop.test\r\n{lines}\r\n".encode("latin-1"))
+        connection.sendall(f"{method} {target} HTTP/1.1\r\nHost: {host}\r\n{lines}\r\n".encode("latin-1"))
         with http.client.HTTPResponse(connection) as response:
             response.begin()
             return response.getheader("X-Kenger-Gateway-Error") or response.read()
@@ -108,3 +117,35 @@ def test_staff_get_what_the_server_makes_of_a_spelling(site):
         assert get(site.behind_cdn, path, STAFF) == b"restricted"
         for target in [path.upper(), f"{path};jsessionid=AB12", f"/{path}", f"{path}/"]:
             assert get(site.behind_cdn, target, STAFF) == get(site.node, target, {}), target
+
+
+def test_the_maintenance_of_another_namespace_closes_only_its_own_path(site):
+    assert get(site.gateway, "/app/", {}) == "maintenance"
+    for target in ["/app.js", "/app.json", "/App/", "/v1/app"]:
+        assert get(site.gateway, target, {}) == b"open", target
+
+
+def test_the_assets_of_a_page_do_not_use_up_its_rate(site):
+    for target in ["/login.css", "/login.js?v=2", "/login", "/login.css"]:
+        assert get(site.gateway, target, {}, "limited.test") == b"open", target
+    for method, target in [("GET", "/login"), ("GET", "/login.json"), ("POST", "/login.css")]:
+        assert get(site.gateway, target, {}, "limited.test", method) == "rate_limited", target
+
+
+@pytest.mark.parametrize(
+    ("host", "rejection"), [("staging.test", "password_required"), ("office.test", "address_not_allowed")]
+)
+def test_whoever_may_open_a_path_may_open_its_spellings(site, host, rejection):
+    guest = GUEST | {"X-Forwarded-For": "192.0.2.2"}
+    for target in ["/admin.css", "/admin.json", "/Admin"]:
+        assert get(site.behind_cdn, target, STAFF, host) == b"open", target
+        assert get(site.behind_cdn, target, guest, host) == rejection, target
+
+    assert get(site.behind_cdn, "/shop", guest, host) == b"open"
+    for target in ["/shop", "/Admin/../shop", "//shop/admin"]:
+        assert get(site.behind_cdn, target, STAFF, host) == rejection, target
+
+
+def test_the_password_of_the_host_opens_no_restricted_handler(site):
+    requests = [(target, headers | GUEST) for target, headers in generate(disguised, REQUESTS // 4)]
+    assert not [request for request in requests if get(site.gateway, *request, "staging.test") == b"restricted"]

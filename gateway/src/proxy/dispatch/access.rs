@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use kenger_tls::password;
 use kenger_types::address::Network;
-use kenger_types::route::{PasswordHash, Route};
+use kenger_types::route::{PasswordHash, Resolution, Route};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
@@ -31,21 +31,25 @@ const REPEAT_WINDOW: Duration = Duration::from_hours(1);
 /// Longest wait for the turn to compute a hash. The limits of connections and streams bound the queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub(super) type Resolved<'t, 'r> = Resolution<'t, 'r, (usize, Arc<NamedRoute>)>;
+
+pub(super) fn specs<'t>(resolved: &Resolved<'t, '_>) -> impl Iterator<Item = &'t Route> {
+    resolved.values().map(|(_, route)| &route.spec)
+}
+
 #[inline]
-pub(super) fn require_open<'a>(
-    mut routes: impl Iterator<Item = &'a Route> + Clone,
-    request: &Request,
-) -> Result<(), ProxyError> {
+pub(super) fn require_open(resolved: &Resolved<'_, '_>, request: &Request) -> Result<(), ProxyError> {
     let lists_client =
         |networks: &[Network]| networks.iter().any(|network| network.contains(request.origin.address));
-    if !routes.clone().filter_map(|route| route.allow_from.as_deref()).all(lists_client) {
+    let admitting = resolved.admitting(|(_, route)| route.spec.allow_from.is_some());
+    if !admitting.filter_map(|(_, route)| route.spec.allow_from.as_deref()).all(lists_client) {
         return Err(ProxyError::Forbidden);
     }
 
     let is_closed = |route: &Route| {
         route.maintenance && !route.maintenance_allow_from.as_deref().is_some_and(lists_client)
     };
-    if routes.any(is_closed) { Err(ProxyError::Maintenance) } else { Ok(()) }
+    if specs(resolved).any(is_closed) { Err(ProxyError::Maintenance) } else { Ok(()) }
 }
 
 /// Returns whether the route serves only some of the clients that may share a cache. Allowed networks may be those of the cache.
@@ -53,12 +57,14 @@ pub(super) fn is_exclusive(route: &Route) -> bool {
     route.passwords.is_some() || route.maintenance
 }
 
+/// Returns the routes of which the request needs a password.
+pub(super) fn logins<'t>(resolved: &Resolved<'t, '_>) -> impl Iterator<Item = &'t Arc<NamedRoute>> {
+    resolved.admitting(|(_, route)| route.spec.passwords.is_some()).map(|(_, route)| route)
+}
+
 /// The routes may have changed since the password was checked.
-pub(super) fn require_login<'a>(
-    routes: impl Iterator<Item = &'a Route>,
-    request: &Request,
-) -> Result<(), ProxyError> {
-    for users in routes.filter_map(|route| route.passwords.as_ref()) {
+pub(super) fn require_login(resolved: &Resolved<'_, '_>, request: &Request) -> Result<(), ProxyError> {
+    for users in logins(resolved).filter_map(|route| route.spec.passwords.as_ref()) {
         if !users.values().any(|hash| request.passwords.contains(hash)) {
             return Err(ProxyError::PasswordRequired);
         }

@@ -95,7 +95,7 @@ impl Destination {
             },
             route: Some(Arc::clone(route)),
             strips_exact_path,
-            is_guard: spec.is_restricted() || spec.rate.is_some(),
+            is_guard: spec.is_guard(),
             edits_requests: spec.strip_prefix || !spec.request_headers.is_empty(),
             edits_responses: !spec.response_headers.is_empty(),
             limit: Limit::of_route(route),

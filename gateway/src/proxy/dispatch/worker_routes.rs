@@ -13,10 +13,10 @@ use std::sync::Arc;
 use arc_swap::{ArcSwapOption, Cache};
 use http::StatusCode;
 use kenger_types::certificate::AcmeChallenge;
-use kenger_types::route::{Action, Match, MatchError, Resolution, Route};
+use kenger_types::route::{Action, Match, MatchError};
 use tokio::time::Instant;
 
-use super::access::{self, PasswordChecker};
+use super::access::{self, PasswordChecker, Resolved, specs};
 use super::destination::{Destination, Dispatched};
 use super::rate_limit::{Limit, RateLimiter};
 use crate::certificates::CertificateStore;
@@ -30,7 +30,6 @@ const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
 type Found<'t, 'r> = Match<'t, 'r, (usize, Arc<NamedRoute>)>;
-type Resolved<'t, 'r> = Resolution<'t, 'r, (usize, Arc<NamedRoute>)>;
 type RoutesCache = Cache<Arc<ArcSwapOption<Routes>>, Option<Arc<Routes>>>;
 
 /// What the routed listeners of all workers share.
@@ -128,9 +127,11 @@ impl WorkerRoutes {
         now: Instant,
         dispatched: &mut Dispatched,
     ) -> Result<(), LocalResponse> {
-        access::require_open(specs(resolved), request)?;
+        access::require_open(resolved, request)?;
 
-        let guard_limits = resolved.guards.iter().filter_map(|(_, (_, route))| Limit::of_route(route));
+        let (method, _) = request.head.method_and_target();
+        let counting = resolved.guards.iter().filter(|(key, _)| resolved.counts_against(key, method));
+        let guard_limits = counting.filter_map(|(_, (_, route))| Limit::of_route(route));
         for limit in guard_limits.chain(dispatched.destination.limit) {
             self.shared
                 .limiter
@@ -138,8 +139,7 @@ impl WorkerRoutes {
                 .map_err(LocalResponse::rate_limited)?;
         }
 
-        let logins = resolved.values().map(|(_, route)| route).filter(|route| route.spec.passwords.is_some());
-        dispatched.logins.extend(logins.cloned());
+        dispatched.logins.extend(access::logins(resolved).cloned());
         dispatched.is_privileged = specs(resolved).any(access::is_exclusive);
         Ok(())
     }
@@ -156,8 +156,8 @@ impl WorkerRoutes {
         let (resolved, destination) = loaded.find(request.host(), received.method_and_target().1)?;
         let found = &resolved.found;
         self.require_https(&resolved, request, port)?;
-        access::require_open(specs(&resolved), request)?;
-        access::require_login(specs(&resolved), request)?;
+        access::require_open(&resolved, request)?;
+        access::require_login(&resolved, request)?;
         require_namespace(found)?;
 
         let keeps_path_headers =
@@ -286,10 +286,6 @@ impl Loaded {
                 && other.spec.namespace == spec.namespace
         })
     }
-}
-
-fn specs<'t>(resolved: &Resolved<'t, '_>) -> impl Iterator<Item = &'t Route> + Clone {
-    resolved.values().map(|(_, route)| &route.spec)
 }
 
 fn challenge_token(target: &[u8]) -> Option<&[u8]> {

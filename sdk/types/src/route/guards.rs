@@ -27,6 +27,11 @@ use super::table::{AMBIGUOUS, MatchError, POSITIONS_MAX};
 const PAGE_EXTENSIONS: [&str; 2] = [".html", ".php"];
 /// The page that stands for its directory.
 const INDEX: &str = "index";
+/// Styles, scripts, images and fonts.
+const ASSET_EXTENSIONS: [&str; 18] = [
+    "css", "js", "mjs", "map", "wasm", "png", "jpg", "jpeg", "gif", "svg", "webp", "avif", "ico", "woff",
+    "woff2", "ttf", "otf", "eot",
+];
 
 /// The guards at and below one path, as indexes into the table.
 #[derive(Debug, Clone, Default)]
@@ -76,14 +81,10 @@ impl GuardTree {
             return Ok(());
         }
 
-        let bytes = Vec::from_iter(Reading::Decoded.decode(path));
-        let valid = bytes.utf8_chunks().flat_map(|chunk| chunk.valid().chars());
-        let decoded: String = valid.filter(|c| !c.is_control()).collect();
-        let decoded = decoded.trim_end_matches(is_blank).as_bytes();
-
         // A second parser decodes again, and may end the path at a decoded `?` or `#`.
-        self.follow(decoded, matched_depth, &mut visit)?;
-        self.follow(scan(decoded).0, matched_depth, &mut visit)
+        let decoded = decode_leniently(path);
+        self.follow(&decoded, matched_depth, &mut visit)?;
+        self.follow(scan(&decoded).0, matched_depth, &mut visit)
     }
 
     /// Follows every piece from every position in the tree that is deep enough for it.
@@ -146,6 +147,55 @@ impl GuardTree {
         }
         Ok(())
     }
+}
+
+/// Returns whether a target begins with the path of its route or guard, segment by segment, and no `..` can lead elsewhere.
+/// `/Admin/a` and `/admin.css` spell `/admin`. `//x/admin` does not, because most servers read it as a page below `/x`.
+pub(super) fn spells(target: &[u8], key: &RouteKey) -> bool {
+    let path = scan(target).0;
+    let decoded = decode_leniently(path);
+    let readings = [path, &decoded[..], scan(&decoded).0];
+    if readings.into_iter().flat_map(pieces).any(|piece| piece.kind == PieceKind::Parent) {
+        return false;
+    }
+
+    // An empty segment counts: in `//admin/a`, some servers take `admin` for a host.
+    let mut sent = pieces(path.strip_suffix(b"/").unwrap_or(path)).map(|piece| fold(piece.name)).peekable();
+    key.path.names().map(|name| fold(name.as_bytes())).all(|name| match sent.next() {
+        Some(segment) if sent.peek().is_some() => segment == name,
+        Some(last) => {
+            is_name_of(&last, &name) || last.rsplit_once('.').is_some_and(|(stem, _)| is_name_of(stem, &name))
+        }
+        None => page_name(&name) == Some(INDEX),
+    })
+}
+
+/// Returns whether a target has its guard only because it is an asset of the same name, as `/login.css` is for `/login`.
+pub(super) fn is_asset_named_after(target: &[u8], key: &RouteKey) -> bool {
+    let Some(name) = key.path.names().last().map(|name| fold(name.as_bytes())) else { return false };
+    let path = String::from_utf8_lossy(scan(target).0);
+    let Some((directory, file)) = path.rsplit_once('/') else { return false };
+
+    // `/Login/login.css` is below the guard.
+    let is_outside = directory.is_ascii()
+        && scan(directory.as_bytes()).1
+        && directory.split('/').all(|segment| fold(segment.as_bytes()) != name);
+    is_outside
+        && fold(file.as_bytes())
+            .rsplit_once('.')
+            .is_some_and(|(stem, extension)| is_name_of(stem, &name) && ASSET_EXTENSIONS.contains(&extension))
+}
+
+/// Decodes a path, and drops what some servers ignore: invalid UTF-8, control characters and final blanks.
+fn decode_leniently(path: &[u8]) -> Vec<u8> {
+    let bytes = Vec::from_iter(Reading::Decoded.decode(path));
+    let valid = bytes.utf8_chunks().flat_map(|chunk| chunk.valid().chars());
+    let decoded: String = valid.filter(|c| !c.is_control()).collect();
+    decoded.trim_end_matches(is_blank).into()
+}
+
+fn is_name_of(name: &str, file: &str) -> bool {
+    name == file || page_name(file) == Some(name)
 }
 
 fn page_name(file: &str) -> Option<&str> {

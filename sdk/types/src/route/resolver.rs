@@ -1,22 +1,31 @@
 //! The one decision about a request's path: which route serves it, and whose restrictions and rate limits it must pass.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::iter;
 
-use super::guards::GuardTree;
+use super::guards::{GuardTree, is_asset_named_after, spells};
 use super::host::HostPattern;
 use super::key::RouteKey;
 use super::spec::Route;
 use super::table::{Match, MatchError, RouteTable};
+use crate::NamespaceName;
 
 /// A [`RouteTable`] that also finds the *guards* of a request: the routes with a restriction or a rate limit whose path a
-/// node may read the request as. Since release 0.6.
+/// node may read the request as. Only routes to the same namespace count, because no other program gets the request. Since
+/// release 0.6.
 #[derive(Debug, Clone)]
 pub struct RouteResolver<T> {
     table: RouteTable<T>,
     spec: fn(&T) -> &Route,
-    /// Only the hosts that have guards, each with their number.
-    guards: HashMap<HostPattern, (GuardTree, usize)>,
+    /// Only the sites that have guards.
+    sites: HashMap<HostPattern, BTreeMap<NamespaceName, Site>>,
+}
+
+/// The routes of one host to one namespace.
+#[derive(Debug, Clone, Default)]
+struct Site {
+    guards: GuardTree,
+    guard_count: usize,
 }
 
 /// The routes that apply to a request.
@@ -27,22 +36,23 @@ pub struct Resolution<'t, 'r, T> {
     pub found: Match<'t, 'r, T>,
     /// The other routes whose restrictions and rate limits apply.
     pub guards: Vec<&'t (RouteKey, T)>,
-    /// Some other route of the host has a restriction or a rate limit.
+    /// Some other route with the same host and namespace has a restriction or a rate limit.
     pub has_guarded_neighbor: bool,
 }
 
 impl<T> RouteResolver<T> {
     /// `spec` returns the route in a value of the table.
     pub fn new(table: RouteTable<T>, spec: fn(&T) -> &Route) -> Self {
-        let mut guards = HashMap::<_, (GuardTree, usize)>::new();
+        let mut sites = HashMap::<_, BTreeMap<_, Site>>::new();
         for (index, (key, value)) in table.iter().enumerate() {
-            if spec(value).is_guard() {
-                let (tree, count) = guards.entry(key.host.clone()).or_default();
-                tree.insert(key, index);
-                *count += 1;
+            let route = spec(value);
+            if let Some(namespace) = route.namespace.clone().filter(|_| route.is_guard()) {
+                let site = sites.entry(key.host.clone()).or_default().entry(namespace).or_default();
+                site.guards.insert(key, index);
+                site.guard_count += 1;
             }
         }
-        Self { table, spec, guards }
+        Self { table, spec, sites }
     }
 
     /// Returns all routes.
@@ -63,13 +73,18 @@ impl<T> RouteResolver<T> {
         let found =
             self.table.find_with(host, target, |matched, other| spec(matched).forwards_like(spec(other)))?;
 
-        let neighbors = self.guards.get(&found.key.host);
-        let neighbors = neighbors.filter(|(_, count)| *count > usize::from(spec(found.value).is_guard()));
-        let guards = match neighbors {
-            Some((tree, _)) => self.find_guards(tree, &found, target)?,
+        let site = self.guarded_neighbors(found.key, spec(found.value));
+        let guards = match site {
+            Some(site) => self.find_guards(&site.guards, &found, target)?,
             None => Vec::new(),
         };
-        Ok(Resolution { found, guards, has_guarded_neighbor: neighbors.is_some() })
+        Ok(Resolution { found, guards, has_guarded_neighbor: site.is_some() })
+    }
+
+    /// Returns the site of a route, if another of its routes is a guard.
+    fn guarded_neighbors(&self, key: &RouteKey, route: &Route) -> Option<&Site> {
+        let site = self.sites.get(&key.host)?.get(route.namespace.as_ref()?)?;
+        (site.guard_count > usize::from(route.is_guard())).then_some(site)
     }
 
     fn find_guards(
@@ -78,9 +93,8 @@ impl<T> RouteResolver<T> {
         found: &Match<'_, '_, T>,
         target: &[u8],
     ) -> Result<Vec<&(RouteKey, T)>, MatchError> {
-        // With an exact route, the operator has decided about this very spelling. A redirect reaches no node.
-        let route = (self.spec)(found.value);
-        if found.key.exact || route.namespace.is_none() {
+        // With an exact route, the operator has decided about this very spelling.
+        if found.key.exact {
             return Ok(Vec::new());
         }
 
@@ -89,10 +103,10 @@ impl<T> RouteResolver<T> {
         tree.find(target, depth, |index| indexes.push(index))?;
 
         // A route that strips `/v1` is a second way to the node's `/admin`.
-        if route.strip_prefix {
+        if (self.spec)(found.value).strip_prefix {
             tree.find(&found.forwarded_target(true).concat(), 0, |index| {
                 let guard = (self.spec)(&self.table.get(index).1);
-                if guard.namespace == route.namespace && !guard.strip_prefix {
+                if !guard.strip_prefix {
                     indexes.push(index);
                 }
             })?;
@@ -112,5 +126,36 @@ impl<'t, T> Resolution<'t, '_, T> {
     /// Returns the values of the serving route and of the guards.
     pub fn values(&self) -> impl Iterator<Item = &'t T> + Clone {
         iter::once(self.found.value).chain(self.guards.iter().map(|(_, value)| value))
+    }
+
+    /// Returns the routes whose list of clients, such as users or networks, must have the client. `has_list` selects the kind of
+    /// list. Since release 0.7.
+    ///
+    /// A guard's list replaces those of the routes above it, as it does for its own path: the password of `/admin` opens
+    /// `/admin.css`, and that of `/` does not. A path that may also lead elsewhere, such as `/a/../admin`, needs both.
+    pub fn admitting(&self, has_list: impl Fn(&T) -> bool + Copy) -> impl Iterator<Item = &'t T> {
+        let target = self.found.target;
+        let specificity = |key: &RouteKey| (key.path.names().count(), key.exact);
+        let guards = self.guards.iter().map(|(key, value)| (key, value));
+        let is_replaced = move |outer: &RouteKey| {
+            self.guards.iter().any(|(inner, value)| {
+                has_list(value)
+                    && specificity(inner) > specificity(outer)
+                    && spells(target, inner)
+                    && spells(target, outer)
+            })
+        };
+
+        iter::once((self.found.key, self.found.value))
+            .chain(guards)
+            .filter(move |(key, value)| has_list(value) && !is_replaced(key))
+            .map(|(_, value)| value)
+    }
+
+    /// Returns whether a request with this method counts against the rate limit of one of its guards. Since release 0.7.
+    ///
+    /// Loading `/login.css` is no attempt to log in, but Rails accepts a `POST` to it as one.
+    pub fn counts_against(&self, guard: &RouteKey, method: &[u8]) -> bool {
+        !(matches!(method, b"GET" | b"HEAD") && is_asset_named_after(self.found.target, guard))
     }
 }

@@ -132,7 +132,8 @@ impl Route {
         self.allow_from.is_some() || self.passwords.is_some() || self.maintenance
     }
 
-    pub(super) fn is_guard(&self) -> bool {
+    /// Returns whether the route has a restriction or a rate limit. Since release 0.7.
+    pub fn is_guard(&self) -> bool {
         self.is_restricted() || self.rate.is_some()
     }
 

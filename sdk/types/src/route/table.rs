@@ -42,7 +42,7 @@ pub struct Match<'t, 'r, T> {
     pub key: &'t RouteKey,
     /// Its value in the table.
     pub value: &'t T,
-    target: &'r [u8],
+    pub(super) target: &'r [u8],
     /// The length of the route's path as the request spells it.
     prefix_bytes: usize,
 }

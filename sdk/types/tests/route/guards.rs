@@ -69,3 +69,77 @@ fn a_stripped_prefix_is_no_way_around_a_restriction() {
     check("*/app- */app/admin!", "/app//x/admin", "/app/x/admin");
     check("*! */public-", "/a", "/public/a");
 }
+
+#[test]
+fn a_guard_leaves_the_requests_for_another_namespace_alone() {
+    let routes =
+        [("*", "site", false), ("*/app", "app", true), ("*/v1", "app", false)].map(|(key, ns, is_closed)| {
+            let mut route = Route::to_namespace(ns.parse().unwrap());
+            route.maintenance = is_closed;
+            route.strip_prefix = key == "*/v1";
+            (key.parse().unwrap(), route)
+        });
+    let resolver = RouteResolver::new(routes.into_iter().collect(), |route| route);
+
+    for target in ["/app.js", "/app.json", "/App", "/App/a", "/index.php/app"] {
+        let resolved = resolver.resolve(b"a", target.as_bytes()).unwrap();
+        assert!(resolved.guards.is_empty() && !resolved.has_guarded_neighbor, "{target}");
+    }
+    assert_eq!(resolver.resolve(b"a", b"/v1/app.js").unwrap().guards.len(), 1);
+}
+
+#[test]
+fn a_guard_replaces_the_lists_above_it_unless_the_path_may_lead_elsewhere() {
+    let resolver = resolver("*! */admin! */admin/keys! */team/index.html! */é! */b! */B!");
+    let name = |route: &Route| {
+        resolver.table().iter().find(|(_, other)| std::ptr::eq(*other, route)).unwrap().0.path.as_str()
+    };
+
+    for (targets, expected) in [
+        ("/ /administration /admin.d/a /team/a", "/"),
+        ("/admin /admin.css /admin.json /Admin/a /admin;a=b /admin.json/ /%61dmin", "/admin"),
+        ("/admin/keys.json /Admin/Keys/7", "/admin/keys"),
+        ("/team /team/ /team/index", "/team/index.html"),
+        ("/%C3%A9.css", "/%C3%A9"),
+        ("/b.css", "/b /B"),
+        (
+            "//x/admin /a/../admin /Admin/../a /Admin/%252e%252e/a /Admin/.%09./a /Admin/..%3F /index.php/admin",
+            "/ /admin",
+        ),
+        ("//admin/a /\\admin/a", "/ /admin"),
+        ("/admin/../a", "/admin /"),
+    ] {
+        for target in targets.split(' ') {
+            let resolved = resolver.resolve(b"a", target.as_bytes()).unwrap();
+            assert_eq!(
+                Vec::from_iter(resolved.admitting(Route::is_restricted).map(name)).join(" "),
+                expected,
+                "{target}"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_loading_an_asset_of_the_same_name_is_exempt_from_a_rate_limit() {
+    let resolver = resolver("* */login! */a/join.php! */big.png! */v1-");
+    for (method, targets, counts) in [
+        ("GET", "/login.css /login.js?v=2 /Login.PNG /v1/login.svg /a/join.css", false),
+        ("HEAD", "/login.css", false),
+        ("POST", "/login.css /login.js", true),
+        (
+            "GET",
+            "/login.json /Login /Login?.css /Login/a.css /Login/login.css /login;.css /login%3F/login.css /Big.png",
+            true,
+        ),
+    ] {
+        for target in targets.split(' ') {
+            let resolved = resolver.resolve(b"a", target.as_bytes()).unwrap();
+            assert_eq!(
+                resolved.counts_against(&resolved.guards[0].0, method.as_bytes()),
+                counts,
+                "{method} {target}"
+            );
+        }
+    }
+}

@@ -63,11 +63,15 @@ pub(super) async fn run(
 
     let gateways = client.gateways_with_diagnostics().await?;
     let serving: Vec<_> = gateway::serving(&gateways, group).collect();
+    let guards = resolved
+        .guards
+        .iter()
+        .filter(|(key, guard)| guard.is_restricted() || resolved.counts_against(key, b"GET"));
     let explanation = Explanation {
         route: found.key.to_string(),
         reason: reason(found.key),
         overrides: overridden(table, found.key, &url),
-        guards: resolved.guards.iter().map(|(key, _)| key.to_string()).collect(),
+        guards: guards.map(|(key, _)| key.to_string()).collect(),
         https_redirect: !url.is_https
             && !resolved.values().all(|route| route.allow_http)
             && serving.iter().any(|ingress| ingress.https),
