@@ -90,31 +90,34 @@ async fn an_old_gateway_does_not_serve_a_restricted_route() {
 #[tokio::test]
 async fn new_options_of_routes_wait_for_the_last_member() {
     let Some(old) = old_kenger() else { return skip("routes with earlier members", NO_OLD_BIN) };
-    if command_of(&old).arg("--version").output().unwrap().stdout.starts_with(b"kenger 0.6") {
-        // It has these options.
-        return;
-    }
+    let is_0_6 = command_of(&old).arg("--version").output().unwrap().stdout.starts_with(b"kenger 0.6");
 
     let mut cluster = Cluster::start(Settings { program: Some(old), ..Settings::default() }).await;
-    let users = cluster.directory().join("htpasswd");
-    std::fs::write(&users, format!("ann:$apr1$salt${}", "a".repeat(22))).unwrap();
-    let options = ["--maintenance-allow-from=::1".to_owned(), format!("--password-file={}", users.display())];
+    let password_of = |user: &str| {
+        let file = cluster.directory().join(user);
+        std::fs::write(&file, format!("{user}:$apr1$salt${}", "a".repeat(22))).unwrap();
+        format!("--password-file={}", file.display())
+    };
+    let mut options = vec![("--keep-proxy-header=x-forwarded-prefix".to_owned(), "before 0.7")];
+    if !is_0_6 {
+        options.push(("--maintenance-allow-from=::1".to_owned(), "before 0.6"));
+        options.push((password_of("ann"), "before 0.6"));
+    }
     let set = |cluster: &Cluster, option: &str| {
         let line = format!("route set * web {option} --endpoints={}", cluster.api_address(1));
         cluster.ctl_command(&line).output().unwrap()
     };
 
     cluster.restart_with(1, &kenger()).await;
-    for option in &options {
-        let is_rejected =
-            async || String::from_utf8_lossy(&set(&cluster, option).stderr).contains("before 0.6");
+    for (option, cause) in &options {
+        let is_rejected = async || String::from_utf8_lossy(&set(&cluster, option).stderr).contains(cause);
         eventually("the option is rejected", TIMEOUT, is_rejected).await;
     }
 
     for id in [2, 3] {
         cluster.restart_with(id, &kenger()).await;
     }
-    for option in &options {
+    for (option, _) in &options {
         eventually("the option is accepted", TIMEOUT, async || set(&cluster, option).status.success()).await;
     }
 }

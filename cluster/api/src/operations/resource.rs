@@ -99,7 +99,11 @@ async fn check_members(api: &Api, writes: &[ResourceWrite]) -> Result<()> {
     if api.member().supports(schema).await {
         return Ok(());
     }
-    let release = if schema == Schema::V5 { "0.5" } else { "0.6" };
+    let release = match schema {
+        Schema::V5 => "0.5",
+        Schema::V6 => "0.6",
+        _ => "0.7",
+    };
     let message =
         format!("a member still runs a release before {release}; upgrade all members, or omit {fields}");
     Err(HttpError::new(ErrorCode::Conflict, message))
@@ -119,6 +123,9 @@ fn later_fields(write: &ResourceWrite) -> Option<(Schema, &'static str)> {
         }
         Route::NAME => {
             let route = spec.decode::<Route>().ok()?;
+            if route.keep_proxy_headers.is_some() {
+                return Some((Schema::V7, "the route's `keep_proxy_headers`"));
+            }
             if route.maintenance_allow_from.is_some() {
                 return Some((Schema::V6, "the route's networks for maintenance"));
             }

@@ -160,12 +160,14 @@ impl WorkerRoutes {
         access::require_login(&resolved, request)?;
         require_namespace(found)?;
 
-        let keeps_path_headers =
-            request.path_headers == PathHeaders::OfProxy && !resolved.has_guarded_neighbor;
+        let is_kept = |name: &[u8]| {
+            request.path_headers == PathHeaders::OfProxy
+                && loaded.routes.resolver.keeps_proxy_header(found.key, &found.value.1.spec, name)
+        };
         let is_withheld = |name: &[u8], value: &[u8]| {
             // An application would reject the route's password as a wrong login.
             let is_password = !request.passwords.is_empty() && name.eq_ignore_ascii_case(b"authorization");
-            is_password || (!keeps_path_headers && changes_path(name, value))
+            is_password || (changes_path(name, value) && !is_kept(name))
         };
         let edited = destination.edits(request).then(|| {
             let mut edited = RequestHead::new(buffers.take_head());

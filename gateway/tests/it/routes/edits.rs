@@ -270,3 +270,25 @@ fn headers_that_change_the_path_pass_only_from_a_proxy_and_only_if_they_can_evad
         assert_eq!(lines_named(&proxied.demo, "script_name"), ["/app"]);
     });
 }
+
+#[test]
+fn a_guard_removes_no_header_of_a_proxy_that_is_named_or_is_for_another_namespace() {
+    run(async {
+        let direct = Two::start(|_| ()).await;
+        let proxied = Two::start(|config| config.proxy.client.forwarded = ForwardedTrust::Keep).await;
+        let lines = "X-Forwarded-Prefix: /x\r\nX_Forwarded_Prefix: /x\r\nSCRIPT_NAME: /x\r\n";
+        let keeping = json!({"rate": "9/s", "keep_proxy_headers": ["X-Forwarded-Prefix"]});
+
+        for (two, passed) in [(&direct, 0), (&proxied, 1)] {
+            two.rig.set_route("*", json!({})).await;
+            two.rig.set_route("*/login", keeping.clone()).await;
+            assert_eq!(two.rig.fetch("a/", lines).await.status, 200);
+            assert_eq!(two.demo.last_head().iter().filter(|line| line.ends_with("/x")).count(), passed);
+            assert_eq!(lines_named(&two.demo, "x-forwarded-prefix").len(), passed);
+        }
+
+        proxied.rig.set_route("*/login", json!({"rate": "9/s", "namespace": "other"})).await;
+        proxied.rig.fetch("a/", lines).await;
+        assert_eq!(lines_named(&proxied.demo, "script_name"), ["/x"]);
+    });
+}

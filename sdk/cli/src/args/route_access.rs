@@ -1,12 +1,12 @@
 //! The flags of `route set` that restrict a route and replace its error page.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clap::Args;
 use kenger_tls::password;
 use kenger_types::address::Network;
-use kenger_types::route::{HashScheme, PasswordHash, Route, UserName};
+use kenger_types::route::{HashScheme, HeaderName, PasswordHash, Route, UserName};
 use kenger_types::{Invalid, parse};
 
 use super::values::{List, OrDefault, Switch, or_off};
@@ -35,6 +35,9 @@ pub(crate) struct AccessFlags {
     /// Serve clients in these networks during maintenance; or off
     #[arg(long, value_name = "NETWORK,…", value_parser = or_off(parse::list::<Network>))]
     maintenance_allow_from: Vec<OrDefault<List<Network>>>,
+    /// Forward these headers of a trusted proxy, such as X-Forwarded-Prefix, although a route with this host and namespace is restricted or limited; or off
+    #[arg(long, value_name = "NAME,…", value_parser = or_off(parse::list::<HeaderName>))]
+    keep_proxy_header: Vec<OrDefault<List<HeaderName>>>,
     /// Show browsers this HTML file for the gateway's own errors, with {{status}} and {{message}} replaced; or off
     #[arg(long, value_name = "FILE")]
     error_page: Option<String>,
@@ -49,8 +52,9 @@ impl AccessFlags {
             .transpose()?;
         let error_page = self.error_page.as_deref().map(read_unless_off).transpose()?;
 
-        let allowed = networks("--allow-from", &self.allow_from)?;
-        let exempt = networks("--maintenance-allow-from", &self.maintenance_allow_from)?;
+        let allowed = join("--allow-from", &self.allow_from)?;
+        let exempt = join("--maintenance-allow-from", &self.maintenance_allow_from)?;
+        let kept = join("--keep-proxy-header", &self.keep_proxy_header)?.map(BTreeSet::from_iter);
 
         Ok(move |route: &mut Route| {
             if !self.allow_from.is_empty() {
@@ -58,6 +62,9 @@ impl AccessFlags {
             }
             if !self.maintenance_allow_from.is_empty() {
                 route.maintenance_allow_from.clone_from(&exempt);
+            }
+            if !self.keep_proxy_header.is_empty() {
+                route.keep_proxy_headers.clone_from(&kept);
             }
             route.passwords = passwords.clone().unwrap_or(route.passwords.take());
             route.error_page = error_page.clone().unwrap_or(route.error_page.take());
@@ -67,10 +74,10 @@ impl AccessFlags {
 }
 
 /// Joins the values of a repeated flag. Returns `None` for `off`.
-fn networks(flag: &str, values: &[OrDefault<List<Network>>]) -> Result<Option<Vec<Network>>, Invalid> {
+fn join<T: Clone>(flag: &str, values: &[OrDefault<List<T>>]) -> Result<Option<Vec<T>>, Invalid> {
     let lists: Option<Vec<_>> = values.iter().cloned().map(OrDefault::value).collect();
     if lists.is_none() && values.len() > 1 {
-        return Err(Invalid(format!("{flag} off cannot be combined with networks")));
+        return Err(Invalid(format!("{flag} off cannot be combined with other values")));
     }
     Ok(lists.map(|lists| lists.concat()))
 }

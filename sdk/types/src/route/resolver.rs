@@ -1,9 +1,10 @@
 //! The one decision about a request's path: which route serves it, and whose restrictions and rate limits it must pass.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::iter;
 
 use super::guards::{GuardTree, is_asset_named_after, spells};
+use super::headers::HeaderName;
 use super::host::HostPattern;
 use super::key::RouteKey;
 use super::spec::Route;
@@ -17,7 +18,7 @@ use crate::NamespaceName;
 pub struct RouteResolver<T> {
     table: RouteTable<T>,
     spec: fn(&T) -> &Route,
-    /// Only the sites that have guards.
+    /// Only the sites that have guards or keep headers.
     sites: HashMap<HostPattern, BTreeMap<NamespaceName, Site>>,
 }
 
@@ -26,6 +27,7 @@ pub struct RouteResolver<T> {
 struct Site {
     guards: GuardTree,
     guard_count: usize,
+    kept_headers: BTreeSet<HeaderName>,
 }
 
 /// The routes that apply to a request.
@@ -46,8 +48,12 @@ impl<T> RouteResolver<T> {
         let mut sites = HashMap::<_, BTreeMap<_, Site>>::new();
         for (index, (key, value)) in table.iter().enumerate() {
             let route = spec(value);
-            if let Some(namespace) = route.namespace.clone().filter(|_| route.is_guard()) {
-                let site = sites.entry(key.host.clone()).or_default().entry(namespace).or_default();
+            let is_relevant = route.is_guard() || route.keep_proxy_headers.is_some();
+            let Some(namespace) = route.namespace.clone().filter(|_| is_relevant) else { continue };
+
+            let site = sites.entry(key.host.clone()).or_default().entry(namespace).or_default();
+            site.kept_headers.extend(route.keep_proxy_headers.iter().flatten().cloned());
+            if route.is_guard() {
                 site.guards.insert(key, index);
                 site.guard_count += 1;
             }
@@ -79,6 +85,14 @@ impl<T> RouteResolver<T> {
             None => Vec::new(),
         };
         Ok(Resolution { found, guards, has_guarded_neighbor: site.is_some() })
+    }
+
+    /// Returns whether a route forwards a trusted proxy's header that changes the path. Beside a guard, it must be among the
+    /// [`Route::keep_proxy_headers`], because a proxy may also forward the headers of its clients. Since release 0.7.
+    pub fn keeps_proxy_header(&self, key: &RouteKey, route: &Route, name: &[u8]) -> bool {
+        // A proxy that replaces `X-Forwarded-Prefix` lets `X_Forwarded_Prefix` pass, so only the letter case may differ.
+        let is_named = |kept: &HeaderName| name.eq_ignore_ascii_case(kept.as_str().as_bytes());
+        self.guarded_neighbors(key, route).is_none_or(|site| site.kept_headers.iter().any(is_named))
     }
 
     /// Returns the site of a route, if another of its routes is a guard.

@@ -1,12 +1,12 @@
 //! What a route does with its requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value;
 
-use super::headers::HeaderEdits;
+use super::headers::{HeaderEdits, HeaderName};
 use super::key::RouteKey;
 use super::password::{PasswordHash, UserName};
 use super::redirect::RedirectUrl;
@@ -26,6 +26,7 @@ const RESTRICTED: &str = "restricted";
 const USERS_MAX: usize = 32;
 /// Each request is compared with each network.
 const NETWORKS_MAX: usize = 256;
+const PROXY_HEADERS_MAX: usize = 32;
 const ERROR_PAGE_MAX_BYTES: usize = 32 << 10;
 
 /// The spec of a route. It has either a namespace or a redirect. The resource's name is a [`RouteKey`].
@@ -87,6 +88,10 @@ pub struct Route {
     /// Clients in these networks are served during maintenance. Since release 0.6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maintenance_allow_from: Option<Vec<Network>>,
+    /// Headers that change the path, and that the trusted proxy always sets itself. All routes with this host and namespace
+    /// forward them, although one has a restriction or a rate limit. Since release 0.7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_proxy_headers: Option<BTreeSet<HeaderName>>,
 }
 
 /// What happens to the requests of a route.
@@ -171,6 +176,7 @@ impl Route {
             maintenance: _,
             error_page: _,
             maintenance_allow_from: _,
+            keep_proxy_headers: _,
         } = self;
 
         // Without its prefix, the path could lead above the node's root.
@@ -203,6 +209,8 @@ impl Route {
             options.extend(networks.iter().flatten().map(|network| format!("{flag}={network}")));
         }
         options.extend(self.passwords.iter().flatten().map(|(user, _)| format!("password-for={user}")));
+        options
+            .extend(self.keep_proxy_headers.iter().flatten().map(|name| format!("keep-proxy-header={name}")));
         for (side, edits) in [("request", &self.request_headers), ("response", &self.response_headers)] {
             options.extend(edits.set.keys().map(|name| format!("{side}-header={name}")));
             options.extend(edits.remove.iter().map(|name| format!("remove-{side}-header={name}")));
@@ -255,6 +263,12 @@ impl Route {
                 "networks",
             ),
             ("passwords", self.passwords.as_ref().map(BTreeMap::len), USERS_MAX, "users"),
+            (
+                "keep_proxy_headers",
+                self.keep_proxy_headers.as_ref().map(BTreeSet::len),
+                PROXY_HEADERS_MAX,
+                "headers",
+            ),
             ("error_page", self.error_page.as_ref().map(String::len), ERROR_PAGE_MAX_BYTES, "bytes"),
         ] {
             if let Some(size) = size.filter(|size| !(1..=max).contains(size)) {
@@ -307,6 +321,7 @@ impl Default for Route {
             maintenance: false,
             error_page: None,
             maintenance_allow_from: None,
+            keep_proxy_headers: None,
         }
     }
 }
