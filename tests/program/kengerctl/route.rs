@@ -307,3 +307,27 @@ async fn a_more_specific_host_that_escapes_a_restriction_is_named() {
     assert!(ran.err.contains("e.staging.test stays open"), "{}", ran.err);
     assert_eq!(cluster.json("route explain b.shop.test/Admin").await["guards"], json!(["b.shop.test/admin"]));
 }
+
+#[tokio::test]
+async fn what_a_guard_does_to_other_routes_is_named() {
+    let cluster = Cluster::start(1).await;
+    for (arguments, covered, removes_prefix) in [
+        ("shop.test/login web --rate 5/m", None, false),
+        ("shop.test web", Some("/login.json, /LOGIN"), true),
+        ("shop.test --compress", None, false),
+        ("shop.test/app app --maintenance", None, false),
+        ("shop.test/admin web --maintenance", Some("/admin.json, /admin.css, /ADMIN"), true),
+        ("shop.test/login --keep-proxy-header X-Forwarded-Prefix", Some("/login.json, /LOGIN"), false),
+        ("shop.test/v1 web --strip-prefix", Some("/v1/admin"), false),
+        ("shop.test/login --keep-proxy-header off", Some("/login.json, /LOGIN, /v1/login"), true),
+    ] {
+        let (code, _, remarks) = cluster.ctl(&format!("route set {arguments}")).await;
+        let named = remarks.split_once("paths such as ").and_then(|(_, rest)| rest.split(", which").next());
+        assert_eq!((code, named), (0, covered), "{arguments}: {remarks}");
+        assert_eq!(remarks.contains("--keep-proxy-header"), removes_prefix, "{arguments}: {remarks}");
+    }
+
+    let ran = apply(&cluster, "--dry-run", "[route.'shop.test/join']\nnamespace = 'web'\nrate = '1/s'").await;
+    assert!(ran.err.contains("/join.json") && ran.err.contains("X-Forwarded-Prefix"), "{}", ran.err);
+    assert_eq!(cluster.json("route explain shop.test/login.css").await["guards"], json!([]));
+}

@@ -3,25 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use kenger_sdk::Client;
 use kenger_types::route::{Route, RouteKey};
 
 use crate::output::Output;
 
 /// Warns about each such pair of which one route was `written`.
-pub(super) async fn warn(client: &Client, written: &BTreeMap<RouteKey, Route>, output: Output) {
-    if written.is_empty() {
-        return;
-    }
-    let stored = client.resources::<Route>().await.unwrap_or_default().into_iter();
-    let stored = stored.filter_map(|route| Some((route.name.as_str().parse().ok()?, route.spec)));
-    let routes: BTreeMap<_, _> = stored.chain(written.clone()).collect();
-
+pub(super) fn warn(routes: &BTreeMap<RouteKey, Route>, written: &BTreeMap<RouteKey, Route>, output: Output) {
     let forwarding: Vec<_> = routes.iter().filter(|(_, route)| route.namespace.is_some()).collect();
     for (outer, _) in routes.iter().filter(|(_, route)| route.is_restricted()) {
         for (inner, _) in forwarding.iter().filter(|(inner, _)| overrides_host(inner, outer)) {
             if (written.contains_key(inner) || written.contains_key(outer))
-                && let Some(warning) = warning(&routes, inner, outer)
+                && let Some(warning) = warning(routes, inner, outer)
             {
                 output.remark(&warning);
             }

@@ -13,7 +13,7 @@ use kenger_types::{NamespaceName, Revision};
 
 use self::diff::Diff;
 use self::manifest::Manifest;
-use super::{consistency, expect_namespace, gateway, literals, open_routes, remark_staleness};
+use super::{consistency, expect_namespace, gateway, literals, remark_staleness, route_remarks};
 use crate::args::{ApplyOptions, ExportArgs};
 use crate::confirm::confirm;
 use crate::error::CommandError;
@@ -81,7 +81,7 @@ pub(super) async fn apply(
     let diff = Diff::new(&namespaces, &current, &batch, result);
     let routes = diff.written_routes();
     literals::warn(&routes, output);
-    open_routes::warn(client, &routes, output).await;
+    route_remarks::print(client, &routes, output).await;
     if args.dry_run {
         return output.answer(&diff, || format!("{diff}\n"));
     }

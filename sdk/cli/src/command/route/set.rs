@@ -12,7 +12,7 @@ use serde_json::json;
 use super::{loops, view};
 use crate::args::{HeaderFlags, LimitFlags, OrDefault, RouteSetArgs};
 use crate::command::literals;
-use crate::command::{gateway, open_routes, retry_on_conflict};
+use crate::command::{gateway, retry_on_conflict, route_remarks};
 use crate::error::CommandError;
 use crate::output::Output;
 
@@ -48,10 +48,14 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
         remark_missing_nodes(ns, &namespaces, output);
     }
     literals::warn([(&key, &after)], output);
-    if after.is_restricted()
-        || before.as_ref().is_none_or(|before| before.namespace.is_none() || before.is_restricted())
-    {
-        open_routes::warn(client, &[(key.clone(), after.clone())].into(), output).await;
+    let changes_reach = |before: &Route| {
+        before.is_restricted()
+            || before.namespace != after.namespace
+            || before.strip_prefix != after.strip_prefix
+            || before.keep_proxy_headers != after.keep_proxy_headers
+    };
+    if after.is_guard() || before.as_ref().is_none_or(changes_reach) {
+        route_remarks::print(client, &[(key.clone(), after.clone())].into(), output).await;
     }
 
     let targets = before.into_iter().chain([after]).filter_map(|route| route.namespace).collect();
