@@ -15,6 +15,7 @@ mod error;
 mod idn;
 mod input;
 mod output;
+mod password_file;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -263,14 +263,19 @@ async fn the_hashes_of_an_htpasswd_file_are_stored_or_named_as_unsupported() {
     let bcrypt = "$2y$05$pEHVyG3sJ61vJznQ8haIJeJU.JiXkDyuY8u4.JKsw0nCX9j0u4NjW";
     let apr1 = "$apr1$1RoL/es2$4KSfpgGSIJ2SmtDN1hl710";
 
-    set(&format!("ann:{bcrypt}\r\nbob:{apr1}:Bob of sales\r\n")).await;
+    let ran = set(&format!("ann:{bcrypt}\r\nbob:{apr1}:Bob of sales\r\ncarla:*\r\ndan:!{apr1}")).await;
+    assert!(ran.err.contains("\"carla\" is locked"), "{}", ran.err);
     assert_eq!(spec(&cluster).await["passwords"], json!({"ann": bcrypt, "bob": apr1}));
 
     for (hash, exit_code, cause) in [
         (&bcrypt[..59], 64, "complete hash"),
         (&bcrypt.replace("$05$", "$15$"), 64, "cost of 4 to 14"),
         ("$6$salt$key", 64, "only bcrypt and apr1"),
-        ("Vx1LP7Wg3mCCY", 0, "htpasswd -d"),
+        ("Vx1LP7Wg3mCCY", 64, "looks like a hash"),
+        ("*", 64, "all users are locked"),
+        ("{PLAIN}*", 64, "marks a locked account"),
+        (&format!("*\nann:{apr1}"), 64, "listed twice"),
+        (&format!("gone\nbob:{apr1}"), 0, "becomes the password"),
     ] {
         let ran = set(&format!("ann:{hash}")).await;
         assert!(ran.code == exit_code && ran.err.contains(cause), "{hash}: {}", ran.err);

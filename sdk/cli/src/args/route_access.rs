@@ -1,24 +1,15 @@
 //! The flags of `route set` that restrict a route and replace its error page.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Args;
-use kenger_tls::password;
 use kenger_types::address::Network;
-use kenger_types::route::{HashScheme, HeaderName, PasswordHash, Route, UserName};
+use kenger_types::route::{HeaderName, Route};
 use kenger_types::{Invalid, parse};
 
 use super::values::{List, OrDefault, Switch, or_off};
-use crate::input;
-
-/// Such a hash would silently become the password.
-const UNSUPPORTED_HASHES: [&str; 10] =
-    ["$1$", "$2$", "$2x$", "$5$", "$6$", "$y$", "$argon2", "{SHA}", "{SSHA}", "{PLAIN}"];
-/// The length of a hash of `htpasswd -d`, which has no prefix.
-const DES_DIGITS: usize = 13;
-
-type Passwords = BTreeMap<UserName, PasswordHash>;
+use crate::{input, password_file};
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Access")]
@@ -48,7 +39,7 @@ impl AccessFlags {
     pub(crate) fn read(&self, warn: &dyn Fn(&str)) -> Result<impl Fn(&mut Route) + use<'_>, Invalid> {
         let passwords = self.password_file.as_deref().map(read_unless_off).transpose()?;
         let passwords = passwords
-            .map(|text| text.as_deref().map(|text| hash_lines(text, warn)).transpose())
+            .map(|text| text.as_deref().map(|text| password_file::read(text, warn)).transpose())
             .transpose()?;
         let error_page = self.error_page.as_deref().map(read_unless_off).transpose()?;
 
@@ -84,45 +75,4 @@ fn join<T: Clone>(flag: &str, values: &[OrDefault<List<T>>]) -> Result<Option<Ve
 
 fn read_unless_off(file: &str) -> Result<Option<String>, Invalid> {
     (!parse::is_keyword(file, "off")).then(|| input::read(Path::new(file))).transpose()
-}
-
-fn hash_lines(text: &str, warn: &dyn Fn(&str)) -> Result<Passwords, Invalid> {
-    let mut passwords = Passwords::new();
-    let lines = text.lines().flat_map(|line| line.split('\r')).map(parse::trim).zip(1..);
-    for (line, number) in lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
-        let invalid = |problem: String| Invalid(format!("--password-file, line {number}: {problem}"));
-        let (user, hash) = hash_line(line, warn).map_err(|error| invalid(error.0))?;
-        if passwords.insert(user.clone(), hash).is_some() {
-            return Err(invalid(format!("the user {user:?} is listed twice")));
-        }
-    }
-    Ok(passwords)
-}
-
-fn hash_line(line: &str, warn: &dyn Fn(&str)) -> Result<(UserName, PasswordHash), Invalid> {
-    let (user, password) =
-        line.split_once(':').ok_or_else(|| Invalid("expected USER:PASSWORD".to_owned()))?;
-    let user = parse::trim(user).parse()?;
-    let password = parse::trim(password);
-
-    match HashScheme::of(password) {
-        Some(HashScheme::Pbkdf2) => return Ok((user, password.parse()?)),
-        // nginx allows a comment as the third field.
-        Some(_) => return Ok((user, password.split(':').next().unwrap_or_default().parse()?)),
-        None => {}
-    }
-
-    if UNSUPPORTED_HASHES.iter().any(|prefix| password.starts_with(prefix)) {
-        return Err(Invalid(
-            "of the hashes of htpasswd, only bcrypt and apr1 are supported; run `htpasswd -B`, or write the password itself".to_owned(),
-        ));
-    }
-    if password.len() == DES_DIGITS
-        && password.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./".contains(&byte))
-    {
-        warn(&format!(
-            "the text after {user:?} is taken as the password; if it is a hash of `htpasswd -d`, run `htpasswd -B` instead"
-        ));
-    }
-    Ok((user, password::hash(password)?))
 }

@@ -13,6 +13,7 @@ mod identity;
 mod keys;
 mod order_key;
 pub mod password;
+pub mod password_field;
 pub mod peer;
 mod pem;
 mod verifier;

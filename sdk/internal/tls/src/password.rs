@@ -9,18 +9,24 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use kenger_types::Invalid;
 use kenger_types::route::{HashScheme, PasswordHash};
 
+use crate::password_field::is_lock;
+
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
 const PASSWORD_MAX_BYTES: usize = 256;
 
 /// Hashes a password with a random salt.
 ///
 /// # Errors
-/// The password is empty or too long, or has control characters.
+/// The password is empty or too long, has control characters, or is the mark of a locked account.
 pub fn hash(password: &str) -> Result<PasswordHash, Invalid> {
     if !is_valid(password) {
         return Err(Invalid(format!(
             "a password must have 1 to {PASSWORD_MAX_BYTES} bytes, and no control characters"
         )));
+    }
+
+    if is_lock(password) {
+        return Err(Invalid("this text marks a locked account; choose another password".to_owned()));
     }
 
     let mut salt = [0; 18];
@@ -37,7 +43,8 @@ pub fn verify(hash: &PasswordHash, password: &str) -> bool {
         _ if !is_valid(password) => false,
         HashScheme::Bcrypt => bcrypt::verify(password, hash.as_str()).unwrap_or(false),
         HashScheme::Apr1 => crypt3_rs::crypt::apr1::verify(password, hash.as_str()),
-        _ => verify_pbkdf2(hash, password),
+        // Releases before 0.7 have hashed the locks of a password file as if they were passwords.
+        _ => !is_lock(password) && verify_pbkdf2(hash, password),
     }
 }
 
@@ -70,6 +77,24 @@ mod tests {
                 ["sésame", "sesame", "sésame\0", "", hash].map(matches),
                 [true, false, false, false, false]
             );
+        }
+    }
+
+    #[test]
+    fn a_lock_that_was_stored_as_a_password_opens_nothing() {
+        for (text, opens) in
+            [("*", false), ("!!", false), ("x", false), ("*:has left", false), ("!sesame", true)]
+        {
+            let mut key = [0; 32];
+            pbkdf2::derive(
+                PBKDF2_HMAC_SHA256,
+                NonZeroU32::new(1_000).unwrap(),
+                b"salt",
+                text.as_bytes(),
+                &mut key,
+            );
+            let stored = format!("pbkdf2_sha256$1000$salt${}", BASE64.encode(key));
+            assert_eq!(verify(&stored.parse().unwrap(), text), opens, "{text}");
         }
     }
 
