@@ -98,7 +98,10 @@ async fn new_options_of_routes_wait_for_the_last_member() {
         std::fs::write(&file, format!("{user}:$apr1$salt${}", "a".repeat(22))).unwrap();
         format!("--password-file={}", file.display())
     };
-    let mut options = vec![("--keep-proxy-header=x-forwarded-prefix".to_owned(), "before 0.7")];
+    let mut options = vec![
+        ("--keep-proxy-header=x-forwarded-prefix".to_owned(), "before 0.7"),
+        (password_of("o'neil"), "before 0.7"),
+    ];
     if !is_0_6 {
         options.push(("--maintenance-allow-from=::1".to_owned(), "before 0.6"));
         options.push((password_of("ann"), "before 0.6"));

@@ -10,7 +10,7 @@ use kenger_types::policy::Policy;
 use kenger_types::resource::{
     Kind, KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Scope, Spec,
 };
-use kenger_types::route::{HashScheme, Route};
+use kenger_types::route::{HashScheme, Route, UserName};
 use kenger_types::{ErrorCode, Invalid, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -126,6 +126,9 @@ fn later_fields(write: &ResourceWrite) -> Option<(Schema, &'static str)> {
             if route.keep_proxy_headers.is_some() {
                 return Some((Schema::V7, "the route's `keep_proxy_headers`"));
             }
+            if !route.passwords.iter().flatten().all(|(user, _)| is_user_of_0_6(user)) {
+                return Some((Schema::V7, "user names beyond 64 bytes of letters, digits and . _ - + @"));
+            }
             if route.maintenance_allow_from.is_some() {
                 return Some((Schema::V6, "the route's networks for maintenance"));
             }
@@ -137,6 +140,12 @@ fn later_fields(write: &ResourceWrite) -> Option<(Schema, &'static str)> {
         }
         _ => None,
     }
+}
+
+/// Returns whether release 0.6 can parse the name.
+fn is_user_of_0_6(user: &UserName) -> bool {
+    let name = user.as_str();
+    name.len() <= 64 && name.chars().all(|c| c.is_alphanumeric() || "._-+@".contains(c))
 }
 
 fn is_auto_rollout_policy(record: &ResourceRecord) -> bool {

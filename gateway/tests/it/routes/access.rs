@@ -52,6 +52,17 @@ fn only_the_current_password_passes_and_nobody_else_sees_it() {
 }
 
 #[test]
+fn a_user_name_may_have_any_printable_character() {
+    run(async {
+        let two = Two::start(|_| ()).await;
+        for user in ["Ann Lee", "o'neil", r"CORP\ann", "ci$", "a/b=c,d", "e\u{301}", &"a".repeat(255)] {
+            two.rig.set_route("*", json!({"passwords": {user: OTHER_HASH}})).await;
+            assert_eq!(two.rig.fetch("a/", &login(&format!("{user}:other"))).await.status, 200, "{user}");
+        }
+    });
+}
+
+#[test]
 fn guesses_block_only_their_user_at_their_address() {
     run(async {
         let two = behind_proxy().await;

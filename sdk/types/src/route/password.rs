@@ -7,7 +7,8 @@ use crate::Invalid;
 use crate::name::text;
 use crate::schema::{PRINTABLE, string};
 
-const USER_MAX_BYTES: usize = 64;
+/// The limit of Apache's `htpasswd`.
+const USER_MAX_BYTES: usize = 255;
 const HASH_MAX_BYTES: usize = 160;
 /// From the minimum of RFC 8018, section 4.2. The maximum bounds the CPU time of a check.
 const ITERATIONS: RangeInclusive<u32> = 1_000..=2_000_000;
@@ -124,13 +125,12 @@ fn read_pbkdf2(text: &str) -> Result<&str, Invalid> {
     )))
 }
 
+/// RFC 7617, section 2.
 fn read_user(text: &str) -> Result<&str, Invalid> {
-    if (1..=USER_MAX_BYTES).contains(&text.len())
-        && text.chars().all(|c| c.is_alphanumeric() || "._-+@".contains(c))
-    {
+    if (1..=USER_MAX_BYTES).contains(&text.len()) && !text.contains(|c: char| c == ':' || c.is_control()) {
         return Ok(text);
     }
     Err(Invalid(format!(
-        "a user name must have 1 to {USER_MAX_BYTES} bytes of letters, digits and . _ - + @"
+        "a user name must have 1 to {USER_MAX_BYTES} bytes, and no colon or control characters"
     )))
 }
