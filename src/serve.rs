@@ -4,7 +4,6 @@ mod contact;
 mod join;
 mod rescue;
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -13,8 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_adapters::{Listeners, dns};
-use kenger_api::token::Token;
-use kenger_api::{Api, ApiConfig};
+use kenger_api::Api;
 use kenger_cluster::{Env, FatalError, Member, MemberConfig, PeerSecret, StartError};
 use nix::libc::{EDQUOT, ENOSPC};
 use nix::sys::socket::{self, Backlog};
@@ -156,9 +154,7 @@ impl Server {
         };
         let (member, clients, join) = started?;
         member.set_prometheus(self.config.prometheus.clone());
-        let mut old_peers = member.old_peers_expected();
-        let config = self.reload.with_member_tokens(&self.config.api, &mut old_peers);
-        let api = Api::new(member.clone(), config, stop.clone());
+        let api = Api::new(member.clone(), self.config.api.clone(), stop.clone());
         let dispatcher = Dispatcher::new(member.clone(), api.webhook_metrics());
         let dispatching = dispatcher.run(self.reload.webhook.subscribe(), stop.clone());
         let dispatching = AbortOnDropHandle::new(tokio::spawn(dispatching));
@@ -192,7 +188,7 @@ impl Server {
         };
         let ended = tokio::select! {
             reason = member.failed() => Err(ServeError::Failed(reason)),
-            never = self.reload.run(hangup, &api, self.config.api.clone(), old_peers) => match never {},
+            never = self.reload.run(hangup, &api) => match never {},
             never = backing_up => match never {},
             ended = joining => ended,
             () = stop.cancelled() => Ok(Ended::Stopped),
@@ -296,35 +292,21 @@ struct Reload {
 
 impl Reload {
     /// Applies changed settings of the API, the webhook and Prometheus. Changes of other settings need a restart.
-    async fn run(
-        &self,
-        hangup: &mut Signal,
-        api: &Api,
-        mut config: ApiConfig,
-        mut old_peers: watch::Receiver<bool>,
-    ) -> Infallible {
-        loop {
-            tokio::select! {
-                Some(()) = hangup.recv() => {
-                    if let Some(loaded) = self.reload(api, &mut old_peers) {
-                        config = loaded;
-                    }
-                }
-                Ok(()) = old_peers.changed() => api.reconfigure(self.with_member_tokens(&config, &mut old_peers)),
-                else => return std::future::pending().await,
-            }
+    async fn run(&self, hangup: &mut Signal, api: &Api) -> Infallible {
+        while hangup.recv().await.is_some() {
+            self.reload(api);
         }
+        std::future::pending().await
     }
 
-    /// Reads and applies the settings, and returns those of the API unless there is a mistake. The log reports the reload
-    /// only once it is in effect.
-    fn reload(&self, api: &Api, old_peers: &mut watch::Receiver<bool>) -> Option<ApiConfig> {
-        let loaded = self.arguments.load();
-        let Loaded { config, settings, warnings, .. } = loaded
-            .inspect_err(|mistakes| tracing::error!("SIGHUP: nothing is changed, because {mistakes}"))
-            .ok()?;
+    /// Reads and applies the settings. The log reports the reload only once it is in effect.
+    fn reload(&self, api: &Api) {
+        let Loaded { config, settings, warnings, .. } = match self.arguments.load() {
+            Ok(loaded) => loaded,
+            Err(mistakes) => return tracing::error!("SIGHUP: nothing is changed, because {mistakes}"),
+        };
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        api.reconfigure(self.with_member_tokens(&config.api, old_peers));
+        api.reconfigure(config.api.clone());
         self.webhook.send_replace(config.webhook);
         api.member().set_prometheus(config.prometheus);
         tracing::info!(tokens = config.api.tokens.len(), "SIGHUP: reloaded the settings");
@@ -341,19 +323,6 @@ impl Reload {
         if !waiting.is_empty() {
             tracing::warn!("a restart is needed for the new values of {}", waiting.join(", "));
         }
-        Some(config.api)
-    }
-
-    /// Adds the admin tokens with which members join a cluster of release 0.3, as long as this may be one. They
-    /// travel in clear text, so they must not outlive the upgrade. Without tokens, all clients are accepted.
-    fn with_member_tokens(&self, config: &ApiConfig, old_peers: &mut watch::Receiver<bool>) -> ApiConfig {
-        let mut config = config.clone();
-        let secret = &self.peer_secret;
-        if *old_peers.borrow_and_update() && !config.tokens.is_empty() && *secret != PeerSecret::insecure() {
-            let forms = BTreeSet::from([secret.normalized(), secret.verbatim()]);
-            config.tokens.extend(forms.into_iter().map(|form| Token::for_members(form).into()));
-        }
-        config
     }
 }
 

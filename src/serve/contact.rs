@@ -2,21 +2,17 @@
 //!
 //! The setting `join` names API addresses. They are only asked for a peer address, without credentials, and their
 //! response is not trusted: all requests go to the peer port, where both sides prove the peer secret.
-//!
-//! Release 0.3 can only be asked through its API, with a token in clear text. `https://` rules that out.
 
 use std::collections::VecDeque;
 use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use kenger_api::token;
-use kenger_cluster::{ClusterOutline, Env, JoinClient, MemberChange, MemberConfig, PeerSecret};
-use kenger_sdk::{Client, Endpoint};
+use kenger_cluster::{ClusterOutline, Env, JoinClient, MemberChange, MemberConfig};
+use kenger_sdk::Endpoint;
 use kenger_types::api::path;
-use kenger_types::cluster::{JoinHint, MemberAdd, MemberProgress, MemberReplace};
-use kenger_types::log::THROTTLED;
-use kenger_types::{ErrorCode, parse};
+use kenger_types::cluster::{JoinHint, MemberProgress};
+use kenger_types::parse;
 use reqwest::redirect::Policy;
 use reqwest::{Response, StatusCode};
 use serde::Deserialize;
@@ -31,14 +27,6 @@ pub(super) struct Contact {
     endpoints: VecDeque<Endpoint>,
     http: reqwest::Client,
     peers: JoinClient,
-    /// The secret from which the token for release 0.3 is derived, while the cluster may run that release.
-    legacy_secret: Option<PeerSecret>,
-}
-
-/// The way to one member of the cluster.
-pub(super) enum Route {
-    PeerPort(String),
-    LegacyApi(Client),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -61,27 +49,16 @@ impl Contact {
             endpoints: endpoints.iter().cloned().collect(),
             http: http.build().map_err(|error| error.to_string())?,
             peers: JoinClient::new(&Env::system(), member).map_err(|error| error.to_string())?,
-            legacy_secret: Some(member.peer_secret.clone()),
         })
     }
 
-    /// Never sends the token for release 0.3 from now on.
-    pub(super) fn require_tls(&mut self) {
-        self.legacy_secret = None;
-    }
-
-    /// Finds a member that belongs to a cluster.
-    pub(super) async fn describe(&mut self) -> Result<(Route, ClusterOutline), ContactError> {
+    /// Finds a member that belongs to a cluster. Returns its peer address, and the cluster.
+    pub(super) async fn describe(&mut self) -> Result<(String, ClusterOutline), ContactError> {
         let mut failures = Vec::new();
         let mut is_rejected_by_all = true;
         for endpoint in self.endpoints.clone() {
             let error = match self.describe_at(&endpoint).await {
-                Ok((route, cluster)) if cluster.id.is_some() => {
-                    if !cluster.may_have_old_members {
-                        self.require_tls();
-                    }
-                    return Ok((route, cluster));
-                }
+                Ok((address, cluster)) if cluster.id.is_some() => return Ok((address, cluster)),
                 Ok(_) => failed("it belongs to no cluster yet"),
                 Err(error) => error,
             };
@@ -95,30 +72,24 @@ impl Contact {
 
     pub(super) async fn change_members(
         &mut self,
-        route: &Route,
+        address: &str,
         change: MemberChange,
     ) -> Result<MemberProgress, ContactError> {
-        let progress = match route {
-            Route::PeerPort(address) => self.peers.change_members(address, change).await.map_err(failed),
-            Route::LegacyApi(client) => change_legacy(client, change).await,
-        };
+        let progress = self.peers.change_members(address, change).await.map_err(failed);
         progress.inspect_err(|_| self.endpoints.rotate_left(1))
     }
 
-    async fn describe_at(&self, endpoint: &Endpoint) -> Result<(Route, ClusterOutline), ContactError> {
+    async fn describe_at(&self, endpoint: &Endpoint) -> Result<(String, ClusterOutline), ContactError> {
         let response = self.ask_for_hint(endpoint).await.map_err(|error| failed(root_cause(&error)))?;
 
         // Release 0.3 responds like this to an unknown path, with and without authentication.
         if matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::NOT_FOUND) {
-            return match self.legacy_secret.as_ref().filter(|_| response.url().scheme() == "http") {
-                Some(secret) => describe_legacy(endpoint, secret).await,
-                None => Err(failed("it is not a member of release 0.4 or later")),
-            };
+            return Err(failed("it is not a member of release 0.4 or later"));
         }
 
         let address = read_hint(response).await?;
         match self.peers.describe(&address).await {
-            Ok(cluster) => Ok((Route::PeerPort(address), cluster)),
+            Ok(cluster) => Ok((address, cluster)),
             Err(error)
                 if error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none() =>
             {
@@ -156,38 +127,6 @@ async fn read_hint(response: Response) -> Result<String, ContactError> {
         serde_json::from_slice(&body).ok().and_then(|body: Body| parse::host_port(&body.data.peer).ok());
     let (host, port) = address.ok_or_else(|| failed("its response names no peer address"))?;
     Ok(host.authority(port))
-}
-
-async fn describe_legacy(
-    endpoint: &Endpoint,
-    secret: &PeerSecret,
-) -> Result<(Route, ClusterOutline), ContactError> {
-    tracing::warn!(
-        target: THROTTLED,
-        "{endpoint} responds like release 0.3, so joining sends a token in clear text; rotate the peer secret after the upgrade"
-    );
-
-    // Release 0.3 accepts only the verbatim form of its own secret.
-    for form in [secret.normalized(), secret.verbatim()] {
-        let client = Client::builder().endpoints([endpoint.to_string()]).token(token::of_members(form));
-        let client = client.build().map_err(failed)?;
-        match client.cluster_status().await {
-            Ok(status) => return Ok((Route::LegacyApi(client), ClusterOutline::new(status.data, true))),
-            Err(error) if error.code() == Some(ErrorCode::Unauthenticated) => {}
-            Err(error) => return Err(failed(error)),
-        }
-    }
-    Err(ContactError::WrongSecret)
-}
-
-async fn change_legacy(client: &Client, change: MemberChange) -> Result<MemberProgress, ContactError> {
-    let response = match change {
-        MemberChange::Add { id, peer, learner } => client.member_add(&MemberAdd { id, peer, learner }).await,
-        MemberChange::Replace { id, peer } => client.member_replace(&MemberReplace { id, peer }).await,
-        MemberChange::Promote(id) => client.member_promote(id).await,
-        other => return Err(failed(format!("{other:?} is not a step of joining"))),
-    };
-    response.map(|response| response.data).map_err(failed)
 }
 
 fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a dyn Error {

@@ -10,7 +10,7 @@ use kenger_types::MemberId;
 use kenger_types::cluster::{MemberProgress, MemberStep};
 
 use super::ServeError;
-use super::contact::{Contact, ContactError, Route};
+use super::contact::{Contact, ContactError};
 
 /// Pause between two requests.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -66,11 +66,8 @@ impl Join {
     pub(super) async fn until_voting(mut self, member: &Member) -> Result<Joined, ServeError> {
         let mut logged = String::new();
         loop {
-            if member.requires_tls_of_peers() {
-                self.contact.require_tls();
-            }
             let state = match self.contact.describe().await {
-                Ok((route, cluster)) => match self.advance(&route, &cluster, member).await? {
+                Ok((address, cluster)) => match self.advance(&address, &cluster, member).await? {
                     ControlFlow::Break(joined) => return Ok(joined),
                     ControlFlow::Continue(state) => state,
                 },
@@ -87,7 +84,7 @@ impl Join {
     /// Takes the next step. Returns the outcome, or the progress for the log.
     async fn advance(
         &mut self,
-        route: &Route,
+        address: &str,
         cluster: &ClusterOutline,
         member: &Member,
     ) -> Result<ControlFlow<Joined, String>, ServeError> {
@@ -112,10 +109,7 @@ impl Join {
             _ => {}
         }
 
-        if cluster.may_have_old_members {
-            member.expect_old_peers();
-        }
-        Ok(ControlFlow::Continue(match self.contact.change_members(route, self.change.clone()).await {
+        Ok(ControlFlow::Continue(match self.contact.change_members(address, self.change.clone()).await {
             Ok(MemberProgress { step: MemberStep::Done, .. }) => {
                 if !matches!(self.change, MemberChange::Promote(_)) {
                     tracing::info!(member = %self.id, "this member votes");
@@ -135,10 +129,7 @@ async fn members(contact: &mut Contact) -> Result<Vec<StaticMember>, ServeError>
     loop {
         match contact.describe().await {
             Ok((_, cluster)) => return Ok(cluster.members),
-            // Only the second time: a cluster that has just been upgraded rejects the token of release 0.3.
-            Err(error @ ContactError::WrongSecret) if logged == error.to_string() => {
-                return Err(ServeError::Join(logged));
-            }
+            Err(error @ ContactError::WrongSecret) => return Err(ServeError::Join(error.to_string())),
             Err(error) => {
                 let error = error.to_string();
                 if logged != error {

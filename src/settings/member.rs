@@ -89,7 +89,7 @@ impl Program for Member {
             .setting("join")
             .help(
                 "Join a running cluster through these comma-separated API addresses, such as \
-                 http://192.0.2.1:5000. The cluster assigns `member_id` and `members`, and the member keeps \
+                 https://192.0.2.1:5000. The cluster assigns `member_id` and `members`, and the member keeps \
                  its id afterwards",
             )
             .list("LIST", parse);

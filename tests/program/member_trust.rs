@@ -1,11 +1,11 @@
-//! `kenger pin`, and the token with which members of release 0.3 join.
+//! `kenger pin`, and what a joining member reveals.
 
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
-use kenger_api::token;
 use kenger_harness::http_client;
+use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 
 use crate::join::{Place, SECRET};
@@ -32,12 +32,12 @@ async fn the_pin_needs_only_the_data_directory_and_survives_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_join_token_of_release_0_3_is_neither_accepted_nor_sent_without_need() {
+async fn the_join_token_of_release_0_3_is_neither_accepted_nor_sent() {
     let [first, second, newcomer, old] = [(); 4].map(|()| Place::new());
     let _founder = first.start(SECRET, None);
     second.start(SECRET, Some(&first)).line("this member votes");
 
-    let legacy_token = token::of_members(SECRET.as_bytes());
+    let legacy_token = format!("{:x}", Sha256::digest(format!("kenger: the token of members{SECRET}")));
     let http = http_client().build().unwrap();
     let status = http.get(format!("http://{}/api/cluster/status", first.api)).bearer_auth(&legacy_token);
     assert_eq!(status.send().await.unwrap().status(), StatusCode::UNAUTHORIZED);
@@ -55,8 +55,6 @@ async fn the_join_token_of_release_0_3_is_neither_accepted_nor_sent_without_need
     let mut over_https = newcomer.command("serve");
     over_https.args(["--join", &format!("https://{}", old.api)]).env("KENGER_PEER_SECRET", SECRET);
     Running::start(over_https).line("waiting for the cluster");
+    newcomer.start(SECRET, Some(&old)).line("not a member of release 0.4");
     assert!(received.lock().unwrap().is_empty());
-
-    newcomer.start(SECRET, Some(&old)).line("waiting for the cluster");
-    assert_eq!(received.lock().unwrap()[0], format!("Bearer {legacy_token}"));
 }

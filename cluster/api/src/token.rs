@@ -85,27 +85,6 @@ pub struct Token {
     pub hash: TokenHash,
 }
 
-/// Returns the token with which members that know the peer secret ask to join. They may do anything anyway.
-pub fn of_members(peer_secret: &[u8]) -> String {
-    let mut digest = Sha256::new_with_prefix(b"kenger: the token of members");
-    digest.update(peer_secret);
-    format!("{:x}", TokenHash(digest.finalize().into()))
-}
-
-impl Token {
-    /// Returns the token of [`of_members`].
-    pub fn for_members(peer_secret: &[u8]) -> Self {
-        Self {
-            name: "members".to_owned(),
-            role: Role::Admin,
-            namespaces: BTreeSet::new(),
-            allows_config: false,
-            allows_keys: false,
-            hash: TokenHash::of(of_members(peer_secret).as_bytes()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -89,14 +89,4 @@ impl Member {
     pub fn requires_tls_of_peers(&self) -> bool {
         self.parts().replica.local.transport.plaintext.is_forbidden()
     }
-
-    /// Accepts plaintext from members of release 0.3 until the schema is V4. For a member that joins their cluster.
-    pub fn expect_old_peers(&self) {
-        self.parts().replica.local.transport.plaintext.expect_old_peers();
-    }
-
-    /// Follows whether the cluster may have members of release 0.3.
-    pub fn old_peers_expected(&self) -> watch::Receiver<bool> {
-        self.parts().replica.local.transport.plaintext.subscribe()
-    }
 }

@@ -57,7 +57,7 @@ pub struct ClusterOutline {
     pub id: Option<ClusterId>,
     pub replaces: Vec<ClusterId>,
     pub members: Vec<StaticMember>,
-    /// Members of release 0.3 may call the new member, in plaintext.
+    /// Members of release 0.3 may call the new member, in plaintext. Only releases before 0.7 read it.
     pub may_have_old_members: bool,
 }
 

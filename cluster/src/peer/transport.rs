@@ -58,11 +58,17 @@ impl Transport {
     /// Blocks while it derives the keys of the secrets.
     pub(crate) fn new(env: &Env, config: &MemberConfig) -> Result<Self, kenger_tls::Error> {
         let server = env.uses_tls().then(tls::server_config).transpose()?;
+        let plaintext = PlaintextPolicy::default();
+        // Until it has copied the state, a failed TLS handshake would make it fall back.
+        if config.joins {
+            plaintext.forbid();
+        }
+
         Ok(Self {
             env: env.clone(),
             secret: config.peer_secret.clone(),
             tls: server.map(|server| (Arc::new(server).into(), Gate::new(config))),
-            plaintext: PlaintextPolicy::default(),
+            plaintext,
             schema: AtomicU16::default(),
         })
     }

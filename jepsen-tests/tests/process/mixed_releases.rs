@@ -1,6 +1,6 @@
-//! Rollouts and joins work while gateways or members still run an earlier release.
+//! Rollouts work while gateways or members still run an earlier release.
 //!
-//! The rollouts work with any release since 0.3. The join needs release 0.3, the last one whose members talk in plaintext.
+//! The rollouts work with any release since 0.3. The upgrade to TLS needs release 0.3, the last one whose members talk in plaintext.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -136,18 +136,16 @@ async fn register_everywhere(cluster: &Cluster) {
 
 /// `cargo xtask upgrade --from` with the commit of release 0.3 makes the same upgrade under load.
 #[test]
-fn a_current_member_joins_old_ones_whose_upgrade_ends_encrypted() {
-    let Some(old) = old_kenger() else { return skip("joining 0.3", NO_OLD_BIN) };
-    within_namespaces("joining 0.3", 0, async move |namespaces| {
+fn the_upgrade_of_plaintext_members_ends_encrypted() {
+    let Some(old) = old_kenger() else { return skip("upgrading 0.3", NO_OLD_BIN) };
+    within_namespaces("upgrading 0.3", 0, async move |namespaces| {
         let settings = Settings { program: Some(old), ..Settings::default() };
         let mut cluster = Cluster::start(settings.clone()).await;
 
         let capture = Capture::start(&namespaces);
-        cluster.join().await;
         register_everywhere(&cluster).await;
         let before = Traffic::of(&cluster, capture);
         assert!(reveals(&before.peer, NODE_HOST));
-        assert!(reveals(&before.api, &members_token(&settings)));
 
         for id in 1..=settings.members {
             cluster.restart_with(id, &kenger()).await;
@@ -161,7 +159,7 @@ fn a_current_member_joins_old_ones_whose_upgrade_ends_encrypted() {
 
         for id in cluster.ids() {
             let api = Api::new(id, &cluster.api_address(id), Some(&members_token(&settings)));
-            eventually("the token that the join exposed is rejected", TIMEOUT, async || {
+            eventually("the join token of release 0.3 is rejected", TIMEOUT, async || {
                 api.get::<Value>(path::NODE_LIST).await.code() == Some(ErrorCode::Unauthenticated)
             })
             .await;

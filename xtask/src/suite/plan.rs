@@ -209,9 +209,9 @@ impl Suite {
         });
         self.with_release("rollouts with the latest release", upgrade::LATEST_RELEASE, |suite| {
             let tests = rust_tests::named(tests, rust_tests::MIXED_RELEASES);
-            suite.run_tests(tests.filter(|test| !test.id.starts_with(rust_tests::JOINING_PLAINTEXT)))
+            suite.run_tests(tests.filter(|test| !test.id.starts_with(rust_tests::PLAINTEXT_MEMBERS)))
         });
-        self.with_release("rollouts and joins with 0.3", upgrade::RELEASE_0_3, |suite| {
+        self.with_release("rollouts and upgrade with 0.3", upgrade::RELEASE_0_3, |suite| {
             suite.run_tests(rust_tests::named(tests, rust_tests::MIXED_RELEASES))
         });
         self.with_release("upgrade from 0.1", upgrade::FIRST_RELEASE, |suite| {

@@ -65,7 +65,7 @@ const STEPS: &[Step] = &[
     step("upgrade under load", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
     step("upgrade under faults", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
     step("rollouts with the latest release", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
-    step("rollouts and joins with 0.3", All, &[BUILD, SYSTEM, PYTHON, "build of 0.3"]),
+    step("rollouts and upgrade with 0.3", All, &[BUILD, SYSTEM, PYTHON, "build of 0.3"]),
     step("upgrade from 0.1", All, &[BUILD, SYSTEM, PYTHON, "build of 0.1"]),
     step("package", All, &[BUILD, SYSTEM]),
     step("next package", All, &["package"]),

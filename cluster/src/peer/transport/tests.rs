@@ -211,3 +211,12 @@ async fn plaintext_is_accepted_only_while_an_old_peer_is_expected() {
     assert!(!callee.plaintext.expects_old_peers());
     assert!(call(true).await.is_err());
 }
+
+#[tokio::test]
+async fn a_joining_member_never_speaks_plaintext() {
+    let mut config = config(1, b"secret", Path::new("unused"));
+    for joins in [false, true] {
+        config.joins = joins;
+        assert_eq!(Transport::new(&Env::system(), &config).unwrap().plaintext.is_forbidden(), joins);
+    }
+}

@@ -11,7 +11,7 @@ mod tiers;
 
 pub(super) use pool::run;
 pub(super) use programs::{Test, build_command, list, packages};
-pub(super) use tiers::{CONTAINERS, JOINING_PLAINTEXT, MIXED_RELEASES, UPGRADE};
+pub(super) use tiers::{CONTAINERS, MIXED_RELEASES, PLAINTEXT_MEMBERS, UPGRADE};
 
 use super::Tier;
 

@@ -11,9 +11,9 @@ pub(in crate::suite) const UPGRADE: &str = "jepsen-tests::process upgrade::";
 /// Tests that need an earlier release.
 pub(in crate::suite) const MIXED_RELEASES: &str = "jepsen-tests::process mixed_releases::";
 /// One of them needs a release whose members talk in plaintext.
-pub(in crate::suite) const JOINING_PLAINTEXT: &str =
-    "jepsen-tests::process mixed_releases::a_current_member_joins";
-const OWN_STEP: &[&str] = &[CONTAINERS, UPGRADE, MIXED_RELEASES, JOINING_PLAINTEXT];
+pub(in crate::suite) const PLAINTEXT_MEMBERS: &str =
+    "jepsen-tests::process mixed_releases::the_upgrade_of_plaintext_members";
+const OWN_STEP: &[&str] = &[CONTAINERS, UPGRADE, MIXED_RELEASES, PLAINTEXT_MEMBERS];
 
 /// No test, but a process that other tests start.
 pub(super) const HELPER: &str = "kenger-cluster storage::tests::child::child";
