@@ -82,6 +82,25 @@ def test_neither_a_route_nor_its_client_can_hide_the_gateway(member, entrances):
             assert writes(url, headers) == {403}, (name, headers)
 
 
+def test_a_tcp_listener_lends_its_address_to_nobody(member, entrances):
+    def publish(name, host, port):
+        member.call("upstream/node/register-static", {"ns": f"tcp-{name}", "host": host, "port": port})
+        edge = new_host()
+        member.gateway("web", edge, [f"--tcp={edge}:{API_PORT + 1000}=tcp-{name}"])
+        return edge
+
+    for name, (host, port) in entrances.items():
+        url = f"http://{publish(name, host, port)}:{API_PORT + 1000}"
+        eventually(lambda url=url: writes(url, ADMIN), {200})
+        assert writes(url) == {403}, name
+        assert writes(f"http://{host}:{port}") == {200}, name
+
+    edge = publish("grpc", member.hosts[0], API_PORT + 1000)
+    for host, token, is_accepted in [(edge, ADMIN_TOKEN, True), (edge, "", False), (member.hosts[0], "", True)]:
+        with Connection(host, token) as client:
+            assert client.register("web", ip="127.0.0.2", port=84)["success"] == is_accepted
+
+
 @pytest.mark.skipif(not NGINX, reason="nginx is not installed")
 def test_nginx_is_recognized_without_forwarding_headers(member, entrances):
     address = f"{new_host()}:{HTTP_PORT}"

@@ -23,6 +23,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use kenger_cluster::connections::{ConnectionLimit, Place};
 use kenger_cluster::env::{BoxStream, Stream};
+use kenger_net::gateway_mark;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -73,6 +74,11 @@ pub trait Listener: Send {
     fn local_ip(&self, _stream: &Self::Stream) -> Option<IpAddr> {
         None
     }
+
+    /// Returns true if a gateway has opened the connection for its own clients.
+    fn is_proxied(&self, _stream: &Self::Stream, _client: SocketAddr) -> bool {
+        false
+    }
 }
 
 impl Listener for TcpListener {
@@ -94,6 +100,10 @@ impl Listener for TcpListener {
 
     fn local_ip(&self, stream: &TcpStream) -> Option<IpAddr> {
         stream.local_addr().ok().map(|address| address.ip())
+    }
+
+    fn is_proxied(&self, stream: &TcpStream, client: SocketAddr) -> bool {
+        gateway_mark::is_marked(stream, client)
     }
 }
 
@@ -144,6 +154,7 @@ async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     {
         let (stream, address, place) = accepted;
         let is_same_machine = listener.local_ip(&stream) == Some(address.ip());
+        let is_proxied = listener.is_proxied(&stream, address);
         let open = place.open();
         let serve = serve.clone();
         let api = api.clone();
@@ -156,7 +167,8 @@ async fn accept_all<F: Future<Output = ()> + Send + 'static>(
                     return;
                 };
                 let security = Arc::new(security);
-                serve(stream, Client { address, is_local, is_same_machine, activity, security }).await;
+                serve(stream, Client { address, is_local, is_same_machine, is_proxied, activity, security })
+                    .await;
             });
             api.metrics.connections().inc();
             tokio::select! {
@@ -250,6 +262,7 @@ async fn connection(stream: BoxStream, client: Client, router: Router, api: Api)
     let service = router.map_request(move |request: hyper::Request<Incoming>| {
         client.activity.touch();
         let mut request = request.map(Body::new);
+        client.mark_if_proxied(request.headers_mut());
         request.extensions_mut().insert(client.clone());
         dashboard::as_client_request(&mut request, api.member().cluster_id());
         request

@@ -25,6 +25,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kenger_net::{gateway_mark, proxied};
 use kenger_types::{ApiError, ErrorCode, NamespaceName};
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
@@ -68,12 +69,16 @@ pub(crate) async fn serve(admin: Arc<Admin>, listener: TcpListener, shutdown: im
         };
         // A forwarded stream has no timeout. If the connection is already closed, the first read returns the error.
         let _ = crate::tcp_keepalive::enable(&stream);
+        let is_proxied = gateway_mark::is_marked(&stream, client);
         let admin = Arc::clone(&admin);
         let activity = Arc::new(Activity::new());
         let shared = Arc::clone(&activity);
         let task = connections.spawn(async move {
             let (admin, activity) = (&*admin, &shared);
-            let service = service_fn(move |request| async move {
+            let service = service_fn(move |mut request: Request<Incoming>| async move {
+                if is_proxied {
+                    proxied::mark(request.headers_mut());
+                }
                 *activity.idle_since() = None;
                 let response = respond(admin, client.ip(), request, &activity.asks_registry).await;
                 *activity.idle_since() = Some(Instant::now());

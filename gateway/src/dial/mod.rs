@@ -76,7 +76,7 @@ impl Dialer {
         timeout: Duration,
     ) -> Result<TcpStream, DialError> {
         self.filter.check(address).map_err(|why| DialError::Barred(address.ip(), why))?;
-        let connected = tokio::time::timeout(timeout, TcpStream::connect(address)).await;
+        let connected = tokio::time::timeout(timeout, kenger_net::gateway_mark::connect(address)).await;
         let tcp = connected.map_err(|_| DialError::Timeout)??;
         tcp.set_nodelay(true)?;
         Ok(tcp)

@@ -38,6 +38,11 @@ impl Connection {
         Self { api, client, token_name: Arc::default() }
     }
 
+    /// Must be called for each request of [`serve_http2`](crate::serve_http2), so that a gateway lends its address to nobody.
+    pub fn mark_if_proxied(&self, headers: &mut HeaderMap) {
+        self.client.mark_if_proxied(headers);
+    }
+
     /// Identifies the sender of a request by `token`, or else by the headers that the API accepts. The audit log names the
     /// sender's changes `operation`.
     ///

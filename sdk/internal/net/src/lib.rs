@@ -3,8 +3,10 @@
 //! [`TcpStream::connect`] tries the next address only after the kernel has given up on the previous one,
 //! which takes minutes. Here the attempts overlap, as in Happy Eyeballs (RFC 8305, section 5).
 //!
-//! [`proxied`] is for the other end: it tells a server whether a connection is its client's own.
+//! [`proxied`] is for the other end: it tells a server whether a connection is its client's own. [`gateway_mark`] does the
+//! same where a gateway cannot add a header.
 
+pub mod gateway_mark;
 pub mod proxied;
 
 use std::io;

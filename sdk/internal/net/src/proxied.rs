@@ -21,11 +21,16 @@ pub fn is_proxied(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Makes [`is_proxied`] true for a request from nginx's bare `proxy_pass`. That adds no forwarding header, but sends HTTP/1.0
-/// with a redundant `Connection: close`.
+/// Makes [`is_proxied`] true.
+pub fn mark(headers: &mut HeaderMap) {
+    // RFC 7239, section 6.2.
+    headers.entry(FORWARDED).or_insert(HeaderValue::from_static("for=unknown"));
+}
+
+/// Marks a request from the bare `proxy_pass` of nginx before 1.29.7, which sends HTTP/1.0 with a redundant `Connection: close`.
+/// Later versions look like a direct client.
 pub fn mark_default_nginx(version: Version, headers: &mut HeaderMap) {
     if version == Version::HTTP_10 && headers.get(CONNECTION).is_some_and(|value| value == "close") {
-        // RFC 7239, section 6.2.
-        headers.entry(FORWARDED).or_insert(HeaderValue::from_static("for=unknown"));
+        mark(headers);
     }
 }

@@ -102,7 +102,8 @@ async fn serve_connection(
 }
 
 async fn call(session: Arc<Session>, request: Request<Incoming>) -> Result<Response<Body>, Status> {
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
+    session.connection.mark_if_proxied(&mut head.headers);
     match head.uri.path() {
         "/Request/request" => {
             let received = session.connection.receive(Body::new(body)).await;
