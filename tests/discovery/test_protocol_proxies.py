@@ -102,15 +102,23 @@ def test_a_tcp_listener_lends_its_address_to_nobody(member, entrances):
 
 
 @pytest.mark.skipif(not NGINX, reason="nginx is not installed")
-def test_nginx_is_recognized_without_forwarding_headers(member, entrances):
+@pytest.mark.parametrize(
+    "settings",
+    [
+        "proxy_http_version 1.1; proxy_set_header Connection ''; proxy_set_header X-Forwarded-For $remote_addr;",
+        # The defaults before nginx 1.29.7.
+        "proxy_http_version 1.0; proxy_set_header Connection close;",
+    ],
+)
+def test_nginx_is_recognized_by_a_forwarding_header_or_its_old_defaults(member, entrances, settings, tmp_path):
     address = f"{new_host()}:{HTTP_PORT}"
     paths = [f"{kind}_temp_path {kind};" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]]
     locations = [
         f"location /{name}/ {{ proxy_pass http://{host}:{port}/; }}" for name, (host, port) in entrances.items()
     ]
-    http = f"access_log off; {' '.join(paths)} server {{ listen {address}; {' '.join(locations)} }}"
-    (member.directory / "nginx.conf").write_text(f"daemon off; pid pid; events {{}} http {{ {http} }}")
-    member.spawn("nginx", NGINX, "-p", member.directory, "-c", "nginx.conf", "-e", "stderr")
+    http = f"access_log off; {settings} {' '.join(paths)} server {{ listen {address}; {' '.join(locations)} }}"
+    (tmp_path / "nginx.conf").write_text(f"daemon off; pid pid; events {{}} http {{ {http} }}")
+    member.spawn("nginx", NGINX, "-p", tmp_path, "-c", "nginx.conf", "-e", "stderr")
 
     for name in entrances:
         url = f"http://{address}/{name}"
