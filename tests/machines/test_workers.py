@@ -118,6 +118,18 @@ def test_crashes(machine):
     serves(machine, "v1")
 
 
+def test_a_worker_that_exits_with_0(machine):
+    failing = "--worker 'jobs=echo the queue is gone'"
+    assert "counts as a crash" in deploy(machine, "v0", f"{failing} {COMMAND}", code=76)
+    deploy(machine, "v1", f"--worker 'jobs=sleep 7' {COMMAND}")
+    machine.sh("kengerctl policy set shop --step-time 10m")
+
+    for version, flags in [("canary", ""), ("immediate", "--now")]:
+        assert "the queue is gone" in deploy(machine, version, f"{failing} {flags}", code=76)
+        serves(machine, "v1")
+    assert "crash loop" not in machine.sh("kengerctl cluster status", code=None)
+
+
 def test_a_long_export_is_no_hang(machine):
     machine.write("/srv/shop/v1/app.py", EXPORTER)
     slow_start = "sh -c 'sleep 4; exec gunicorn --timeout 0 app:app'"

@@ -39,7 +39,9 @@ impl Deployment {
     /// Waits until the version is healthy, and has its requests or its rollout.
     pub(super) async fn establish(&self, registry: &Registry) -> Result<Stage> {
         let version = &self.release.version;
-        if let Some(failure) = startup::await_version(&self.release, self.is_new()).await? {
+        let is_last_check =
+            (self.options.is_immediate || self.hosts_before.is_empty()) && !self.options.is_rollback;
+        if let Some(failure) = startup::await_version(&self.release, self.is_new(), is_last_check).await? {
             // A queue that is down must not keep the requests on a broken version.
             let is_of_worker = failure.unit.to_string() != self.release.unit().to_string();
             if !(self.options.is_rollback && is_of_worker && self.release.has_port()) {

@@ -8,11 +8,14 @@ use tokio::time::{Instant, sleep};
 use super::names;
 use super::release::Release;
 use super::unit::{STATE_INTERVAL, Unit, UnitState};
+use crate::machine::run::short_runs::{RUN_MIN, SHORT_RUNS_MAX};
 use crate::machine::terminal::remark;
 use crate::machine::{CommandError, Result, systemd};
 
 /// How long a process must keep running if no rollout judges it: a worker, or a program of `--stop-first`.
-const PROBATION: Duration = Duration::from_secs(5);
+const PROBATION: Duration = RUN_MIN;
+/// Enough for the short runs of a worker to count as a crash, with the pauses before its restarts.
+const EXTENDED_PROBATION: Duration = RUN_MIN.saturating_mul(2 * SHORT_RUNS_MAX);
 
 pub(super) struct Failure {
     /// The unit whose log has the details.
@@ -33,14 +36,46 @@ impl Failure {
     }
 }
 
-/// Waits for the program, and for the workers of a version that has just been started.
-pub(super) async fn await_version(release: &Release, is_new: bool) -> Result<Option<Failure>> {
+/// How long a unit was seen to run without a restart.
+#[derive(Default)]
+struct Uptime {
+    /// The id of the run, and when it was first seen.
+    run: Option<(String, Instant)>,
+    duration: Duration,
+}
+
+impl Uptime {
+    fn observe(&mut self, run: Option<String>, now: Instant) {
+        let continued = self.run.take().filter(|(id, _)| Some(id) == run.as_ref());
+        self.run = continued.or(run.map(|id| (id, now)));
+        self.duration = self.run.as_ref().map_or(Duration::ZERO, |(_, since)| now - *since);
+    }
+}
+
+/// Waits for the program, and for the workers of a version that has just been started. If it `is_last_check`, as no rollout
+/// will judge the version, also waits until each worker has had a run that was not short.
+pub(super) async fn await_version(
+    release: &Release,
+    is_new: bool,
+    is_last_check: bool,
+) -> Result<Option<Failure>> {
     let mut failure = await_program(&release.unit(), release).await?;
 
     let lifecycle = &release.lifecycle;
     let has_probation = is_new && (lifecycle.stop_first || !lifecycle.workers.is_empty());
-    let deadline = Instant::now() + PROBATION;
-    while failure.is_none() && has_probation && Instant::now() < deadline {
+    let names = lifecycle.workers.keys().filter(|_| is_last_check);
+    let mut unproven: Vec<_> = names.map(|name| (release.unit().worker(name), Uptime::default())).collect();
+
+    let started = Instant::now();
+    while failure.is_none() && has_probation {
+        for (worker, uptime) in &mut unproven {
+            uptime.observe(worker.current_run().await?, Instant::now());
+        }
+        unproven.retain(|(_, uptime)| uptime.duration < RUN_MIN);
+        if started.elapsed() >= if unproven.is_empty() { PROBATION } else { EXTENDED_PROBATION } {
+            break;
+        }
+
         sleep(STATE_INTERVAL).await;
         let unit = release.unit();
         failure = if lifecycle.stop_first && !matches!(unit.state().await?, UnitState::Ready) {
@@ -110,6 +145,23 @@ async fn start_problem(unit: &Unit, timeout: Duration) -> Result<Option<String>>
                 shown = problem;
             }
             UnitState::Starting(_) | UnitState::Stopping => sleep(STATE_INTERVAL).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_begins_a_new_uptime() {
+        let start = Instant::now();
+        let mut uptime = Uptime::default();
+        for (second, run, expected) in
+            [(0, Some("a"), 0), (4, Some("a"), 4), (6, Some("b"), 0), (7, None, 0), (20, None, 0)]
+        {
+            uptime.observe(run.map(str::to_owned), start + Duration::from_secs(second));
+            assert_eq!(uptime.duration.as_secs(), expected, "after {second} s");
         }
     }
 }

@@ -162,6 +162,12 @@ impl Unit {
         systemd::properties(&self.to_string(), ["InvocationID"]).await.map(|[id]| id)
     }
 
+    /// As [`Self::invocation_id`], but `None` unless the unit's process is running.
+    pub(super) async fn current_run(&self) -> Result<Option<String>> {
+        let [state, id] = systemd::properties(&self.to_string(), ["SubState", "InvocationID"]).await?;
+        Ok((state == "running").then_some(id))
+    }
+
     /// Drains and stops the program and its companions. A reboot starts them again.
     pub(super) async fn suspend(&self) -> Result<()> {
         systemd::systemctl(&["stop", &self.companion("*").to_string(), &self.to_string()]).await

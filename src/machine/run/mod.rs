@@ -3,6 +3,7 @@
 //! [`service`] keeps the node registered while the program serves, which [`probe`], [`listeners`] and [`traffic`] find out, at an
 //! [`address`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
 //! stops the rest of its process [`tree`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
+//! [`short_runs`] finds the crashes that an exit code hides.
 //! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service.
 
 pub(crate) mod address;
@@ -13,6 +14,7 @@ mod probe;
 mod program;
 mod readiness;
 mod service;
+pub(crate) mod short_runs;
 mod shutdown;
 mod signals;
 pub(crate) mod standing;
@@ -26,6 +28,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use kenger_cluster::Env;
 use kenger_sdk::Client;
 use kenger_types::inventory::CrashReport;
 use nix::sys::signal::Signal;
@@ -39,6 +42,7 @@ use crate::{exit, logging, notify};
 use port::ProgramPort;
 use program::Program;
 use service::Service;
+use short_runs::{RUN_MIN, SHORT_RUNS_MAX, ShortRuns};
 use signals::Signals;
 use standing::Standing;
 
@@ -148,15 +152,36 @@ async fn run_program(command: &[OsString], config: RunConfig, registered_ports: 
         }
         code
     };
+    let started = Instant::now();
     let (code, was_stopped) = Box::pin(supervise(&mut program, &mut signals, service.as_mut(), lost)).await;
-    // SIGTERM from elsewhere, such as an operator's `kill`, is no crash.
-    if ![exit::OK, 128 + Signal::SIGTERM as u8].contains(&code)
-        && !was_stopped
-        && lost_exit_code(&config).is_some()
-    {
-        report_crash(&client, &config).await;
+    if lost_exit_code(&config).is_none() {
+        return code;
     }
+    if was_stopped {
+        ShortRuns::of(&config).reset();
+        return code;
+    }
+
+    let Some(code) = crash_code(&config, code, started.elapsed()) else { return code };
+    report_crash(&client, &config).await;
     code
+}
+
+/// Judges a run that the program has ended itself. If that was a crash, returns an exit code that tells the supervisor so.
+fn crash_code(config: &RunConfig, code: u8, duration: Duration) -> Option<u8> {
+    let is_repeated = ShortRuns::of(config).record(duration, Env::system().unix_ms());
+    // SIGTERM from elsewhere, such as an operator's `kill`, is no crash.
+    if ![exit::OK, 128 + Signal::SIGTERM as u8].contains(&code) {
+        return Some(code);
+    }
+
+    is_repeated.then(|| {
+        tracing::error!(
+            "the program has exited within {RUN_MIN:?} of its start {SHORT_RUNS_MAX} times in a row, which counts as a crash; \
+             if it is meant to, run it in a loop: while COMMAND; do sleep 1; done; exit 1"
+        );
+        exit::SOFTWARE
+    })
 }
 
 /// Returns `None` for a program that ignores rollouts.

@@ -1,10 +1,10 @@
-//! `kenger run --worker` lets a job finish, whatever has started its worker.
+//! `kenger run --worker` lets a job finish, whatever has started its worker, and reports crashes.
 
 use nix::sys::signal::Signal;
 
 use super::Running;
 use super::process_tree::for_each;
-use crate::support::{EXIT_USAGE, kenger};
+use crate::support::{Cluster, EXIT_USAGE, TOKEN, eventually, kenger};
 
 /// Its job is a child that handles SIGTERM, below a shell with a trap. It outlasts every delay of `kenger run`.
 const WORKER: &str = r#"
@@ -53,4 +53,41 @@ fn a_worker_is_killed_after_the_drain_timeout() {
 #[test]
 fn a_worker_has_no_port() {
     assert_eq!(start("--port 8000", "true").exit_code(), Some(EXIT_USAGE));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeated_short_runs_are_crashes_and_recycling_is_not() {
+    const FAILS: &str = "echo 'no queue' >&2";
+    let registry = Cluster::start(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let run = |flags: &str, script: &str| {
+        let mut command = kenger();
+        command
+            .args(format!("run --ns demo {flags} -- sh -c").split(' '))
+            .arg(script)
+            .env("TMPDIR", directory.path());
+        command.env("KENGER_ENDPOINTS", registry.endpoints().join(",")).env("KENGER_TOKEN", TOKEN);
+        Running::start(command).exit_code().unwrap()
+    };
+    let state = async || registry.json("rollout status demo").await["rollouts"][0]["state"].clone();
+    registry.json("node register demo 127.0.0.1:1 --static --meta version=v1").await;
+    registry.json("rollout start demo --to v2 --manual").await;
+
+    let canary = |script| run("--worker jobs --version v2", script);
+    assert_eq!([FAILS, FAILS, "sleep 5", FAILS, FAILS].map(canary), [0; 5]);
+    assert_eq!(state().await, "waiting");
+    assert_eq!(canary(FAILS), 70);
+    assert_eq!(state().await, "rolled_back");
+
+    for (flags, codes) in [
+        ("--port auto --version v1", [0; 5]),
+        ("--port auto --version v1 --exit-when-lost", [0, 0, 70, 70, 70]),
+        ("--worker jobs --version v1", [0, 0, 70, 70, 70]),
+    ] {
+        assert_eq!([FAILS; 5].map(|script| run(flags, script)), codes, "{flags}");
+    }
+    eventually("it is a problem", async || {
+        registry.ctl("cluster status").await.1.contains("demo v1 is in a crash loop: its worker jobs")
+    })
+    .await;
 }

@@ -74,7 +74,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     } else {
         restart_units(&release, lock).await?;
     }
-    let failure = startup::await_version(&release, true).await?;
+    let failure = startup::await_version(&release, true, true).await?;
 
     // Otherwise the spare keeps serving.
     if matches!(unit.state().await?, UnitState::Ready) && spare.is_running().await? {
