@@ -14,7 +14,7 @@ use kenger_types::inventory::DeployCommands;
 use kenger_types::{ClusterId, Share, Timestamp, parse};
 use tokio::net::TcpStream;
 
-use super::deploy::recovery::restore_variables;
+use super::deploy::recovery::Recovery;
 use super::layout::{Access, Layout, Service};
 use super::network::{self, CLOSED};
 use super::settings_file::SettingsFile;
@@ -168,7 +168,7 @@ async fn describe_retirement(layout: &Layout, admin: &Client, state: &State) -> 
     Ok(())
 }
 
-/// Prints the command of each application, and what else the operator must bring. With the secret, restores their variables.
+/// Prints the command of each application, and what else the operator must bring. With the secret, restores their settings.
 pub(crate) fn describe_applications(state: &State, secret: Option<&PeerSecret>) {
     let mut lines = Vec::new();
     for namespace in state.namespaces() {
@@ -185,20 +185,29 @@ pub(crate) fn describe_applications(state: &State, secret: Option<&PeerSecret>) 
             versions.retain(|version| split.shares.of(version.as_str()) > Share::NONE);
         }
 
-        let mut sealed =
-            secret.and_then(|secret| app_settings(secret.clone(), state, name)).unwrap_or_default();
+        // A restore deletes the lost nodes, and without a split nothing else names their version in the next backup.
+        if versions.is_empty() {
+            versions.extend(commands.versions.keys().cloned());
+        }
+
+        let sealed = secret.and_then(|secret| app_settings(secret.clone(), state, name)).unwrap_or_default();
+        let recovery = Recovery { layout: &Layout::System, namespace: name };
+        let saved = recovery
+            .save(&Vec::from_iter(versions.iter().filter_map(|version| sealed.get_key_value(version))));
+        if let Err(error) = &saved {
+            warn(&format!("cannot restore the variables of {name}: {}", error.describe().0));
+        }
+
         for version in &versions {
             let Some(command) = commands.versions.get(version) else {
                 lines
                     .extend(is_deployed.then(|| format!("# {name} {version}: its command was not recorded")));
                 continue;
             };
-            let restored =
-                restore_variables(name, version, sealed.remove(version).unwrap_or_default(), command);
-            lines.push(restored.unwrap_or_else(|error| {
-                warn(&format!("cannot restore the variables of {name}: {}", error.describe().0));
-                command.clone()
-            }));
+            lines.push(match sealed.get(version).filter(|_| saved.is_ok()) {
+                Some(settings) => recovery.command(version, settings, command),
+                None => command.clone(),
+            });
         }
     }
 

@@ -56,6 +56,27 @@ def restore(lab, old):
     serves(new, "r1")
 
 
+def test_a_deployment_after_a_restore_drops_nothing_unasked(lab, machine):
+    deploy(machine, "v1", f"-e KEY=1 -e OLD=2 --worker 'jobs=python3 app.py worker' {COMMAND}")
+
+    # Each server is restored from the backup of the previous one.
+    for version, flags, values in [("v1", "", ["1", "2"]), ("v2", "--unset OLD", ["1"]), ("v3", "", ["1"])]:
+        machine.sh("rm -f kenger.backup; kengerctl backup kenger.backup; cp /etc/kenger/peer-secret /")
+        machine.cut_power()
+        lost, machine = machine, lab.add_server()
+        for path in ("/kenger.backup", "/peer-secret"):
+            lost.send(path, machine)
+        machine.sh(manual("recovery", "Restore a lost server"))
+
+        deploy(machine, "broken", "-- false", code=76)
+        assert "keeping the recovered" in deploy(machine, version, f"{flags} {COMMAND}")
+        assert machine.sh("kenger app run shop -- sh -c 'echo $KEY $OLD'").split() == values
+        runs(machine, version, f"{version}:worker-jobs")
+
+    machine.sh("kenger app remove shop --yes")
+    assert "recovered" not in machine.sh("ls /etc/kenger/apps")
+
+
 def test_a_command_survives_reloads_of_systemd(machine):
     deploy(machine, "v1", COMMAND)
     # The command's unit waits for this one, so the reload comes before its start.

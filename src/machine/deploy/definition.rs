@@ -20,6 +20,9 @@ use crate::machine::{CommandError, Result};
 
 /// Interpreters that version managers install in a home directory.
 const RUNTIMES: [&str; 6] = ["node", "bun", "deno", "python3", "ruby", "java"];
+/// The flags that do not apply to workers.
+pub(super) const PORT_FLAGS: [&str; 4] =
+    ["--health-path", "--start-timeout", "--hang-timeout", "--keep-assets"];
 
 /// Everything that the files of its units contain.
 #[derive(Clone)]
@@ -156,8 +159,7 @@ impl Definition {
     /// Rejects settings that would have no effect.
     pub(super) fn check(&self) -> Result<()> {
         let settings = self.settings();
-        let port_flags = ["--health-path", "--start-timeout", "--hang-timeout", "--keep-assets"];
-        let problem = match port_flags.iter().find(|flag| settings.contains_key(**flag)) {
+        let problem = match PORT_FLAGS.iter().find(|flag| settings.contains_key(**flag)) {
             _ if self.lifecycle.stop_first && self.lifecycle.keep_assets == Some(true) => {
                 "--keep-assets needs two running versions, which --stop-first forbids; set one to false"
                     .to_owned()

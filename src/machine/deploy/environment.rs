@@ -68,7 +68,7 @@ impl Variable {
 
 /// Reads a `.env` file. Unlike a shell, it substitutes nothing, so a password may contain `$`.
 pub(super) fn read(path: &Path) -> Result<Vec<Variable>, Invalid> {
-    // `kenger restore` names a version's own file.
+    // `kenger restore` names a file that `install` has written.
     if path.to_string_lossy().starts_with(&*Layout::System.app_file(names::PREFIX).to_string_lossy()) {
         return read_installed(path);
     }

@@ -121,6 +121,10 @@ pub(super) struct CommandFlags {
 }
 
 impl CommandFlags {
+    pub(super) fn adds_worker(&self) -> bool {
+        self.worker.iter().any(|(_, command)| !command.trim().is_empty())
+    }
+
     pub(super) fn apply(&self, lifecycle: &mut Lifecycle) -> Result<()> {
         let before = self.before.clone().or(lifecycle.before.take());
         lifecycle.before = before.filter(|command| !command.trim().is_empty());

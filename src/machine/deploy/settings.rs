@@ -1,21 +1,23 @@
-//! Combines the command line with the previous version into the definition of a new one.
+//! Combines the command line with the previous or the recovered version into the definition of a new one.
 
 use std::env;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, FromArgMatches};
 use kenger_types::HealthPath;
 use kenger_types::inventory::SettingsDifference;
 
 use super::cleanup::RELEASES_KEPT;
-use super::definition::{Definition, Invocation};
+use super::definition::{Definition, Invocation, PORT_FLAGS};
 use super::environment::{self, Variable};
 use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
+use super::recovery::{RecoveredVersion, Recovery};
 use super::registry::Registry;
 use super::release::Release;
 use super::unit::Unit;
 use super::{expansion, installed, names, resolve};
+use crate::machine::layout::Layout;
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result};
 
@@ -98,6 +100,9 @@ impl Settings {
 
         // Always kept, because two instances could corrupt the data.
         definition.lifecycle.stop_first = previous.is_some_and(|previous| previous.lifecycle.stop_first);
+        if !self.program.is_empty() || (previous.is_none() && self.commands.adds_worker()) {
+            self.inherit_after_restore(&mut definition)?;
+        }
         self.apply(&mut definition)?;
         definition.check()?;
         definition.invocation.assets_from = self.earlier_directories(&definition)?;
@@ -110,6 +115,47 @@ impl Settings {
             warn_of_earlier_directories(&definition)?;
         }
         Ok(definition)
+    }
+
+    /// A new command usually starts from nothing. After a restore, that would drop the only copy of the variables from backups.
+    fn inherit_after_restore(&self, definition: &mut Definition) -> Result<()> {
+        let Unit { namespace, version, .. } = &definition.unit;
+        let has_served = |release: &Release| release.version != *version && release.outcome.is_good();
+        let is_first = !Release::all(namespace)?.iter().any(has_served);
+        let recovery = Recovery { layout: &Layout::System, namespace };
+        let Some(recovered) = recovery.find(version, is_first)? else { return Ok(()) };
+
+        say(&format!(
+            "keeping the recovered variables and settings of {}, unless a flag such as --unset changes them",
+            recovered.version
+        ));
+        self.inherit(recovered, definition)
+    }
+
+    fn inherit(&self, recovered: RecoveredVersion, definition: &mut Definition) -> Result<()> {
+        let applies =
+            |flag: &&String| definition.has_port() || !PORT_FLAGS.iter().any(|name| flag.starts_with(name));
+        let settings = Self::from_flags(recovered.flags.iter().filter(applies)).map_err(|error| {
+            CommandError::Other(format!(
+                "cannot read the recovered settings of {}: {error}",
+                recovered.version
+            ))
+        })?;
+
+        // The admin of one namespace has stored the flags, and must not gain another user's rights on this machine.
+        if let (Some(user), None) = (&settings.user, &self.user) {
+            warn(&format!("{} ran as {user:?}; to keep that, add --user", recovered.version));
+        }
+
+        definition.variables = recovered.variables;
+        definition.invocation.health_path = settings.health_path.or(definition.invocation.health_path.take());
+        settings.lifecycle.apply(&mut definition.lifecycle);
+        settings.commands.apply(&mut definition.lifecycle)
+    }
+
+    fn from_flags(flags: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
+        let parser = Self::augment_args(clap::Command::new("kenger deploy").no_binary_name(true));
+        Self::from_arg_matches(&parser.try_get_matches_from(flags)?)
     }
 
     /// Returns the directories of the versions that have served, here or on a lost server.
@@ -260,4 +306,48 @@ fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definit
         definition.command()
     ));
     Ok(definition)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the settings that a backup gets from a deployment with these flags, after a restore.
+    fn after_restore(flags: &str) -> String {
+        let recovered = RecoveredVersion {
+            version: "v1".parse().unwrap(),
+            flags: [
+                "--before=migrate",
+                "--worker=jobs=rq",
+                "--stop-first=true",
+                "--env=PATH",
+                "--user=nobody",
+            ]
+            .map(str::to_owned)
+            .into(),
+            variables: ["A=1", "B=$A"].map(|flag| Variable::from_flag(flag).unwrap()).into(),
+        };
+        let mut definition = Definition {
+            unit: Unit::new(&"shop".parse().unwrap(), &"v2".parse().unwrap()),
+            directory: "/srv".into(),
+            invocation: Invocation { program: Some("app".into()), ..Invocation::default() },
+            variables: Vec::new(),
+            endpoints: Vec::new(),
+            lifecycle: Lifecycle::default(),
+        };
+
+        let settings = Settings::from_flags(flags.split_whitespace()).unwrap();
+        settings.inherit(recovered, &mut definition).unwrap();
+        settings.apply(&mut definition).unwrap();
+        let recorded = definition.record().settings.into_iter().filter(|(name, _)| name != "-- PROGRAM");
+        Vec::from_iter(recorded.map(|(name, value)| format!("{name}: {value}"))).join(", ")
+    }
+
+    #[test]
+    fn only_a_flag_drops_what_a_restore_has_recovered() {
+        let flags = "--before: migrate, --stop-first: true, --worker jobs: jobs=rq";
+        assert_eq!(after_restore(""), format!("{flags}, A: 1, B: $A"));
+        assert_eq!(after_restore("-e A=2 -e C=3"), format!("{flags}, A: 2, B: $A, C: 3"));
+        assert_eq!(after_restore("--unset B --before= --worker jobs= --stop-first=false"), "A: 1");
+    }
 }

@@ -10,6 +10,7 @@ use kenger_types::api::{NamespaceDelete, NodeDelete};
 use kenger_types::inventory::TokenClaim;
 use kenger_types::route::Route;
 
+use crate::machine::deploy::recovery::Recovery;
 use crate::machine::deploy::registry::Registry;
 use crate::machine::deploy::release::Release;
 use crate::machine::deploy::{installed, lock, machines, names};
@@ -38,7 +39,8 @@ pub(super) async fn remove(command: &RemoveCommand) -> Result<()> {
     let releases = Release::all(namespace)?;
     let token = Layout::System.app_token(namespace);
     let data = names::state_directory(namespace);
-    if releases.is_empty() && !token.exists() && !data.exists() {
+    let recovered = Recovery { layout: &Layout::System, namespace }.files();
+    if releases.is_empty() && recovered.is_empty() && !token.exists() && !data.exists() {
         return Err(installed::not_deployed(namespace));
     }
 
@@ -55,6 +57,9 @@ pub(super) async fn remove(command: &RemoveCommand) -> Result<()> {
     systemd::systemctl(&["stop", &format!("{}*.service", names::unit_prefix(namespace))]).await?;
     for release in &releases {
         release.remove().await?;
+    }
+    for path in &recovered {
+        fs::remove_file(path).map_err(failed(path))?;
     }
     if token.exists() {
         revoke(&registry, &token).await?;
