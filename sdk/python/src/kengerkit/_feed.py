@@ -8,6 +8,7 @@ from typing import Any, Callable, Optional
 
 import requests
 
+from ._children import never_close
 from ._failures import is_timeout
 from .exceptions import ServerError
 from .http import KEEPALIVE_HEADER, HttpClient
@@ -74,6 +75,7 @@ class Feed:
             # `close` would wait for a lock of the parent's thread. The number stays taken, because `response` owns it.
             with contextlib.suppress(OSError, ValueError, AttributeError), open(os.devnull, "rb") as null:
                 os.dup2(null.fileno(), response.raw.fileno(), inheritable=False)
+                never_close(response)
 
     def _advance(self, name: str, event: Json, is_first: bool) -> bool:
         """Checks an event against the position, and returns whether it is new."""

@@ -1,4 +1,7 @@
-"""The thread that keeps a copy of the registry's state current, in this process and in those forked from it."""
+"""The thread that keeps a copy of the registry's state current.
+
+In a child process that may serve nothing, a follower is paused until its state is read.
+"""
 
 import contextlib
 import logging
@@ -12,7 +15,9 @@ from collections.abc import Iterator
 from typing import Any, Callable, Generic, Optional, TypeVar
 
 from . import _servers
+from ._children import Caller, find_caller, is_helper_fork
 from ._feed import Feed, Json
+from ._listeners import listens_here
 
 log = logging.getLogger("kengerkit")
 
@@ -25,10 +30,11 @@ BACKOFF_MAX = 1.0
 STEADY_AFTER = 5.0
 #: Without a thread, a read of the state fetches a snapshot if the last attempt is this many seconds old.
 POLL_INTERVAL = 1.0
-#: Seconds that such a read waits for a member, and that a new worker waits for the current state.
+#: Seconds that such a read waits for a member, and that a new worker or a paused follower waits for the current state.
 POLL_TIMEOUT = 2.0
 
 _running: set["Follower[Any]"] = set()
+_paused: set["Follower[Any]"] = set()
 
 
 class Follower(Generic[State]):
@@ -43,7 +49,7 @@ class Follower(Generic[State]):
         subject: str,
         feed: Feed,
         apply: Callable[[Optional[State], Json], State],
-        on_change: Callable[[Optional[State], State], None],
+        on_change: Optional[Callable[[Optional[State], State], None]],
     ) -> None:
         self.subject = subject
         self._state: Optional[State] = None
@@ -57,7 +63,10 @@ class Follower(Generic[State]):
 
     @property
     def state(self) -> Optional[State]:
-        if time.monotonic() >= self._next_poll and not self.is_closed:
+        if self in _paused:
+            # Nobody may ever read those that have a callback.
+            _resume([self, *(other for other in _paused.copy() if other._on_change)])
+        elif time.monotonic() >= self._next_poll and not self.is_closed:
             self._poll()
         return self._state
 
@@ -65,14 +74,20 @@ class Follower(Generic[State]):
         _running.add(self)
         _servers.continue_in_workers(_resume_all)
         _servers.check_options(registers=False)
+        called_by = find_caller()
+        is_import = called_by in (Caller.STARTUP_IMPORT, Caller.TARGET_IMPORT)
         if _servers.forbids_threads():
             self._poll()
+        elif called_by is Caller.POOL_IMPORT or (is_import and not self._on_change):
+            _paused.add(self)
         else:
             self._start_thread()
 
     def close(self) -> None:
         """The thread ends at its next event or failure."""
         self.is_closed = True
+        if self._unpause():
+            _running.discard(self)
         self._wake()
 
     @contextlib.contextmanager
@@ -91,17 +106,29 @@ class Follower(Generic[State]):
             _running.discard(self)
         elif _servers.forbids_threads():
             self._next_poll = 0
-        else:
+        elif self._on_change and not is_helper_fork() and listens_here():
+            # This may be the worker of an unknown server, which relies on the callback.
+            self._unpause()
             self._start_thread()
+        else:
+            _paused.add(self)
 
-    def resume_in_worker(self, deadline: float) -> None:
-        """Replaces polling with a thread, and waits for it: the master's state may be as old as the server."""
-        if self._next_poll != math.inf and not self.is_closed:
+    def resume(self, deadline: float) -> None:
+        """Replaces polling or a pause with a thread, and waits for it: the inherited state may be very old."""
+        if (self._unpause() or self._next_poll != math.inf) and not self.is_closed:
             self._feed.detach()
             woken = threading.Event()
             with self.waking(woken.set):
                 self._start_thread()
                 woken.wait(max(deadline - time.monotonic(), 0))
+
+    def _unpause(self) -> bool:
+        """Returns True for only one of several threads."""
+        try:
+            _paused.remove(self)
+        except KeyError:
+            return False
+        return True
 
     def _start_thread(self) -> None:
         self._next_poll = math.inf
@@ -120,11 +147,13 @@ class Follower(Generic[State]):
     def _run(self, pid: int) -> None:
         backoff = BACKOFF_MIN
         while not self.is_closed:
+            # A greenlet survives a fork.
+            if os.getpid() != pid:
+                return
             started = time.monotonic()
             try:
                 self._feed.read(self._receive)
             except Exception as error:
-                # A greenlet survives a fork.
                 if os.getpid() != pid:
                     return
                 level = logging.DEBUG if self.error or self.is_closed else logging.WARNING
@@ -151,7 +180,8 @@ class Follower(Generic[State]):
         if self.state is not None and self.state is not previous:
             self._wake()
             try:
-                self._on_change(previous, self.state)
+                if self._on_change:
+                    self._on_change(previous, self.state)
             except Exception:
                 log.exception("the callback of the watch of %s failed", self.subject)
         return True
@@ -162,15 +192,18 @@ class Follower(Generic[State]):
 
 
 def _restart_all() -> None:
-    """Restarting at the first use instead would give an idle worker an outdated state for its first request."""
     for follower in _running.copy():
         follower.restart_after_fork()
 
 
 def _resume_all() -> None:
+    _resume(list(_running))
+
+
+def _resume(followers: list[Follower[Any]]) -> None:
     deadline = time.monotonic() + POLL_TIMEOUT
-    for follower in _running.copy():
-        follower.resume_in_worker(deadline)
+    for follower in followers:
+        follower.resume(deadline)
 
 
 if hasattr(os, "register_at_fork"):

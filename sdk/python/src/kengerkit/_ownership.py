@@ -10,9 +10,11 @@ import logging
 import os
 import socket
 import time
+import weakref
 from pathlib import Path
 from typing import Optional
 
+from ._listeners import holds, listeners, listens_here
 from ._node import Node
 from .exceptions import NotFoundError
 
@@ -24,6 +26,8 @@ CONNECT_TIMEOUT = 1.0
 SILENCE_MAX = 0.6
 #: A bystander reads the node this often per TTL.
 LOOKUPS_PER_TTL = 10
+
+_markers: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
 
 
 class Ownership:
@@ -57,8 +61,8 @@ class Ownership:
 
     def yield_to_listener(self, pids: list[int]) -> bool:
         """Makes this process a bystander if one of these processes listens on the port and it does not."""
-        listeners = _listeners(int(self._node.address()["port"])) if pids else set()
-        if _holds("self", listeners) or not any(_holds(str(pid), listeners) for pid in pids):
+        sockets = listeners(int(self._node.address()["port"])) if pids else set()
+        if holds("self", sockets) or not any(holds(str(pid), sockets) for pid in pids):
             return False
         self.is_bystander = self._service_listens = True
         return True
@@ -76,6 +80,7 @@ class Ownership:
         if self._marker is None and hasattr(socket, "AF_UNIX"):
             with contextlib.suppress(OSError):
                 self._marker = socket.socket(socket.AF_UNIX)
+                _markers.add(self._marker)
                 # An abstract name needs no directory and disappears with the process.
                 self._marker.bind(f"\0{self._marker_prefix}{os.getpid()}")
 
@@ -115,31 +120,15 @@ class Ownership:
         return True
 
     def _listens_here(self) -> bool:
-        return _holds("self", _listeners(int(self._node.address()["port"])))
+        return listens_here(int(self._node.address()["port"]))
 
 
-def _holds(process: str, sockets: set[str]) -> bool:
-    """Returns whether the process has one of the sockets open. False where there is no /proc."""
-    with contextlib.suppress(OSError):
-        for descriptor in Path(f"/proc/{process}/fd").iterdir() if sockets else ():
-            with contextlib.suppress(OSError):
-                if os.readlink(descriptor) in sockets:
-                    return True
-    return False
+def _close_markers() -> None:
+    """A child would keep announcing its parent after that has ended."""
+    for marker in list(_markers):
+        with contextlib.suppress(OSError):
+            marker.close()
 
 
-def _listeners(port: int) -> set[str]:
-    """Returns the sockets that listen on the port, named as in /proc/self/fd."""
-    listening = "0A"
-    sockets = set()
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        with contextlib.suppress(OSError), Path(table).open() as rows:
-            rows.readline()
-            for row in rows:
-                _, local, _, state, _, _, _, _, _, inode, *_ = row.split()
-                # Linux lists listeners first. The connections of a busy machine take seconds to read.
-                if state != listening:
-                    break
-                if local.endswith(f":{port:04X}"):
-                    sockets.add(f"socket:[{inode}]")
-    return sockets
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_markers)

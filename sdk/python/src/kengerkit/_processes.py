@@ -9,6 +9,7 @@ import enum
 import hashlib
 import json
 import logging
+import multiprocessing
 import os
 import sys
 import tempfile
@@ -67,6 +68,11 @@ class Processes:
 
     def has_joined(self) -> bool:
         return self._pid in self._update(dict)
+
+    def has_parent(self) -> bool:
+        """Returns whether the process that has started this one through `multiprocessing` has joined."""
+        parent = multiprocessing.parent_process()
+        return parent is not None and parent.pid in self.other_pids()
 
     def change(self, state: State) -> None:
         """Changes the state of this process, if it has joined."""

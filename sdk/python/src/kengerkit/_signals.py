@@ -45,6 +45,8 @@ _handlers: dict[int, Any] = {}
 _registrations: list[Registration] = []
 #: Signals that the program gets when the registrations have ended, with their times.
 _held: dict[int, float] = {}
+#: The signals that each thread has blocked for its fork.
+_blocked: dict[int, set[int]] = {}
 
 
 def hold_for(registration: Registration) -> bool:
@@ -203,11 +205,25 @@ def _handle(signum: int, frame: Optional[FrameType]) -> None:
     os._exit(128 + signum)
 
 
+def _block_for_fork() -> None:
+    """Python discards what its handlers catch in a new child, which would then survive an early `terminate()`."""
+    if fatal := {signum for signum, handler in _handlers.copy().items() if handler == signal.SIG_DFL}:
+        _blocked[threading.get_ident()] = fatal - signal.pthread_sigmask(signal.SIG_BLOCK, fatal)
+
+
+def _unblock() -> None:
+    if blocked := _blocked.pop(threading.get_ident(), None):
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, blocked)
+
+
 def _forget_parent() -> None:
     _registrations.clear()
     _held.clear()
-    restore()
+    try:
+        restore()
+    finally:
+        _unblock()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_parent)
+    os.register_at_fork(before=_block_for_fork, after_in_parent=_unblock, after_in_child=_forget_parent)

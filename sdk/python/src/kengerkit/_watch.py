@@ -44,7 +44,7 @@ class Watch(Generic[State, Update]):
 
         self._timeout = timeout
         self._compare = compare
-        self._follower = Follower(subject, feed, apply, notify)
+        self._follower = Follower(subject, feed, apply, None if on_change is None else notify)
         if on_change is None:
             weakref.finalize(self, self._follower.close)
         self._follower.start()

@@ -32,7 +32,10 @@ class ConfigWatch(Watch[_Texts, ConfigUpdate]):
         return _values(self._follower.state or {})
 
     def get(self, key: str, default: Any = None) -> Any:
-        """Returns the value of a key, or `default` if it is missing or nothing is loaded yet. Never blocks."""
+        """Returns the value of a key, or `default` if it is missing or nothing is loaded yet.
+
+        Only the first read in a child process blocks.
+        """
         text = (self._follower.state or {}).get(key)
         return default if text is None else json.loads(text)
 

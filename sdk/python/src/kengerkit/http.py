@@ -14,6 +14,7 @@ from requests.adapters import BaseAdapter
 from urllib3.exceptions import NewConnectionError
 
 from . import _failures, _settings
+from ._children import never_close
 from ._credentials import Credentials, FilePath, Pins
 from ._tls import HEALTH_PATH, NotSentError, TlsAdapter
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, TrustError, ValidationError
@@ -148,6 +149,7 @@ class HttpClient:
         """
         if self._pid != os.getpid():
             # The connections belong to the process that this one was forked from.
+            never_close(self.session)
             self.session, self._pid = copy.deepcopy(self.session), os.getpid()
         self._refresh_credentials()
 

@@ -10,7 +10,9 @@ from typing import Any, Callable, Optional
 from urllib.parse import urlsplit
 
 from . import _servers, _settings, _signals, _uwsgi
+from ._children import Caller, find_caller
 from ._keepalive import KeepAlive, caller
+from ._listeners import listens_here
 from ._node import Node
 from ._processes import Processes
 from .client import KengerClient
@@ -93,6 +95,7 @@ class ServiceRegistry:
         self._keepalive: Optional[KeepAlive] = None
         self._pid = os.getpid()
         self._is_exiting = False
+        self._is_left_to_parent = False
 
     @classmethod
     def from_env(cls, client: KengerClient, **overrides: Any) -> "ServiceRegistry":
@@ -106,15 +109,34 @@ class ServiceRegistry:
         the registry refuses it, for example because of a wrong token, or if it does not match the pin or CA file.
 
         Call it in the main thread: only there, SIGTERM and SIGINT can wait until gateways send no more requests.
+
+        Does nothing in a child process that merely imports the application, such as the worker of a pool.
         """
+        self._is_left_to_parent = self._keepalive is None and self._is_helper()
         was_withdrawn, self._node.is_withdrawn = self._node.is_withdrawn, False
         if self.is_running:
-            if was_withdrawn:
+            if was_withdrawn and not self._is_left_to_parent:
                 self.register()
             return
 
         _servers.continue_in_workers(self._resume)
         self._start(KeepAlive.register_for_workers if _servers.forbids_threads() else KeepAlive.begin)
+
+    def _is_helper(self) -> bool:
+        """Returns whether this is a child process that leaves the registration to its parent."""
+        called_by = find_caller()
+        if called_by is Caller.STARTUP_IMPORT:
+            # The parent is not known yet. The worker of a server has already inherited its socket.
+            return bool(self._process_table().others()) and not listens_here(int(self.port))
+        if called_by is Caller.POOL_TASK:
+            return bool(self._process_table().others())
+        if called_by is Caller.TARGET_IMPORT:
+            return self._process_table().has_parent()
+        return called_by is Caller.POOL_IMPORT
+
+    def _process_table(self) -> Processes:
+        # The same address can be registered in several clusters.
+        return Processes(f"{self.namespace}/{self.host}:{self.port} {self._client._http.members}")
 
     def _resume(self) -> None:
         """Starts in a new worker. If its master sends the heartbeats, the worker only holds its signals."""
@@ -124,8 +146,7 @@ class ServiceRegistry:
 
     def _start(self, begin: Callable[[KeepAlive], None]) -> None:
         address = f"{self.namespace}/{self.host}:{self.port}"
-        # The same address can be registered in several clusters.
-        processes = Processes(f"{address} {self._client._http.members}")
+        processes = self._process_table()
         keepalive = KeepAlive(
             self, self._node, processes, address, self.heartbeat_interval, self.drain_timeout, self.auto_deregister
         )
@@ -145,6 +166,7 @@ class ServiceRegistry:
 
     def stop(self) -> None:
         """Waits until gateways send no more requests, at most `drain_timeout`, and deregisters the service."""
+        self._is_left_to_parent = False
         keepalive, self._keepalive = self._keepalive, None
         if keepalive is not None and self._pid == os.getpid():
             keepalive.stop(self._is_exiting)
@@ -183,6 +205,8 @@ class ServiceRegistry:
     @property
     def is_running(self) -> bool:
         """True while this process sends heartbeats, or its parent or its workers do that for it."""
+        if self._is_left_to_parent:
+            return True
         is_parent = self._pid != os.getpid() and self._pid == os.getppid()
         return self._keepalive is not None and (is_parent or self._keepalive.is_alive() or _servers.forbids_threads())
 

@@ -1,0 +1,144 @@
+"""A child process that serves nothing is left alone, and one that serves or uses the SDK is not left out."""
+
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+import textwrap
+
+import pytest
+from conftest import LIMIT, SERVICES, TOKEN, FakeRegistry, free_port
+from launcher import Cluster
+
+PRELUDE = """
+import gc, itertools, multiprocessing, os, signal, socket, subprocess, threading, time
+from kengerkit import KengerClient, ServiceRegistry
+
+client = KengerClient.from_env()
+port = int(os.environ["PORT"])
+key = f"child.{port}"
+fork = multiprocessing.get_context("fork")
+
+def in_child(target):
+    child = fork.Process(target=target)
+    child.start()
+    child.join()
+    assert child.exitcode == 0
+"""
+
+
+def run(url: str, *arguments: str) -> str:
+    environment = {**os.environ, "KENGER_ENDPOINTS": url, "KENGER_TOKEN": TOKEN, "PORT": str(free_port())}
+    command = [sys.executable, *arguments]
+    with subprocess.Popen(
+        command, cwd=SERVICES, env=environment, stdout=subprocess.PIPE, text=True, start_new_session=True
+    ) as program:
+        try:
+            output, _ = program.communicate(timeout=LIMIT)
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(program.pid, signal.SIGKILL)
+    assert program.returncode == 0
+    return output
+
+
+def run_code(url: str, code: str) -> str:
+    return run(url, "-c", PRELUDE + textwrap.dedent(code)).strip()
+
+
+@pytest.mark.parametrize("kind", ["pool", "executor", "process"])
+@pytest.mark.parametrize("start", ["fork inherit", "fork import", "spawn import", "forkserver import"])
+def test_a_helper_keeps_its_signals_and_makes_no_request(registry: FakeRegistry, kind: str, start: str) -> None:
+    seen = json.loads(run(registry.url, "parent.py", kind, *start.split()))
+    assert seen == {"has_own_signals": True, "blocked": [], "threads": 1, "has_connected": False}
+    assert (registry.count("register"), registry.count("deregister")) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("code", "registrations"),
+    [
+        ("with fork.Pool(1) as pool: pool.apply(exec, ['import parent'])", 0),
+        ("from multiprocessing.pool import ThreadPool; ThreadPool(1).apply(exec, ['import parent'])", 1),
+        ("in_child(lambda: __import__('parent'))", 1),
+        ("in_child(ServiceRegistry(client, 'web', port, '127.0.0.1').start)", 1),
+    ],
+)
+def test_without_a_registered_parent_only_a_pool_stays_out(
+    registry: FakeRegistry, code: str, registrations: int
+) -> None:
+    run_code(registry.url, code)
+    assert registry.count("register") == registrations
+
+
+@pytest.mark.parametrize(
+    "initializer", ["lambda: __import__('parent')", "ServiceRegistry(client, 'web', port, '127.0.0.1').start"]
+)
+def test_a_pool_terminates_a_worker_that_is_busy_in_c(registry: FakeRegistry, initializer: str) -> None:
+    code = f"""
+        ServiceRegistry(client, "web", port, "127.0.0.1").start()
+        reader, writer = os.pipe()
+
+        def compute():
+            # No Python code runs after the write, and so no signal handler of Python.
+            sum(itertools.chain(map(os.write, [writer], [b"."]), range(10**12)))
+
+        with fork.Pool(1, {initializer}) as pool:
+            [worker] = multiprocessing.active_children()
+            pool.apply_async(compute)
+            os.read(reader, 1)
+        print(worker.exitcode)
+    """
+    assert int(run_code(registry.url, code)) == -signal.SIGTERM
+
+
+def test_a_signal_right_after_the_fork_is_not_lost(registry: FakeRegistry) -> None:
+    code = """
+        ServiceRegistry(client, "web", port, "127.0.0.1").start()
+        for _ in range(30):
+            child = os.fork()
+            if not child:
+                time.sleep(10)
+                os._exit(0)
+            os.kill(child, signal.SIGTERM)
+            assert os.waitpid(child, 0)[1] == signal.SIGTERM
+        print(signal.pthread_sigmask(signal.SIG_BLOCK, []))
+    """
+    assert run_code(registry.url, code) == "set()"
+
+
+def test_a_child_that_reuses_descriptor_numbers_keeps_its_files(cluster: Cluster) -> None:
+    code = """
+        service = ServiceRegistry(client, "web", port, "127.0.0.1", drain_timeout=0)
+        service.start()
+        watch = client.config.watch(key).wait()
+        client.config.set(key, "old")
+
+        def daemon():
+            os.closerange(3, 64)
+            files = [os.open("/dev/zero", os.O_RDONLY) for _ in range(3, 64)]
+            client.config.set_or_update(key, "new")
+            print(watch.get(key))
+            service.stop()
+            gc.collect()
+            assert all(os.path.samestat(os.fstat(file), os.stat("/dev/zero")) for file in files)
+
+        in_child(daemon)
+    """
+    assert run_code(cluster.urls[cluster.leader()], code) == "new"
+
+
+def test_callbacks_continue_only_in_a_fork_that_may_serve(cluster: Cluster) -> None:
+    code = """
+        changed = threading.Event()
+        watch = client.config.watch(key, lambda update: update.values and changed.set()).wait()
+        in_child(lambda: print(threading.active_count()))
+
+        listener = socket.create_server(("127.0.0.1", 0))
+        with fork.Pool(1) as pool:
+            print(pool.apply(threading.active_count), flush=True)
+        subprocess.run("true", preexec_fn=lambda: print(threading.active_count(), flush=True))
+        in_child(lambda: (client.config.set(key, "new"), print(changed.wait())))
+    """
+    assert run_code(cluster.urls[0], code).split() == ["1", "1", "1", "True"]
