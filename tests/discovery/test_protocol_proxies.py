@@ -149,3 +149,7 @@ def test_a_member_without_tokens_on_loopback_serves_only_its_machine(tmp_path):
         for headers, status in cases + [(sign, 403) for sign in SIGNS]:
             assert {get(url + NODES, headers)} == writes(url, headers) == {status}, headers
             assert get(f"{url}/readyz", headers) == 200
+
+        for headers, is_accepted in [([], True), ([("cdn-loop", "kenger-0")], False)]:
+            with Connection(cluster.hosts[0], "", headers=headers) as client:
+                assert client.register("web", ip="127.0.0.2", port=83)["success"] == is_accepted

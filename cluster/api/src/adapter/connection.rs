@@ -13,7 +13,7 @@ use kenger_types::{ApiError, ErrorCode, Host, parse};
 
 use super::{Principal, Result};
 use crate::access::{Caller, Client, Origin, Reservation, ticket};
-use crate::admission::{body, plaintext, rejection};
+use crate::admission::{body, host, plaintext, rejection};
 use crate::api::Api;
 use crate::error::HttpError;
 
@@ -99,6 +99,10 @@ impl Connection {
         operation: &'static str,
     ) -> Result<Principal> {
         let Self { api, client, token_name } = self;
+        if client.is_local && api.authenticator.is_open() {
+            host::check_is_direct(headers)?;
+        }
+
         let caller = caller.inspect_err(|error| rejection::note_token(api, client, operation, error));
         plaintext::check(api, client, operation, headers, caller.as_ref().ok())?;
 
