@@ -2,8 +2,8 @@
 #
 # Both base images can be replaced, and no stage needs BuildKit. The build needs a C compiler and cargo;
 # the program needs a C library and nothing else.
-ARG BUILD_IMAGE=rust:1.95-bookworm
-ARG RUNTIME_IMAGE=debian:bookworm-slim
+ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
+ARG RUNTIME_IMAGE=docker.io/library/debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
 # A cargo profile: `dev` builds faster, for tests.

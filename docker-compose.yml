@@ -10,7 +10,8 @@
 
 x-kenger: &kenger
   image: ${KENGER_IMAGE:-kenger:local}
-  build: .
+  # `secrets` builds or pulls the image for all. Concurrent builds of one tag fail on the containerd image store.
+  pull_policy: never
   # With `unless-stopped`, a container that got `docker kill --signal HUP` would stay down after a reboot.
   restart: always
   read_only: true
@@ -44,6 +45,8 @@ services:
   # Writes the secrets of the members, the gateway and the demo services to one volume each, and exits.
   secrets:
     <<: *kenger
+    build: .
+    pull_policy: if_not_present
     restart: "no"
     command: [compose, secrets]
     environment: *member-environment
