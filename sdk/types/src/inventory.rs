@@ -1,12 +1,14 @@
 //! What the cluster remembers for the loss of a machine: how its applications were deployed, and which tokens it has.
-//! Machines also report the crashes of their applications.
+//! Machines also report the crashes of their applications, and the problems of their containers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::resource::{Descriptor, Kind, Quota, Scope, Visibility};
+use crate::problem::Problem;
+use crate::resource::{Descriptor, Kind, Quota, ResourceName, Scope, Visibility};
 use crate::{GatewayName, Host, NamespaceName, ServiceVersion};
 
 pub(crate) mod paths {
@@ -16,6 +18,8 @@ pub(crate) mod paths {
     pub const INVENTORY_DEPLOYMENT: &str = "/api/inventory/deployment";
     /// `POST` [`CrashReport`](super::CrashReport). Since release 0.6.
     pub const INVENTORY_CRASH: &str = "/api/inventory/crash";
+    /// `POST` [`ContainerReport`](super::ContainerReport). Since release 0.7.
+    pub const INVENTORY_CONTAINERS: &str = "/api/inventory/containers";
     /// `POST` [`TokenClaim`](super::TokenClaim).
     pub const INVENTORY_CLAIM: &str = "/api/inventory/claim";
     /// `GET`: the [`TokenClaim`](super::TokenClaim) of each active token that has one, by the token's name.
@@ -150,6 +154,27 @@ pub fn worker_name(name: &str) -> Result<String, String> {
     match (1..=32).contains(&name.len()) && name.chars().all(is_allowed) {
         true => Ok(name.to_owned()),
         false => Err("a worker needs a name of up to 32 of a-z, 0-9, - and _".to_owned()),
+    }
+}
+
+/// Body of `inventory/containers`: replaces the previous report of a label agent.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ContainerReport {
+    /// The agent's id.
+    pub agent: ResourceName,
+    /// All its problems, with the subject `container`. They must fit in 64 KiB of JSON.
+    pub problems: Vec<Problem>,
+}
+
+impl ContainerReport {
+    /// The problems end after this time, unless they are reported again.
+    pub const LIFETIME: Duration = Duration::from_secs(180);
+
+    /// Describes an agent's current problems.
+    pub fn new(agent: ResourceName, problems: Vec<Problem>) -> Self {
+        Self { agent, problems }
     }
 }
 

@@ -63,6 +63,8 @@ pub enum Subject {
     Token,
     /// A webhook.
     Webhook,
+    /// A labelled container, or its machine's agent. Since release 0.7.
+    Container,
     /// A subject of a later release.
     #[serde(other)]
     Other,

@@ -8,6 +8,7 @@ pub(crate) mod audit;
 pub(crate) mod certificate;
 pub(crate) mod cluster;
 pub(crate) mod config;
+pub(crate) mod containers;
 pub(crate) mod crash;
 pub(crate) mod gateway;
 pub(crate) mod heard;

@@ -11,7 +11,7 @@ use kenger_types::reason::code;
 use tokio::time::timeout;
 
 use super::rules::{self, Gateways};
-use super::{crashes, groups, heartbeats};
+use super::{containers, crashes, groups, heartbeats};
 use crate::access::Caller;
 use crate::access::issued::IssuedToken;
 
@@ -63,6 +63,7 @@ impl Sources {
             state.namespaces().filter_map(|namespace| heartbeats::problem(&state, namespace, ttl, now)),
         );
         found.extend(crashes::problems(&state, now));
+        found.extend(containers::problems(&state, now));
         found.extend(rules::of_hosts(&state, gateways, now));
 
         // Hosts that share a certificate fail together, so the first one stands for all.

@@ -4,9 +4,10 @@
 //! To add a problem, declare it and its remedy in `kenger_types::reason`. Then add a rule to `rules`, or, if only one
 //! member can see it, call [`Member::raise_problem`](kenger_cluster::Member::raise_problem).
 //!
-//! Modules import each other in one direction: `rules`, `crashes`, `groups` and `heartbeats` (what is a problem) ← `list` ←
+//! Modules import each other in one direction: `rules`, `containers`, `crashes`, `groups` and `heartbeats` (what is a problem) ← `list` ←
 //! `tracker` (when one starts and ends) ← `watcher`.
 
+pub(crate) mod containers;
 pub(crate) mod crashes;
 mod groups;
 mod heartbeats;

@@ -107,3 +107,20 @@ async fn only_the_crash_of_a_canarys_worker_rolls_it_back() {
         assert_eq!(server.get("/api/cluster/problems").await.text.contains("crash_loop"), is_problem);
     }
 }
+
+#[tokio::test]
+async fn an_agent_replaces_only_its_own_problems_and_only_those_of_containers() {
+    let server = one(Options::default()).await;
+    for (agent, subject, status, listed) in [
+        ("a", Some("container"), 200, 1),
+        ("b", Some("container"), 200, 2),
+        ("b", Some("cluster"), 400, 2),
+        ("a", None, 200, 1),
+    ] {
+        let remedy = json!({"code": "fix", "text": ""});
+        let problem = |subject| json!({"subject": subject, "name": agent, "code": "wrong", "text": "", "remedy": remedy});
+        let report = json!({"agent": agent, "problems": Vec::from_iter(subject.map(problem))});
+        assert_eq!(server.post("/api/inventory/containers", report).await.status, status);
+        assert_eq!(server.get("/api/cluster/problems").await.text.matches("\"wrong\"").count(), listed);
+    }
+}

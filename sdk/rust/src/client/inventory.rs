@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use kenger_types::api::path;
-use kenger_types::inventory::{CommandRecord, CrashReport, DeploymentRecord, SettingsDifference, TokenClaim};
+use kenger_types::inventory::{
+    CommandRecord, ContainerReport, CrashReport, DeploymentRecord, SettingsDifference, TokenClaim,
+};
 use kenger_types::token::TokenName;
 use serde::de::IgnoredAny;
 
@@ -36,6 +38,15 @@ impl Client {
     /// See [`Error`].
     pub async fn report_crash(&self, body: &CrashReport) -> Result<(), Error> {
         self.call::<IgnoredAny>(&Call::post(path::INVENTORY_CRASH, body, Repeat::Never)?).await.map(drop)
+    }
+
+    /// Replaces the problems of a label agent. Idempotent. Since release 0.7.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn report_containers(&self, body: &ContainerReport) -> Result<(), Error> {
+        let call = Call::post(path::INVENTORY_CONTAINERS, body, Repeat::Idempotent)?;
+        self.call::<IgnoredAny>(&call).await.map(drop)
     }
 
     /// Stores which machine has this client's token. Idempotent.

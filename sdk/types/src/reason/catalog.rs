@@ -608,6 +608,48 @@ reasons! {
     start_service(ns: Text)
         "start or repair the service, or delete its routes; see `kengerctl node list {ns}`",
         "请启动或修复该服务，或删除它的路由；见 `kengerctl node list {ns}`";
+    container_label_invalid(container: Text, cause: Text)
+        "the container {container} has a wrong label: {cause}",
+        "容器 {container} 的标签有误：{cause}";
+    correct_label()
+        "correct the label, and run `docker compose up -d`",
+        "请改正标签，然后运行 `docker compose up -d`";
+    container_unreachable(container: Text)
+        "the container {container} shares no network with the gateway",
+        "容器 {container} 与网关不在同一个网络中";
+    join_network(network: Text)
+        "add the external network {network} to the service's `networks`",
+        "请把外部网络 {network} 加入该服务的 `networks`";
+    container_unpublished(container: Text)
+        "gateways on other machines cannot reach the container {container}",
+        "其他机器上的网关无法访问容器 {container}";
+    publish_port(port: Number)
+        "add {port} to the service's `ports`, without a fixed host port",
+        "请把 {port} 加入该服务的 `ports`，不要指定固定的主机端口";
+    container_not_ready(container: Text, cause: Text)
+        "the container {container} is not ready: {cause}",
+        "容器 {container} 尚未就绪：{cause}";
+    check_container()
+        "read its log, and check the labels `kenger.port` and `kenger.health`, which is a path or `tcp`",
+        "请查看它的日志，并检查标签 `kenger.port` 和 `kenger.health`（路径或 `tcp`）";
+    container_not_registered(container: Text, cause: Text)
+        "the agent cannot register the container {container}: {cause}",
+        "agent 无法注册容器 {container}：{cause}";
+    recreate_container()
+        "fix the cause, or recreate the container",
+        "请排除该原因，或重新创建容器";
+    container_route_rejected(container: Text, route: Text, cause: Text)
+        "the container {container} does not get the route {route}: {cause}",
+        "容器 {container} 未获得路由 {route}：{cause}";
+    set_route_or_change_label(route: Text, ns: Text)
+        "change the label `kenger.route`, or confirm it with `kengerctl route set {route} {ns}`",
+        "请修改标签 `kenger.route`，或用 `kengerctl route set {route} {ns}` 确认该路由";
+    engine_unavailable(agent: Text, cause: Text)
+        "the agent {agent} cannot follow its Docker engine: {cause}",
+        "agent {agent} 无法跟踪其 Docker 引擎：{cause}";
+    check_engine()
+        "check the engine and its socket; a socket proxy must allow reading containers, images and events",
+        "请检查引擎及其 socket；socket 代理必须允许读取 containers、images 和 events";
     certificate_not_issued(name: Text, cause: Text)
         "the certificate {name} cannot be issued: {cause}",
         "证书 {name} 无法签发：{cause}";
