@@ -3,27 +3,22 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kenger_types::api::RolloutPromote;
-use kenger_types::reason::code;
 use kenger_types::rollout::{Rollout, RolloutState};
-use kenger_types::{NamespaceName, Revision, ServiceVersion, Share};
-use kengerctl::shared::RolloutProgress;
+use kenger_types::{Revision, ServiceVersion, Share};
 use tokio::time::{Instant, sleep};
 
 use super::cleanup::stop_losers;
 use super::deployment::Deployment;
 use super::history::History;
-use super::registry::{GATEWAY_TIMEOUT, Registry};
+use super::registry::Registry;
 use super::release::Release;
-use super::unit::STATE_INTERVAL;
+use super::verdict::{self, PATIENCE, Watch};
 use super::{machines, startup};
 use crate::machine::run::standing::defeat;
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result, eventually};
 
 const ROLLOUT_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the registry may be unavailable, or a rollout blocked, before the command gives up watching.
-const PATIENCE: Duration = Duration::from_secs(120);
 /// The leader replaces a stable version that has had no node for 20 seconds.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -52,7 +47,8 @@ impl Deployment {
         machines::warn_of_separate_data(&self.release, &self.hosts_before)?;
 
         if self.options.is_immediate {
-            let switched = eventually(PATIENCE, async || self.switch(registry).await).await;
+            let switched =
+                eventually(PATIENCE, async || verdict::switch(registry, version, self.rollout).await).await;
             if switched.is_err() && registry.share(version).await? == Share::NONE {
                 self.withdraw(registry).await?;
             }
@@ -72,20 +68,6 @@ impl Deployment {
         })
     }
 
-    async fn switch(&self, registry: &Registry) -> Result<Option<Rollout>> {
-        let version = &self.release.version;
-        let rollout =
-            if self.rollout.is_some() { self.rollout } else { registry.begin_switch(version).await? };
-        if let Some(id) = rollout {
-            return promote(registry, id).await.map(Some);
-        }
-
-        if registry.share(version).await? < Share::ALL {
-            registry.switch_to(version).await?;
-        }
-        Ok(None)
-    }
-
     /// Waits for the verdict, and stops the loser.
     pub(super) async fn conclude(&self, registry: &Registry, stage: Stage) -> Result<()> {
         let rollout = match stage {
@@ -95,16 +77,7 @@ impl Deployment {
         };
 
         match rollout.filter(|rollout| rollout.state != RolloutState::Done) {
-            Some(Rollout { state, reason, .. }) if reason.is_empty() => {
-                self.fail(registry, &format!("was {state}")).await
-            }
-            Some(rollout) => {
-                let Rollout { state, reason, .. } = &rollout;
-                let hint = "\n`kengerctl policy set` has the flag --allow too; then deploy with --again.";
-                let hint =
-                    if registry.has_reason(&rollout, code::allow_if_intended).await { hint } else { "" };
-                self.fail(registry, &format!("was {state}: {reason}{hint}")).await
-            }
+            Some(rollout) => self.fail(registry, &verdict::failure(registry, &rollout).await).await,
             None => self.succeed(registry).await,
         }
     }
@@ -163,41 +136,20 @@ impl Deployment {
 
     /// Prints the rollout's progress until it ends, or until it needs an operator.
     async fn watch(&self, registry: &Registry, id: Revision) -> Result<Rollout> {
-        let Release { namespace, version, .. } = &self.release;
-        let mut progress = RolloutProgress::new(Some(id));
-        let mut unblocked_at = Instant::now();
+        let mut watch = Watch::new(id, format!("kenger deploy {} --rollback", self.release.namespace));
         loop {
-            let polled =
-                eventually(PATIENCE, async || match progress.poll(&registry.client, namespace).await {
-                    Err(CommandError::OutputClosed | CommandError::Io(_)) => Ok(None),
-                    polled => polled.map(Some),
-                });
-            let Some(rollout) = polled.await? else { return Err(self.detached()) };
+            let Some(rollout) = watch.poll(registry).await? else { return Err(self.detached()) };
+            if !rollout.state.is_active() {
+                return Ok(rollout);
+            }
 
-            let remedy = match rollout.state {
-                state if !state.is_active() => return Ok(rollout),
-                RolloutState::Blocked => {
-                    let lacks_nodes = registry.has_reason(&rollout, code::needs_more_nodes).await;
-                    remedy(namespace, &rollout.from, lacks_nodes, unblocked_at.elapsed())
-                }
-                _ => {
-                    unblocked_at = Instant::now();
-                    None
-                }
-            };
             // Members of earlier releases accept no reports of crashes.
             if self.is_new()
                 && let Some(failure) = startup::crashed_worker(&self.release).await?
             {
                 return Err(self.fail_with(registry, &failure).await);
             }
-            if let Some(remedy) = remedy {
-                return Err(CommandError::Unconfirmed(format!(
-                    "the rollout of {version} is blocked: {}\nBoth versions keep running, and it continues automatically. \
-                     To unblock it, {remedy}",
-                    rollout.reason
-                )));
-            }
+            watch.check_progress(registry, &rollout).await?;
             sleep(ROLLOUT_INTERVAL).await;
         }
     }
@@ -240,46 +192,6 @@ fn is_in_service(
     serving.contains(version.as_str()) || stable == Some(version)
 }
 
-/// Returns what an operator can do about a blocked rollout, or `None` while it is worth waiting.
-fn remedy(
-    namespace: &NamespaceName,
-    stable: &ServiceVersion,
-    lacks_nodes: bool,
-    blocked_for: Duration,
-) -> Option<String> {
-    // The leader counts a new node only once the gateways find it healthy.
-    if lacks_nodes && blocked_for >= GATEWAY_TIMEOUT {
-        return Some(format!(
-            "run this command on the other machines of {}, or accept the load with `kengerctl rollout promote {namespace}`",
-            stable.label()
-        ));
-    }
-    (blocked_for >= PATIENCE).then(|| {
-        format!("fix the cause, add --now to switch anyway, or run `kenger deploy {namespace} --rollback`")
-    })
-}
-
-/// Takes a rollout to its end without waiting for evidence.
-async fn promote(registry: &Registry, id: Revision) -> Result<Rollout> {
-    let deadline = Instant::now() + GATEWAY_TIMEOUT;
-    loop {
-        let rollout = registry.rollouts().await?.into_iter().find(|rollout| rollout.id == id);
-        let rollout =
-            rollout.ok_or_else(|| CommandError::NotFound("the rollout no longer exists".to_owned()))?;
-        match rollout.state {
-            state if !state.is_active() => return Ok(rollout),
-            // The leader begins the first step when the gateways have checked the new node.
-            RolloutState::Waiting if Instant::now() < deadline => sleep(STATE_INTERVAL).await,
-            _ => {
-                registry
-                    .client
-                    .promote_rollout_from(&RolloutPromote::new(registry.namespace.clone(), &rollout))
-                    .await?;
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -292,15 +204,5 @@ mod tests {
         assert!(is_in_service(&v2, &serving, None));
         assert!(!is_in_service(&v1, &serving, None));
         assert!(!is_in_service(&v3, &serving, Some(&v1)));
-    }
-
-    #[test]
-    fn a_lack_of_nodes_is_reported_once_the_new_node_was_checked() {
-        let after =
-            |time, lacks_nodes| remedy(&"web".parse().unwrap(), &"v1".parse().unwrap(), lacks_nodes, time);
-        assert_eq!(after(ROLLOUT_INTERVAL, true), None);
-        assert!(after(GATEWAY_TIMEOUT, true).unwrap().contains("other machines of v1"));
-        assert_eq!(after(GATEWAY_TIMEOUT, false), None);
-        assert!(after(PATIENCE, false).unwrap().contains("fix the cause"));
     }
 }

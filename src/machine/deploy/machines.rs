@@ -14,7 +14,7 @@ use crate::machine::Result;
 use crate::machine::layout::Layout;
 use crate::machine::run::standing::defeat;
 use crate::machine::terminal::{say, warn};
-use crate::settings::{AUTO_PORTS, read_host};
+use crate::settings::read_host;
 
 pub(super) fn is_local(host: &Host) -> bool {
     read_host(Layout::System.address()).is_ok_and(|own| own == *host)
@@ -28,7 +28,7 @@ pub(super) fn others<'a>(hosts: impl IntoIterator<Item = &'a Host>) -> Option<St
 
 /// Starts and pauses a version's rollout before its first node registers, if other machines must follow. A later pause would race
 /// with the leader's steps.
-pub(super) async fn start_paused(registry: &Registry, version: &ServiceVersion) -> Result<Option<Revision>> {
+pub(crate) async fn start_paused(registry: &Registry, version: &ServiceVersion) -> Result<Option<Revision>> {
     let Some(stable) = registry.stable_version().await? else { return Ok(None) };
     if missing(registry, &stable, version).await?.is_none() {
         return Ok(None);
@@ -47,7 +47,7 @@ pub(super) async fn start_paused(registry: &Registry, version: &ServiceVersion) 
 
 /// Keeps a rollout paused until each machine of the old version has the new one, so that its end takes no capacity away. Returns
 /// true while machines are missing. `is_new` is false for a repeated command, which leaves an operator's decision alone.
-pub(super) async fn pause_for_others(registry: &Registry, id: Revision, is_new: bool) -> Result<bool> {
+pub(crate) async fn pause_for_others(registry: &Registry, id: Revision, is_new: bool) -> Result<bool> {
     let active =
         async || registry.active_rollout().await.map(|active| active.filter(|active| active.id == id));
     let Some(rollout) = active().await? else { return Ok(false) };
@@ -82,8 +82,7 @@ pub(super) async fn pause_for_others(registry: &Registry, id: Revision, is_new: 
 
 async fn missing(registry: &Registry, from: &ServiceVersion, to: &ServiceVersion) -> Result<Option<String>> {
     let mut nodes = registry.online_nodes().await?;
-    // Other ports do not come from `kenger deploy`.
-    nodes.retain(|node| AUTO_PORTS.contains(&node.port.get()) && node.weight.get() > 0);
+    nodes.retain(|node| (registry.names_machine)(node) && node.weight.get() > 0);
     let hosts = |version: &ServiceVersion| -> BTreeSet<_> {
         let own = nodes.iter().filter(|node| node.metadata.version() == Some(version.as_str()));
         own.map(|node| &node.host).collect()

@@ -4,7 +4,7 @@
 //! itself once it serves and disables itself once it has lost. Wherever the outcome depends on this process, stop signals wait.
 //!
 //! Modules use each other in one direction: [`files`], [`lifecycle`], [`names`], [`resolve`] ← [`environment`], [`unit`](mod@unit) ←
-//! [`definition`], [`expansion`], [`recovery`] ← [`release`], [`registry`] ← [`history`], [`template`] ← [`legacy`], [`turn`] ←
+//! [`definition`], [`expansion`], [`recovery`] ← [`release`], [`registry`] ← [`history`], [`template`], [`verdict`] ← [`legacy`], [`turn`] ←
 //! [`cleanup`], [`installed`], [`machines`], [`startup`] ← [`one_off`], [`repair`], [`settings`] ← [`deployment`] ← [`follow`],
 //! [`rollback`] ← [`app`].
 
@@ -20,11 +20,11 @@ mod history;
 mod installed;
 mod legacy;
 mod lifecycle;
-mod machines;
+pub(super) mod machines;
 mod names;
 mod one_off;
 pub(super) mod recovery;
-mod registry;
+pub(super) mod registry;
 mod release;
 pub(super) mod repair;
 mod resolve;
@@ -34,6 +34,7 @@ mod startup;
 mod template;
 mod turn;
 mod unit;
+pub(super) mod verdict;
 
 use std::fs::File;
 use std::process::ExitCode;
@@ -100,7 +101,7 @@ struct RolloutFlags {
     wait: Option<Duration>,
 }
 
-fn version(text: &str) -> Result<ServiceVersion, String> {
+pub(super) fn version(text: &str) -> Result<ServiceVersion, String> {
     match parse::trim(text) {
         "" | "*" | "(none)" => Err("must name one version".to_owned()),
         text => Ok(text.parse()?),

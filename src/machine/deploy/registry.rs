@@ -23,21 +23,24 @@ use crate::machine::layout::{Access, Layout, failed, share_with_group};
 use crate::machine::run::standing::{defeat, serves_assets};
 use crate::machine::terminal::warn;
 use crate::machine::{CommandError, Result, TokenFile, systemd};
+use crate::settings::AUTO_PORTS;
 
 /// How long gateways get to check a new node, and to apply a change.
 pub(super) const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Registry {
-    pub(super) client: Client,
-    pub(super) namespace: NamespaceName,
+pub(crate) struct Registry {
+    pub(crate) client: Client,
+    pub(crate) namespace: NamespaceName,
+    /// Tells the nodes whose host is a machine on which the operator runs the same command.
+    pub(crate) names_machine: fn(&Node) -> bool,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct RolloutChoice {
-    pub(super) again: bool,
-    pub(super) replace: bool,
+pub(crate) struct RolloutChoice {
+    pub(crate) again: bool,
+    pub(crate) replace: bool,
     /// The leader starts the rollout of a new version when that registers.
-    pub(super) is_automatic: bool,
+    pub(crate) is_automatic: bool,
 }
 
 fn lacks_gateway(reason: &Reason) -> bool {
@@ -46,15 +49,20 @@ fn lacks_gateway(reason: &Reason) -> bool {
 
 impl Registry {
     pub(super) fn new(namespace: &NamespaceName) -> Result<Self> {
-        Ok(Self { client: Layout::System.admin()?, namespace: namespace.clone() })
+        Ok(Self::with_client(Layout::System.admin()?, namespace.clone()))
+    }
+
+    pub(crate) fn with_client(client: Client, namespace: NamespaceName) -> Self {
+        // Other ports do not come from `kenger deploy`.
+        Self { client, namespace, names_machine: |node| AUTO_PORTS.contains(&node.port.get()) }
     }
 
     /// Returns a registry whose rollouts other machines recognize by [`Self::is_rollback`].
-    pub(super) fn for_rollback(self) -> Result<Self> {
+    pub(crate) fn for_rollback(self) -> Result<Self> {
         Ok(Self { client: self.client.with_reason(&ROLLBACK.parse()?), ..self })
     }
 
-    pub(super) async fn is_rollback(&self, rollout: &Rollout) -> Result<bool> {
+    pub(crate) async fn is_rollback(&self, rollout: &Rollout) -> Result<bool> {
         self.last_had_reason("rollout/start", Some(rollout.id), ROLLBACK).await
     }
 
@@ -93,9 +101,18 @@ impl Registry {
             .collect()
     }
 
-    pub(super) async fn read(&self) -> Result<Option<Namespace>> {
+    pub(crate) async fn read(&self) -> Result<Option<Namespace>> {
         let all = self.client.namespaces(Consistency::Linearizable).await?.data;
         Ok(all.into_iter().find(|namespace| namespace.name == self.namespace))
+    }
+
+    /// A namespace that does not exist has none.
+    pub(crate) async fn nodes(&self) -> Result<Vec<Node>> {
+        let query = NodeQuery { ns: Some(self.namespace.clone()), ..NodeQuery::default() };
+        match self.client.nodes(&query).await {
+            Err(error) if error.is_not_found() => Ok(Vec::new()),
+            nodes => Ok(nodes?.data),
+        }
     }
 
     pub(super) async fn online_nodes(&self) -> Result<Vec<Node>> {
@@ -109,13 +126,12 @@ impl Registry {
 
     /// Returns true if only the split is left of an application, as after `kenger app remove`.
     pub(super) async fn is_abandoned(&self) -> Result<bool> {
-        let query = NodeQuery { ns: Some(self.namespace.clone()), ..NodeQuery::default() };
         Ok(self.stable_version().await?.is_some()
             && self.active_rollout().await?.is_none()
-            && self.client.nodes(&query).await?.data.is_empty())
+            && self.nodes().await?.is_empty())
     }
 
-    pub(super) async fn has_online_node(&self, version: &ServiceVersion) -> Result<bool> {
+    pub(crate) async fn has_online_node(&self, version: &ServiceVersion) -> Result<bool> {
         Ok(self.online_nodes().await?.iter().any(|node| node.metadata.version() == Some(version.as_str())))
     }
 
@@ -128,7 +144,7 @@ impl Registry {
     }
 
     /// Returns the versions whose nodes get requests.
-    pub(super) async fn serving(&self) -> Result<BTreeSet<String>> {
+    pub(crate) async fn serving(&self) -> Result<BTreeSet<String>> {
         Ok(self
             .serving_nodes()
             .await?
@@ -141,13 +157,13 @@ impl Registry {
     }
 
     /// Returns the last rollouts, the latest first.
-    pub(super) async fn rollouts(&self) -> Result<Vec<Rollout>> {
+    pub(crate) async fn rollouts(&self) -> Result<Vec<Rollout>> {
         let history =
             self.client.rollouts(Some(&self.namespace), Consistency::Linearizable).await?.data.pop();
         Ok(history.map(|history| history.rollouts).unwrap_or_default())
     }
 
-    pub(super) async fn active_rollout(&self) -> Result<Option<Rollout>> {
+    pub(crate) async fn active_rollout(&self) -> Result<Option<Rollout>> {
         Ok(self.rollouts().await?.into_iter().find(|rollout| rollout.state.is_active()))
     }
 
@@ -168,7 +184,7 @@ impl Registry {
         Some(self.reason(&rollout).await?.argument("worker")?.text().to_owned())
     }
 
-    pub(super) async fn routes(&self) -> Result<Vec<RouteKey>> {
+    pub(crate) async fn routes(&self) -> Result<Vec<RouteKey>> {
         let routes = self.client.resources::<Route>().await?.into_iter();
         let own = routes.filter(|route| route.spec.namespace.as_ref() == Some(&self.namespace));
         Ok(own.filter_map(|route| route.name.as_str().parse().ok()).collect())
@@ -181,13 +197,17 @@ impl Registry {
         Ok(is_default.then(|| "/".parse()).transpose()?)
     }
 
-    /// Creates the namespace, its policy, its user and the application's token, unless they exist. Returns whether rollouts
-    /// are automatic.
-    pub(super) async fn prepare(&self) -> Result<bool> {
+    /// Creates the namespace and its policy, unless they exist. Returns whether rollouts are automatic.
+    pub(crate) async fn prepare_namespace(&self) -> Result<bool> {
         if self.read().await?.is_none() {
             self.client.add_namespace(&NamespaceAdd::new(self.namespace.clone())).await?;
         }
-        let is_automatic = retry_on_conflict(None, || self.enable_automatic_rollouts()).await?;
+        retry_on_conflict(None, || self.enable_automatic_rollouts()).await
+    }
+
+    /// As [`Self::prepare_namespace`], and also creates the application's user and token.
+    pub(super) async fn prepare(&self) -> Result<bool> {
+        let is_automatic = self.prepare_namespace().await?;
 
         let path = Layout::System.app_token(&self.namespace);
         let token = TokenFile {
@@ -241,7 +261,7 @@ impl Registry {
         self.await_gateways().await
     }
 
-    pub(super) async fn await_gateways(&self) -> Result<()> {
+    pub(crate) async fn await_gateways(&self) -> Result<()> {
         let wait = Wait::at_most(GATEWAY_TIMEOUT);
         if !self.client.wait_for_gateways(None, Some(&self.namespace), wait).await?.complete {
             warn("a gateway has not confirmed the change; see `kengerctl gateway list`");
@@ -250,7 +270,7 @@ impl Registry {
     }
 
     /// Returns true if a newer version replaces this rollout, as the leader would let it.
-    pub(super) async fn gives_way(&self, rollout: &Rollout) -> Result<bool> {
+    pub(crate) async fn gives_way(&self, rollout: &Rollout) -> Result<bool> {
         if rollout.state != RolloutState::Blocked || rollout.settings.manual || !rollout.with.is_empty() {
             return Ok(false);
         }
@@ -279,7 +299,7 @@ impl Registry {
     }
 
     /// Prepares for the first node of a version. Returns its rollout, if that exists or must exist before the node does.
-    pub(super) async fn begin_rollout(
+    pub(crate) async fn begin_rollout(
         &self,
         version: &ServiceVersion,
         choice: RolloutChoice,
@@ -337,7 +357,7 @@ impl Registry {
 
     /// Prepares to give a version all requests without a comparison. Returns a manual rollout of one step, unless there is nothing to
     /// replace. Unlike a split, it tells the other versions' nodes that they have lost.
-    pub(super) async fn begin_switch(&self, version: &ServiceVersion) -> Result<Option<Revision>> {
+    pub(crate) async fn begin_switch(&self, version: &ServiceVersion) -> Result<Option<Revision>> {
         match self.active_rollout().await? {
             Some(active) if active.to == *version => return Ok(Some(active.id)),
             Some(_) => self.abort().await?,
@@ -372,14 +392,14 @@ impl Registry {
     }
 
     /// Returns the share that the split names for a version.
-    pub(super) async fn share(&self, version: &ServiceVersion) -> Result<Share> {
+    pub(crate) async fn share(&self, version: &ServiceVersion) -> Result<Share> {
         let split = self.read().await?.and_then(|namespace| namespace.split);
         let mut shares = split.iter().flat_map(|split| split.shares.iter());
         Ok(shares.find(|(listed, _)| *listed == version).map_or(Share::NONE, |(_, share)| share))
     }
 
     /// Returns the old version of a rollout, or else the one with the largest share. It need not be alive.
-    pub(super) async fn stable_version(&self) -> Result<Option<ServiceVersion>> {
+    pub(crate) async fn stable_version(&self) -> Result<Option<ServiceVersion>> {
         let Some(namespace) = self.read().await? else { return Ok(None) };
         if let Some(active) = namespace.rollout.as_ref().filter(|rollout| rollout.state.is_active()) {
             return Ok(Some(active.from.clone()));
@@ -390,13 +410,13 @@ impl Registry {
         Ok(largest.map(|(version, _)| version.clone()).filter(|version| version.as_str() != OTHER_VERSIONS))
     }
 
-    pub(super) async fn abort(&self) -> Result<()> {
+    pub(crate) async fn abort(&self) -> Result<()> {
         self.client.abort_rollout(&RolloutSelect { ns: self.namespace.clone(), full: false }).await?;
         Ok(())
     }
 
     /// Gives a version all requests, without a rollout.
-    pub(super) async fn switch_to(&self, version: &ServiceVersion) -> Result<()> {
+    pub(crate) async fn switch_to(&self, version: &ServiceVersion) -> Result<()> {
         let shares = Shares::with_rest([].into(), version.clone())?;
         self.client.set_split(&SplitSet::new(self.namespace.clone(), shares)).await?;
         Ok(())

@@ -104,7 +104,7 @@ async fn has_other_nodes(registry: &Registry) -> Result<bool> {
 }
 
 async fn retire_namespace(registry: &Registry, purge: bool) -> Result<()> {
-    let Registry { client, namespace } = registry;
+    let Registry { client, namespace, .. } = registry;
     inventory::forget(client, namespace).await;
     registry.set_hold(None).await?;
     if registry.active_rollout().await?.is_some() {
