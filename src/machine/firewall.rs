@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::layout::{Access, Layout};
 use super::network::{CLOSED, Ports};
-use super::{Result, systemd, terminal};
+use super::{Result, nat, systemd, terminal};
 use crate::settings::AUTO_PORTS;
 
 pub(crate) const NFT: &str = "/usr/sbin/nft";
@@ -19,7 +19,7 @@ pub(super) async fn apply(layout: &Layout, address: IpAddr, member: Option<Ports
     }
 
     let path = layout.firewall();
-    layout.write(&path, &rules(address, member), Access::Everyone)?;
+    layout.write(&path, &rules(nat::local_address(layout, address), member), Access::Everyone)?;
 
     let loaded = match Path::new(NFT).exists() {
         true => {

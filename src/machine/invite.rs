@@ -13,6 +13,7 @@ use kenger_types::{NamespaceName, Node, NodeStatus, parse, text};
 use tokio::net::TcpStream;
 
 use super::layout::{Layout, Service};
+use super::nat::{self, NatFlag};
 use super::network::{self, CLOSED};
 use super::settings_file::SettingsFile;
 use super::terminal::{remark, say, warn};
@@ -36,8 +37,10 @@ pub(crate) struct InviteCommand {
     #[arg(long, value_name = "TIME", default_value = "15m", value_parser = parse::seconds)]
     ttl: u32,
     /// This machine's IP address for the others, preferably in a private network [default: that of the default route]
-    #[arg(long, value_name = "IP", value_parser = network::reachable_address)]
+    #[arg(long, value_name = "IP", value_parser = network::routable_address)]
     address: Option<IpAddr>,
+    #[command(flatten)]
+    nat: NatFlag,
     /// The machine runs `kenger init --foreground`
     #[arg(long)]
     foreground: bool,
@@ -69,6 +72,7 @@ async fn invite(command: &InviteCommand) -> Result<()> {
 
     let admin = layout.admin()?;
 
+    command.nat.verify(&layout, command.address).await?;
     let address = match (command.address, network::address(&layout)) {
         (Some(address), _) => address,
         (None, CLOSED) => network::default_address().await?,
@@ -77,22 +81,26 @@ async fn invite(command: &InviteCommand) -> Result<()> {
     let api = SocketAddr::new(address, member.ports().api);
 
     // Before the member is opened, so that a rejected request changes nothing.
-    let name = TokenName::for_machine("invitation", &super::host_name(), Env::system().random_u128());
-    let mut request = TokenCreate::new(name, rights);
-    request.ttl_seconds = Some(command.ttl);
-    check_applications(&admin, address).await?;
-    let invitation = admin.create_token(&request).await?;
+    check_applications(&admin, nat::local_address(&layout, address)).await?;
+    let invitation = create_invitation(&admin, rights.clone(), command.ttl).await?;
     open(&layout, &admin, member, api).await?;
     inventory::claim_tokens(&layout, &admin).await;
 
-    let roles: Vec<_> = request.rights.invites.iter().map(ToString::to_string).collect();
+    let roles: Vec<_> = rights.invites.iter().map(ToString::to_string).collect();
     let lifetime = text::age(command.ttl.into());
     remark(&format!(
         "Run this on the new machine within {lifetime}. It works once, and adds: {}\n",
         roles.join(", ")
     ));
-    say(&format!("kenger join {} {}", text::shell_word(&api.to_string()), invitation.token));
+    say(&format!("kenger join {} {invitation}", text::shell_word(&api.to_string())));
     Ok(())
+}
+
+pub(super) async fn create_invitation(admin: &Client, rights: Rights, ttl_seconds: u32) -> Result<String> {
+    let name = TokenName::for_machine("invitation", &super::host_name(), Env::system().random_u128());
+    let mut request = TokenCreate::new(name, rights);
+    request.ttl_seconds = Some(ttl_seconds);
+    Ok(admin.create_token(&request).await?.token)
 }
 
 /// Moves the member and the applications to the address. The gateway keeps serving meanwhile.

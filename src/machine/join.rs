@@ -10,6 +10,7 @@ use kenger_types::token::{Enrollment, MachineRole, TokenRedeem};
 use kenger_types::{parse, trust};
 
 use super::layout::{Access, Service};
+use super::nat::NatFlag;
 use super::network::{self, CLOSED};
 use super::setup::{MachineArgs, Setup};
 use super::terminal::{say, warn};
@@ -25,8 +26,10 @@ pub(crate) struct JoinCommand {
     #[arg(value_name = "INVITATION")]
     invitation: Option<String>,
     /// IP address at which the other machines reach this one [default: the one from which it reaches the member]
-    #[arg(long, value_name = "IP", value_parser = network::reachable_address, requires = "member")]
+    #[arg(long, value_name = "IP", value_parser = network::routable_address, requires = "member")]
     address: Option<IpAddr>,
+    #[command(flatten)]
+    nat: NatFlag,
     #[command(flatten)]
     machine: MachineArgs,
 }
@@ -43,6 +46,7 @@ async fn join(command: &JoinCommand, setup: &Setup<'_>) -> Result<()> {
                 format!("{member} is a proxy; a machine joins at the address that `kenger invite` prints");
             return Err(CommandError::Usage(message));
         }
+        command.nat.verify(layout, command.address).await?;
         enroll(setup, member, invitation, command.address).await?;
     }
     let Some(context) = layout.context()? else {

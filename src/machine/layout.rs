@@ -111,6 +111,11 @@ impl Layout {
         self.config("address")
     }
 
+    /// Has the local address to which NAT forwards a public one.
+    pub(crate) fn nat(&self, public: std::net::IpAddr) -> PathBuf {
+        self.config(&format!("nat-{public}"))
+    }
+
     pub(crate) fn firewall(&self) -> PathBuf {
         self.config("firewall.nft")
     }

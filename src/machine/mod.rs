@@ -2,8 +2,8 @@
 //! `deploy` starts versions as systemd units. The result is ordinary settings files, which the operator may edit.
 //!
 //! Modules use each other in one direction: [`terminal`], [`layout`], [`secret`] ← [`run`], [`systemd`], [`settings_file`], [`network`] ←
-//! [`firewall`], [`foreground`], [`inventory`] ← [`setup`] ← [`deploy`] ← [`init`], [`join`], [`invite`], [`retire`] ← [`restore`].
-//! [`compose`] sets up the volumes of `docker-compose.yml`, and no other module uses it.
+//! [`nat`] ← [`firewall`], [`foreground`], [`inventory`] ← [`setup`] ← [`deploy`] ← [`init`], [`join`], [`invite`], [`retire`] ← [`restore`].
+//! [`compose`] has the services of the Compose files, and no other module uses it.
 
 pub(crate) mod compose;
 pub(crate) mod deploy;
@@ -14,6 +14,7 @@ mod inventory;
 pub(crate) mod invite;
 pub(crate) mod join;
 mod layout;
+mod nat;
 mod network;
 pub(crate) mod restore;
 pub(crate) mod retire;

@@ -32,8 +32,8 @@ impl Ports {
     }
 }
 
-/// Parses the flag `--address`.
-pub(super) fn reachable_address(text: &str) -> Result<IpAddr, String> {
+/// Parses an address that other machines could use.
+pub(super) fn routable_address(text: &str) -> Result<IpAddr, String> {
     let address: IpAddr = parse::trim(text).parse().map_err(|_| "must be an IP address, without a port")?;
     if address.is_unspecified()
         || address.is_multicast()
@@ -41,7 +41,12 @@ pub(super) fn reachable_address(text: &str) -> Result<IpAddr, String> {
     {
         return Err("other machines cannot reach this address".to_owned());
     }
-    // Applications would move there, and all gateways would lose them.
+    Ok(address)
+}
+
+/// As [`routable_address`], for an address of this machine's interfaces.
+pub(super) fn reachable_address(text: &str) -> Result<IpAddr, String> {
+    let address = routable_address(text)?;
     if UdpSocket::bind((address, 0)).is_err() {
         return Err("this machine does not have that address; `ip address` lists its own".to_owned());
     }
