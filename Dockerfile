@@ -23,7 +23,7 @@ RUN groupadd --system --gid 10001 kenger \
     && useradd --system --uid 10001 --gid kenger --home-dir /var/lib/kenger --shell /usr/sbin/nologin kenger \
     && install --directory --owner=kenger --group=kenger --mode=0700 /var/lib/kenger
 # A new volume gets the owner of its mount point, so `kenger compose secrets` needs no root.
-RUN install --directory --owner=kenger --group=kenger /secrets/member /secrets/gateway /secrets/demo
+RUN install --directory --owner=kenger --group=kenger /secrets/member /secrets/gateway /secrets/demo /secrets/agent
 COPY --from=build /out/bin/kenger /usr/local/bin/
 COPY --from=build /out/certs/ /etc/ssl/certs/
 RUN ln -s kenger /usr/local/bin/kengerctl

@@ -218,9 +218,9 @@ enum Task {
     Dev(dev::DevArgs),
     /// Show and change a cluster. `kengerctl` does the same.
     Ctl(Box<kengerctl::Cli>),
-    /// Run a one-shot service of docker-compose.yml.
+    /// Run a service of the Compose files.
     #[command(subcommand, hide = true)]
-    Compose(machine::compose::OneShot),
+    Compose(machine::compose::ComposeCommand),
     /// Run the small web service of the demo.
     #[command(hide = true)]
     DemoService(Box<dev::demo_service::DemoServiceArgs>),

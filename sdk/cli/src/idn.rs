@@ -3,7 +3,10 @@
 use kenger_types::{Invalid, parse};
 
 /// Converts the host in a URL or in the key of a route to ASCII, as browsers do (UTS 46).
-pub(crate) fn to_ascii(text: &str) -> Result<String, Invalid> {
+///
+/// # Errors
+/// The host is not a valid domain name.
+pub fn to_ascii(text: &str) -> Result<String, Invalid> {
     let text = parse::trim(text);
     let after_scheme = text.split_once("://").filter(|(scheme, _)| !scheme.contains('/'));
     let rest = after_scheme.map_or(text, |(_, rest)| rest);

@@ -34,6 +34,7 @@ pub mod shared {
     pub use crate::command::retry_on_conflict;
     pub use crate::command::rollout::Progress as RolloutProgress;
     pub use crate::error::CommandError;
+    pub use crate::idn::to_ascii as host_to_ascii;
     pub use crate::output::{Table, plain};
 
     /// The commands that only `kenger` has.

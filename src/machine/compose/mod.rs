@@ -1,16 +1,26 @@
-//! `kenger compose`: the one-shot services of `docker-compose.yml`. [`secrets`] runs before the members and [`pin`] before their
-//! clients. Both work on the [`volumes`]. Users keep copies of that file, so commands, variables and paths must not change.
+//! `kenger compose`: the services of the Compose files. Users keep copies of these, so commands, variables and paths must not change.
+//!
+//! Two one-shot services fill the [`volumes`]: [`secrets`] runs before the members, and [`pin`] before their clients.
+//! The [`agent`] registers labelled containers.
 
+mod agent;
+mod container;
+mod context;
+mod labels;
+mod metadata;
 mod pin;
 mod secrets;
+mod version;
 mod volumes;
 
 use std::process::ExitCode;
 
 use clap::Subcommand;
 
+use super::block_on;
+
 #[derive(Subcommand)]
-pub(crate) enum OneShot {
+pub(crate) enum ComposeCommand {
     /// Store the given secrets, and generate the missing ones
     Secrets {
         /// Admin token that replaces the stored one
@@ -25,12 +35,18 @@ pub(crate) enum OneShot {
         /// Comma-separated API addresses of the members
         #[arg(long, value_name = "LIST", env = "KENGER_ENDPOINTS")]
         endpoints: String,
+        /// Also issue tokens for the gateway and the agent, unless they have valid ones
+        #[arg(long)]
+        issue_tokens: bool,
     },
+    /// Register the labelled containers of a Docker engine
+    Agent(Box<agent::AgentCommand>),
 }
 
-pub(crate) fn run(service: OneShot) -> ExitCode {
-    match service {
-        OneShot::Secrets { token, peer_secret } => super::block_on(secrets::store(&token, &peer_secret)),
-        OneShot::Pin { endpoints } => super::block_on(pin::publish(&endpoints)),
+pub(crate) fn run(command: ComposeCommand) -> ExitCode {
+    match command {
+        ComposeCommand::Secrets { token, peer_secret } => block_on(secrets::store(&token, &peer_secret)),
+        ComposeCommand::Pin { endpoints, issue_tokens } => block_on(pin::publish(&endpoints, issue_tokens)),
+        ComposeCommand::Agent(command) => block_on(agent::run(&command)),
     }
 }

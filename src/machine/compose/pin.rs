@@ -1,4 +1,4 @@
-//! Copies the cluster's pin and CA certificate to the clients' volume, and finishes a rotation of the peer secret.
+//! Copies the cluster's pin and CA certificate to the clients' volume, issues their tokens, and finishes a rotation of the peer secret.
 
 use std::io::Write;
 use std::path::Path;
@@ -8,14 +8,18 @@ use futures_util::future::select_ok;
 use kenger_cluster::backup::BackupFile;
 use kenger_cluster::{Env, Inheritance, PIN_FILE};
 use kenger_sdk::{Client, Consistency};
+use kenger_types::token::{Rights, Role};
 use kenger_types::{parse, trust};
 use tempfile::NamedTempFile;
 
-use super::volumes::{self, ADMIN_TOKEN, HAS_SECRETS, MEMBER_SECRETS, PEER_SECRET, PREVIOUS_PEER_SECRET};
+use super::volumes::{
+    self, ADMIN_TOKEN, AGENT_TOKEN, HAS_SECRETS, ISSUED_GATEWAY_TOKEN, MEMBER_SECRETS, PEER_SECRET,
+    PREVIOUS_PEER_SECRET,
+};
 use crate::machine::layout::{Access, Service};
 use crate::machine::settings_file::SettingsFile;
 use crate::machine::terminal::{say, warn};
-use crate::machine::{CommandError, Result, eventually, secret};
+use crate::machine::{CommandError, Result, TokenFile, eventually, secret};
 
 const PUBLIC_PIN: &str = "/var/lib/kenger/pin";
 const PUBLIC_CA: &str = "/var/lib/kenger/ca.pem";
@@ -26,13 +30,14 @@ const PIN_TIMEOUT: Duration = Duration::from_secs(30);
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(20);
 const BACKUP_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn publish(endpoints: &str) -> Result<()> {
-    let has_pin = trust::pin_file(PUBLIC_PIN).is_ok();
+pub(super) async fn publish(endpoints: &str, issues_tokens: bool) -> Result<()> {
+    let is_set_up =
+        trust::pin_file(PUBLIC_PIN).is_ok() && (!issues_tokens || volumes::read(AGENT_TOKEN)?.is_some());
     let is_rotating = volumes::read(PREVIOUS_PEER_SECRET)?.is_some();
-    let timeout = if has_pin && !is_rotating { PIN_TIMEOUT } else { SETUP_TIMEOUT };
+    let timeout = if is_set_up && !is_rotating { PIN_TIMEOUT } else { SETUP_TIMEOUT };
     let client = match eventually(timeout, async || copy_from_any(endpoints).await).await {
         Ok(client) => client,
-        Err(error) if has_pin => {
+        Err(error) if is_set_up => {
             warn(&format!("cannot confirm the stored pin: {}", error.describe().0));
             return Ok(());
         }
@@ -46,10 +51,31 @@ pub(super) async fn publish(endpoints: &str) -> Result<()> {
         }
     }
 
+    if issues_tokens {
+        match eventually(timeout, async || issue_tokens(&client).await).await {
+            Err(error) if is_set_up => {
+                warn(&format!("cannot confirm the stored tokens: {}", error.describe().0));
+            }
+            issued => issued?,
+        }
+    }
+
     if is_rotating
         && let Err(error) = eventually(ROTATION_TIMEOUT, async || finish_rotation(&client).await).await
     {
         warn(&format!("the previous peer secret stays valid: {}", error.describe().0));
+    }
+    Ok(())
+}
+
+/// The agent needs the role `admin`, because it creates routes and namespaces.
+async fn issue_tokens(admin: &Client) -> Result<()> {
+    for (purpose, rights, path) in [
+        ("gateway", Rights::of_gateway(), ISSUED_GATEWAY_TOKEN),
+        ("agent", Rights::new(Role::Admin), AGENT_TOKEN),
+    ] {
+        let file = TokenFile { purpose, rights, path: path.into(), access: Access::Owner };
+        file.ensure(&volumes::layout(), admin).await?;
     }
     Ok(())
 }

@@ -12,6 +12,9 @@ pub(super) const PEER_SECRET: &str = "/secrets/member/peer-secret";
 /// Exists during a rotation.
 pub(super) const PREVIOUS_PEER_SECRET: &str = "/secrets/member/previous-peer-secret";
 pub(super) const ADMIN_TOKEN: &str = "/secrets/member/token";
+/// These two are issued by the cluster, so the members of all machines accept them.
+pub(super) const AGENT_TOKEN: &str = "/secrets/agent/token";
+pub(super) const ISSUED_GATEWAY_TOKEN: &str = "/secrets/gateway/issued-token";
 /// In a member's data directory. If the secrets are ever lost, this data must not get the public defaults.
 pub(super) const HAS_SECRETS: &str = "compose-has-secrets";
 

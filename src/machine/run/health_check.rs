@@ -11,8 +11,8 @@ use tokio::time::Instant;
 const CACHE_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub(super) struct HealthCheck {
-    pub(super) path: HealthPath,
+pub(crate) struct HealthCheck {
+    pub(crate) path: HealthPath,
     pub(super) policy: HealthPolicy,
 }
 
@@ -28,7 +28,7 @@ impl HealthCheck {
 }
 
 #[derive(Clone)]
-pub(super) struct HealthCheckSource {
+pub(crate) struct HealthCheckSource {
     /// Overrides the namespace's path.
     path: Option<HealthPath>,
     client: Client,
@@ -38,13 +38,13 @@ pub(super) struct HealthCheckSource {
 }
 
 impl HealthCheckSource {
-    pub(super) fn new(path: Option<HealthPath>, client: Client, namespace: NamespaceName) -> Self {
+    pub(crate) fn new(path: Option<HealthPath>, client: Client, namespace: NamespaceName) -> Self {
         Self { path, client, namespace, cached: None, is_guess: true }
     }
 
     /// # Errors
     /// The path is the namespace's, and the registry is unavailable.
-    pub(super) async fn get(&mut self) -> Result<HealthCheck, String> {
+    pub(crate) async fn get(&mut self) -> Result<HealthCheck, String> {
         if let Some((check, read_at)) = &self.cached
             && read_at.elapsed() < CACHE_TIME
         {

@@ -7,10 +7,10 @@
 //! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service.
 
 pub(crate) mod address;
-mod health_check;
+pub(crate) mod health_check;
 mod listeners;
 pub(crate) mod port;
-mod probe;
+pub(crate) mod probe;
 mod program;
 mod readiness;
 mod service;

@@ -126,7 +126,7 @@ async fn resolve(host: &Host, port: Port) -> impl Iterator<Item = SocketAddr> {
 }
 
 #[derive(Clone)]
-pub(super) struct Probe {
+pub(crate) struct Probe {
     /// The host to register if this probe succeeds.
     pub(super) host: Host,
     address: SocketAddr,
@@ -157,8 +157,28 @@ impl Probe {
 
     /// Returns the current addresses of a sidecar's server. A container that is recreated may get another one.
     pub(super) async fn remote(host: &Host, port: Port) -> Vec<Self> {
-        let sends_name = host.address().is_none();
-        resolve(host, port).await.map(|address| Self { host: host.clone(), address, sends_name }).collect()
+        resolve(host, port).await.map(|address| Self::at(host.clone(), address)).collect()
+    }
+
+    /// Returns the probe of a server that is not this process's program.
+    pub(crate) fn at(host: Host, address: SocketAddr) -> Self {
+        Self { sends_name: host.address().is_none(), host, address }
+    }
+
+    /// Checks only that the server accepts a connection.
+    pub(crate) async fn connect(&self) -> Result<(), String> {
+        let address = self.address;
+        match timeout(CHECK_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                Err(format!("{address} refuses connections; the program must not listen on 127.0.0.1 only"))
+            }
+            _ => Err(format!("{address} is unreachable")),
+        }
+    }
+
+    pub(crate) async fn check_remote(&self, check: &HealthCheck) -> Result<(), String> {
+        self.check(check, &OtherListeners::none(i64::from(self.address.port()).try_into()?)).await
     }
 
     /// Returns whether a socket that listens on this address gets the probe's connections.

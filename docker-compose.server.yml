@@ -1,0 +1,65 @@
+# Adds ports 80 and 443, a network for your own projects, and the label agent. See docs/compose.md. In `.env`:
+#
+#   COMPOSE_FILE=docker-compose.yml:docker-compose.server.yml
+#   COMPOSE_PROFILES=agent
+#
+# Without the second line, no container gets the Docker socket.
+
+x-admin: &admin
+  image: ${KENGER_IMAGE:-kenger:local}
+  pull_policy: never
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  healthcheck: { disable: true }
+  environment: &admin-environment
+    KENGER_ENDPOINTS: ${KENGER_MEMBER_ENDPOINTS:-member-1:5000,member-2:5000,member-3:5000}
+    KENGER_TOKEN_FILE: /run/kenger/token
+    KENGER_PIN_FILE: /etc/kenger/pin
+
+services:
+  pin:
+    command: [compose, pin, --issue-tokens]
+    volumes: ["gateway-secrets:/secrets/gateway", "agent-secrets:/secrets/agent"]
+
+  gateway:
+    environment:
+      KENGER_GATEWAY_HTTP: 0.0.0.0:80
+      KENGER_GATEWAY_HTTPS: 0.0.0.0:443
+      # Applications believe the whole of X-Forwarded-For, so no part of it may come from a client.
+      KENGER_GATEWAY_FORWARDED: replace
+      # With these three, the gateway follows the members to other machines without a restart.
+      KENGER_GATEWAY_REGISTRY: ${KENGER_MEMBER_ENDPOINTS:-member-1:5000}
+      KENGER_GATEWAY_MEMBERS_FILE: /var/lib/kenger/members
+      KENGER_TOKEN_FILE: /run/kenger/issued-token
+    ports: ["${KENGER_HTTP_PORT:-80}:80", "${KENGER_HTTPS_PORT:-443}:443"]
+    sysctls: { net.ipv4.ip_unprivileged_port_start: 80 }
+    networks: [default, kenger]
+
+  # Registers the labelled containers. It only reads from the engine.
+  agent:
+    <<: *admin
+    profiles: [agent]
+    restart: always
+    command: [compose, agent]
+    # The socket belongs to root, and the volumes to Kenger's user.
+    user: "0:0"
+    cap_add: [DAC_OVERRIDE]
+    environment:
+      <<: *admin-environment
+      KENGER_NETWORKS: ${KENGER_NETWORK:-kenger}
+    networks: [default, kenger]
+    volumes:
+      - ${KENGER_DOCKER_SOCKET:-/var/run/docker.sock}:/var/run/docker.sock:ro
+      - agent:/var/lib/kenger
+      - agent-secrets:/run/kenger:ro
+      - pin:/etc/kenger:ro
+    depends_on: { pin: { condition: service_completed_successfully } }
+
+networks:
+  kenger:
+    name: ${KENGER_NETWORK:-kenger}
+
+volumes:
+  agent:
+  agent-secrets:

@@ -1,0 +1,166 @@
+//! The parts of the Docker Engine API's `ContainerInspect` and `ImageInspect` that Kenger reads. `docker inspect` prints the same.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer};
+
+pub(super) type LabelMap = BTreeMap<String, String>;
+
+const SHORT_ID_CHARS: usize = 12;
+
+/// Go writes an empty list or map as `null`.
+pub(super) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    from: D,
+) -> Result<T, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+/// Returns the id as `docker ps` shows it.
+pub(super) fn short_id(id: &str) -> &str {
+    id.get(..SHORT_ID_CHARS).unwrap_or(id)
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Container {
+    id: String,
+    name: String,
+    /// The image's id.
+    pub(super) image: String,
+    pub(super) restart_count: u64,
+    pub(super) state: State,
+    pub(super) config: Config,
+    #[serde(deserialize_with = "or_default")]
+    pub(super) mounts: Vec<Mount>,
+    pub(super) network_settings: NetworkSettings,
+}
+
+impl Container {
+    pub(super) fn id(&self) -> &str {
+        short_id(&self.id)
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.name.trim_start_matches('/')
+    }
+
+    /// False while it is paused, or waits for a restart.
+    pub(super) fn is_running(&self) -> bool {
+        self.state.status == "running"
+    }
+
+    /// Returns one of the labels that Compose sets, such as `service`.
+    pub(super) fn compose_label(&self, name: &str) -> Option<&str> {
+        self.config.labels.get(&format!("com.docker.compose.{name}")).map(String::as_str)
+    }
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct State {
+    pub(super) status: String,
+    pub(super) started_at: String,
+    pub(super) exit_code: i64,
+    #[serde(deserialize_with = "or_default")]
+    pub(super) health: Health,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Health {
+    pub(super) status: HealthStatus,
+}
+
+/// The result of a container's `HEALTHCHECK`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum HealthStatus {
+    Starting,
+    Healthy,
+    Unhealthy,
+    #[default]
+    #[serde(other)]
+    None,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Config {
+    /// The image's name, as the user wrote it.
+    pub(super) image: String,
+    /// A container's labels include those of its image.
+    #[serde(deserialize_with = "or_default")]
+    pub(super) labels: LabelMap,
+    #[serde(deserialize_with = "or_default")]
+    pub(super) env: Vec<String>,
+    #[serde(deserialize_with = "or_default")]
+    pub(super) entrypoint: Vec<String>,
+    #[serde(deserialize_with = "or_default")]
+    pub(super) cmd: Vec<String>,
+    pub(super) user: String,
+    pub(super) working_dir: String,
+    pub(super) stop_signal: String,
+    /// In seconds. Negative: no timeout.
+    pub(super) stop_timeout: Option<i64>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Mount {
+    /// Only a volume has one.
+    pub(super) name: String,
+    pub(super) source: String,
+    pub(super) destination: String,
+}
+
+impl Mount {
+    /// The engine names such a volume with 32 random bytes.
+    pub(super) fn is_anonymous_volume(&self) -> bool {
+        self.name.len() == 64 && self.name.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+}
+
+#[derive(Clone, Default, Hash, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct NetworkSettings {
+    #[serde(deserialize_with = "or_default")]
+    pub(super) networks: BTreeMap<String, NetworkEndpoint>,
+    /// By keys such as `80/tcp`.
+    #[serde(deserialize_with = "or_default")]
+    pub(super) ports: BTreeMap<String, Option<Vec<PortBinding>>>,
+}
+
+#[derive(Clone, Default, Hash, Deserialize)]
+#[serde(default)]
+pub(super) struct NetworkEndpoint {
+    /// Changes with each start.
+    #[serde(rename = "EndpointID")]
+    id: String,
+    #[serde(rename = "IPAddress")]
+    pub(super) ipv4: String,
+    #[serde(rename = "GlobalIPv6Address")]
+    pub(super) ipv6: String,
+}
+
+#[derive(Clone, Default, Hash, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct PortBinding {
+    pub(super) host_ip: String,
+    pub(super) host_port: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Image {
+    #[serde(rename = "Config", deserialize_with = "or_default")]
+    pub(super) config: Config,
+    #[serde(rename = "RootFS")]
+    pub(super) root_fs: RootFs,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct RootFs {
+    #[serde(deserialize_with = "or_default")]
+    pub(super) layers: Vec<String>,
+}
