@@ -56,6 +56,15 @@ services:
       - pin:/etc/kenger:ro
     depends_on: { pin: { condition: service_completed_successfully } }
 
+  # Only the script `kenger-release` runs this.
+  release:
+    <<: *admin
+    profiles: [release]
+    entrypoint: [kenger, compose, release]
+    # Its requests to the script contain the variables of containers.
+    logging: { driver: none }
+    volumes: ["releases:/var/lib/kenger", "agent-secrets:/run/kenger:ro", "pin:/etc/kenger:ro"]
+
 networks:
   kenger:
     name: ${KENGER_NETWORK:-kenger}
@@ -63,3 +72,4 @@ networks:
 volumes:
   agent:
   agent-secrets:
+  releases:

@@ -1,7 +1,8 @@
 //! `kenger compose`: the services of the Compose files. Users keep copies of these, so commands, variables and paths must not change.
 //!
 //! Two one-shot services fill the [`volumes`]: [`secrets`] runs before the members, and [`pin`] before their clients.
-//! The [`agent`] registers labelled containers.
+//! The [`agent`] registers labelled containers, and [`release`] replaces them. These two share their
+//! [`context`], and what they know about a [`container`]: its [`labels`], its [`version`], and its node's [`metadata`].
 
 mod agent;
 mod container;
@@ -9,6 +10,7 @@ mod context;
 mod labels;
 mod metadata;
 mod pin;
+mod release;
 mod secrets;
 mod version;
 mod volumes;
@@ -41,6 +43,8 @@ pub(crate) enum ComposeCommand {
     },
     /// Register the labelled containers of a Docker engine
     Agent(Box<agent::AgentCommand>),
+    /// Start a service's new containers beside the old ones, roll them out, and remove the losers
+    Release(Box<release::ReleaseCommand>),
 }
 
 pub(crate) fn run(command: ComposeCommand) -> ExitCode {
@@ -48,5 +52,6 @@ pub(crate) fn run(command: ComposeCommand) -> ExitCode {
         ComposeCommand::Secrets { token, peer_secret } => block_on(secrets::store(&token, &peer_secret)),
         ComposeCommand::Pin { endpoints, issue_tokens } => block_on(pin::publish(&endpoints, issue_tokens)),
         ComposeCommand::Agent(command) => block_on(agent::run(&command)),
+        ComposeCommand::Release(command) => block_on(release::run(&command)),
     }
 }
