@@ -1,12 +1,14 @@
 //! `kenger compose`: the services of the Compose files. Users keep copies of these, so commands, variables and paths must not change.
 //!
-//! Two one-shot services fill the [`volumes`]: [`secrets`] runs before the members, and [`pin`] before their clients.
-//! The [`agent`] registers labelled containers, and [`release`] replaces them. These two share their
+//! Three one-shot services fill the [`volumes`]: [`join`] and [`secrets`] run before the members, and [`pin`] before their clients.
+//! [`invite`] adds a machine. The [`agent`] registers labelled containers, and [`release`] replaces them. These two share their
 //! [`context`], and what they know about a [`container`]: its [`labels`], its [`version`], and its node's [`metadata`].
 
 mod agent;
 mod container;
 mod context;
+mod invite;
+mod join;
 mod labels;
 mod metadata;
 mod pin;
@@ -15,6 +17,7 @@ mod secrets;
 mod version;
 mod volumes;
 
+use std::net::IpAddr;
 use std::process::ExitCode;
 
 use clap::Subcommand;
@@ -45,6 +48,17 @@ pub(crate) enum ComposeCommand {
     Agent(Box<agent::AgentCommand>),
     /// Start a service's new containers beside the old ones, roll them out, and remove the losers
     Release(Box<release::ReleaseCommand>),
+    /// Print an invitation for another machine. The first one removes this machine's members 2 and 3
+    Invite(invite::InviteCommand),
+    /// Redeem an invitation, and disable the public token
+    Join {
+        /// IP address at which the other machines reach this one
+        #[arg(long, value_name = "IP", env = "KENGER_ADDRESS", value_parser = super::network::routable_address)]
+        address: IpAddr,
+        /// What `invite` has printed; empty on the first machine
+        #[arg(long, env = "KENGER_INVITATION", hide_env_values = true, default_value = "")]
+        invitation: String,
+    },
 }
 
 pub(crate) fn run(command: ComposeCommand) -> ExitCode {
@@ -53,5 +67,7 @@ pub(crate) fn run(command: ComposeCommand) -> ExitCode {
         ComposeCommand::Pin { endpoints, issue_tokens } => block_on(pin::publish(&endpoints, issue_tokens)),
         ComposeCommand::Agent(command) => block_on(agent::run(&command)),
         ComposeCommand::Release(command) => block_on(release::run(&command)),
+        ComposeCommand::Invite(command) => block_on(invite::run(&command)),
+        ComposeCommand::Join { address, invitation } => block_on(join::prepare(address, &invitation)),
     }
 }

@@ -3,18 +3,18 @@
 use kenger_api::token::TokenHash;
 use kenger_types::parse;
 
-use super::volumes::{self, ADMIN_TOKEN, HAS_SECRETS, PEER_SECRET, PREVIOUS_PEER_SECRET};
+use super::volumes::{self, ADMIN_TOKEN, HAS_SECRETS, JOIN, PEER_SECRET, PREVIOUS_PEER_SECRET};
 use crate::machine::terminal::warn;
 use crate::machine::{CommandError, Result, secret};
 use crate::settings::PEER_SECRET_BYTES;
 
 const SETTINGS: &str = "/secrets/member/member.toml";
-const HAS_PUBLIC_DEMO_TOKEN: &str = "/secrets/member/has-demo-token";
+pub(super) const HAS_PUBLIC_DEMO_TOKEN: &str = "/secrets/member/has-demo-token";
 const GATEWAY_TOKEN: &str = "/secrets/gateway/token";
 const DEMO_TOKEN: &str = "/secrets/demo/token";
 
 /// The defaults of `docker-compose.yml` up to release 0.3.
-const PUBLIC_TOKEN: &str = "change-me";
+pub(super) const PUBLIC_TOKEN: &str = "change-me";
 const PUBLIC_PEER_SECRET: &str = "change-me-change-me";
 
 /// An empty argument keeps the stored secret.
@@ -100,6 +100,9 @@ fn member_settings() -> Result<String> {
     let mut settings = toml::toml! { peer_secret_file = "/run/kenger/peer-secret" tokens = tokens };
     if volumes::read(PREVIOUS_PEER_SECRET)?.is_some() {
         settings.extend(toml::toml! { previous_peer_secret_file = "/run/kenger/previous-peer-secret" });
+    }
+    if let Some(members) = volumes::read(JOIN)? {
+        settings.extend(toml::toml! { join = members });
     }
     Ok(settings.to_string())
 }

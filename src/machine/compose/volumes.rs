@@ -12,6 +12,8 @@ pub(super) const PEER_SECRET: &str = "/secrets/member/peer-secret";
 /// Exists during a rotation.
 pub(super) const PREVIOUS_PEER_SECRET: &str = "/secrets/member/previous-peer-secret";
 pub(super) const ADMIN_TOKEN: &str = "/secrets/member/token";
+/// The members that this machine has joined.
+pub(super) const JOIN: &str = "/secrets/member/join";
 /// These two are issued by the cluster, so the members of all machines accept them.
 pub(super) const AGENT_TOKEN: &str = "/secrets/agent/token";
 pub(super) const ISSUED_GATEWAY_TOKEN: &str = "/secrets/gateway/issued-token";
