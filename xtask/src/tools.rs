@@ -25,6 +25,11 @@ pub(crate) fn gitea(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "gitea", version: "1.25.5", target }.download()
 }
 
+/// Debian has only Compose 1.
+pub(crate) fn docker_compose(target: &Path) -> Result<PathBuf, String> {
+    Tool { name: "docker-compose", version: "5.5.1", target }.download()
+}
+
 /// Debian's is too old for the clients of Nacos and Consul.
 pub(crate) fn go(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "go", version: "1.26", target }.download()

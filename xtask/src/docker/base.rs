@@ -45,6 +45,12 @@ pub(super) fn with_celery(engine: &Engine, cache: &Path) -> Result<String, Strin
     debian(engine, cache, "celery", &[SERVER_PACKAGES, &packages].concat())
 }
 
+/// Returns an image with unmodified servers, a proxy for the engine's socket, and an image registry.
+pub(super) fn with_servers(engine: &Engine, cache: &Path) -> Result<String, String> {
+    let packages = ["nginx-light", "php-cli", "nodejs", "redis-server", "haproxy", "docker-registry", "curl"];
+    debian(engine, cache, "servers", &packages)
+}
+
 /// Returns an image that can be used as `rust:…-bookworm`.
 pub(super) fn builder(engine: &Engine, root: &Path, cache: &Path) -> Result<String, String> {
     let debian = debian(engine, cache, "gcc", &["gcc", "libc6-dev"])?;

@@ -58,6 +58,21 @@ pub(crate) fn celery_image(target: &Path) -> Result<String, String> {
     base::with_celery(&Engine, &cache(target)?)
 }
 
+/// Returns the image of the services in `tests/compose`.
+pub(crate) fn servers_image(target: &Path) -> Result<String, String> {
+    base::with_servers(&Engine, &cache(target)?)
+}
+
+/// Returns a directory for `DOCKER_CONFIG` with which `docker compose` runs this program.
+pub(crate) fn config_with_compose(target: &Path, program: &Path) -> Result<PathBuf, String> {
+    let config = cache(target)?.join("config");
+    let plugins = config.join("cli-plugins");
+    let copied = std::fs::create_dir_all(&plugins)
+        .and_then(|()| std::fs::copy(program, plugins.join("docker-compose")));
+    copied.map_err(|error| format!("{}: {error}", plugins.display()))?;
+    Ok(config)
+}
+
 fn cache(target: &Path) -> Result<PathBuf, String> {
     let cache = target.join("docker");
     std::fs::create_dir_all(&cache).map_err(|error| format!("{}: {error}", cache.display()))?;

@@ -7,6 +7,12 @@ use crate::{tools, upgrade};
 
 /// The image that the Docker test starts.
 const TEST_IMAGE: &str = "KENGER_TEST_IMAGE";
+/// The image with nginx, PHP, Node and Redis.
+const SERVERS_IMAGE: &str = "KENGER_TEST_SERVERS_IMAGE";
+/// A `DOCKER_CONFIG` with a current Compose.
+const DOCKER_CONFIG: &str = "KENGER_TEST_DOCKER_CONFIG";
+/// The one file of `tests/compose` that needs no engine.
+pub(super) const SCRIPTED_AGENT: &str = "tests/compose/test_agent.py";
 /// The image with systemd, in which the package is installed.
 const MACHINE_IMAGE: &str = "KENGER_TEST_MACHINE_IMAGE";
 /// The same with PostgreSQL.
@@ -44,6 +50,7 @@ impl Suite {
                 suite.run_tests(rust_tests::named(tests, rust_tests::CONTAINERS))
             });
         }
+        self.labelled_containers();
 
         let has_image = self.step("docker image with systemd", |suite| {
             docker::machine_image(&suite.target).map(|name| suite.export(MACHINE_IMAGE, name)).into()
@@ -80,6 +87,22 @@ impl Suite {
     fn build_artifact(&mut self, name: &str, variable: &'static str, task: &[&str]) -> bool {
         let step = self.background(name, Schedule::Normal, Ok(self.built("xtask", task)));
         self.join(step).map(|artifact| self.export(variable, artifact)).is_some() || !self.selection.has(name)
+    }
+
+    fn labelled_containers(&mut self) {
+        let has_compose = self.step("current compose", |suite| {
+            let program = lints::downloaded("Compose", || tools::docker_compose(&suite.target));
+            let config = program.and_then(|program| {
+                docker::config_with_compose(&suite.target, &program).map_err(Outcome::Failed)
+            });
+            config.map(|config| suite.export(DOCKER_CONFIG, config)).into()
+        });
+        let has_image = self.step("docker image with servers", |suite| {
+            docker::servers_image(&suite.target).map(|name| suite.export(SERVERS_IMAGE, name)).into()
+        });
+        if has_compose && has_image {
+            self.check("labelled containers", self.pytest(&["tests/compose", "--ignore", SCRIPTED_AGENT]));
+        }
     }
 
     /// Makes sure that a Docker engine runs. Returns the engine if it had to be started.

@@ -143,6 +143,7 @@ impl Suite {
             ("compatibility", self.pytest(&["tests/compatibility"])),
             ("openapi", self.pytest(&["tests/openapi"])),
             ("discovery protocols", self.pytest(&["tests/discovery", "-k", PROTOCOL_TESTS])),
+            ("label agent", self.pytest(&[super::artifacts::SCRIPTED_AGENT])),
         ];
         for step in commands.map(|(name, command)| self.background(name, Schedule::Normal, command)) {
             self.join(step);

@@ -1,0 +1,28 @@
+import os
+from contextlib import closing
+
+import pytest
+from stack import IMAGE, SERVERS, Kenger, Project
+
+
+@pytest.fixture(scope="session")
+def current_compose():
+    """Makes `docker compose` a current release."""
+    config = os.environ.get("KENGER_TEST_DOCKER_CONFIG")
+    if not (IMAGE and SERVERS and config):
+        pytest.skip("needs an engine and images: cargo xtask test --step labelled-containers")
+    os.environ["DOCKER_CONFIG"] = config
+
+
+@pytest.fixture(scope="module")
+def kenger(current_compose, tmp_path_factory):
+    with closing(Kenger(tmp_path_factory.mktemp("kenger"))) as kenger:
+        kenger.start()
+        yield kenger
+
+
+@pytest.fixture
+def project(kenger, tmp_path):
+    with closing(Project(tmp_path, tmp_path.name.replace("_", "")[4:20])) as project:
+        yield project
+        print(kenger.compose("logs", "--tail=20", "agent", "gateway"))

@@ -1,0 +1,208 @@
+"""`kenger-release`, with a real engine."""
+
+import os
+import signal
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+from launcher import eventually
+from stack import APPS, PREFIX, docker, service
+
+
+class Shop:
+    """A service whose versions respond with their names."""
+
+    def __init__(self, kenger, project):
+        self.kenger = kenger
+        self.project = project
+        self.namespace = project.directory.name.removeprefix(f"{PREFIX}-")
+
+    def edit(self, name, fault="", labels=None, **fields):
+        labels = {"kenger.health": "/health", **(labels or {})}
+        self.project.write(
+            web=service("node", self.namespace, labels, environment={"NAME": name, "FAULT": fault}, **fields)
+        )
+
+    def start(self, replicas=1, **fields):
+        """Starts v1 without a release, and returns its containers."""
+        self.edit("v1", **fields)
+        self.project.compose("up", "-d", f"--scale=web={replicas}")
+        self.expect("v1", replicas)
+        self.kenger.ctl("policy", "set", self.namespace, "--steps=50,100", "--step-time=2s", "--bake-time=4s")
+        return self.project.ids()
+
+    def expect(self, name, replicas=1):
+        ids = self.project.ids()
+        assert len(ids) == replicas
+        self.kenger.expect(self.namespace, ids)
+        self.kenger.await_response(self.namespace, name)
+        eventually(lambda: not any("held" in node for node in self.kenger.nodes(self.namespace).values()))
+
+    def release(self, *flags, code=0):
+        return self.kenger.release(self.project, *flags, code=code)
+
+    @contextmanager
+    def interrupted(self, text, sent=signal.SIGKILL):
+        """Runs the block once a release has printed the text, and then signals the release."""
+        command = [self.kenger.directory / "kenger-release", "web"]
+        options = {"cwd": self.project.directory, "stdout": subprocess.PIPE, "text": True, "start_new_session": True}
+        with subprocess.Popen(command, **options) as process:
+            try:
+                assert any(text in line for line in process.stdout)
+                yield
+            finally:
+                os.killpg(process.pid, sent)
+        assert process.returncode == (-sent if sent == signal.SIGKILL else 75)
+
+    @contextmanager
+    def without_failures(self):
+        with self.kenger.load(self.namespace) as responses:
+            yield
+        assert {status for status, _ in responses} == {200}
+
+
+@pytest.fixture
+def shop(kenger, project):
+    return Shop(kenger, project)
+
+
+def test_ten_releases_of_three_replicas_fail_no_request(shop, project):
+    shop.start(replicas=3)
+    with shop.without_failures():
+        for number in range(2, 12):
+            shop.edit(f"v{number}")
+            assert "done" in shop.release()
+            shop.expect(f"v{number}", replicas=3)
+
+        ids = project.ids()
+        shop.release()
+        project.compose("up", "-d", "--scale=web=3")
+        assert project.ids() == ids
+
+
+def test_broken_releases_leave_the_old_containers_and_explain_themselves(shop, project):
+    ids = shop.start(replicas=2)
+    with shop.without_failures():
+        for fault, reason in [
+            ("crash", "exited with code 3"),
+            ("loopback", "refuses connections"),
+            ("errors", "was rolled back"),
+        ]:
+            shop.edit("bad", fault)
+            output = shop.release("--start-timeout=30s", code=76)
+            assert reason in output
+            assert "starting bad" in output
+            assert "file still names this version" in output
+            assert project.ids() == ids
+        assert "--again" in shop.release(code=73)
+
+        for fields, reason in [({"networks": ["default"]}, "shares no network"), ({"command": "/no"}, "did not start")]:
+            shop.edit("v2", **fields)
+            assert reason in shop.release(code=76)
+    assert project.ids() == ids
+
+
+def test_a_rollback_restores_the_containers_and_no_volume_is_removed(shop, project):
+    volumes = [f"{APPS}:/apps:ro", "data:/data", "/anonymous"]
+    shop.start(replicas=2, volumes=volumes)
+    names = docker("inspect", "--format={{range .Mounts}}{{.Name}} {{end}}", *project.ids()).split()
+    project.compose("exec", "-T", "web", "touch", "/data/kept")
+    assert "no release" in shop.release("--rollback", code=66)
+
+    with shop.without_failures():
+        shop.edit("v2")
+        assert "do not get /anonymous" in shop.release("--now")
+        shop.edit("bad", image=f"{PREFIX}-missing", pull_policy="never")
+        shop.release(code=76)
+        offer = shop.release("--rollback")
+        shop.expect("v2", replicas=2)
+
+        shop.release("--rollback", "--version", offer.split("--version ")[1].split()[0])
+        shop.expect("v1", replicas=2)
+        ids = project.ids()
+        shop.release("--rollback")
+        shop.edit("v1", volumes=volumes)
+        project.compose("up", "-d", "--scale=web=2")
+
+    assert project.ids() == ids
+    project.compose("exec", "-T", "web", "sh", "-ec", "test -e /data/kept; curl -sS http://web:8000/")
+    assert docker("inspect", "--format={{len .NetworkSettings.Networks}}", *ids).split() == ["2", "2"]
+    project.compose("down")
+    assert len(docker("volume", "rm", *set(names)).split()) == 3
+
+
+def test_interrupted_releases_can_be_finished_or_undone(shop, kenger):
+    shop.start(replicas=2)
+    with shop.without_failures():
+        shop.edit("v2")
+        for text, sent in [("starting", signal.SIGKILL), ("step", signal.SIGINT), ("draining", signal.SIGHUP)]:
+            with shop.interrupted(text, sent):
+                pass
+        shop.release()
+        shop.expect("v2", replicas=2)
+
+        kenger.ctl("policy", "set", shop.namespace, "--step-time=1h")
+        shop.edit("v3")
+        with shop.interrupted("running"):
+            assert "another release" in shop.release(code=73)
+        for _ in range(2):
+            shop.release("--rollback")
+            shop.expect("v2", replicas=2)
+
+
+def test_the_last_working_containers_are_never_removed(shop, kenger, project):
+    old = shop.start()
+    kenger.ctl("policy", "set", shop.namespace, "--step-time=1h")
+    shop.edit("v2")
+    with shop.interrupted("running"):
+        pass
+    kenger.ctl("rollout", "abort", shop.namespace)
+    docker("kill", *old)
+    kenger.expect(shop.namespace, project.ids() - old)
+
+    assert "no other container serves" in shop.release(code=76)
+    assert len(project.ids()) == 2
+
+
+def test_unsuitable_services_are_rejected_before_anything_changes(shop, project):
+    ids = shop.start(labels={"kenger.version": "one"})
+    for fields, code, message in [
+        ({"container_name": "shop"}, 64, "container_name"),
+        ({"ports": ["127.0.0.1:8000:8000"]}, 64, "fixed host port 8000"),
+        ({"labels": {"kenger.rout": "a.test"}}, 64, "kenger.rout"),
+        ({"labels": {"kenger.ns": "other"}}, 73, "cannot move"),
+        ({"labels": {"kenger.version": "one"}}, 73, "change the label kenger.version"),
+    ]:
+        shop.edit("v2", **fields)
+        assert message in shop.release(code=code)
+        assert project.ids() == ids
+
+
+def test_a_plain_up_serves_a_new_version_and_one_that_has_lost(shop, project):
+    for name, flags in [("v1", []), ("v2", ["--now"])]:
+        shop.edit(name)
+        shop.release(*flags)
+        shop.expect(name)
+
+    for name in ["v3", "v1"]:
+        shop.edit(name)
+        project.compose("up", "-d")
+        shop.expect(name)
+
+
+def test_a_rollout_waits_for_the_other_machines(shop, kenger, project):
+    [old] = shop.start()
+    version = kenger.nodes(shop.namespace)[old]["metadata"]["version"]
+    address = docker("inspect", f'--format={{{{(index .NetworkSettings.Networks "{PREFIX}").IPAddress}}}}', old)
+    other = [shop.namespace, f"{address}:8000"]
+    kenger.ctl("node", "register", *other, "--static", "-m", f"agent=other,version={version}")
+
+    shop.edit("v2")
+    assert f"paused until you run this command on {address}" in shop.release()
+    assert len(project.ids()) == 2
+
+    kenger.ctl("node", "deregister", *other)
+    with shop.without_failures():
+        shop.release()
+    shop.expect("v2")
