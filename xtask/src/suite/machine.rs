@@ -76,7 +76,6 @@ pub(super) const JAVA: &[Tool] = &[
 
 pub(super) const DOCKER_TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("debootstrap"), package: "debootstrap", needed_for: "base images" },
-    Tool { probe: Probe::Program("php"), package: "php-cli", needed_for: "the Compose tutorial" },
     Tool {
         probe: Probe::Runs(&["sh", "-c", "docker compose version || command -v docker-compose"]),
         package: "docker-compose",

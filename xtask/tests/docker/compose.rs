@@ -37,8 +37,8 @@ impl Member {
 pub(crate) struct Project {
     name: String,
     image: String,
-    /// Ports on loopback: three members, the gateway, its admin API, and its routes.
-    ports: [u16; 6],
+    /// Ports on loopback: three members, the gateway, and its admin API.
+    ports: [u16; 5],
     /// `KENGER_TOKEN` and `KENGER_PEER_SECRET`. Empty counts as unset.
     secrets: [&'static str; 2],
     /// Compose files, relative to the repository. Naming them leaves a developer's override file out.
@@ -216,10 +216,10 @@ pub(crate) fn docker(arguments: &[&str]) -> String {
 }
 
 /// Returns free ports above the kernel's ephemeral range, where nobody takes one while the containers are down.
-pub(crate) fn free_ports() -> [u16; 6] {
+fn free_ports() -> [u16; 5] {
     const BLOCKS: u16 = 750;
     let first = u16::try_from(std::process::id() % u32::from(BLOCKS)).unwrap();
     let mut blocks =
-        (first..first + BLOCKS).map(|block| [0, 1, 2, 3, 4, 5].map(|at| 61_000 + block % BLOCKS * 6 + at));
+        (first..first + BLOCKS).map(|block| [0, 1, 2, 3, 4].map(|at| 61_000 + block % BLOCKS * 5 + at));
     blocks.find(|ports| ports.iter().all(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())).unwrap()
 }

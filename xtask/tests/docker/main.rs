@@ -10,7 +10,6 @@
 )]
 
 mod compose;
-mod compose_tutorial;
 mod ledger;
 mod lost_members;
 mod secrets;
