@@ -21,7 +21,9 @@ const CURRENT_FOR: Duration = Duration::from_millis(100);
 /// A name with open connections is looked up at this interval.
 const REFRESH_AFTER: Duration = Duration::from_secs(5);
 /// Longest wait for a lookup, except for the first one of a name.
-const WAIT_MAX: Duration = Duration::from_millis(500);
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// A lookup repeats its query only within this time, so that a slow name server does not delay the news of a change.
+const REPEAT_WITHIN: Duration = Duration::from_millis(250);
 /// The time that other names have to claim the address of a name whose lookups have begun to fail.
 const CLAIMS_WAIT: Duration = Duration::from_millis(250);
 /// While lookups of a name hang, the next one begins after this time for each of them.
@@ -212,7 +214,12 @@ impl Resolver {
         let _permit = self.permits.acquire().await;
         let resolver = Arc::clone(&self);
         let name = host.clone();
-        let lookup = tokio::task::spawn_blocking(move || all_addresses(&known, || (resolver.query)(&name)));
+        let mut first_at = None;
+        let query = move || {
+            let is_in_time = first_at.get_or_insert_with(Instant::now).elapsed() < REPEAT_WITHIN;
+            if is_in_time { (resolver.query)(&name) } else { None }
+        };
+        let lookup = tokio::task::spawn_blocking(move || all_addresses(&known, query));
         self.record(&host, began, lookup.await.unwrap_or(None));
     }
 

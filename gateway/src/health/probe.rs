@@ -22,13 +22,15 @@ const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Checks a node. The timeout includes connecting and the response.
 pub(crate) async fn probe(check: &DueCheck, dialer: &Dialer) -> CheckResult {
     let DueCheck { endpoint, path, config, .. } = check;
-    let deadline = Instant::now() + config.timeout;
+    let began = Instant::now();
     let tcp = match endpoint.connect(dialer, config.timeout).await {
         Ok(tcp) => tcp,
         Err(DialError::Barred(ip, why)) => return CheckResult::Barred(ip, why),
         Err(error) => return CheckResult::no_connection(error.kind()),
     };
 
+    // A slow name server is not the node's fault.
+    let deadline = if endpoint.is_named { Instant::now() } else { began } + config.timeout;
     let probe =
         Probe { host: &endpoint.host, port: endpoint.port, transport: &endpoint.transport, config, deadline };
     probe.run(tcp, path.as_ref()).await

@@ -122,3 +122,21 @@ async fn a_lookup_that_hangs_holds_up_neither_connections_nor_later_lookups() {
     };
     kenger_testkit::Poller::new(TIMEOUT).until("a later lookup has succeeded", has_moved).await;
 }
+
+#[tokio::test]
+async fn a_connection_waits_for_a_slow_name_server() {
+    let queries = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&queries);
+    let query = move |_: &Host| {
+        Handle::current().block_on(tokio::time::sleep(Duration::from_millis(600)));
+        Some(vec![ip(if counted.fetch_add(1, Ordering::SeqCst) == 0 { 1 } else { 2 })])
+    };
+    let resolver = Resolver::new(Box::new(query), Box::new(|_, _| ()));
+    let host = "blog".parse().unwrap();
+
+    for last in [1, 2] {
+        resolver.update(&host, Freshness::New, TIMEOUT).await;
+        assert!(resolver.has(&host, ip(last)));
+    }
+    assert_eq!(queries.load(Ordering::SeqCst), 2);
+}
