@@ -92,7 +92,7 @@ impl Dialer {
     ) -> Result<TcpStream, DialError> {
         self.resolver.update(host, Freshness::Current, timeout).await;
         let address =
-            address.filter(|address| self.resolver.has(host, address.ip())).ok_or(DialError::Unresolved)?;
+            address.filter(|address| self.resolver.has(host, *address)).ok_or(DialError::Unresolved)?;
         let tcp = self.connect(address, timeout).await.map_err(|error| match error {
             DialError::Io(error) if address.is_ipv6() && lacks_ipv6(&error) => {
                 DialError::Io(io::ErrorKind::NetworkUnreachable.into())
@@ -103,7 +103,7 @@ impl Dialer {
         // The kernel repeats a SYN, so the address may have had a new owner when one was accepted.
         self.resolver.update(host, freshness, timeout).await;
         self.resolver.await_claims(host).await;
-        self.resolver.has(host, address.ip()).then_some(tcp).ok_or(DialError::Unresolved)
+        self.resolver.has(host, address).then_some(tcp).ok_or(DialError::Unresolved)
     }
 
     /// Returns whether the last lookup of a name got no response.

@@ -3,8 +3,8 @@
 //! Containers swap addresses within a second, so a new connection waits for a current lookup. While the lookups of a name fail or
 //! are slow, nothing waits, and the name keeps its last addresses until another name takes them.
 
-use std::collections::HashMap;
-use std::net::IpAddr;
+use std::collections::{BTreeSet, HashMap};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -73,6 +73,8 @@ struct Name {
     addresses: Vec<IpAddr>,
     /// Those of them that another name has gained since.
     claimed: Vec<IpAddr>,
+    /// Those that connections have used.
+    ports: BTreeSet<u16>,
     last: Option<Finished>,
     /// The number of lookups that have not ended.
     running: u32,
@@ -158,9 +160,11 @@ impl Resolver {
     }
 
     /// Returns whether an address belongs to a name, as far as is known.
-    pub(super) fn has(&self, host: &Host, ip: IpAddr) -> bool {
-        let cache = self.lock();
-        cache.names.get(host).is_some_and(|name| name.addresses.contains(&ip) && !name.claimed.contains(&ip))
+    pub(super) fn has(&self, host: &Host, address: SocketAddr) -> bool {
+        let mut cache = self.lock();
+        let Some(name) = cache.names.get_mut(host) else { return false };
+        name.ports.insert(address.port());
+        name.addresses.contains(&address.ip()) && !name.claimed.contains(&address.ip())
     }
 
     /// Looks a name up in the background, unless that was done within [`REFRESH_AFTER`].
@@ -242,9 +246,13 @@ impl Resolver {
             (self.listener)(host, addresses);
         }
 
+        // Services on different ports may share a machine.
+        let ports = name.ports.clone();
+        let is_rival = |name: &Name| ports.is_empty() || !name.ports.is_disjoint(&ports);
         for ip in name.finish(began, lookup) {
-            let holders =
-                names.iter_mut().filter(|(other, name)| *other != host && name.addresses.contains(&ip));
+            let holders = names
+                .iter_mut()
+                .filter(|(other, name)| *other != host && name.addresses.contains(&ip) && is_rival(name));
             for (holder, name) in holders {
                 name.lose_to_claim(ip);
                 if name.pending_since.is_none() {
@@ -264,6 +272,7 @@ impl Name {
         Self {
             addresses: Vec::new(),
             claimed: Vec::new(),
+            ports: BTreeSet::new(),
             last: None,
             running: 0,
             started_at: now,

@@ -51,7 +51,7 @@ impl Rig {
         let host = name.parse().unwrap();
         self.resolver.update(&host, Freshness::Current, TIMEOUT).await;
         self.resolver.await_claims(&host).await;
-        self.resolver.has(&host, ip(last))
+        self.resolver.has(&host, (ip(last), if name == "redis" { 6379 } else { 80 }).into())
     }
 }
 
@@ -94,9 +94,10 @@ async fn names_keep_their_addresses_during_an_outage_even_if_they_share_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_name_whose_lookups_fail_loses_an_address_that_another_name_has_taken() {
-    let rig = Rig::new(&[("blog", 1), ("admin", 2)]).await;
+    let rig = Rig::new(&[("blog", 1), ("admin", 2), ("redis", 1)]).await;
     rig.set(&[("admin", 1)]).await;
     assert!(!rig.has("blog", 1).await);
+    assert!(rig.has("redis", 1).await, "it has another port");
 }
 
 #[tokio::test]
@@ -114,11 +115,11 @@ async fn a_lookup_that_hangs_holds_up_neither_connections_nor_later_lookups() {
 
     for _ in 0..2 {
         resolver.update(&host, Freshness::New, TIMEOUT).await;
-        assert!(resolver.has(&host, ip(1)));
+        assert!(resolver.has(&host, (ip(1), 80).into()));
     }
     let has_moved = async || {
         resolver.update(&host, Freshness::New, TIMEOUT).await;
-        resolver.has(&host, ip(2))
+        resolver.has(&host, (ip(2), 80).into())
     };
     kenger_testkit::Poller::new(TIMEOUT).until("a later lookup has succeeded", has_moved).await;
 }
@@ -136,7 +137,7 @@ async fn a_connection_waits_for_a_slow_name_server() {
 
     for last in [1, 2] {
         resolver.update(&host, Freshness::New, TIMEOUT).await;
-        assert!(resolver.has(&host, ip(last)));
+        assert!(resolver.has(&host, (ip(last), 80).into()));
     }
     assert_eq!(queries.load(Ordering::SeqCst), 2);
 }
