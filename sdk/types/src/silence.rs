@@ -16,6 +16,17 @@ pub const fn are_silent_nodes_candidates(online_weight: u64, silent_weight: u64)
     online_weight < silent_weight
 }
 
+/// Estimates the time from a silent node's registration to its last heartbeat, in milliseconds since 1970.
+///
+/// It went offline a time to live later, when its replacement was long running. The first heartbeat was due after a third of that
+/// time. Without `ttl_seconds`, this assumes the default of a cluster.
+pub fn lifetime(created_ms: u64, offline_ms: u64, ttl_seconds: Option<u64>) -> RangeInclusive<u64> {
+    const USUAL_TTL_SECONDS: u64 = 30;
+
+    let ttl_ms = 1_000 * ttl_seconds.unwrap_or(USUAL_TTL_SECONDS);
+    created_ms..=offline_ms.saturating_sub(ttl_ms).max(created_ms.saturating_add(ttl_ms / 3)).min(offline_ms)
+}
+
 /// The greatest weight that was alive at one time.
 ///
 /// A partition silences nodes that ran side by side. Nodes that died one after another, each replaced by the next, never did, so
@@ -61,6 +72,13 @@ impl Peak {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lifetime_ends_with_the_last_heartbeat() {
+        assert_eq!(lifetime(0, 90_000, None), 0..=60_000);
+        assert_eq!(lifetime(0, 9_000, Some(9)), 0..=3_000, "it was cut off before its first heartbeat");
+        assert!(lifetime(5_000, 4_000, None).is_empty(), "the clock has jumped back");
+    }
 
     #[test]
     fn only_nodes_that_ran_side_by_side_add_up() {

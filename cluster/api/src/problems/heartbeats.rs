@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kenger_cluster::state::{NamespaceRecord, NodeRecord, State};
 use kenger_types::problem::{Problem, Subject};
-use kenger_types::silence::Peak;
+use kenger_types::silence::{self, Peak};
 use kenger_types::{NodeStatus, ServiceVersion, Share, Timestamp, reason};
 
 /// Nodes that were removed because of missing heartbeats count as lost for this time.
@@ -49,9 +49,8 @@ fn lifetime(node: &NodeRecord, default_ttl: Duration) -> RangeInclusive<u64> {
         return node.created_at_ms..=u64::MAX;
     }
 
-    // It went offline a time to live after its last heartbeat. The first one was due after a third of that time.
-    let ttl_ms = 1_000 * node.ttl_seconds.map_or(default_ttl.as_secs(), |ttl| ttl.get().into());
-    node.created_at_ms..=node.updated_at_ms.saturating_sub(ttl_ms).max(node.created_at_ms + ttl_ms / 3)
+    let ttl_seconds = node.ttl_seconds.map_or(default_ttl.as_secs(), |ttl| ttl.get().into());
+    silence::lifetime(node.created_at_ms, node.updated_at_ms, Some(ttl_seconds))
 }
 
 /// Names the versions that have a share, and whose last node has stopped its heartbeats.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use kenger_types::resource::{Kind, ResourceKey};
-use kenger_types::silence::{Peak, are_silent_nodes_candidates};
+use kenger_types::silence::{Peak, are_silent_nodes_candidates, lifetime};
 use kenger_types::{
     ClusterId, ConfigId, FeedDigest, Host, NamespaceId, NamespaceName, NodeId, NodeStatus, Port, Revision,
     Share, Shares,
@@ -272,7 +272,10 @@ impl State {
     fn silent_peak(&self, id: NamespaceId, counts: &dyn Fn(&NodeRecord) -> bool) -> Peak {
         let offline = self.nodes_of(id).filter(|node| node.status == NodeStatus::Offline);
         let silent = offline.chain(self.expired_nodes_of(id)).filter(|node| counts(node));
-        Peak::of(silent.map(|node| (node.created_at_ms..=node.updated_at_ms, node.weight().get().into())))
+        Peak::of(silent.map(|node| {
+            let ttl_seconds = node.ttl_seconds.map(|ttl| ttl.get().into());
+            (lifetime(node.created_at_ms, node.updated_at_ms, ttl_seconds), node.weight().get().into())
+        }))
     }
 
     /// Returns whether the split of its namespace has no share for the node's version.

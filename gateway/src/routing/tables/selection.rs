@@ -94,7 +94,7 @@ pub(crate) struct Candidate<'a> {
     /// Its host name has another address of the same family.
     pub(crate) is_replica: bool,
     pub(crate) presence: Presence,
-    /// When it registered and when it went offline, in milliseconds since 1970.
+    /// When it registered and when it sent its last heartbeat, in milliseconds since 1970.
     pub(crate) lifetime: (u64, u64),
     pub(crate) health: Health,
     /// Also true if it is unreachable only because requests got no response.

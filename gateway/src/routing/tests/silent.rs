@@ -77,11 +77,12 @@ async fn dead_nodes_do_not_count_as_silent() {
 #[tokio::test(start_paused = true)]
 async fn nodes_that_were_replaced_one_after_another_get_nothing_although_their_addresses_respond() {
     let mut sim = Sim::new(equal(&[9]));
-    let minute = |minutes: u16| Timestamp::from_unix_ms(u64::from(minutes) * 60_000);
+    // Each goes offline 25 seconds after the next one has registered.
+    let second = |seconds: u16| Timestamp::from_unix_ms(u64::from(seconds) * 1_000);
     for port in 1..=5 {
         sim.apply(vec![put(Node {
-            created_at: minute(2 * port),
-            updated_at: minute(2 * port + 1),
+            created_at: second(60 * port),
+            updated_at: second(60 * port + 85),
             ..offline(port)
         })]);
         sim.pass(10 * SECOND).await;

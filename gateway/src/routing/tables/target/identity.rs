@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kenger_types::NodeStatus;
+use kenger_types::{NodeStatus, silence};
 use tokio::time::Instant;
 
 use super::Target;
@@ -128,8 +128,11 @@ impl Target {
             return (0, u64::MAX);
         }
 
-        let is_offline = self.node.status == NodeStatus::Offline;
-        (self.node.created_at.unix_ms(), if is_offline { self.node.updated_at.unix_ms() } else { u64::MAX })
+        let node = &self.node;
+        let offline_ms =
+            if node.status == NodeStatus::Offline { node.updated_at.unix_ms() } else { u64::MAX };
+        let ttl_seconds = node.ttl_seconds.map(|ttl| ttl.get().into());
+        silence::lifetime(node.created_at.unix_ms(), offline_ms, ttl_seconds).into_inner()
     }
 
     pub(in crate::routing::tables) fn is_lost(&self) -> bool {
