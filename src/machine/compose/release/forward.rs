@@ -13,7 +13,7 @@ use crate::machine::compose::labels::Labels;
 use crate::machine::deploy::registry::RolloutChoice;
 use crate::machine::deploy::{machines, verdict};
 use crate::machine::terminal::{say, warn};
-use crate::machine::{CommandError, Result};
+use crate::machine::{CommandError, Result, eventually};
 
 #[derive(Args)]
 pub(super) struct RolloutFlags {
@@ -43,8 +43,7 @@ pub(super) async fn release(
         )));
     }
 
-    // Without a registry, this fails before anything changes.
-    registry.read().await?;
+    site.await_registry().await?;
     let replacement = create(site).await?;
     let Replacement { version, new, old, .. } = &replacement;
     check(&replacement, flags).await?;
@@ -208,7 +207,8 @@ async fn remember(
     record: &mut Record<Option<Previous>>,
 ) -> Result<()> {
     let mut old = site.by_version(old).await?;
-    let won = site.registry.rollouts().await?.into_iter().find(|rollout| rollout.to == *version);
+    let rollouts = eventually(verdict::PATIENCE, async || site.registry.rollouts().await).await?;
+    let won = rollouts.into_iter().find(|rollout| rollout.to == *version);
     let mut candidates = stable.into_iter().chain(won.map(|rollout| rollout.from));
     if let Some((replaced, containers)) = candidates.find_map(|candidate| old.remove_entry(&candidate)) {
         record.set(Some(Previous::read(&site.service, &containers[0], replaced, version.clone()).await?))?;

@@ -18,6 +18,8 @@ use crate::machine::deploy::verdict::{self, PATIENCE, Watch};
 use crate::machine::terminal::{remark, say, warn};
 use crate::machine::{CommandError, Result, eventually};
 
+/// Outlasts an election.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Each poll runs `docker` twice.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The length of one request that waits for a drain.
@@ -32,6 +34,11 @@ pub(super) struct Site<'a> {
 }
 
 impl Site<'_> {
+    /// Without a registry, a command fails here, before anything changes.
+    pub(super) async fn await_registry(&self) -> Result<()> {
+        eventually(CONTACT_TIMEOUT, async || self.registry.read().await).await.map(drop)
+    }
+
     /// Returns the nodes of these containers, and the other nodes.
     pub(super) async fn partition_nodes(&self, containers: &[Container]) -> Result<(Vec<Node>, Vec<Node>)> {
         let nodes = eventually(PATIENCE, async || self.registry.nodes().await).await?;
@@ -222,7 +229,7 @@ impl Replacement<'_> {
     pub(super) async fn succeed(&self) -> Result<()> {
         let registry = &self.site.registry;
         let version = &self.version;
-        registry.await_gateways().await?;
+        eventually(PATIENCE, async || registry.await_gateways().await).await?;
         if !self.old.is_empty() && !self.site.retire(&self.old, &self.new).await? {
             return Err(CommandError::Unconfirmed(format!(
                 "no node of {version} gets requests, so the old containers stay; see `kengerctl node list {}`",
@@ -236,7 +243,8 @@ impl Replacement<'_> {
             warn(&format!("{name} at {} is on standby; run this command there too", node.host));
         }
 
-        let routes = Vec::from_iter(registry.routes().await?.iter().map(ToString::to_string));
+        let routes = eventually(PATIENCE, async || registry.routes().await).await?;
+        let routes = Vec::from_iter(routes.iter().map(ToString::to_string));
         let state =
             if routes.is_empty() { "is running".to_owned() } else { format!("serves {}", routes.join(", ")) };
         say(&format!("{} {version} {state}", registry.namespace));
@@ -260,9 +268,11 @@ impl Replacement<'_> {
 
     async fn withdraw(&self) -> Result<()> {
         let registry = &self.site.registry;
-        if registry.active_rollout().await?.is_some_and(|active| active.to == self.version) {
-            registry.abort().await?;
-        }
+        let abort = async || match registry.active_rollout().await? {
+            Some(active) if active.to == self.version => registry.abort().await,
+            _ => Ok(()),
+        };
+        eventually(PATIENCE, abort).await?;
         if !self.site.retire(&self.new, &self.old).await? {
             warn(&format!("keeping {}, because no other container serves", names(&self.new)));
         }

@@ -20,6 +20,7 @@ pub(super) async fn roll_back(
     failed: &mut Record<bool>,
 ) -> Result<()> {
     let Site { service, registry, .. } = site;
+    site.await_registry().await?;
     let existing = service.remove_unstarted().await?;
     let Some(replacement) = plan(site, &existing, chosen, previous, *failed.get()).await? else {
         return Ok(());
