@@ -95,13 +95,15 @@ class Kenger(Project):
         self.tls.check_hostname = False
         copy_files(self.directory)
 
-        # Debug builds on a busy machine must not lose their leader.
-        slow = {"environment": {"KENGER_ELECTION_TIMEOUT_MIN": "2s", "KENGER_ELECTION_TIMEOUT_MAX": "3s"}}
-        (self.directory / "slow.yml").write_text(json.dumps({"services": {f"member-{id}": slow for id in "123"}}))
+        # One member leaves a small machine's CPU to the services. The tutorial's test has three.
+        small = {name: {"scale": 0} for name in ["member-2", "member-3", "demo-v1", "demo-v2"]}
+        small["member-1"] = {"environment": {"KENGER_MEMBERS": "1=member-1:5001@member-1:5000"}}
+        (self.directory / "small.yml").write_text(json.dumps({"services": small}))
         (self.directory / "extra.yml").write_text("services: {}")
         variables = [
-            "COMPOSE_FILE=docker-compose.yml:docker-compose.server.yml:slow.yml:extra.yml",
+            "COMPOSE_FILE=docker-compose.yml:docker-compose.server.yml:small.yml:extra.yml",
             "COMPOSE_PROFILES=agent",
+            "KENGER_MEMBER_ENDPOINTS=member-1:5000",
             f"KENGER_IMAGE={IMAGE}",
             f"KENGER_NETWORK={PREFIX}",
             f"KENGER_DOCKER_SOCKET={SOCKET}",
