@@ -133,8 +133,9 @@ async fn stable_keeps_its_share_while_its_health_path_returns_503() {
     assert_eq!(site.served_by(&stable, 100).await, 100, "after a restart");
 
     drop(stable);
-    eventually("the aborted version is the last resort", async || site.served_by(&canary, 10).await == 10)
-        .await;
+    let serves_reads = async || get(site.listener, "/").await.is_some_and(|text| text.contains(ANSWERED_BY));
+    eventually("the aborted version is the last resort", serves_reads).await;
+    assert_eq!(site.served_by(&canary, 10).await, 0, "but not for writes");
 }
 
 #[tokio::test]
