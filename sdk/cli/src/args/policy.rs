@@ -174,7 +174,7 @@ struct RolloutFlags {
     /// Do not remember visitors' URLs, so that checks request only the configured paths
     #[arg(long, switch = field(parse::boolean))]
     no_replay: Option<Value>,
-    /// Wait for `rollout promote` before each step
+    /// Begin step 1, then wait for `rollout promote` to end each step
     #[arg(long, switch = field(parse::boolean))]
     manual: Option<Value>,
     /// Continue even without traffic if the new version passes its health checks

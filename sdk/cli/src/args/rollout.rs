@@ -162,7 +162,7 @@ pub(crate) struct RolloutStartArgs {
     /// Do not set the cookie that keeps a page and its assets on one version
     #[arg(long, switch = parse::boolean)]
     pub(crate) no_cookie: Option<bool>,
-    /// Wait for `rollout promote` before each step
+    /// Begin step 1, then wait for `rollout promote` to end each step
     #[arg(long, switch = parse::boolean)]
     pub(crate) manual: Option<bool>,
     /// Continue even without traffic if the new version passes its health checks

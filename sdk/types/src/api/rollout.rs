@@ -228,7 +228,7 @@ pub struct RolloutDetails {
     /// The paths that hold the rollout until they work or are accepted, such as `GET /old/*`. Since release 0.5.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changed_paths: Vec<String>,
-    /// The expected time until `done`. Absent while the rollout waits for nodes, evidence or an operator. Since release 0.6.
+    /// The estimated time until `done`, including the wait for responses. Absent without an estimate. Since release 0.6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<u32>,
 }

@@ -127,7 +127,7 @@ pub struct RolloutPolicy {
     /// Latency is ignored for this long at the beginning of a step.
     #[serde(deserialize_with = "seconds", skip_serializing_if = "Option::is_none")]
     pub warm_up_seconds: Option<u32>,
-    /// Each step waits for `promote`.
+    /// Step 1 begins automatically, and only `promote` ends a step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manual: Option<bool>,
     /// Steps also end without traffic.
