@@ -134,12 +134,16 @@ impl SkewProtection {
             None => pin.is_asset() || self.site.has_pages(),
         };
 
+        // The ranks differ if the key is newer than the page, as after a login.
+        let knows_page = !has_key || request.cookie.is_some_and(|cookie| cookie.rank == ranked.rank);
         let assignment = match request.class.purpose {
             Purpose::Asset => {
                 pin.owners = Owners::of(&self.site.memory, request.prefix, request.target);
                 self.assign_asset(&request, &pin, ranked)
             }
             Purpose::Call | Purpose::Embedded if !has_key => self.assign_call(&request, &pin, ranked, now),
+            // Only the version that has rendered a form knows its fields.
+            _ if knows_page && !request.class.is_read => self.follow_page(&pin, ranked),
             _ => ranked,
         };
         (if self.phase == Phase::Closed { ranked } else { assignment }, Some(pin))

@@ -545,3 +545,17 @@ fn shared_caches_store_neither_the_cookie_nor_a_missing_asset() {
     assert_eq!(headers("/prices", (200, public)), [public]);
     assert_eq!(headers("/main.v2.js", (404, public)), ["cache-control: private, no-cache"]);
 }
+
+#[test]
+fn a_form_is_submitted_to_the_version_that_has_rendered_it() {
+    for key in [None, Some(9_000)] {
+        let mut gateway = Gateway::at(0);
+        let mut user = User { key, ..User::default() };
+        gateway.get(&mut user, "/cart", NAVIGATION);
+
+        gateway.step(RolloutState::Running, 100);
+        let sides =
+            ["POST /cart", "/cart", "POST /cart"].map(|path| gateway.get(&mut user, path, NAVIGATION).side);
+        assert_eq!(sides, [Old, New, New], "{key:?}");
+    }
+}
