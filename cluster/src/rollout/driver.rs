@@ -115,7 +115,7 @@ impl RolloutDriver {
             && let command = (Command::DivertPaths { ns_id: namespace.id, rollout: rollout.id, paths })
             && let Err(error) = self.proposer.propose_here(command, Some(term)).await
         {
-            tracing::warn!(namespace = %namespace.name, %error, "cannot divert the paths that hold the rollout");
+            tracing::warn!(namespace = %namespace.name, %error, "cannot record the paths that hold the rollout");
         }
     }
 

@@ -39,6 +39,7 @@ mod registry_api;
 mod replay;
 mod retries;
 mod rollout_checks;
+mod rollout_holds;
 mod rollout_options;
 mod rollouts;
 mod route_options;

@@ -37,7 +37,7 @@ pub struct RolloutOptions {
     /// Conditions on metrics, which the leader evaluates.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub queries: Vec<MetricQuery>,
-    /// Paths that hold the rollout, and whose clients get the stable version meanwhile. The leader sets them. Since release 0.6.
+    /// Paths that hold the rollout. While the leader lists any, the canary's clients move to the stable version. Since release 0.6.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub diverted: BTreeSet<String>,
     // A new field must also be added to `stored_options.rs` in kenger-state.

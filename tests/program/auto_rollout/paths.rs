@@ -34,7 +34,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn a_held_path_is_served_by_the_stable_version_until_a_newer_one_replaces_the_canary() {
+async fn during_a_hold_clients_get_the_stable_version_until_a_newer_one_replaces_the_canary() {
     let site = Site::with_uploads("--steps 75,100").await;
     site.serve("v2", StatusCode::FORBIDDEN).await;
     let held = eventually_some("the rollout holds", ROLLOUT_PATIENCE, async || {
@@ -55,8 +55,8 @@ async fn a_held_path_is_served_by_the_stable_version_until_a_newer_one_replaces_
     site.cluster.json("policy set shop --no-retry --wait").await;
     for _ in 0..15 {
         assert_eq!(site.upload().await, 200);
+        assert_eq!(site.get().await, Some((200, "v1".to_owned())));
     }
-    site.until_served_by("v2").await;
 
     site.serve("v3", StatusCode::OK).await;
     site.until_served_by("v3").await;

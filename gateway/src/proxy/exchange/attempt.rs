@@ -221,7 +221,7 @@ impl<'a> Attempt<'a> {
 
             // Only a success replaces the miss of a read. A write that is no miss has run, so its response always does.
             let is_read_retry = matches!(shield, Shield::Seeking(_)) && self.request.is_repeatable;
-            if self.miss.is_some() || (is_read_retry && !matches!(status, ..300 | 304)) {
+            if self.miss.is_some() || (is_read_retry && !pin.replaces_miss(status)) {
                 return true;
             }
         }

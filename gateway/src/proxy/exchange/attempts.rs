@@ -114,8 +114,11 @@ impl<'a> Attempts<'a> {
         let random = &mut self.context.client.worker.random.borrow_mut();
         self.session = table.session(head, random);
         (self.choice, self.pin) = table.choose(head, self.session.as_mut(), random);
-        if let Some(rollout) = &table.rollout {
-            rollout.divert(&mut self.choice, head);
+        if let Some(rollout) = &table.rollout
+            && self.pin.is_none()
+            && self.session.is_none()
+        {
+            rollout.withdraw_untracked(&mut self.choice);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kenger_judge::{Arm, Attempt, Client, Meter, PageTest, Pattern};
+use kenger_judge::{Arm, Attempt, Client, Meter, PageTest};
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
@@ -34,18 +34,15 @@ impl ActiveRollout {
         Some(self.meter.begin(worker, arm(side), client, method, target))
     }
 
-    /// Gives a request the stable version if its path holds the rollout. A rule or a release mark keeps its version.
-    pub(crate) fn divert(&self, choice: &mut Choice, head: &RequestHead) {
+    /// During a hold, gives the stable version a request that has got the canary by chance. Skew protection moves the clients that it
+    /// tracks.
+    pub(crate) fn withdraw_untracked(&self, choice: &mut Choice) {
         if !self.options.diverted.is_empty()
             && let Choice::Assigned(assignment, _) = choice
             && assignment.side == Side::New
+            && assignment.client == Some(Client::Independent)
         {
-            let (method, target) = head.method_and_target();
-            let pattern = Pattern::new(method, target);
-            if self.options.diverted.iter().any(|name| pattern.belongs_to(name)) {
-                assignment.side = Side::Old;
-                assignment.client = Some(Client::Diverted);
-            }
+            *assignment = assignment.withdraw();
         }
     }
 

@@ -26,6 +26,11 @@ impl Assignment {
         Self { client: Some(Client::Independent), ..Self::sticky(random.u16(..Share::ALL.get()), share) }
     }
 
+    /// Gives a client of the canary the stable version, because the rollout is on hold.
+    pub(super) fn withdraw(self) -> Self {
+        Self { side: Side::Old, client: Some(Client::Withdrawn), ..self }
+    }
+
     /// Sends the request to a version regardless of the shares.
     pub(super) fn divert(self, side: Side) -> Self {
         Self { side, client: None, ..self }

@@ -195,6 +195,7 @@ impl ServedNamespace {
                 namespace: &self.name,
                 home: &self.table.home,
                 retries_calls: !options.no_retry,
+                is_on_hold: !options.diverted.is_empty(),
             };
             let shares = split.as_ref().map(|split| &split.shares);
             Some(SkewProtection::new(&scope, rollout, shares, self.skew.as_ref(), unix_now()))

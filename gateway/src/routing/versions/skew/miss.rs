@@ -101,6 +101,11 @@ impl VersionPin {
         self.class.may_be_action && matches!(self.phase, Phase::Open | Phase::Done)
     }
 
+    /// Returns whether the retry of a read has succeeded. A redirect counts only if the client would have got it without a hold.
+    pub(crate) fn replaces_miss(&self, status: u16) -> bool {
+        matches!(status, ..300 | 304) || (self.is_withdrawn && status < 400)
+    }
+
     /// Learns from the response of `side`, and returns whether it is a miss.
     pub(crate) fn inspect(&self, side: Side, status: u16, head: &[u8]) -> Option<Miss> {
         if self.phase == Phase::Ended {
@@ -113,7 +118,7 @@ impl VersionPin {
 
         let is_plausible = match side {
             _ if kind == Kind::Action => true,
-            Side::Old => self.may_have_new_page,
+            Side::Old => self.may_have_new_page || self.is_withdrawn,
             // After the rollout, what the new version has removed on purpose stays removed.
             Side::New => {
                 self.phase.is_active()
@@ -158,7 +163,11 @@ impl VersionPin {
             }
         }
 
+        let has_left_canary = self.is_withdrawn && side == Side::Old;
         match (class.purpose, status) {
+            // The canary may have linked or redirected to a page that only it has, or may have begun the session.
+            (_, 400 | 404 | 405 | 410) if has_left_canary => Some(Kind::Other),
+            (_, 400..) if has_left_canary && self.page == Some(Side::New) => Some(Kind::Other),
             (Purpose::Asset, 404 | 410) => Some(Kind::Other),
             // Object stores respond with 403. For other files, it may be a new restriction.
             (Purpose::Asset, 403) if class.is_script_or_style => Some(Kind::Other),

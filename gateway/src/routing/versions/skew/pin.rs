@@ -67,6 +67,8 @@ pub(crate) struct VersionPin {
     pub(super) is_from_last_page: bool,
     /// The client may have a page of the new version in some tab.
     pub(super) may_have_new_page: bool,
+    /// The client belongs to the canary, but a hold moves it to the stable version.
+    pub(super) is_withdrawn: bool,
     /// The response of the current attempt is scanned if it is a page.
     pub(super) is_sampled: bool,
 }

@@ -35,6 +35,8 @@ pub(in crate::routing) struct Scope<'a> {
     pub(in crate::routing) home: &'a Arc<HomePage>,
     /// Otherwise only requests for assets are retried.
     pub(in crate::routing) retries_calls: bool,
+    /// The canary's clients move to the stable version with their next page.
+    pub(in crate::routing) is_on_hold: bool,
 }
 
 /// Skew protection at one share of a rollout.
@@ -43,6 +45,7 @@ pub(in crate::routing) struct SkewProtection {
     site: Arc<Site>,
     phase: Phase,
     share: Share,
+    is_on_hold: bool,
     /// When the canary first had a share on this gateway.
     opened_at: Option<u32>,
     changed_at: u32,
@@ -67,7 +70,7 @@ impl SkewProtection {
             _ => Phase::Ended,
         };
 
-        let Scope { retries_calls, .. } = *scope;
+        let Scope { retries_calls, is_on_hold, .. } = *scope;
         let format = CookieFormat::new(scope.cluster_id, scope.namespace, rollout);
         let previous =
             previous.filter(|Self { site, .. }| site.format == format && site.retries_calls == retries_calls);
@@ -83,7 +86,7 @@ impl SkewProtection {
         };
         let opened_at =
             previous.and_then(|previous| previous.opened_at).or((share > Share::NONE).then_some(now));
-        Self { site, phase, share, opened_at, changed_at: unix_seconds(rollout.changed_at) }
+        Self { site, phase, share, is_on_hold, opened_at, changed_at: unix_seconds(rollout.changed_at) }
     }
 
     /// Returns the protection for a routing table, and the time after which it changes. Returns `None` once all cookies have expired.
@@ -134,6 +137,9 @@ impl SkewProtection {
             None => pin.is_asset() || self.site.has_pages(),
         };
 
+        pin.is_withdrawn = self.is_on_hold && ranked.side == Side::New && may_withdraw(&request, has_key);
+        let ranked = if pin.is_withdrawn { ranked.withdraw() } else { ranked };
+
         // The ranks differ if the key is newer than the page, as after a login.
         let knows_page = !has_key || request.cookie.is_some_and(|cookie| cookie.rank == ranked.rank);
         let assignment = match request.class.purpose {
@@ -141,9 +147,11 @@ impl SkewProtection {
                 pin.owners = Owners::of(&self.site.memory, request.prefix, request.target);
                 self.assign_asset(&request, &pin, ranked)
             }
-            Purpose::Call | Purpose::Embedded if !has_key => self.assign_call(&request, &pin, ranked, now),
+            Purpose::Call | Purpose::Embedded if !has_key || pin.is_withdrawn => {
+                self.assign_call(&request, &pin, ranked, now)
+            }
             // Only the version that has rendered a form knows its fields.
-            _ if knows_page && !request.class.is_read => self.follow_page(&pin, ranked),
+            _ if (knows_page || pin.is_withdrawn) && !request.class.is_read => self.follow_page(&pin, ranked),
             _ => ranked,
         };
         (if self.phase == Phase::Closed { ranked } else { assignment }, Some(pin))
@@ -166,6 +174,7 @@ impl SkewProtection {
             page: None,
             is_from_last_page: false,
             may_have_new_page: false,
+            is_withdrawn: false,
             is_sampled: false,
         }
     }
@@ -214,7 +223,7 @@ impl SkewProtection {
         let may_leave =
             is_read && request.class.purpose == Purpose::Call && !is_recent && !request.path.has_hash();
 
-        let own = if may_leave { ranked } else { self.follow_page(pin, ranked) };
+        let own = if may_leave && !pin.is_withdrawn { ranked } else { self.follow_page(pin, ranked) };
         if !is_read && request.class.is_from_page && pin.should_avoid(own.side) {
             own.divert(own.side.other())
         } else {
@@ -266,6 +275,17 @@ impl SkewProtection {
             (Some(side), None) => ranked.divert(side),
             (None, _) => ranked,
         }
+    }
+}
+
+/// Returns whether a hold can move a client without separating a write from the response that has prepared it.
+fn may_withdraw(request: &ClientRequest<'_>, has_key: bool) -> bool {
+    match request.cookie {
+        Some(cookie) if cookie.page.is_some() || cookie.side == Side::Old => true,
+        // A program moves with its next read, whose response updates the cookie.
+        Some(_) => request.class.is_read && !has_key,
+        // Without a key, each of its requests may get either version anyway.
+        None => !has_key,
     }
 }
 

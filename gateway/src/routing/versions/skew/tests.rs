@@ -31,6 +31,7 @@ fn protect(state: RolloutState, share: Share, previous: Option<&SkewProtection>,
         namespace: &"web".parse().unwrap(),
         home: &Arc::default(),
         retries_calls: true,
+        is_on_hold: false,
     };
     SkewProtection::new(&scope, &rollout, Some(&shares), previous, now)
 }

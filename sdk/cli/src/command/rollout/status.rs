@@ -118,8 +118,9 @@ fn stats(services: &[Service]) -> String {
             let _ = writeln!(verdicts, "verdict{about}: {verdict}");
         }
         verdicts += &path_lines(&format!("changed{about}"), &service.extension.changed_paths);
-        verdicts +=
-            &path_lines(&format!("served by the old version{about}"), &service.extension.options.diverted);
+        if !service.extension.options.diverted.is_empty() {
+            let _ = writeln!(verdicts, "meanwhile, visitors{about} return to {}", rollout.from.label());
+        }
         verdicts += &path_lines(&format!("accepted{about}"), &service.extension.options.accepted);
     }
 

@@ -131,7 +131,7 @@ impl Analysis {
             gaps.extend(names.map(|name| Gap::new(GapKind::Changed, kind_of_subject(name), signal, true)));
         }
 
-        // A diverted path has no requests, so the tests soon forget that some of them had changed.
+        // During a hold, the canary has no requests, so the tests soon forget that some of them had changed.
         for gap in self.gaps.iter().filter(|gap| gap.kind == GapKind::Changed && gap.is_certain) {
             let is_diverted = matches!(&gap.subject, Subject::Path(name) if options.diverted.contains(name));
             let is_partial = gap

@@ -11,10 +11,10 @@ use kenger_types::step_report::{StepReport, VersionHealth};
 use kenger_types::{ProcessId, Revision, Share, rollout_plan};
 
 use super::decision::Finding;
-use super::diversion::Diversion;
 use super::pace::{GAP_SECONDS, GRACE_SECONDS, Pace, hold};
 use super::promotion;
 use super::restarts::Restarts;
+use super::withdrawal::Withdrawal;
 use crate::compare::analysis::Analysis;
 use crate::compare::verdict::reported;
 use crate::measure::cohort::INDEPENDENT;
@@ -45,7 +45,7 @@ pub struct Assessment {
     pub finding: Finding,
     /// The paths that `rollout accept` would accept.
     pub changed_paths: Vec<String>,
-    /// The paths whose clients should get the stable version.
+    /// The paths because of which the canary's clients should get the stable version.
     pub diverted: BTreeSet<String>,
     pub seconds_left: Option<u32>,
 }
@@ -71,7 +71,7 @@ pub struct Watch {
     /// Looks for which the stable version's last trouble still excuses the canary's.
     shared_trouble: u32,
     restarts: Restarts,
-    diversion: Diversion,
+    withdrawal: Withdrawal,
     /// Why no reporting gateway has a healthy node of a version.
     canary_problem: Option<Reason>,
     stable_problem: Option<Reason>,
@@ -96,11 +96,12 @@ impl Watch {
         let gaps = &self.analysis.gaps;
         let is_manual_hold = seen.rollout.settings.manual
             && gaps.iter().any(|gap| gap.is_certain && gap.seconds >= GAP_SECONDS);
-        let diverts = seen.rollout.step > 0
+        let withdraws = seen.rollout.step > 0
             && !seen.stable.is_empty()
             && (matches!(finding, Finding::Obstacle(_)) || is_manual_hold);
-        let holding = if diverts { &gaps[..] } else { &[] };
-        let diverted = self.diversion.update(holding, &self.analysis.ledger, &seen.options.diverted);
+        let holding = if withdraws { &gaps[..] } else { &[] };
+        let diverted =
+            self.withdrawal.update(holding, &self.analysis.ledger, !seen.options.diverted.is_empty());
 
         let is_on_course = matches!(seen.rollout.state, RolloutState::Waiting | RolloutState::Running)
             && !seen.rollout.settings.manual
@@ -323,7 +324,8 @@ impl Watch {
 
         let independent = &self.analysis.ledger.cohorts.get(&INDEPENDENT)?.reported;
         let expected = independent.requests() * f64::from(rollout.share.get()) / f64::from(Share::ALL.get());
-        let is_unserved = expected >= UNSERVED_MIN && independent.canary.is_zero();
+        let is_unserved =
+            expected >= UNSERVED_MIN && independent.canary.is_zero() && self.analysis.gaps.is_empty();
         is_unserved.then(|| reason::no_requests(to, rollout.share))
     }
 }

@@ -207,15 +207,15 @@ impl Ledger {
     }
 
     /// Continues a step that another leader began. The sums of paths mix all steps, and those of cohorts may include an outage, or
-    /// lack the diverted paths.
-    pub(crate) fn take_over(&mut self, has_diverted_paths: bool) {
+    /// lack the withdrawn clients.
+    pub(crate) fn take_over(&mut self, is_on_hold: bool) {
         for account in self.paths.values_mut() {
             account.baseline.add(&account.window.stable);
             account.restart_window();
         }
 
         let stable = self.total(|account| &account.window).stable;
-        if has_diverted_paths
+        if is_on_hold
             || Signal::SERVER_FAILURES.rate(&stable, Arm::Stable).fraction() > INHERITED_FAILURES_MAX
         {
             self.restart_window();

@@ -159,8 +159,8 @@ fn a_redirect_in_flight_on_the_stable_version_is_no_change() {
 }
 
 #[test]
-fn a_hold_for_several_paths_of_a_directory_diverts_its_other_paths_too() {
-    for (articles, arm) in [(&["tea", "sun"][..], Arm::Canary), (&["tea", "sun", "map"], Arm::Stable)] {
+fn a_hold_for_rare_paths_withdraws_all_clients() {
+    for articles in [&["tea", "sun"][..], &["tea", "sun", "map"]] {
         let mut world = quiet_site(200, Defect::None, 1);
         world.gateways.truncate(1);
         world.run(20);
@@ -172,12 +172,6 @@ fn a_hold_for_several_paths_of_a_directory_diverts_its_other_paths_too() {
             }
         }
         assert_eq!(world.run(80), Blocked, "{world}");
-
-        let route = |path| world.divert(Arm::Canary, Client::Independent, "GET", path).0;
-        assert_eq!(
-            ["/wiki/tea", "/wiki/dog", "/cart"].map(route),
-            [Arm::Stable, arm, Arm::Canary],
-            "{world}"
-        );
+        assert_eq!(world.route(Some(0)), (Arm::Stable, Client::Withdrawn), "{world}");
     }
 }

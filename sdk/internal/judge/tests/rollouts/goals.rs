@@ -110,7 +110,8 @@ fn a_version_that_fails_ten_points_more_is_never_promoted() {
     let runs: Vec<_> = (0..bad_releases()).map(|number| Run::new(number, &DEFECTS)).collect();
     report(&runs, RolloutState::RolledBack);
     assert_eq!(runs.iter().filter(|run| run.state == RolloutState::Done).count(), 0);
-    assert!(runs.iter().filter(|run| run.state.is_active()).count() <= runs.len() / 50);
+    // A hold takes the canary's visitors away, and with them the evidence for a rollback.
+    assert!(runs.iter().filter(|run| run.state.is_active()).count() <= runs.len() / 20);
 }
 
 #[test]

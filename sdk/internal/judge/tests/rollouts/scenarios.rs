@@ -159,7 +159,11 @@ fn a_broken_client_that_arrives_later_neither_condemns_nor_hides() {
             let request = Request { method: "GET", path: "/", rank: Some(rank), forced_status: Some(status) };
             world.workload.abuser = Some((request, 0.4));
             world.workload.defect = defect;
-            expect(&mut world, HOUR, end, "");
+
+            // The client's own 404s can leave only two paths that differ. That is a hold, which ends the evidence.
+            let state = world.run(HOUR);
+            let is_withdrawn = state == Blocked && world.route(Some(0)).1 == Client::Withdrawn;
+            assert!(state == end || (end == RolledBack && status == 404 && is_withdrawn), "{world}");
         }
     }
 }

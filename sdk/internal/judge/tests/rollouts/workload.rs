@@ -220,7 +220,6 @@ impl World {
 
     /// Returns the time at which the request ends.
     fn send(&mut self, request: &Request, arm: Arm, client: Client, began: f64) -> f64 {
-        let (arm, client) = self.divert(arm, client, request.method, request.path);
         let attempt = self.begin(arm, client, request.method, request.path);
         let response = self.workload.respond(request, arm, self.rollout.is_last_step(), &mut self.random);
         let retries = self.retries(arm, client, request.method, &response);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use kenger_judge::{
-    Arm, Attempt, Client, Decision, Meter, Observation, OnlineNode, Pattern, StepReports, Watch, decide,
+    Arm, Attempt, Client, Decision, Meter, Observation, OnlineNode, StepReports, Watch, decide,
 };
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout::{Evidence, Rollout, RolloutSettings, RolloutState};
@@ -155,15 +155,10 @@ impl<T: Traffic> World<T> {
     pub(crate) fn route(&mut self, rank: Option<u16>) -> (Arm, Client) {
         let drawn = rank.unwrap_or_else(|| self.random.u16(..10_000));
         let is_canary = drawn < self.rollout.share.get() && self.canary_nodes > 0;
+        if is_canary && !self.options.diverted.is_empty() {
+            return (Arm::Stable, Client::Withdrawn);
+        }
         (if is_canary { Arm::Canary } else { Arm::Stable }, rank.map_or(Client::Independent, Client::Sticky))
-    }
-
-    /// Moves a client's request to the stable version if its path holds the rollout.
-    pub(crate) fn divert(&self, arm: Arm, client: Client, method: &str, path: &str) -> (Arm, Client) {
-        let is_diverted = |name: &String| Pattern::new(method.as_bytes(), path.as_bytes()).belongs_to(name);
-        let diverts =
-            arm == Arm::Canary && client != Client::Check && self.options.diverted.iter().any(is_diverted);
-        if diverts { (Arm::Stable, Client::Diverted) } else { (arm, client) }
     }
 
     pub(crate) fn begin(&mut self, arm: Arm, client: Client, method: &str, path: &str) -> Attempt {

@@ -39,8 +39,8 @@ pub enum Client {
     Independent,
     /// Together with other requests of its client, which gets the canary once the share exceeds this rank (0 to 9999).
     Sticky(u16),
-    /// Its path holds the rollout. It counts only for that path, which may turn out to fail on the stable version too.
-    Diverted,
+    /// A hold has moved it to the stable version. It counts only for its path, which may turn out to fail there too.
+    Withdrawn,
     /// It is a synthetic check.
     Check,
 }
@@ -158,7 +158,7 @@ impl Meter {
         let cohort = match client {
             Client::Independent => Some(INDEPENDENT),
             Client::Sticky(rank) => Some(cohort::of_rank(rank)),
-            Client::Diverted | Client::Check => None,
+            Client::Withdrawn | Client::Check => None,
         };
         let path = if client == Client::Check {
             self.tables
@@ -241,7 +241,7 @@ pub struct Attempt {
     shard: Arc<Shard>,
     path: Path,
     arm: Arm,
-    /// `None` for a check, a diverted request, and between rollouts.
+    /// `None` for a check, a withdrawn client, and between rollouts.
     cohort: Option<u8>,
     /// The number of latency bounds that the request has exceeded.
     exceeded: u8,

@@ -218,8 +218,6 @@ impl<'a> World<Site<'a>> {
 
     fn request(&mut self, index: usize, arm: Arm, client: Client, began: f64) {
         let (name, versions) = &self.workload.endpoints[index];
-        let (method, path) = name.rsplit_once(' ').unwrap();
-        let (arm, client) = self.divert(arm, client, method, path);
         let (method, mut attempt) = self.begin_named(name, arm, client);
         if versions[arm as usize].diverted {
             attempt.dismiss();
