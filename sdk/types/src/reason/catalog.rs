@@ -165,6 +165,7 @@ reasons! {
     checks_differ(check: Text, canary: Reason, from: Text, stable: Reason)
         "checks of {check} {canary}; those on {from} {stable}",
         "对 {check} 的检查{canary}；在 {from} 上的检查{stable}";
+    no_login_needed() "succeeded without credentials", "未带凭据也成功了";
     not_tested(summary: Reason, paths: Reason)
         "{summary}. Not tested by clients or by checks, which only read public pages: {paths}",
         "{summary}。以下路径未经客户端或检查测试（检查只读取公开页面）：{paths}";

@@ -44,6 +44,11 @@ impl PageResponse {
         matches!(self.status, Some(400 | 421))
     }
 
+    /// RFC 9110, sections 15.5.2, 15.5.4 and 15.5.8.
+    fn denies_access(&self) -> bool {
+        matches!(self.status, Some(401 | 403 | 407))
+    }
+
     fn describe(&self) -> Reason {
         self.fault.clone().unwrap_or_else(|| verdict::outcome(self.outcome, self.status.as_slice()))
     }
@@ -88,7 +93,9 @@ impl PageTest {
         now: Duration,
     ) {
         let [canary, stable] = responses;
-        let change = canary.change.clone().or_else(|| slowness(responses, rollout, options));
+        let change = stable.denies_access().then(reason::no_login_needed);
+        let change =
+            change.or_else(|| canary.change.clone()).or_else(|| slowness(responses, rollout, options));
         let state = compare(responses, change.is_some(), options);
         if self.rounds == 0 {
             self.since = now;
@@ -125,6 +132,7 @@ fn compare([canary, stable]: &[PageResponse; 2], has_changed: bool, options: &Ro
 
     match (canary.outcome, stable.outcome) {
         (Success, Success) if canary.fault.is_none() && has_changed => PageState::Changed,
+        (Success, _) if canary.fault.is_none() && stable.denies_access() => PageState::Changed,
         (Success, _) if canary.fault.is_none() => PageState::Served,
         // The service is busy.
         _ if matches!(stable.status, Some(429 | 503)) => PageState::Pending,
