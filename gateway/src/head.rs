@@ -130,9 +130,11 @@ impl RequestHead {
 
     /// Removes all header lines with these names.
     pub(crate) fn remove(&mut self, names: &[&str]) {
-        remove_fields(&mut self.0, |other| {
-            names.iter().any(|name| other.eq_ignore_ascii_case(name.as_bytes()))
-        });
+        self.remove_if(|other| names.iter().any(|name| other.eq_ignore_ascii_case(name.as_bytes())));
+    }
+
+    pub(crate) fn remove_if(&mut self, is_removed: impl Fn(&[u8]) -> bool) {
+        remove_fields(&mut self.0, is_removed);
     }
 }
 

@@ -36,6 +36,6 @@ pub(crate) use dispatch::SharedRoutes;
 pub(crate) use error::{ProxyError, RetryReason};
 pub(crate) use http2::grpc;
 pub(crate) use http2::head::to_request as to_http2_request;
-pub(crate) use message::{Body, ResponseReader, ResponseRules};
+pub(crate) use message::{Body, Forwarded, Peer, ResponseReader, ResponseRules, request_id};
 pub(crate) use spool::Storage;
 pub(crate) use worker::{ListenerSetup, WorkerSetup};

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::rollouts::{nodes, roll_out, step_report};
 use crate::support::service::full;
-use crate::support::{Service, TestGateway, eventually, run};
+use crate::support::{RawClient, Service, TestGateway, eventually, run};
 
 /// Serves lines of the form `PATH STATUS [HEADER=VALUE] [BODY]`. The first match wins, and `*` matches all paths. A body that
 /// begins with `<` is HTML, and one that begins with `{` has no type. `TOKEN` differs in each response.
@@ -130,6 +130,39 @@ fn urls_are_resolved_by_the_routes() {
         let report = browse(&rig, json!([])).await;
         assert_eq!(faults(&report), ["assets of /: could not load /a.js (no route matches)"]);
         assert!(canary.last_head().contains(&"x-forwarded-prefix: /app".to_owned()));
+    });
+}
+
+#[test]
+fn a_check_has_the_headers_that_a_visitor_gets() {
+    run(async {
+        let edits = json!({"set": {"host": "inner.test", "x-tenant": "7"}, "remove": ["x-forwarded-port"]});
+        for route in [json!({}), json!({"strip_prefix": true, "request_headers": edits})] {
+            let stable = Service::named("v1").await;
+            let canary = Service::named("v2").await;
+            let rig = TestGateway::routed(nodes(&stable, &canary), |_| {}).await;
+            let path = if route["strip_prefix"].is_null() { "/" } else { "/app/" };
+            rig.set_route(&format!("shop.test{}", path.trim_end_matches('/')), route).await;
+            roll_out(&rig, 0, json!({"id": 1, "state": "aborted"})).await;
+
+            let mut visitor = RawClient::connect(rig.address).await;
+            visitor.send(format!("GET {path} HTTP/1.1\r\nHost: shop.test\r\n\r\n")).await;
+            assert_eq!(visitor.answer().await.status, 200);
+            let forwarded = stable.last_head();
+            browse(&rig, json!([])).await;
+
+            let [check, forwarded] = [canary.last_head(), forwarded].map(|mut lines| {
+                lines.retain(|line| {
+                    !["user-agent", "accept", "connection"].iter().any(|own| line.starts_with(own))
+                });
+                let id = lines.iter().position(|line| line.starts_with("x-request-id: ")).unwrap();
+                lines.remove(id);
+                lines.sort();
+                lines
+            });
+            assert_eq!(check, forwarded);
+            assert!(check.contains(&"x-forwarded-for: 127.0.0.1".to_owned()), "{check:?}");
+        }
     });
 }
 

@@ -4,12 +4,13 @@
 //! A *round* requests one page and some of its assets from one node of each version concurrently. A namespace has one round in
 //! flight, and pauses for at least as long as the page usually takes, so that even a service with a single slow worker remains available.
 //!
-//! Modules use each other in one direction: [`request`] (one exchange), [`document`] (HTML), [`content`], [`origin`] ← [`pages`] (what to
-//! visit next) ← [`visitor`] (URLs and routes) ← [`assets`] ← [`round`] ← this one (tasks and their pace).
+//! Modules use each other in one direction: [`forwarding`] ← [`request`] (one exchange), [`document`] (HTML), [`content`], [`origin`] ←
+//! [`pages`] (what to visit next) ← [`visitor`] (URLs and routes) ← [`assets`] ← [`round`] ← this one (tasks and their pace).
 
 mod assets;
 mod content;
 mod document;
+mod forwarding;
 mod origin;
 mod pages;
 mod request;

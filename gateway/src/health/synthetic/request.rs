@@ -12,6 +12,7 @@ use kenger_types::outcome::Outcome;
 use kenger_types::policy::{GrpcService, Protocol};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::forwarding::Forwarding;
 use crate::config::{Timeouts, UpstreamConfig};
 use crate::dial::Dialer;
 use crate::fault::is_html_for_asset;
@@ -110,6 +111,7 @@ impl Headers {
 pub(super) struct Check<'a> {
     endpoint: &'a Endpoint,
     request: Request,
+    forwarding: Forwarding<'a>,
     /// Gets the status and the latency. The caller counts the outcome.
     attempt: Option<&'a mut Attempt>,
     timeouts: Timeouts,
@@ -127,6 +129,7 @@ impl<'a> Check<'a> {
     pub(super) fn new(
         endpoint: &'a Endpoint,
         request: Request,
+        forwarding: Forwarding<'a>,
         attempt: Option<&'a mut Attempt>,
         timeouts: Timeouts,
     ) -> Self {
@@ -134,6 +137,7 @@ impl<'a> Check<'a> {
         Self {
             endpoint,
             request,
+            forwarding,
             attempt,
             timeouts,
             began: now,
@@ -181,13 +185,15 @@ impl<'a> Check<'a> {
 
     /// Returns how the transfer of the response has ended, or `None` if there is no response.
     async fn exchange(&mut self, dialer: &Dialer, config: &UpstreamConfig) -> Option<Outcome> {
-        let Self { endpoint, ref request, timeouts, .. } = *self;
+        let Self { endpoint, timeouts, .. } = *self;
         let tcp = endpoint.connect(dialer, timeouts.connect.min(timeouts.response)).await.ok()?;
         if endpoint.transport.protocol == Protocol::Tcp {
             self.record_status(200);
             return Some(Outcome::Success);
         }
 
+        self.forwarding.write(&mut self.request.head, tcp.local_addr().ok()?.ip().to_canonical());
+        let request = &self.request;
         let responding = async {
             Connection::open(tcp, &endpoint.transport, &endpoint.host).await?.send(request, config).await
         };

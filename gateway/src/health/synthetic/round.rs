@@ -203,7 +203,7 @@ impl<'a> Round<'a> {
         let mut checks: Vec<_> = self
             .visitors
             .iter()
-            .map(|visitor| visitor.check(self.path.as_str(), self.accept(), attempts.next()))
+            .map(|visitor| visitor.check(&visitor.url, self.path.as_str(), self.accept(), attempts.next()))
             .collect();
 
         if let [canary, stable] = &mut checks[..] {

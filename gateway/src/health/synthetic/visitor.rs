@@ -9,6 +9,7 @@ use kenger_types::outcome::Outcome;
 use kenger_types::route::Resolution;
 use url::{Position, Url};
 
+use super::forwarding::{Forwarding, RouteEdits};
 use super::pages::{Page, Source};
 use super::request::{Check, Reply, grpc_call};
 use crate::config::{ProxyConfig, Timeouts};
@@ -89,6 +90,20 @@ impl Service {
             String::from_utf8_lossy(&found.forwarded_target(route.strip_prefix).concat()).into_owned(),
         )
     }
+
+    /// Returns the edits of the route by which a URL reaches this service.
+    fn edits(&self, mount: &Mount, url: &Url) -> Option<RouteEdits> {
+        let routes = self.router.routes()?.routes.load_full()?;
+        let path = url.path();
+        let Resolution { found, .. } =
+            routes.resolver.resolve(mount.host.as_bytes(), path.as_bytes()).ok()?;
+        let route = &found.value.1.spec;
+        let [_, rest] = found.forwarded_target(route.strip_prefix);
+        (route.namespace.as_ref() == Some(&self.namespace)).then(|| RouteEdits {
+            stripped_prefix: path[..path.len() - rest.len()].trim_end_matches('/').to_owned(),
+            headers: route.request_headers.clone(),
+        })
+    }
 }
 
 /// Visits one page on one node. It keeps neither routes nor the routing table, which would delay the gateway's reports.
@@ -102,10 +117,12 @@ pub(super) struct Visitor<'a> {
     pub(super) url: Url,
     /// Further origins by which the service may refer to itself.
     aliases: Vec<Url>,
+    /// The page under the `Host` that its route sets.
+    edited_url: Option<Url>,
     mount: Option<Mount>,
     restricted: Arc<RestrictedPaths>,
     host: String,
-    forwarded_proto: Option<&'static str>,
+    keeps_host: bool,
     caller: Option<String>,
     mark: Option<Mark>,
     /// A gRPC call is a POST, so only a configured path may become one.
@@ -152,17 +169,22 @@ impl<'a> Visitor<'a> {
         let aliases =
             [&*endpoint.authority, &local[0], &local[1]].into_iter().chain(public_host).chain(route_host);
 
+        let url = url_at(host).or_else(|| url_at("localhost"))?;
+        let edits = mount.as_ref().and_then(|mount| service.edits(mount, &url));
+        let edited_url = edits.and_then(|edits| url_at(edits.headers.set.get("host")?.as_str()));
+
         Some(Self {
             service,
             side,
             endpoint: Arc::clone(endpoint),
             origins: origins.count(),
-            url: url_at(host).or_else(|| url_at("localhost"))?,
-            aliases: aliases.filter_map(url_at).collect(),
+            url,
+            aliases: aliases.filter_map(url_at).chain(edited_url.clone()).collect(),
+            edited_url,
             host: host.to_owned(),
             mount,
             restricted: service.router.restricted_paths(),
-            forwarded_proto,
+            keeps_host: configured_host.is_some() && *candidate == 0,
             caller: if let Source::Replay(url) = &page.source { url.caller.clone() } else { None },
             mark: table.mark(backend, None),
             call: matches!(page.source, Source::Configured)
@@ -193,24 +215,19 @@ impl<'a> Visitor<'a> {
 
     /// Returns whether a redirect to this URL accepts the host and scheme of the request.
     pub(super) fn keeps_origin(&self, url: &Url) -> bool {
-        url.origin() == self.url.origin()
+        self.edited_url.iter().chain([&self.url]).any(|own| own.origin() == url.origin())
             || (url.scheme() == self.url.scheme() && url.port() == Some(self.endpoint.port.get()))
     }
 
     pub(super) fn check<'c>(
         &'c self,
+        url: &Url,
         target: &str,
         accept: &str,
         attempt: Option<&'c mut Attempt>,
     ) -> Check<'c> {
         let mut head = request_head(target, &self.host, PRODUCT);
         head.replace("accept", accept.as_bytes());
-        if let Some(scheme) = self.forwarded_proto {
-            head.push_line(b"X-Forwarded-Proto", scheme.as_bytes());
-        }
-        if let Some(mount) = self.mount.as_ref().filter(|mount| !mount.prefix.is_empty()) {
-            head.push_line(b"X-Forwarded-Prefix", mount.prefix.as_bytes());
-        }
         if let Some(caller) = &self.caller {
             head.push_line(b"Origin", caller.as_bytes());
         }
@@ -219,7 +236,14 @@ impl<'a> Visitor<'a> {
         }
 
         let call = self.call.clone().filter(|call| call.path.as_str() == target);
-        Check::new(&self.endpoint, Request { head, call }, attempt, self.timeouts)
+        let forwarding = Forwarding {
+            config: &self.service.config.client,
+            host: &self.host,
+            is_https: self.url.scheme() == "https",
+            keeps_host: self.keeps_host,
+            route: self.mount.as_ref().and_then(|mount| self.service.edits(mount, url)),
+        };
+        Check::new(&self.endpoint, Request { head, call }, forwarding, attempt, self.timeouts)
     }
 
     /// Loads a URL and follows its redirects within the site, without counting them. Returns `None` for a loop.
@@ -227,7 +251,7 @@ impl<'a> Visitor<'a> {
         let deadline = tokio::time::Instant::now() + FOUND_URL_TIMEOUT;
         let mut with_cookie = None;
         for _ in 0..REDIRECTS_MAX {
-            let mut check = self.check(&target, accept, None);
+            let mut check = self.check(&url, &target, accept, None);
             let _ = tokio::time::timeout_at(
                 deadline,
                 check.send(&self.service.dialer, &self.service.config.upstream),

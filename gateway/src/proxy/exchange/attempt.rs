@@ -232,7 +232,7 @@ impl<'a> Attempt<'a> {
     fn learn_url(&self, status: u16, text: &[u8]) {
         let table = &self.attempts.destination.table;
         let urls = &mut table.history.lock().urls;
-        urls.learn(&self.request.head, status, text, unix_now());
+        urls.learn(self.request.received(), status, text, unix_now());
         if !table.load().replays() {
             urls.clear();
         }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use httparse::Header;
 
+use super::cdn_loop;
 use super::field::elements;
 use super::node_urls::Site;
 use crate::config::{ClientConfig, ForwardedTrust};
@@ -163,6 +164,12 @@ impl Forwarded {
             head.push(b"\r\n");
         }
         origin
+    }
+
+    /// Appends the headers of a forwarded request to one that the gateway itself makes.
+    pub(crate) fn write_own(&self, head: &mut RequestHead, host: &[u8], config: &ClientConfig) {
+        self.write(head, Some(host), &[].iter(), config);
+        head.push_line(b"cdn-loop", cdn_loop::own_name().as_bytes());
     }
 
     /// Writes the port of the client's URL. That of the listener differs if ports are mapped, as for a container.
