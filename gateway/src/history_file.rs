@@ -73,8 +73,8 @@ fn load(path: &Path, router: &Router) -> Result<(), CacheError> {
         let mut sample = table.history.lock();
         sample.paths.restore(stored.paths);
         sample.urls.restore(stored.urls);
-        if !table.load().replays() {
-            sample.urls.clear();
+        if let Some(rule) = &table.load().replay {
+            sample.urls.retain(rule);
         }
     }
     Ok(())

@@ -7,7 +7,6 @@ from contextlib import closing
 from functools import cached_property
 from http.client import HTTPConnection
 from ipaddress import IPv4Address
-from itertools import product
 
 from browser import HOST, Browser
 from builds import APPS, BUILDS, NEXT, VITE
@@ -66,11 +65,11 @@ class Deployment:
         )
 
     def visit(self, *paths: str) -> None:
-        """Reads the pages as three clients, which lets checks replay them."""
-        for client, path in product(["127.0.0.1", "127.0.0.2", "127.0.0.3"], paths):
-            with closing(
-                HTTPConnection(self.gateway, PROXY_PORT, timeout=TIMEOUT_SECONDS, source_address=(client, 0))
-            ) as connection:
+        """Lets checks request the pages. Next.js marks dynamic pages as private, so those must be named."""
+        flags = [f"--check={path}" for path in paths] if self.app == "next" else ["--replay=all"]
+        self.cluster.ctl("policy", "set", "web", *flags, "--wait")
+        for path in paths:
+            with closing(HTTPConnection(self.gateway, PROXY_PORT, timeout=TIMEOUT_SECONDS)) as connection:
                 connection.request("GET", path, headers={"Host": HOST, "Accept": "text/html"})
                 connection.getresponse().read()
 

@@ -1,4 +1,4 @@
-//! Checks replay the URLs that earlier visitors have shown to be safe, and nothing else.
+//! Checks replay the URLs of visitors that an operator has allowed, and nothing else.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,31 +17,32 @@ use crate::rollout_options::wait_for_check;
 use crate::rollouts::{nodes, response, roll_out, step_report};
 use crate::support::{RawClient, Service, TestGateway, cache_file, config, eventually, run};
 
-/// Requests each path from v1, as this many clients with credentials.
-async fn visit(rig: &TestGateway, clients: u8, paths: &[&str]) {
+/// Allows replay for the whole service, and requests each path from v1 as this many clients.
+pub(crate) async fn visit(rig: &TestGateway, clients: u8, paths: &[&str]) {
+    rig.registry.put_policy(json!({"rollout": {"replay": ["all"]}}));
+    read(rig, clients, paths).await;
+}
+
+pub(crate) async fn read(rig: &TestGateway, clients: u8, paths: &[&str]) {
     roll_out(rig, 0, json!({"id": 1, "state": "aborted"})).await;
     for client in 1..=clients {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, client], 0).into()).unwrap();
         let mut client = RawClient::over(socket.connect(rig.address).await.unwrap());
         for path in paths {
-            client
-                .send(format!(
-                    "GET {path} HTTP/1.1\r\nHost: shop.test\r\nOrigin: o\r\nCookie: a=1\r\nAuthorization: b\r\n\r\n"
-                ))
-                .await;
+            client.send(format!("GET {path} HTTP/1.1\r\nHost: shop.test\r\nOrigin: o\r\n\r\n")).await;
             assert_eq!(client.answer().await.status, 200, "{path}");
         }
     }
 }
 
-/// Returns a service whose pages link to an action, and the URLs that were requested without credentials.
+/// Returns a service whose pages link to an action, and the URLs that the gateway itself has requested.
 async fn recording() -> (Service, Arc<Mutex<Vec<String>>>) {
     let log = Arc::<Mutex<Vec<String>>>::default();
     let shared = Arc::clone(&log);
     let service = Service::answering(move |request| {
         let headers = request.headers();
-        if request.uri() != "/" && !headers.contains_key("cookie") && !headers.contains_key("authorization") {
+        if request.uri() != "/" && headers.contains_key("user-agent") {
             shared.lock().unwrap().push(format!("{}{}", headers["host"].to_str().unwrap(), request.uri()));
         }
         let mut page = response(200, "<a href=/complete/1>");
@@ -52,22 +53,55 @@ async fn recording() -> (Service, Arc<Mutex<Vec<String>>>) {
 }
 
 #[test]
-fn a_safe_url_is_requested_once_and_reported_only_by_its_pattern() {
+fn only_an_allowed_url_is_requested_once_and_reported_by_its_pattern() {
     run(async {
-        for (no_replay, expected) in [(false, &["shop.test/items/4711?sort=price"][..]), (true, &[])] {
+        let items = json!({"replay": ["/items/*?*"]});
+        let replayed = &["shop.test/items/4711?sort=price"][..];
+        for (before, after, expected) in [
+            (&json!({}), &json!({}), &[][..]),
+            (&items, &items, replayed),
+            (&json!({"replay": ["all"]}), &items, replayed),
+            (&json!({}), &items, &[]),
+            (&items, &json!({"replay": ["all"], "no_replay": true}), &[]),
+        ] {
             let (stable, stable_log) = recording().await;
             let (canary, canary_log) = recording().await;
             let rig = TestGateway::start(nodes(&stable, &canary)).await;
-            visit(&rig, 3, &["/items/4711?sort=price", "/reset/0b9f2c1e77", "/feed?token=a"]).await;
-            visit(&rig, 1, &["/run/backup"; 5]).await;
-            rig.registry.put_policy(json!({"rollout": {"no_replay": no_replay}}));
+            rig.registry.put_policy(json!({"rollout": before}));
+            read(&rig, 3, &["/items/4711?sort=price", "/items/1/vote", "/items/2?token=a", "/run/backup"])
+                .await;
+            rig.registry.put_policy(json!({"rollout": after}));
 
             let report = browse(&rig, json!([])).await;
             eventually("further rounds have passed", async || canary.requests() > 8).await;
             assert_eq!(*stable_log.lock().unwrap(), expected);
             assert_eq!(*canary_log.lock().unwrap(), expected);
-            assert_eq!(served(&report).contains(&"GET /items/*"), !no_replay);
+            assert_eq!(served(&report).contains(&"GET /items/*"), !expected.is_empty());
             assert!(!format!("{report:?}").contains("4711"));
+        }
+    });
+}
+
+#[test]
+fn nodes_allow_and_forbid_replay_by_registering_again() {
+    run(async {
+        for (lists, expected) in [(["all", "all"], &["shop.test/items"][..]), (["all", "none"], &[])] {
+            let (stable, _) = recording().await;
+            let (canary, log) = recording().await;
+            let rig = TestGateway::start(nodes(&stable, &canary)).await;
+            read(&rig, 1, &[]).await;
+            for list in lists {
+                for mut node in nodes(&stable, &canary) {
+                    let metadata = json!({"version": node.metadata.version(), "kenger.replay": list});
+                    node.metadata = serde_json::from_value(metadata).unwrap();
+                    rig.registry.put(node);
+                }
+                rig.caught_up().await;
+                rig.fetch("shop.test/items", "").await;
+            }
+
+            browse(&rig, json!([])).await;
+            assert_eq!(*log.lock().unwrap(), expected);
         }
     });
 }
@@ -188,7 +222,7 @@ fn a_canary_that_has_lost_its_hosts_cannot_choose_another() {
         })
         .await;
         let rig = TestGateway::start(nodes(&stable, &canary)).await;
-        visit(&rig, 1, &["/"]).await;
+        read(&rig, 1, &["/"]).await;
 
         let report = browse(&rig, json!([])).await;
         wait_for_check(&rig, "/", Outcome::ClientError, Outcome::Success).await;

@@ -132,3 +132,27 @@ async fn set_stores_protocol_and_balancing_and_no_key_of_the_ca_file() {
     let off = registry.json("policy set web --health-grpc=off").await;
     assert!(!off.to_string().contains("grpc"), "{off}");
 }
+
+#[tokio::test]
+async fn replay_takes_patterns_as_people_type_them() {
+    let registry = Cluster::start(1).await;
+    registry.json("ns add web").await;
+    for (flags, expected) in [
+        (
+            "--replay /posts/*,/docs/** --replay /search?*",
+            json!({"replay": ["/posts/*", "/docs/**", "/search?*"]}),
+        ),
+        ("--replay none", json!({"replay": []})),
+        ("--replay ALL", json!({"replay": ["all"]})),
+        ("--no-replay", json!({"replay": ["all"], "no_replay": true})),
+        ("--replay default", json!({"no_replay": true})),
+    ] {
+        registry.json(&format!("policy set web {flags}")).await;
+        assert_eq!(spec(&registry).await["rollout"], expected, "{flags}");
+    }
+
+    for (pattern, text) in [("posts", "such as /posts/*"), ("/posts/:id", "write *"), ("/a?b=1", "?*")] {
+        let (code, _, error) = registry.ctl(&format!("policy set web --replay {pattern}")).await;
+        assert!(code == 64 && error.contains(text), "{pattern}: {error}");
+    }
+}

@@ -115,6 +115,9 @@ fn later_fields(write: &ResourceWrite) -> Option<(Schema, &'static str)> {
     match write.key.kind.as_str() {
         Policy::NAME => {
             let policy = spec.decode::<Policy>().ok()?;
+            if policy.rollout.replay.is_some() {
+                return Some((Schema::V7, "the policy's `replay`"));
+            }
             if policy.rollout.no_replay.is_some() {
                 return Some((Schema::V6, "the policy's `no_replay`"));
             }

@@ -38,6 +38,10 @@ async fn a_command_of_a_newer_schema_is_not_proposed() {
             assert!(rejected.status == 409 && rejected.text.contains("before 0.5"), "{}", rejected.text);
         }
 
+        let policy = json!({"kind": "policy", "name": name, "spec": {"rollout": {"replay": ["all"]}}});
+        let rejected = server.post(path::RESOURCE_BATCH, json!({"put": [policy]})).await;
+        assert!(rejected.status == 409 && rejected.text.contains("before 0.7"), "{}", rejected.text);
+
         let node = json!({"ns": name, "host": "127.0.0.1", "port": 1});
         let rejected = server.post("/api/upstream/node/register-static", node).await;
         assert!(rejected.status == 503 && rejected.text.contains("upgrade all members"), "{}", rejected.text);

@@ -1,5 +1,5 @@
-//! The synthetic checks of rollouts (`rollout start --check PATH`). They request configured paths, and replay URLs that are known to be
-//! safe, without credentials. They follow no links.
+//! The synthetic checks of rollouts (`rollout start --check PATH`). They request configured paths, and replay the URLs that an operator
+//! has allowed, without credentials. They follow no links.
 //!
 //! A *round* requests one page and some of its assets from one node of each version concurrently. A namespace has one round in
 //! flight, and pauses for at least as long as the page usually takes, so that even a service with a single slow worker remains available.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::content::Fingerprints;
 use super::origin::OriginSearch;
-use crate::routing::{SafeUrl, may_have_secret};
+use crate::routing::{ReplayUrl, may_have_secret};
 
 const REDIRECTS_MAX: usize = 16;
 /// Configured paths get at least one of this many rounds, unless they are so slow that they would use up the time for replays.
@@ -23,7 +23,7 @@ pub(super) enum Source {
     Configured,
     /// The configured page with this index leads to it.
     Redirect(usize),
-    Replay(SafeUrl),
+    Replay(ReplayUrl),
 }
 
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(super) struct Pages {
     /// The configured ones come first.
     pub(super) list: Vec<Page>,
     /// A file is replayed once a response of the canary names it.
-    files: Vec<SafeUrl>,
+    files: Vec<ReplayUrl>,
     has_replays: bool,
     rounds: usize,
     began: Option<Instant>,
@@ -64,7 +64,7 @@ impl Pages {
     }
 
     /// Takes the first list that has URLs. A gateway that has just started may not have loaded them yet.
-    pub(super) fn set_replays<'a>(&mut self, urls: impl Iterator<Item = &'a SafeUrl>) {
+    pub(super) fn set_replays<'a>(&mut self, urls: impl Iterator<Item = &'a ReplayUrl>) {
         if self.has_replays {
             return;
         }
@@ -80,7 +80,7 @@ impl Pages {
 
     pub(super) fn add_files_named_in(&mut self, body: &[u8]) {
         let is_named =
-            |url: &mut SafeUrl| memchr::memmem::find(body, url.target.as_str().as_bytes()).is_some();
+            |url: &mut ReplayUrl| memchr::memmem::find(body, url.target.as_str().as_bytes()).is_some();
         for url in Vec::from_iter(self.files.extract_if(.., is_named)) {
             self.add(url.target.clone(), Source::Replay(url));
         }
@@ -159,8 +159,10 @@ mod tests {
     async fn a_configured_page_that_hangs_leaves_time_for_all_replays() {
         let origin = json!({"host": "a.test", "is_https": false});
         let urls = ["/a", "/b", "/c", "/d"].map(|target| {
-            let url =
-                json!({"origin": origin, "target": target, "accept": "", "is_file": false, "seen_at": 0});
+            let url = json!({
+                "origin": origin, "target": target, "accept": "", "is_file": false, "seen_at": 0,
+                "duration": Duration::ZERO,
+            });
             from_value(url).unwrap()
         });
         for (seconds, expected) in [(0, [0, 1, 2, 3, 0, 4]), (120, [0, 1, 2, 3, 4, 0])] {

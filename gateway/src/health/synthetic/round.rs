@@ -91,7 +91,7 @@ impl<'a> Round<'a> {
         let turn = if is_configured { index + page.rounds } else { index };
         let visitor = |side| Visitor::new(service, &table, side, page, &origin, turn);
         let visitors: Vec<_> = [visitor(Side::New)?].into_iter().chain(visitor(Side::Old)).collect();
-        let is_off = matches!(source, Source::Replay(_)) && !table.replays();
+        let is_off = matches!(source, Source::Replay(_)) && !table.replays(page.path.as_str());
         if is_off || (!is_configured && visitors[0].is_restricted(page.path.as_str())) {
             page.test.skip();
             return None;

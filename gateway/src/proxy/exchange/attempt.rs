@@ -22,7 +22,7 @@ use crate::proxy::frame::{ClientEnd, NodeError};
 use crate::proxy::message::{NodeUrls, Request, ResponseHead, ResponseRules, Site};
 use crate::proxy::stall_timer::Awaited;
 use crate::proxy::upstream::UpstreamConnection;
-use crate::routing::{Endpoint, InFlight, Miss, OtherVersion, PageScanner, Side};
+use crate::routing::{Endpoint, InFlight, Miss, OtherVersion, PageScanner, Side, Visit};
 use crate::tcp_keepalive;
 
 /// After this many reads, other connections of the worker have their turn. One read may have 128 KiB.
@@ -230,12 +230,21 @@ impl<'a> Attempt<'a> {
 
     #[cold]
     fn learn_url(&self, status: u16, text: &[u8]) {
-        let table = &self.attempts.destination.table;
-        let urls = &mut table.history.lock().urls;
-        urls.learn(self.request.received(), status, text, unix_now());
-        if !table.load().replays() {
-            urls.clear();
-        }
+        let destination = &self.attempts.destination;
+        let Ok(target) = str::from_utf8(self.request.head.method_and_target().1) else { return };
+        let visit = Visit {
+            request: self.request.received(),
+            target,
+            is_restricted: self.request.is_privileged
+                || destination.route.as_ref().is_some_and(|route| route.spec.is_restricted()),
+            status,
+            response: text,
+            duration: self.outcome.began.elapsed(),
+            at: unix_now(),
+        };
+
+        let mut sample = destination.table.history.lock();
+        sample.urls.learn(&visit, destination.table.load().replays(target));
     }
 
     #[cold]

@@ -52,7 +52,7 @@ pub(in crate::routing) struct ClientResponse<'a> {
     pub(in crate::routing) content: Content,
     has_cache_headers: bool,
     /// The application lets caches reuse the response.
-    pub(in crate::routing) is_reusable: bool,
+    is_reusable: bool,
     has_no_store: bool,
     has_no_transform: bool,
     has_private: bool,

@@ -11,7 +11,7 @@ use kenger_types::resource::{Resource, Spec};
 pub(crate) fn decode_policy(resource: &Resource) -> Result<Policy, Invalid> {
     let mut spec = resource.spec.value();
     if let Some(rollout) = spec.get_mut("rollout").and_then(|section| section.as_object_mut()) {
-        rollout.retain(|field, _| field == "no_replay");
+        rollout.retain(|field, _| field == "replay" || field == "no_replay");
     }
     Spec::try_from(spec)?.decode_known()
 }

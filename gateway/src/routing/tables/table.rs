@@ -18,9 +18,9 @@ use crate::routing::nodes::affinity::{Session, SessionAffinity};
 use crate::routing::nodes::endpoint::{Endpoint, Reachability};
 use crate::routing::versions::active_rollout::ActiveRollout;
 use crate::routing::versions::choice::{Choice, Chooser, RoutingSplit};
+use crate::routing::versions::history::{ReplayRule, StableHistory};
 use crate::routing::versions::release::{Mark, Side};
 use crate::routing::versions::skew::{HomePage, SkewProtection, VersionPin};
-use crate::routing::versions::stable_history::StableHistory;
 use crate::routing::versions::version_traffic::{VersionCounters, VersionSlot};
 
 /// The current table of one namespace, and the counters of its requests.
@@ -68,6 +68,7 @@ pub(crate) struct Table {
     /// The number of nodes that outlier detection has ejected.
     pub(crate) ejected: usize,
     pub(crate) policy: Arc<Policy>,
+    pub(crate) replay: Option<ReplayRule>,
     /// That of the policy, unless the namespace has been without a ready node for longer.
     pub(crate) hold_timeout: Option<Duration>,
     pub(crate) rollout: Option<ActiveRollout>,
@@ -100,6 +101,7 @@ impl Table {
             ignores_split: false,
             ejected: 0,
             policy: Arc::default(),
+            replay: None,
             hold_timeout: None,
             rollout: None,
             sole_version: None,
@@ -165,6 +167,7 @@ impl Table {
             ignores_split,
             ejected: candidates.iter().filter(|candidate| candidate.is_ejected).count(),
             policy: Arc::default(),
+            replay: None,
             hold_timeout: None,
             rollout: None,
             sole_version: None,
@@ -187,9 +190,9 @@ impl Table {
         self.groups.iter().flat_map(|group| &group.backends).map(|backend| &backend.endpoint)
     }
 
-    /// Returns whether the policy lets the gateway remember and replay URLs.
-    pub(crate) fn replays(&self) -> bool {
-        self.policy.rollout.no_replay != Some(true)
+    /// Returns whether the gateway may remember and replay a URL.
+    pub(crate) fn replays(&self, target: &str) -> bool {
+        self.replay.as_ref().is_some_and(|rule| rule.allows(target))
     }
 
     /// Returns all endpoints that regularly get requests. An endpoint may occur several times.

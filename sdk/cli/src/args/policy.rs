@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use kenger_types::policy::{
-    Affinity, BalanceMethod, CaBundle, GrpcService, HostHeader, Period, Protocol, StatusSet,
+    Affinity, BalanceMethod, CaBundle, GrpcService, HostHeader, Period, Protocol, ReplayPattern, StatusSet,
 };
 use kenger_types::rollout::Steps;
 use kenger_types::rollout_options::{AllowedChange, MetricQuery, PageText};
@@ -171,7 +171,10 @@ struct RolloutFlags {
     /// Do not set the cookie that keeps a page and its assets on one version
     #[arg(long, switch = field(parse::boolean))]
     no_cookie: Option<Value>,
-    /// Do not remember visitors' URLs, so that checks request only the configured paths
+    /// Let checks replay the GETs of visitors that match, as in '/posts/*'; or all, or none. Repeatable, and replaces earlier patterns
+    #[arg(long, value_name = "PATTERN,…", value_parser = field(ReplayPattern::parse_list), conflicts_with = "no_replay")]
+    replay: Vec<Value>,
+    /// Forget the URLs of visitors and replay none, until the next --replay
     #[arg(long, switch = field(parse::boolean))]
     no_replay: Option<Value>,
     /// Begin step 1, then wait for `rollout promote` to end each step
@@ -198,6 +201,12 @@ impl PolicySetArgs {
     /// Returns the changes that the flags name, at least one.
     pub(crate) fn changes(&self) -> Result<Vec<FieldChange>, CommandError> {
         let Self { upstream, health, timeouts, rollout, .. } = self;
+        let replay = joined("--replay", &rollout.replay)?;
+        let no_replay = if replay.as_ref().is_some_and(Value::is_array) {
+            &Some(Value::Null)
+        } else {
+            &rollout.no_replay
+        };
         let flags = [
             ("upstream", "protocol", &upstream.protocol),
             ("upstream", "server_name", &upstream.server_name),
@@ -228,7 +237,8 @@ impl PolicySetArgs {
             ("rollout", "allow", &rollout.allow),
             ("rollout", "no_retry", &rollout.no_retry),
             ("rollout", "no_cookie", &rollout.no_cookie),
-            ("rollout", "no_replay", &rollout.no_replay),
+            ("rollout", "replay", &replay),
+            ("rollout", "no_replay", no_replay),
             ("rollout", "manual", &rollout.manual),
             ("rollout", "quiet_ok", &rollout.quiet_ok),
             ("rollout", "hold_new", &rollout.hold_new),

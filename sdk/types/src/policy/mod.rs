@@ -4,6 +4,7 @@
 //! gateway. A field of [`RolloutPolicy`] applies to rollouts that are started without it.
 
 mod release;
+mod replay;
 mod upstream;
 mod values;
 
@@ -14,6 +15,7 @@ use std::ops::RangeInclusive;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::replay::ReplayPattern;
 pub use self::upstream::{
     Affinity, BalanceMethod, BalancePolicy, CaBundle, GrpcService, Protocol, UpstreamPolicy,
 };
@@ -149,7 +151,11 @@ pub struct RolloutPolicy {
     /// No cookie keeps a page and its assets on one version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_cookie: Option<bool>,
-    /// Gateways neither remember the URLs of visitors, nor replay them in checks. Since release 0.6.
+    /// Gateways remember the URLs of visitors that match these patterns, and replay them in checks. Since release 0.7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = ReplayPattern::COUNT_MAX))]
+    pub replay: Option<Vec<ReplayPattern>>,
+    /// Nothing is remembered or replayed, whatever `replay` or the nodes allow. Since release 0.6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_replay: Option<bool>,
     /// Texts without which a check fails. Since release 0.5.
@@ -167,10 +173,12 @@ pub struct RolloutPolicy {
 }
 
 impl Policy {
-    /// Returns the defaults for new rollouts. Automatic ones need a synthetic check, because a site may have no traffic.
+    /// Returns the defaults for new rollouts. Automatic ones need a synthetic check, because a site may have no traffic. Replays
+    /// need one too.
     pub fn rollout_defaults(&self) -> RolloutPolicy {
         let mut defaults = self.rollout.clone();
-        if defaults.is_auto() && defaults.checks.is_none() {
+        let replays = defaults.replay_patterns().is_some_and(|patterns| !patterns.is_empty());
+        if (defaults.is_auto() || replays) && defaults.checks.is_none() {
             let path = if self.health.grpc.is_some() { GRPC_HEALTH_PATH } else { "/" };
             defaults.checks = Some(path.parse().into_iter().collect());
         }
@@ -182,6 +190,11 @@ impl RolloutPolicy {
     /// Returns whether new versions are rolled out automatically.
     pub fn is_auto(&self) -> bool {
         self.auto == Some(true)
+    }
+
+    /// Returns what checks may replay, or `None` if the metadata of the nodes decides.
+    pub fn replay_patterns(&self) -> Option<&[ReplayPattern]> {
+        if self.no_replay == Some(true) { Some(&[]) } else { self.replay.as_deref() }
     }
 
     /// Returns whether a field is set that members before release 0.5 cannot read, even if its list is empty.
@@ -208,6 +221,7 @@ impl Kind for Policy {
         check_range("timeouts.hold", timeouts.hold, TIMEOUTS)?;
 
         let rollout = self.rollout_defaults();
+        ReplayPattern::check_count(rollout.replay.as_deref().unwrap_or_default())?;
         RolloutOptions::with_vetoes(
             rollout.checks.as_deref(),
             rollout.require_text.as_deref(),
@@ -296,6 +310,8 @@ mod tests {
         for (policy, checks) in [
             (json!({"rollout": {"auto": false}}), Value::Null),
             (json!({"rollout": {"auto": true}}), json!(["/"])),
+            (json!({"rollout": {"replay": ["all"]}}), json!(["/"])),
+            (json!({"rollout": {"replay": ["all"], "no_replay": true}}), Value::Null),
             (json!({"rollout": {"auto": true, "checks": []}}), json!([])),
             (json!({"rollout": {"auto": true}, "health": {"grpc": ""}}), json!([GRPC_HEALTH_PATH])),
         ] {

@@ -39,10 +39,10 @@ use crate::routing::nodes::check_schedule::CheckSchedule;
 use crate::routing::nodes::endpoint::{Address, Endpoint, Endpoints, Location};
 use crate::routing::registry_view::{NamespaceView, TouchedNodes};
 use crate::routing::versions::choice::RoutingSplit;
+use crate::routing::versions::history::Sample;
 use crate::routing::versions::release::Release;
 use crate::routing::versions::rollout_step::RolloutStep;
 use crate::routing::versions::skew::{Scope, SkewProtection};
-use crate::routing::versions::stable_history::Sample;
 use crate::routing::versions::version_traffic::VersionSlots;
 
 /// The state that all served namespaces share.

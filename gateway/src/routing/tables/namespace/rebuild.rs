@@ -14,6 +14,7 @@ use crate::clock::unix_now;
 use crate::routing::tables::selection::{Candidate, Health, NoNodeReason, Presence, Serving, divide_weights};
 use crate::routing::tables::table::Table;
 use crate::routing::tables::target::{NodeHealth, Target};
+use crate::routing::versions::history::ReplayRule;
 use crate::routing::versions::release::Side;
 
 /// The share of a new node grows in this many steps.
@@ -142,9 +143,12 @@ impl ServedNamespace {
     }
 
     fn prepare_history(&self, table: &mut Table, candidates: &[Candidate<'_>]) {
+        // The record of an expired node outlasts its version by a day.
+        let present = self.targets.values().filter(|target| !target.is_lost());
+        table.replay = ReplayRule::new(&self.policy.rollout, present.map(|target| &target.node.metadata));
         let mut sample = self.table.history.lock();
-        if !table.replays() {
-            sample.urls.clear();
+        if let Some(rule) = &table.replay {
+            sample.urls.retain(rule);
         }
 
         let nodes = self.targets.values().zip(candidates);

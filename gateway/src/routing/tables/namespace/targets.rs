@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_types::policy::ReplayPattern;
 use kenger_types::{Host, Port};
 
 use super::{ServedNamespace, SharedState};
@@ -86,6 +87,8 @@ impl ServedNamespace {
         let before = target.node.metadata.clone();
         let is_changed = target.update(known, config.path(view.health_path(&known.node)), config);
 
+        self.needs_rebuild |=
+            before.get(ReplayPattern::METADATA_KEY) != target.node.metadata.get(ReplayPattern::METADATA_KEY);
         if before.version() != target.node.metadata.version() {
             self.versions.release(target.version_slot);
             target.version_slot = self.versions.acquire(target.version_name(), &self.table.traffic);

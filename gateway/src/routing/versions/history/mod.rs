@@ -1,5 +1,10 @@
 //! What the gateway has learned from the clients of a namespace, for its next rollout.
 
+mod replay_rule;
+mod replay_urls;
+mod secrets;
+mod visit;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -7,7 +12,11 @@ use kenger_judge::{Attempt, History};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::safe_urls::SafeUrls;
+pub(crate) use self::replay_rule::ReplayRule;
+use self::replay_urls::ReplayUrls;
+pub(crate) use self::replay_urls::{Origin, ReplayUrl};
+pub(crate) use self::secrets::may_have_secret;
+pub(crate) use self::visit::Visit;
 use crate::head::RequestHead;
 
 /// The sample takes one request per interval on average, and this many in a burst.
@@ -17,7 +26,7 @@ const BURST: u64 = 1_000;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Sample {
     pub(crate) paths: History,
-    pub(crate) urls: SafeUrls,
+    pub(crate) urls: ReplayUrls,
 }
 
 #[derive(Debug)]
