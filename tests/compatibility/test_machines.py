@@ -141,3 +141,24 @@ def test_secrets_move_out_of_all_units_without_the_registry(machine):
     # A unit's hooks run as root, with the variables of this file.
     installed = (machine.root / "etc/kenger/apps/kenger-app-shop@v1.env").read_text()
     assert not any(line.startswith("LD_") for line in installed.splitlines())
+
+
+@pytest.mark.parametrize("recording", [RELEASES / "0.6/machine.txz"], ids=["0.6"])
+def test_a_deployment_allows_replay_unless_the_operator_has_forbidden_it(machine):
+    def replay():
+        policy = json.loads(machine.run("kenger", "ctl", "policy", "show", "shop", "-o", "json"))
+        return policy[0]["spec"]["rollout"].get("replay")
+
+    for unit in [MEMBER, GATEWAY, app_unit("v2")]:
+        machine.run("systemctl", "start", unit)
+    machine.start_second()
+    eventually(lambda: machine.get(HTTP), f"/srv/v2 {GREETING}")
+    assert replay() is None
+
+    # The cluster first raises its schema.
+    eventually(lambda: machine.deploy("v2", *WORKER_FLAGS, "--replay=/posts/*"))
+    machine.deploy("v2", *WORKER_FLAGS)
+    machine.run("kenger", "ctl", "policy", "set", "shop", "--no-replay")
+    with pytest.raises(ChildProcessError, match="the policy forbids replay"):
+        machine.deploy("v2", *WORKER_FLAGS, "--replay=all")
+    assert replay() == ["/posts/*"]

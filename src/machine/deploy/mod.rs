@@ -41,6 +41,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use kenger_types::policy::ReplayPattern;
 use kenger_types::rollout::Rollout;
 use kenger_types::{NamespaceName, ServiceVersion, parse};
 use tokio::signal::unix::{SignalKind, signal};
@@ -75,7 +76,7 @@ pub(crate) struct DeployCommand {
     #[command(flatten)]
     rollout: RolloutFlags,
     /// Roll back to the previous version now, or to --version. During a rollout, abort it
-    #[arg(long, conflicts_with_all = ["program", "dir", "env", "env_file", "expand_env", "assets_from", "unset", "user", "health_path", "before", "worker", "wait"])]
+    #[arg(long, conflicts_with_all = ["program", "dir", "env", "env_file", "expand_env", "assets_from", "unset", "user", "health_path", "before", "worker", "wait", "replay"])]
     rollback: bool,
     /// Roll back even if the files of the previous version have changed
     #[arg(long, requires = "rollback", conflicts_with = "program")]
@@ -84,6 +85,9 @@ pub(crate) struct DeployCommand {
     #[arg(skip)]
     skips_before: bool,
 }
+
+/// An alias, so that clap takes the list for one value.
+type ReplayList = Vec<ReplayPattern>;
 
 #[derive(Args, Default)]
 struct RolloutFlags {
@@ -99,6 +103,9 @@ struct RolloutFlags {
     /// Wait until earlier deployments and their rollouts have ended, for at most this time [default: 1h]
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h", value_parser = parse::duration, conflicts_with = "replace")]
     wait: Option<Duration>,
+    /// From now on, remember the GETs of visitors that match, as in '/posts/*', and let checks replay them; or all, or none
+    #[arg(long, value_name = "PATTERN,…", value_parser = ReplayPattern::parse_list)]
+    replay: Vec<ReplayList>,
 }
 
 pub(super) fn version(text: &str) -> Result<ServiceVersion, String> {
@@ -176,6 +183,9 @@ async fn start_and_follow(command: &DeployCommand, registry: &Registry, lock: Fi
                 () = stop.next() => return Err(CommandError::Declined),
                 prepared = prepare(command, registry, version) => prepared?,
             };
+            if !command.rollout.replay.is_empty() {
+                registry.set_replay(&command.rollout.replay.concat()).await?;
+            }
             Deployment::begin(registry, &definition, release, options, &interrupt).await?
         }
         _ => match rollback::begin(command, registry, &interrupt).await? {

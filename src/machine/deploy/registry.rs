@@ -6,7 +6,7 @@ use std::time::Duration;
 use kenger_sdk::{Client, Consistency, HistoryQuery, NodeQuery};
 use kenger_types::api::{NamespaceAdd, RolloutRequest, RolloutSelect, SplitSet};
 use kenger_types::inventory::{AWAIT_MACHINES, ROLLBACK};
-use kenger_types::policy::{Policy, RolloutPolicy};
+use kenger_types::policy::{Policy, ReplayPattern, RolloutPolicy};
 use kenger_types::reason::{Reason, code};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::route::{Route, RouteKey};
@@ -246,19 +246,37 @@ impl Registry {
 
     /// Makes gateways hold requests while no node serves, for at least this long. `None` ends that.
     pub(super) async fn set_hold(&self, timeout: Option<Duration>) -> Result<()> {
-        let name = self.namespace.as_str();
         let hold = timeout.map(|timeout| format!("{}s", timeout.as_secs()).parse()).transpose()?;
+        self.edit_policy(&|policy| policy.timeouts.hold = hold.and(hold.max(policy.timeouts.hold))).await?;
+        self.await_gateways().await
+    }
+
+    /// Keeps an operator's `--no-replay`, because a script may pass the patterns with each deployment.
+    pub(super) async fn set_replay(&self, patterns: &[ReplayPattern]) -> Result<()> {
+        self.prepare_namespace().await?;
+        let policy = self.client.resource::<Policy>(self.namespace.as_str()).await?;
+        if !patterns.is_empty() && policy.is_some_and(|policy| policy.spec.rollout.no_replay == Some(true)) {
+            return Err(CommandError::Conflict(format!(
+                "the policy forbids replay; omit --replay, or run `kengerctl policy set {} --no-replay=default`",
+                self.namespace
+            )));
+        }
+        self.edit_policy(&|policy| policy.rollout.replay = Some(patterns.to_vec())).await
+    }
+
+    /// Does nothing if there is no policy.
+    async fn edit_policy(&self, edit: &(dyn Fn(&mut Policy) + Sync)) -> Result<()> {
+        let name = self.namespace.as_str();
         let write = || async {
-            let Some(mut stored) = self.client.resource::<Policy>(name).await? else { return Ok(()) };
-            let before = stored.spec.timeouts.hold;
-            stored.spec.timeouts.hold = hold.and(hold.max(before));
-            if stored.spec.timeouts.hold != before {
-                self.client.put_resource(name, &stored.spec, Some(stored.mod_revision)).await?;
+            let Some(stored) = self.client.resource::<Policy>(name).await? else { return Ok(()) };
+            let mut policy = stored.spec.clone();
+            edit(&mut policy);
+            if policy != stored.spec {
+                self.client.put_resource(name, &policy, Some(stored.mod_revision)).await?;
             }
             Ok(())
         };
-        retry_on_conflict(None, write).await?;
-        self.await_gateways().await
+        retry_on_conflict(None, write).await
     }
 
     pub(crate) async fn await_gateways(&self) -> Result<()> {
