@@ -12,6 +12,7 @@ mod affinity;
 mod balancing;
 mod bodies;
 mod buffering;
+mod check_load;
 mod compression;
 mod connections;
 mod dead_nodes;

@@ -5,7 +5,7 @@
 //! flight, and pauses for at least as long as the page usually takes, so that even a service with a single slow worker remains available.
 //!
 //! Modules use each other in one direction: [`forwarding`] ← [`request`] (one exchange), [`document`] (HTML), [`content`], [`origin`] ←
-//! [`pages`] (what to visit next) ← [`visitor`] (URLs and routes) ← [`assets`] ← [`round`] ← this one (tasks and their pace).
+//! [`mod@reference`] ← [`pages`] (what to visit next) ← [`visitor`] (URLs and routes) ← [`assets`] ← [`round`] ← this one (tasks and their pace).
 
 mod assets;
 mod content;
@@ -13,6 +13,7 @@ mod document;
 mod forwarding;
 mod origin;
 mod pages;
+mod reference;
 mod request;
 mod round;
 mod visitor;

@@ -11,7 +11,7 @@ pub(super) struct OriginSearch {
     current: usize,
     /// The first candidate that the service knows, although it does not serve the path, for example without a login.
     fallback: Option<usize>,
-    is_settled: bool,
+    pub(super) is_settled: bool,
 }
 
 impl OriginSearch {

@@ -8,12 +8,16 @@ use tokio::time::Instant;
 
 use super::content::Fingerprints;
 use super::origin::OriginSearch;
-use crate::routing::{ReplayUrl, may_have_secret};
+use super::reference::{Reference, StableRecord};
+use crate::routing::{ReplayUrl, SLOW_RESPONSE, may_have_secret};
 
 const REDIRECTS_MAX: usize = 16;
 /// Configured paths get at least one of this many rounds, unless they are so slow that they would use up the time for replays.
 const CONFIGURED_EVERY: usize = 4;
 const SLOW_ROUND: Duration = Duration::from_secs(5);
+/// Beside a faster configured page, a slow one rests for this multiple of its duration, up to the maximum.
+const REST_FACTOR: u32 = 20;
+const REST_MAX: Duration = Duration::from_mins(5);
 /// No replay begins this long after the first, so that slow pages do not delay a rollout for long.
 const REPLAY_TIME_MAX: Duration = Duration::from_mins(1);
 
@@ -35,8 +39,36 @@ pub(super) struct Page {
     pub(super) origin: OriginSearch,
     pub(super) fingerprints: Option<Fingerprints>,
     pub(super) slowest_success: Duration,
-    pub(super) last_round: Duration,
+    pub(super) stable: StableRecord,
     pub(super) rounds: usize,
+    last_round: Duration,
+    /// The shorter of the last two rounds, so that a single stall does not count.
+    usual_round: Duration,
+    rests_until: Duration,
+}
+
+impl Page {
+    /// Returns the response that stands in for the stable version in the next round, if any. No difference is confirmed by it, because
+    /// a dependency of both versions may have failed since.
+    pub(super) fn reference(&self, now: Duration) -> Option<&Reference> {
+        let is_spared = !matches!(self.source, Source::Configured)
+            || (self.origin.is_settled
+                && self.stable.is_slow_and_recent(self.last_round)
+                && !self.test.has_just_begun_to_differ());
+        self.stable
+            .latest()
+            .filter(|_| is_spared && !self.test.may_confirm(now.saturating_add(self.last_round)))
+    }
+
+    /// Returns how long its rounds usually take.
+    pub(super) fn record_round(&mut self, duration: Duration, now: Duration) -> Duration {
+        self.rounds += 1;
+        self.usual_round = std::mem::replace(&mut self.last_round, duration).min(duration);
+        if self.usual_round > SLOW_RESPONSE {
+            self.rests_until = now + REST_MAX.min(self.usual_round * REST_FACTOR);
+        }
+        self.usual_round
+    }
 }
 
 #[derive(Debug, Default)]
@@ -114,11 +146,14 @@ impl Pages {
         let has_unvisited = self.list.iter().any(|page| page.rounds == 0 && page.test.is_due(now));
         let prefers_configured = self.rounds.is_multiple_of(CONFIGURED_EVERY);
         self.rounds += 1;
+        let configured = self.list.iter().filter(|page| matches!(page.source, Source::Configured));
+        let fastest = configured.map(|page| page.usual_round).min();
         let due = self.list.iter().zip(0..).filter_map(|(page, index)| {
             let is_configured = matches!(page.source, Source::Configured);
             let must_wait = has_unvisited && is_configured && page.rounds > 0 && page.last_round > SLOW_ROUND;
             let order = (must_wait, is_configured != prefers_configured, page.rounds, index);
-            (is_configured || page.test.is_due(now)).then_some(order)
+            let is_resting = now < page.rests_until && Some(page.usual_round) > fastest;
+            ((is_configured && !is_resting) || page.test.is_due(now)).then_some(order)
         });
 
         let (.., index) = due.min()?;
@@ -131,6 +166,10 @@ impl Pages {
     fn add(&mut self, path: HealthPath, source: Source) {
         let name =
             if matches!(source, Source::Configured) { format!("GET {path}") } else { name(path.as_str()) };
+        let stable = match &source {
+            Source::Replay(url) => StableRecord::of_visit(url.duration),
+            Source::Configured | Source::Redirect(_) => StableRecord::default(),
+        };
         self.list.push(Page {
             path,
             source,
@@ -138,8 +177,11 @@ impl Pages {
             origin: OriginSearch::default(),
             fingerprints: None,
             slowest_success: Duration::ZERO,
-            last_round: Duration::MAX,
+            stable,
             rounds: 0,
+            last_round: Duration::MAX,
+            usual_round: Duration::MAX,
+            rests_until: Duration::ZERO,
         });
     }
 }

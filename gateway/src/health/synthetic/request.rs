@@ -34,7 +34,7 @@ pub(super) fn grpc_call(path: &HealthPath, service: Option<&GrpcService>) -> Cal
 }
 
 /// What a node has responded.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Reply {
     pub(super) outcome: Outcome,
     pub(super) status: Option<u16>,
@@ -64,7 +64,7 @@ impl Reply {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the headers are independent")]
 pub(super) struct Headers {
     /// The status is 200, and the body is HTML.

@@ -15,6 +15,7 @@ use super::content::{self, Fingerprints};
 use super::document::Document;
 use super::origin::OriginSearch;
 use super::pages::{Page, Pages, Source};
+use super::reference::Reference;
 use super::request::{Check, Reply};
 use super::visitor::{FOUND_URL_TIMEOUT, Service, Visitor, location};
 use crate::clock::unix_now;
@@ -46,6 +47,8 @@ pub(super) struct Round<'a> {
     is_configured: bool,
     /// That of the canary, and that of the stable version if it has a reachable node. All lists by version have this order.
     visitors: Vec<Visitor<'a>>,
+    /// If present, the stable version gets no request.
+    reference: Option<Reference>,
 }
 
 /// The page on one version.
@@ -85,6 +88,7 @@ impl<'a> Round<'a> {
             Source::Replay(url) => (Some(url.origin.clone()), 0),
         };
 
+        let now = pages.now();
         let page = &mut pages.list[index];
         let is_configured = matches!(source, Source::Configured);
         // A difference is confirmed on the node that has shown it.
@@ -98,6 +102,7 @@ impl<'a> Round<'a> {
         }
 
         let path = page.path.clone();
+        let reference = page.reference(now).filter(|_| visitors.len() > 1).cloned();
         active.report_pages(pages.list.iter().map(|page| &page.test));
         Some(Self {
             service,
@@ -107,30 +112,35 @@ impl<'a> Round<'a> {
             source,
             is_configured,
             visitors,
+            reference,
         })
     }
 
     pub(super) async fn run(self, pages: &mut Pages, assets: &mut [Assets; 2]) -> Load {
         let began = Instant::now();
-        let counted = self.visitors.iter().filter(|_| self.is_configured);
+        let asked = self.asked();
+        let counted = asked.iter().filter(|_| self.is_configured);
         let mut attempts: Vec<_> = counted.map(|visitor| self.begin(visitor, "GET")).collect();
         let replies = self.request(&mut pages.list[self.index], &mut attempts).await;
         let mut visits =
             join_all(self.visitors.iter().zip(replies).map(|(visitor, reply)| Visit::new(visitor, reply)))
                 .await;
-        for version in 0..visits.len() {
+        for version in 0..asked.len() {
             visits[version].fault = self.fault(&visits[version], visits.get(1 - version)).await;
         }
-        load_assets(&mut visits, assets, self.is_configured).await;
+        if let Some(reference) = &self.reference {
+            visits[1].fault.clone_from(&reference.fault);
+        }
+        load_assets(&mut visits, asked.len(), assets, self.is_configured).await;
 
         // Together, so that the faster version is never a request ahead.
         for (visit, attempt) in visits.iter().zip(attempts) {
             self.count(visit, attempt);
         }
 
+        let now = pages.now();
         let page = &mut pages.list[self.index];
-        page.rounds += 1;
-        let duration = std::mem::replace(&mut page.last_round, began.elapsed()).min(page.last_round);
+        let duration = page.record_round(began.elapsed(), now);
         let has_origin =
             !self.is_configured || visits.get(1).is_none_or(|stable| stable.tries(&mut page.origin));
         let is_loading =
@@ -138,6 +148,7 @@ impl<'a> Round<'a> {
         if has_origin && !is_loading {
             self.compare(&visits, pages);
             self.follow(&visits, pages);
+            self.keep_reference(&visits, &mut pages.list[self.index]);
         }
         self.active.report_pages(pages.list.iter().map(|page| &page.test));
 
@@ -145,6 +156,18 @@ impl<'a> Round<'a> {
             duration,
             assets: visits.iter().map(|visit| visit.batch.count as u32).max().unwrap_or_default(),
             retry_after: visits.iter().filter_map(Visit::retry_after).max(),
+        }
+    }
+
+    fn asked(&self) -> &[Visitor<'a>] {
+        if self.reference.is_some() { &self.visitors[..1] } else { &self.visitors }
+    }
+
+    fn keep_reference(&self, visits: &[Visit<'_>], page: &mut Page) {
+        if !self.is_configured && page.test.is_settled() {
+            page.stable.forget();
+        } else if let Some(stable) = visits.get(1).filter(|_| self.reference.is_none()) {
+            page.stable.add(Reference { reply: stable.reply.clone(), fault: stable.response().fault });
         }
     }
 
@@ -201,7 +224,7 @@ impl<'a> Round<'a> {
         let Service { dialer, config, .. } = self.service;
         let mut attempts = attempts.iter_mut();
         let mut checks: Vec<_> = self
-            .visitors
+            .asked()
             .iter()
             .map(|visitor| visitor.check(&visitor.url, self.path.as_str(), self.accept(), attempts.next()))
             .collect();
@@ -214,26 +237,30 @@ impl<'a> Round<'a> {
                 first = &mut to_stable => Some((first, to_canary)),
                 () = tokio::time::sleep(FOUND_URL_TIMEOUT), if !self.is_configured => None,
             };
-            match first {
-                Some(((Outcome::Success, duration), other))
-                    if !self.active.options.allow.contains(&AllowedChange::Latency) =>
-                {
-                    let _ =
-                        timeout(duration.max(page.slowest_success) * HANG_FACTOR + HANG_SLACK, other).await;
-                }
-                // A quick error says nothing about how long a success takes.
-                Some((_, other)) => _ = other.await,
-                None => {}
+            if let Some((first, other)) = first {
+                let _ = timeout(self.hang_timeout(page, first), other).await;
             }
         } else {
-            checks[0].send(dialer, &config.upstream).await;
+            let stable =
+                self.reference.as_ref().map(|Reference { reply, .. }| (reply.outcome, reply.duration));
+            let limit = stable.map_or(Duration::MAX, |stable| self.hang_timeout(page, stable));
+            let _ = timeout(limit, checks[0].send(dialer, &config.upstream)).await;
         }
 
-        let replies: Vec<_> = checks.into_iter().map(Check::into_reply).collect();
+        let recalled = self.reference.iter().map(|reference| reference.reply.clone());
+        let replies: Vec<_> = checks.into_iter().map(Check::into_reply).chain(recalled).collect();
         for reply in replies.iter().filter(|reply| reply.outcome == Outcome::Success) {
             page.slowest_success = page.slowest_success.max(reply.duration);
         }
         replies
+    }
+
+    /// Returns how long a version has once the other has responded. A quick error says nothing about how long a success takes.
+    fn hang_timeout(&self, page: &Page, (outcome, duration): (Outcome, Duration)) -> Duration {
+        if outcome != Outcome::Success || self.active.options.allow.contains(&AllowedChange::Latency) {
+            return Duration::MAX;
+        }
+        duration.max(page.slowest_success) * HANG_FACTOR + HANG_SLACK
     }
 
     /// Returns a failure that the status hides. Both versions are judged alike, so that a flaky page is not held against one.
@@ -347,8 +374,9 @@ impl<'a> Visit<'a> {
     }
 }
 
-async fn load_assets(visits: &mut [Visit<'_>], assets: &mut [Assets; 2], is_configured: bool) {
-    let due = visits.iter().enumerate().map(|(version, visit)| {
+/// Only the first `asked` versions get requests.
+async fn load_assets(visits: &mut [Visit<'_>], asked: usize, assets: &mut [Assets; 2], is_configured: bool) {
+    let due = visits[..asked].iter().enumerate().map(|(version, visit)| {
         let visitor = visit.visitor;
         let mut urls = visit.document.assets.clone();
         urls.retain(|(url, _)| {

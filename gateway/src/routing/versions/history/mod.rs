@@ -16,7 +16,7 @@ pub(crate) use self::replay_rule::ReplayRule;
 use self::replay_urls::ReplayUrls;
 pub(crate) use self::replay_urls::{Origin, ReplayUrl};
 pub(crate) use self::secrets::may_have_secret;
-pub(crate) use self::visit::Visit;
+pub(crate) use self::visit::{SLOW_RESPONSE, Visit};
 use crate::head::RequestHead;
 
 /// The sample takes one request per interval on average, and this many in a burst.

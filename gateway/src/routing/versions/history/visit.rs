@@ -6,6 +6,8 @@ use super::secrets::credential;
 use crate::head::{RequestHead, values};
 use crate::routing::nodes::client_response::{ClientResponse, Content};
 
+/// Visitors of a service with one worker notice a request that takes longer.
+pub(crate) const SLOW_RESPONSE: Duration = Duration::from_millis(500);
 /// Of the headers that are kept.
 const HEADER_BYTES_MAX: usize = 260;
 

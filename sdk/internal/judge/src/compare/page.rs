@@ -62,6 +62,7 @@ pub struct PageTest {
     rounds: u32,
     since: Duration,
     due_at: Duration,
+    has_agreed: bool,
 }
 
 impl PageTest {
@@ -76,7 +77,23 @@ impl PageTest {
     }
 
     pub fn is_due(&self, now: Duration) -> bool {
-        self.report.state >= PageState::Pending && now >= self.due_at
+        !self.is_settled() && now >= self.due_at
+    }
+
+    pub fn is_settled(&self) -> bool {
+        self.report.state < PageState::Pending
+    }
+
+    /// Returns whether the versions had agreed until the latest round.
+    pub fn has_just_begun_to_differ(&self) -> bool {
+        self.has_agreed && self.rounds == 1
+    }
+
+    /// Returns whether a difference in a round that ends at this time would be confirmed.
+    pub fn may_confirm(&self, now: Duration) -> bool {
+        self.report.state == PageState::Pending
+            && self.rounds + 1 >= ROUNDS_MIN
+            && now >= self.since + DURATION_MIN
     }
 
     /// Ends the test without a result.
@@ -97,6 +114,11 @@ impl PageTest {
         let change =
             change.or_else(|| canary.change.clone()).or_else(|| slowness(responses, rollout, options));
         let state = compare(responses, change.is_some(), options);
+        // A worse difference needs its own confirmation.
+        if self.report.state > PageState::Pending && state > self.report.state {
+            self.rounds = 0;
+        }
+        self.has_agreed |= state < PageState::Pending;
         if self.rounds == 0 {
             self.since = now;
         }

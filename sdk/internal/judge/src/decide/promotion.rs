@@ -220,18 +220,22 @@ impl Test<'_> {
                 let part = relevant(self.ledger, account, signal).filter(|_| !is_usual);
                 all.add(&Comparison::new(account, part.unwrap_or(Signal::Ended(Outcomes::of(&[])))));
             }
-            all.successes = self.ledger.checks.values().map(|account| self.passed_checks(account)).sum();
+            all.successes =
+                self.ledger.checks.values().map(|account| self.passed_checks(account, &account.window)).sum();
             self.standard.lack(&[all])
         })
     }
 
     /// Nobody has chosen the default check of automatic rollouts, and many services respond to `/` with 401 or 404. So there, a 4xx
     /// response passes if the stable version has returned one too.
-    fn passed_checks(&self, account: &Account) -> f64 {
-        let Arms { canary, stable } = &account.window;
+    fn passed_checks(&self, account: &Account, Arms { canary, stable }: &Arms) -> f64 {
         let rejected = |counts: &Counts| counts.get(Counter::Ended(Outcome::ClientError));
         let alike = match self.is_auto {
             _ if account.is_accepted => rejected(canary),
+            // The stable version gets few requests for a slow page.
+            true if successes(&account.reported.stable) == 0.0 && rejected(&account.reported.stable) > 0 => {
+                rejected(canary)
+            }
             true => rejected(canary).min(rejected(stable)),
             false => 0,
         };
@@ -245,7 +249,13 @@ impl Test<'_> {
     }
 
     fn failing_check(&self) -> Option<String> {
-        let passes = |account: &Account| 2.0 * self.passed_checks(account) > settled(&account.window.canary);
+        let was_sent = |account: &Account| requests(&account.window.canary) > 0.0;
+        let passes = |account: &Account| {
+            // Beside a faster page, a slow one may rest for a whole step.
+            let is_resting = !was_sent(account) && self.ledger.checks.values().any(was_sent);
+            let counts = if is_resting { &account.reported } else { &account.window };
+            2.0 * self.passed_checks(account, counts) > settled(&counts.canary)
+        };
         self.usable_checks().find(|name| !self.ledger.checks.get(name).is_some_and(passes))
     }
 
