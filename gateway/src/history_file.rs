@@ -72,6 +72,7 @@ fn load(path: &Path, router: &Router) -> Result<(), CacheError> {
         let Some(table) = router.table(&name) else { continue };
         let mut sample = table.history.lock();
         sample.paths.restore(stored.paths);
+        sample.names = stored.names;
         sample.urls.restore(stored.urls);
         if let Some(rule) = &table.load().replay {
             sample.urls.retain(rule);
@@ -83,7 +84,10 @@ fn load(path: &Path, router: &Router) -> Result<(), CacheError> {
 fn store(path: &Path, router: &Router) -> Result<(), CacheError> {
     let samples = router.tables(|_| true).into_iter().map(|(name, table)| {
         let sample = table.history.lock();
-        (name, Sample { paths: sample.paths.snapshot(), urls: sample.urls.clone() })
+        (
+            name,
+            Sample { paths: sample.paths.snapshot(), urls: sample.urls.clone(), names: sample.names.clone() },
+        )
     });
     let stored: Stored = (cluster_id(router), samples.collect());
     FORMAT.store(path, &stored)

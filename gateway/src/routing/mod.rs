@@ -37,7 +37,9 @@ pub(crate) use tables::table::{SharedTable, Table};
 pub(crate) use tables::target::NodeHealth;
 pub(crate) use versions::active_rollout::{ActiveRollout, final_outcome};
 pub(crate) use versions::choice::Choice;
-pub(crate) use versions::history::{Origin, ReplayUrl, SLOW_RESPONSE, Sample, Visit, may_have_secret};
+pub(crate) use versions::history::{
+    Origin, ReplayUrl, SLOW_RESPONSE, Sample, Visit, may_have_secret, pattern_path,
+};
 pub(crate) use versions::release::{Mark, Side};
 pub(crate) use versions::skew::{Blame, Miss, OtherVersion, PageScanner, VersionPin};
 pub(crate) use versions::version_traffic::{TrafficCounters, VersionSlot};

@@ -130,6 +130,7 @@ impl Assets {
     /// version serves the page, so that having no assets there means something.
     pub(super) fn verdict(
         &self,
+        visitor: &Visitor<'_>,
         batch: &Batch,
         other: &Self,
         is_comparable: bool,
@@ -140,7 +141,8 @@ impl Assets {
                 None => verdict = Some(Ok(())),
                 Some(_) if other.lacks(asset).unwrap_or(!is_comparable) => {}
                 Some(cause) => {
-                    let path = format!("{:.SHOWN_PATH_BYTES_MAX$}", asset.likeness[SAME_PATH]);
+                    let path =
+                        format!("{:.SHOWN_PATH_BYTES_MAX$}", visitor.name_of(&asset.likeness[SAME_PATH]));
                     return Some(Err(reason::asset_failed(path, cause)));
                 }
             }

@@ -132,6 +132,16 @@ fn is_error_digest(digest: &str) -> bool {
     !digest.is_empty() && !CONTROL_DIGESTS.iter().any(|prefix| digest.starts_with(prefix))
 }
 
+/// Returns the first URLs that a page has in quotes, whether in HTML, JSON or a script.
+pub(super) fn quoted_urls(body: &[u8], base: &Url) -> impl Iterator<Item = Url> {
+    const COUNT_MAX: usize = 128;
+
+    let strings = body.split(|byte| matches!(byte, b'"' | b'\''));
+    let urls =
+        strings.filter(|text| (text.starts_with(b"/") || text.starts_with(b"http")) && !text.contains(&b'>'));
+    urls.take(COUNT_MAX).filter_map(|text| base.join(str::from_utf8(text).ok()?).ok())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -40,6 +40,7 @@ pub(super) struct Page {
     pub(super) fingerprints: Option<Fingerprints>,
     pub(super) slowest_success: Duration,
     pub(super) stable: StableRecord,
+    pub(super) has_published_links: bool,
     pub(super) rounds: usize,
     last_round: Duration,
     /// The shorter of the last two rounds, so that a single stall does not count.
@@ -107,6 +108,13 @@ impl Pages {
             } else {
                 self.add(url.target.clone(), Source::Replay(url));
             }
+        }
+    }
+
+    /// Gives each replayed URL the name that reports may have for its pattern.
+    pub(super) fn name_replays(&mut self, conceal: impl Fn(&str) -> String) {
+        for page in self.list.iter_mut().filter(|page| matches!(page.source, Source::Replay(_))) {
+            page.test.rename(conceal(&name(page.path.as_str())));
         }
     }
 
@@ -178,6 +186,7 @@ impl Pages {
             fingerprints: None,
             slowest_success: Duration::ZERO,
             stable,
+            has_published_links: false,
             rounds: 0,
             last_round: Duration::MAX,
             usual_round: Duration::MAX,

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::assets::{Assets, Batch};
 use super::content::{self, Fingerprints};
-use super::document::Document;
+use super::document::{Document, quoted_urls};
 use super::origin::OriginSearch;
 use super::pages::{Page, Pages, Source};
 use super::reference::Reference;
@@ -103,7 +103,7 @@ impl<'a> Round<'a> {
 
         let path = page.path.clone();
         let reference = page.reference(now).filter(|_| visitors.len() > 1).cloned();
-        active.report_pages(pages.list.iter().map(|page| &page.test));
+        report(service, active, pages);
         Some(Self {
             service,
             active: ActiveRollout::clone(active),
@@ -150,7 +150,7 @@ impl<'a> Round<'a> {
             self.follow(&visits, pages);
             self.keep_reference(&visits, &mut pages.list[self.index]);
         }
-        self.active.report_pages(pages.list.iter().map(|page| &page.test));
+        report(self.service, &self.active, pages);
 
         Load {
             duration,
@@ -192,10 +192,25 @@ impl<'a> Round<'a> {
     fn follow(&self, visits: &[Visit<'_>], pages: &mut Pages) {
         pages.add_files_named_in(&visits[0].reply.body);
         let Some(root) = self.root() else { return };
+        if !std::mem::replace(&mut pages.list[self.index].has_published_links, true) {
+            self.publish_links(visits);
+        }
+
         let redirect = |version: usize| visits.get(version)?.redirect.as_deref();
         for version in [0, 1] {
             redirect(version).inspect(|target| pages.add_redirect(root, target, redirect(1 - version)));
         }
+    }
+
+    /// Lets reports name the paths that anyone can find on this page. They are not requested.
+    fn publish_links(&self, visits: &[Visit<'_>]) {
+        let mut targets = vec![self.path.to_string()];
+        for Visit { visitor, reply, .. } in visits {
+            if !visitor.is_restricted(self.path.as_str()) {
+                targets.extend(quoted_urls(&reply.body, &visitor.url).filter_map(|url| visitor.target(&url)));
+            }
+        }
+        targets.iter().for_each(|target| self.service.table.history.lock().names.publish(target));
     }
 
     /// Returns the index of the configured page that leads here. Nothing says that the redirects of other pages are safe to follow.
@@ -374,6 +389,13 @@ impl<'a> Visit<'a> {
     }
 }
 
+fn report(service: &Service, active: &ActiveRollout, pages: &mut Pages) {
+    pages.name_replays(|pattern| {
+        service.table.history.lock().names.conceal(pattern, &active.options.accepted)
+    });
+    active.report_pages(pages.list.iter().map(|page| &page.test));
+}
+
 /// Only the first `asked` versions get requests.
 async fn load_assets(visits: &mut [Visit<'_>], asked: usize, assets: &mut [Assets; 2], is_configured: bool) {
     let due = visits[..asked].iter().enumerate().map(|(version, visit)| {
@@ -394,7 +416,8 @@ async fn load_assets(visits: &mut [Visit<'_>], asked: usize, assets: &mut [Asset
     for (version, batch) in join_all(loading).await.into_iter().enumerate() {
         let is_comparable =
             visits.get(1 - version).is_some_and(|other| other.reply.outcome == Outcome::Success);
-        visits[version].assets = assets[version].verdict(&batch, &assets[1 - version], is_comparable);
+        visits[version].assets =
+            assets[version].verdict(visits[version].visitor, &batch, &assets[1 - version], is_comparable);
         visits[version].batch = batch;
     }
 }

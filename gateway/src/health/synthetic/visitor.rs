@@ -15,7 +15,9 @@ use super::request::{Check, Reply, grpc_call};
 use crate::config::{ProxyConfig, Timeouts};
 use crate::dial::Dialer;
 use crate::health::client::{Call, Request, host_header, request_head};
-use crate::routing::{Endpoint, Mark, Origin, RestrictedPaths, Router, SharedTable, Side, Table};
+use crate::routing::{
+    Endpoint, Mark, Origin, RestrictedPaths, Router, SharedTable, Side, Table, pattern_path,
+};
 
 const PRODUCT: &str = "kenger-rollout-check";
 /// Cloudflare serves these paths on each site that it proxies. They never reach a node.
@@ -91,6 +93,10 @@ impl Service {
         )
     }
 
+    fn conceal(&self, target: &str) -> String {
+        self.table.history.lock().names.conceal(&pattern_path(target), &[].into())
+    }
+
     /// Returns the edits of the route by which a URL reaches this service.
     fn edits(&self, mount: &Mount, url: &Url) -> Option<RouteEdits> {
         let routes = self.router.routes()?.routes.load_full()?;
@@ -123,6 +129,8 @@ pub(super) struct Visitor<'a> {
     restricted: Arc<RestrictedPaths>,
     host: String,
     keeps_host: bool,
+    /// Reports do not show the whole URL of the page.
+    is_secret: bool,
     caller: Option<String>,
     mark: Option<Mark>,
     /// A gRPC call is a POST, so only a configured path may become one.
@@ -184,6 +192,8 @@ impl<'a> Visitor<'a> {
             host: host.to_owned(),
             mount,
             restricted: service.router.restricted_paths(),
+            is_secret: matches!(page.source, Source::Replay(_))
+                && service.conceal(page.path.as_str()) != page.path.as_str(),
             keeps_host: configured_host.is_some() && *candidate == 0,
             caller: if let Source::Replay(url) = &page.source { url.caller.clone() } else { None },
             mark: table.mark(backend, None),
@@ -207,6 +217,11 @@ impl<'a> Visitor<'a> {
 
     pub(super) fn target(&self, url: &Url) -> Option<String> {
         if let Destination::Node(target) = self.locate(url) { Some(target) } else { None }
+    }
+
+    /// Returns what reports may say of an asset's path. On a page that only one visitor knows, it may have the page's secret.
+    pub(super) fn name_of(&self, path: &str) -> String {
+        if self.is_secret { self.service.conceal(path) } else { path.to_owned() }
     }
 
     pub(super) fn is_restricted(&self, target: &str) -> bool {

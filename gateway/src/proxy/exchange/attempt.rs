@@ -244,7 +244,11 @@ impl<'a> Attempt<'a> {
         };
 
         let mut sample = destination.table.history.lock();
-        sample.urls.learn(&visit, destination.table.load().replays(target));
+        let table = destination.table.load();
+        sample.names.learn(&visit);
+        if table.rollout.is_none() || self.side == Side::Old {
+            sample.urls.learn(&visit, table.replays(target));
+        }
     }
 
     #[cold]

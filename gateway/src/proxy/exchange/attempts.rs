@@ -309,8 +309,7 @@ impl<'a> Attempts<'a> {
         let account =
             Account { destination: Rc::clone(&self.destination), version: *version, worker, is_drawn, place };
         let history = &self.destination.table.history;
-        let is_stable = table.rollout.is_none() || *side == Some(Side::Old);
-        self.is_sampled = is_drawn && is_stable && history.samples(timer.last_progress(), head);
+        self.is_sampled = is_drawn && history.samples(timer.last_progress(), head);
         let metered = match &table.rollout {
             _ if !is_drawn => None,
             Some(rollout) => side.and_then(|side| rollout.begin(worker, &self.choice, side, head)),

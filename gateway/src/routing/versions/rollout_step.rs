@@ -13,6 +13,7 @@ use kenger_types::{ProcessId, ServiceVersion};
 use tokio::time::Instant;
 
 use super::active_rollout::ActiveRollout;
+use super::history::StableHistory;
 
 /// Counts the requests since the step took effect, and judges the canary by them.
 #[derive(Debug)]
@@ -54,8 +55,13 @@ impl RolloutStep {
     }
 
     /// Returns the outcomes so far, without the health of the versions.
-    pub(in crate::routing) fn report(&self) -> StepReport {
-        self.active.meter.report(self.seconds())
+    pub(in crate::routing) fn report(&self, history: &StableHistory) -> StepReport {
+        let mut report = self.active.meter.report(self.seconds());
+        let names = &history.lock().names;
+        for path in &mut report.paths {
+            path.pattern = names.conceal(&path.pattern, &self.active.options.accepted);
+        }
+        report
     }
 
     /// Returns the requests in this step for leaders of release 0.3. `now` has those since the start of the gateway, and `users`
@@ -86,8 +92,12 @@ impl RolloutStep {
     }
 
     /// Judges the canary by this gateway's requests alone. Must be called once a second. Returns how the canary fails, if it does.
-    pub(in crate::routing) fn judge(&mut self) -> Option<Reason> {
-        self.analysis.observe(&self.active.rollout, &self.active.options, [(ProcessId(0), self.report())]);
+    pub(in crate::routing) fn judge(&mut self, history: &StableHistory) -> Option<Reason> {
+        self.analysis.observe(
+            &self.active.rollout,
+            &self.active.options,
+            [(ProcessId(0), self.report(history))],
+        );
         self.analysis.failure()
     }
 

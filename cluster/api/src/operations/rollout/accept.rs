@@ -51,6 +51,7 @@ pub(crate) async fn accept(
     }
 
     let paths = select(named, &changed, accepted)?;
+    paths.iter().for_each(|real| remove_placeholder(&mut changed, real));
     let rollout = request.rollout.unwrap_or(rollout.id);
     let (revision, namespace) =
         change(api, caller, Command::AcceptPaths { ns_id: namespace.id, rollout, paths }).await?;
@@ -81,6 +82,10 @@ fn select(named: &[String], changed: &[String], accepted: &BTreeSet<String>) -> 
 
         let (method, path) = read_name(text)?;
         let mut found: Vec<_> = known.iter().filter_map(|name| name.split_once(' ')).collect();
+        // A gateway reports a path under its real name once an operator has accepted that.
+        let real = Pattern::new(b"GET", path.as_bytes());
+        let real = real.as_str().trim_start_matches("GET ");
+        found.iter_mut().filter(|(_, pattern)| may_conceal(pattern, real)).for_each(|name| name.1 = real);
         found.retain(|(_, pattern)| covers(pattern, path));
         let only_method =
             found.first().map(|first| first.0).filter(|first| found.iter().all(|other| other.0 == *first));
@@ -114,6 +119,21 @@ fn covers(pattern: &str, path: &str) -> bool {
     pattern == path || (pattern != "/**" && (is_below || is_counted))
 }
 
+/// Returns whether a pattern with placeholders, such as `/wiki/{3fa9}`, may stand for the `real` one.
+fn may_conceal(pattern: &str, real: &str) -> bool {
+    let matches =
+        |(shown, real): (&str, &str)| shown == real || (shown.starts_with('{') && !matches!(real, "" | "*"));
+    pattern.split('/').count() == real.split('/').count()
+        && pattern.split('/').zip(real.split('/')).all(matches)
+}
+
+/// Removes the name under which a path was reported until it was accepted. If several may be that name, only the gateway knows which.
+fn remove_placeholder(changed: &mut Vec<String>, real: &str) {
+    if changed.iter().filter(|name| may_conceal(name, real)).count() == 1 {
+        changed.retain(|name| !may_conceal(name, real));
+    }
+}
+
 /// Reads the method and path of `POST /orders/*` or `/old`.
 fn read_name(text: &str) -> Result<(Option<&'static str>, &str)> {
     if text.chars().count() > NAME_MAX_CHARS {
@@ -142,6 +162,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_path_that_is_accepted_by_its_real_name_no_longer_holds() {
+        let mut changed = ["GET /a/{3fa9}", "PUT /a/{3fa9}", "PUT /a/{77b0}"].map(str::to_owned).into();
+        remove_placeholder(&mut changed, "GET /a/tea");
+        remove_placeholder(&mut changed, "PUT /a/tea");
+        assert_eq!(changed, ["PUT /a/{3fa9}", "PUT /a/{77b0}"]);
+    }
+
+    #[test]
     fn typed_paths_select_the_changed_ones() {
         let list = |text: &str| text.split_terminator(',').map(str::to_owned).collect::<Vec<_>>();
         for (named, changed, accepted, expected) in [
@@ -151,6 +179,9 @@ mod tests {
             ("put /a/17?b=c", "PUT /a/*,GET /a/*", "", Some("PUT /a/*")),
             ("/a/17", "GET /a/*,GET /a/17", "", Some("GET /a/*,GET /a/17")),
             ("/a.3f9.js,/b/c/d", "GET /*.js,GET /b/**", "", Some("GET /*.js,GET /b/**")),
+            ("/wiki/tea", "GET /wiki/{3fa9}", "", Some("GET /wiki/tea")),
+            ("/wiki/{3fa9}", "GET /wiki/{3fa9},GET /wiki/{77b0}", "", Some("GET /wiki/{3fa9}")),
+            ("/blog/tea", "GET /wiki/{3fa9}", "", None),
             ("/a,/later", "GET /a", "", Some("GET /a,GET /later")),
             ("/later", "GET /a", "GET /a", Some("GET /later")),
             ("/a,/typo", "GET /a,GET /b", "", None),

@@ -278,7 +278,7 @@ impl ServedNamespace {
     pub(in crate::routing) fn judge(&mut self) -> Option<(Revision, Reason)> {
         self.share_history();
         let step = self.step.as_mut()?;
-        Some((step.active.rollout.id, reason::in_namespace(&self.name, step.judge()?)))
+        Some((step.active.rollout.id, reason::in_namespace(&self.name, step.judge(&self.table.history)?)))
     }
 
     /// Stops the canary of a rollout from the next [`ServedNamespace::update`] on. Returns the version, unless it is already

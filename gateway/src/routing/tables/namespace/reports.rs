@@ -61,7 +61,7 @@ impl ServedNamespace {
     /// Returns the outcomes of the active rollout's requests.
     pub(in crate::routing) fn step_report(&self) -> Option<StepReport> {
         let step = self.step.as_ref()?;
-        let mut report = step.report();
+        let mut report = step.report(&self.table.history);
         report.canary_health = self.version_health(&step.active.rollout.to);
         report.stable_health = self.version_health(&step.active.rollout.from);
         if let Some(stop) = self.local_stop() {
@@ -75,7 +75,9 @@ impl ServedNamespace {
         let is_recent =
             |rollout: &Rollout| unix_now().abs_diff(unix_seconds(rollout.changed_at)) < WATCH_SECONDS;
         let (rollout, options) = self.completed.as_ref().filter(|(rollout, _)| is_recent(rollout))?;
-        kenger_judge::regression(&self.table.history.lock().paths, rollout, options)
+        let sample = self.table.history.lock();
+        let conceal = |pattern: &str| sample.names.conceal(pattern, &options.accepted);
+        kenger_judge::regression(&sample.paths, rollout, options, &conceal)
     }
 
     fn version_health(&self, version: &ServiceVersion) -> VersionHealth {

@@ -1,9 +1,11 @@
 //! What the gateway has learned from the clients of a namespace, for its next rollout.
 
+mod public_names;
 mod replay_rule;
 mod replay_urls;
 mod secrets;
 mod visit;
+mod words;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,6 +14,7 @@ use kenger_judge::{Attempt, History};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+pub(crate) use self::public_names::{PublicNames, pattern_path};
 pub(crate) use self::replay_rule::ReplayRule;
 use self::replay_urls::ReplayUrls;
 pub(crate) use self::replay_urls::{Origin, ReplayUrl};
@@ -27,6 +30,8 @@ const BURST: u64 = 1_000;
 pub(crate) struct Sample {
     pub(crate) paths: History,
     pub(crate) urls: ReplayUrls,
+    #[serde(default)]
+    pub(crate) names: PublicNames,
 }
 
 #[derive(Debug)]

@@ -76,6 +76,10 @@ impl PageTest {
         &self.report.pattern
     }
 
+    pub fn rename(&mut self, name: String) {
+        self.report.pattern = name;
+    }
+
     pub fn is_due(&self, now: Duration) -> bool {
         !self.is_settled() && now >= self.due_at
     }

@@ -51,6 +51,9 @@ impl Subject {
 
 /// Returns, for example, `GET /, POST /cart and 3 more`.
 pub(crate) fn list(names: impl IntoIterator<Item = impl AsRef<str>>) -> Reason {
+    // Placeholders tell an operator least.
+    let mut names = Vec::from_iter(names);
+    names.sort_by_key(|name| name.as_ref().starts_with("GET ") && name.as_ref().contains('{'));
     let mut names = names.into_iter();
     let first: Vec<_> = names.by_ref().take(LISTED_MAX).map(|name| name.as_ref().to_owned()).collect();
     let first = quote(&first.join(", "));

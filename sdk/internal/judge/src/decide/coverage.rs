@@ -91,11 +91,18 @@ fn is_comparable(name: &str) -> bool {
     name != OTHER_PATHS && ![".js", ".mjs", ".css"].iter().any(|extension| name.ends_with(extension))
 }
 
-/// Describes a path that a completed rollout has not tested, and that would have held it.
-pub fn regression(history: &History, rollout: &Rollout, options: &RolloutOptions) -> Option<Reason> {
+/// Describes a path that a completed rollout has not tested, and that would have held it. `conceal` returns the name that
+/// reports have for a pattern.
+pub fn regression(
+    history: &History,
+    rollout: &Rollout,
+    options: &RolloutOptions,
+    conceal: &dyn Fn(&str) -> String,
+) -> Option<Reason> {
     let mut report = StepReport::new(rollout.id, 0, 0);
     report.paths = history.untested_paths();
     report.paths.retain(|path| is_comparable(&path.pattern) && successes(&path.history) > 0.0);
+    report.paths.iter_mut().for_each(|path| path.pattern = conceal(&path.pattern));
 
     let mut ledger = Ledger::default();
     ledger.record(vec![(ProcessId(0), report)]);
