@@ -73,6 +73,7 @@ fn load(path: &Path, router: &Router) -> Result<(), CacheError> {
         let mut sample = table.history.lock();
         sample.paths.restore(stored.paths);
         sample.names = stored.names;
+        sample.pages = stored.pages;
         sample.urls.restore(stored.urls);
         if let Some(rule) = &table.load().replay {
             sample.urls.retain(rule);
@@ -86,7 +87,12 @@ fn store(path: &Path, router: &Router) -> Result<(), CacheError> {
         let sample = table.history.lock();
         (
             name,
-            Sample { paths: sample.paths.snapshot(), urls: sample.urls.clone(), names: sample.names.clone() },
+            Sample {
+                paths: sample.paths.snapshot(),
+                urls: sample.urls.clone(),
+                names: sample.names.clone(),
+                pages: sample.pages.clone(),
+            },
         )
     });
     let stored: Stored = (cluster_id(router), samples.collect());

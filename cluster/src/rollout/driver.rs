@@ -10,13 +10,14 @@ use kenger_state::{
     Command, NamespaceKey, NamespaceRecord, RolloutAction, RolloutReason, Schema, SeenRollout, State,
 };
 use kenger_types::api::RolloutDetails;
+use kenger_types::policy::Policy;
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Evidence;
 use kenger_types::{Extended, NamespaceId, NamespaceName, NodeStatus, Share};
 use tokio::sync::watch::Receiver;
 use tokio_util::sync::CancellationToken;
 
-use super::hold::has_auto_rollouts;
+use super::advice::Advice;
 use super::query_runner::QueryRunner;
 use super::veto::QueryVeto;
 use crate::gateways::GatewayKeeper;
@@ -72,13 +73,25 @@ impl RolloutDriver {
                 let (watch, veto) = watches.entry(namespace.id).or_default();
                 let stable = nodes(&state, namespace, rollout.from.as_str());
                 let has_way_back = !stable.is_empty();
+                let reports = reports.remove(&namespace.name).unwrap_or_default();
+                let policy = state
+                    .resource::<Policy>(namespace.name.as_str())
+                    .map(|policy| policy.value)
+                    .unwrap_or_default();
+                let advice = Advice::new(
+                    &namespace.name,
+                    rollout,
+                    &namespace.rollout_options.checks,
+                    &policy,
+                    &reports,
+                );
                 let mut assessment = watch.look(Observation {
                     name: &namespace.name,
                     rollout,
                     options: &namespace.rollout_options,
                     is_sticky: namespace.split.as_ref().is_some_and(|split| split.sticky.is_some()),
-                    is_auto: has_auto_rollouts(&state, &namespace.name),
-                    reports: reports.remove(&namespace.name).unwrap_or_default(),
+                    is_auto: policy.rollout.is_auto(),
+                    reports,
                     canary: nodes(&state, namespace, rollout.to.as_str()),
                     stable,
                 });
@@ -90,15 +103,17 @@ impl RolloutDriver {
                     releases.entry(rollout.id).or_insert_with(|| (namespace, Release::default()));
                 release.findings.push((&namespace.name, finding));
                 release.evidence.push((namespace.id, now.evidence));
+                let result = advice.conclude(verdict.clone(), &now.evidence);
                 release.verdicts.push(match rollout.with.is_empty() {
-                    true => verdict.clone(),
-                    false => reason::in_namespace(&namespace.name, verdict.clone()),
+                    true => result,
+                    false => reason::in_namespace(&namespace.name, result),
                 });
 
                 let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
                 extension.set_verdict(verdict);
                 extension.changed_paths = changed_paths;
                 extension.seconds_left = seconds_left;
+                extension.suggestion = advice.suggestion;
                 figures.insert(namespace.name.clone(), Extended { inner: now, extension });
             }
             for (namespace, release) in releases.into_values() {

@@ -3,10 +3,12 @@
 //! [`plan`] turns a request into the command that starts a rollout. Each second, [`driver`] gives the reports of all gateways to
 //! [`kenger_judge`], and proposes its decision about each release. The command names the rollout as the leader saw it, and has no
 //! effect if the rollout has changed since. [`query_runner`] evaluates its Prometheus queries, by which [`veto`] overrides the judge.
+//! [`advice`] names the pages that its checks leave out.
 //!
 //! In a namespace with automatic rollouts, [`hold`] keeps requests away from new versions, [`queue`] remembers which of them still
 //! wait, and [`starter`] gives the newest one its turn.
 
+mod advice;
 mod driver;
 mod hold;
 mod plan;

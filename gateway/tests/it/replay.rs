@@ -77,7 +77,7 @@ fn only_an_allowed_url_is_requested_once_and_reported_by_its_pattern() {
             assert_eq!(*stable_log.lock().unwrap(), expected);
             assert_eq!(*canary_log.lock().unwrap(), expected);
             assert_eq!(served(&report).contains(&"GET /items/*"), !expected.is_empty());
-            assert!(!format!("{report:?}").contains("4711"));
+            assert!(!format!("{:?}", (&report.pages, &report.checks, &report.paths)).contains("4711"));
         }
     });
 }

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::outcome::{Counts, Outcome};
-use crate::{Reason, Revision};
+use crate::{HealthPath, Reason, Revision};
 
 /// The requests of one gateway in one rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -31,6 +31,12 @@ pub struct StepReport {
     /// The pages that the checks have not yet loaded, or on which the versions differ. Since release 0.5.
     #[serde(default)]
     pub unvisited: u32,
+    /// The most-read pages that no check covers. Since release 0.7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchecked: Vec<UncheckedPage>,
+    /// The checks have URLs of visitors to replay. Since release 0.7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_replays: bool,
     /// The health of the canary's nodes.
     #[serde(default)]
     pub canary_health: VersionHealth,
@@ -60,6 +66,8 @@ impl StepReport {
             checks: Vec::new(),
             pages: Vec::new(),
             unvisited: 0,
+            unchecked: Vec::new(),
+            has_replays: false,
             canary_health: VersionHealth::default(),
             stable_health: VersionHealth::default(),
             stopped: None,
@@ -71,6 +79,26 @@ impl StepReport {
     pub fn set_stopped(&mut self, reason: Reason) {
         self.stopped = Some(reason.to_string());
         self.coded_stopped = Some(reason);
+    }
+}
+
+/// A page that visitors read, and that an operator could name as a check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct UncheckedPage {
+    /// As a node receives it.
+    pub path: HealthPath,
+    /// A sample of the recent requests for its pattern.
+    pub reads: u32,
+}
+
+impl UncheckedPage {
+    /// Maximum number in a report, and in a suggestion.
+    pub const COUNT_MAX: usize = 5;
+
+    /// Describes a page with this many sampled requests.
+    pub const fn new(path: HealthPath, reads: u32) -> Self {
+        Self { path, reads }
     }
 }
 

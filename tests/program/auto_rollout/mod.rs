@@ -1,6 +1,7 @@
 //! Automatic rollouts with a real member, a route gateway, and applications that only register.
 
 mod accept;
+mod named_paths;
 mod paths;
 mod queries;
 

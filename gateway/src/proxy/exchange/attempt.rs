@@ -247,7 +247,7 @@ impl<'a> Attempt<'a> {
         let table = destination.table.load();
         sample.names.learn(&visit);
         if table.rollout.is_none() || self.side == Side::Old {
-            sample.urls.learn(&visit, table.replays(target));
+            sample.learn_from_stable(&visit, table.replays(target));
         }
     }
 

@@ -231,6 +231,9 @@ pub struct RolloutDetails {
     /// The estimated time until `done`, including the wait for responses. Absent without an estimate. Since release 0.6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<u32>,
+    /// Names the most-read pages that no check covers, in the argument `command`. Since release 0.7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suggestion: Option<Reason>,
 }
 
 impl RolloutDetails {

@@ -172,6 +172,13 @@ reasons! {
     only_checked(summary: Reason)
         "{summary}. Logins and writes were not tested, because no client came",
         "{summary}。期间没有客户端访问，登录和写入未经测试";
+    little_tested(summary: Reason)
+        "{summary}. With few clients and no named paths, a release that breaks any page but / can pass",
+        "{summary}。客户端很少，也没有指定检查路径，因此 / 以外的页面即使出错，发布也可能通过";
+    suggested_checks(command: Text)
+        "To check the most-read pages in later releases, remove any that change data, and run `{command}`",
+        "如需在以后的发布中检查访问最多的页面，请先去掉会修改数据的路径，再运行 `{command}`";
+    with_suggestion(summary: Reason, suggestion: Reason) "{summary}. {suggestion}", "{summary}。{suggestion}";
     release_regressed(ns: Text, evidence: Reason)
         "a path of {ns} that the last rollout could not test fails since then: {evidence}",
         "{ns} 中上次发布未能测试的路径在发布后出现故障：{evidence}";

@@ -61,6 +61,7 @@ fn view(
     let reasons = namespace.rollouts.iter().filter_map(|it| Some((it.id, namespace.rollout_reason(it)?)));
     extension.coded_reasons = reasons.collect();
     extension.seconds_left = now.as_ref().and_then(|now| now.extension.seconds_left);
+    extension.suggestion = now.as_ref().and_then(|now| now.extension.suggestion.clone());
     let changed = now.iter().flat_map(|now| &now.extension.changed_paths);
     extension.changed_paths =
         changed.filter(|name| !extension.options.accepted.contains(*name)).cloned().collect();

@@ -8,7 +8,7 @@ use kenger_types::gateway::{
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Rollout;
 use kenger_types::step_report::{StepReport, VersionHealth};
-use kenger_types::{NodeId, ServiceVersion};
+use kenger_types::{HealthPath, NodeId, ServiceVersion};
 
 use super::ServedNamespace;
 use crate::clock::{unix_now, unix_seconds};
@@ -64,10 +64,25 @@ impl ServedNamespace {
         let mut report = step.report(&self.table.history);
         report.canary_health = self.version_health(&step.active.rollout.to);
         report.stable_health = self.version_health(&step.active.rollout.from);
+        self.add_unchecked_pages(&mut report, &step.active.options.checks);
         if let Some(stop) = self.local_stop() {
             report.set_stopped(reason::legacy::resolve(&stop.reason, stop.coded_reason.as_ref()));
         }
         Some(report)
+    }
+
+    fn add_unchecked_pages(&self, report: &mut StepReport, configured: &[HealthPath]) {
+        let sample = self.table.history.lock();
+        let mut replayed =
+            sample.urls.iter(unix_now()).filter(|_| !configured.is_empty()).map(|url| &url.target).peekable();
+        report.has_replays = replayed.peek().is_some();
+
+        // Monitors poll the health path. But `/` is a page too, and a health check reads only its status.
+        let health =
+            self.targets.values().take(1).map(|target| &target.path).filter(|path| path.as_str() != "/");
+        let named = configured.iter().chain(replayed).chain(health).map(HealthPath::as_str);
+        let visited = report.pages.iter().filter_map(|page| page.pattern.strip_prefix("GET "));
+        report.unchecked = sample.pages.unchecked(&sample.names, &Vec::from_iter(named.chain(visited)));
     }
 
     /// Describes a path that the last rollout could not test, and that fails since.

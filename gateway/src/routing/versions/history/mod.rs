@@ -1,5 +1,8 @@
 //! What the gateway has learned from the clients of a namespace, for its next rollout.
+//!
+//! Each sampled [`visit`] adds to [`replay_urls`] as far as the [`replay_rule`] allows, to [`public_names`], and to [`popular_pages`].
 
+mod popular_pages;
 mod public_names;
 mod replay_rule;
 mod replay_urls;
@@ -14,6 +17,7 @@ use kenger_judge::{Attempt, History};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use self::popular_pages::PopularPages;
 pub(crate) use self::public_names::{PublicNames, pattern_path};
 pub(crate) use self::replay_rule::ReplayRule;
 use self::replay_urls::ReplayUrls;
@@ -32,6 +36,16 @@ pub(crate) struct Sample {
     pub(crate) urls: ReplayUrls,
     #[serde(default)]
     pub(crate) names: PublicNames,
+    #[serde(default)]
+    pub(crate) pages: PopularPages,
+}
+
+impl Sample {
+    /// Learns what checks could request.
+    pub(crate) fn learn_from_stable(&mut self, visit: &Visit<'_>, may_replay: bool) {
+        self.urls.learn(visit, may_replay);
+        self.pages.learn(visit, &mut self.names);
+    }
 }
 
 #[derive(Debug)]

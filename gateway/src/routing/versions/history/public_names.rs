@@ -68,6 +68,12 @@ impl PublicNames {
         }
     }
 
+    /// Counts a visitor of a whole URL, with its ids and query. Returns whether that has become public.
+    pub(super) fn learn_url(&mut self, visit: &Visit<'_>) -> bool {
+        self.count(visit.target, self.visitor(visit), visit.at);
+        self.public.contains(&self.hash(visit.target))
+    }
+
     /// Records that a URL is no visitor's secret.
     pub(crate) fn publish(&mut self, target: &str) {
         for (prefix, _) in segments(&pattern_path(target)) {

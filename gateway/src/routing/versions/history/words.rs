@@ -30,9 +30,16 @@ const EXTENSIONS: &str = "\
 const BEFORE_SECRETS: &str = "\
     activate activation confirm confirmation hook invitation invite magic password ping recover reset \
     secret share token unlock unsubscribe verification verify webhook";
+/// A GET with one of these often changes data. A GET without one may do so too.
+const ACTIONS: &str = "\
+    accept add approve backup buy cancel cleanup clear click complete create cron decline delete disable \
+    downvote enable flush follow job like logout mark migrate notify pay publish purge rebuild refresh \
+    refund reject remove resend restart run send set signout sms subscribe sync toggle track trigger \
+    update upvote vote";
 
-static COMMON: LazyLock<BTreeSet<&str>> =
-    LazyLock::new(|| [NAMES, EXTENSIONS, BEFORE_SECRETS].iter().flat_map(|list| list.split(' ')).collect());
+static COMMON: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
+    [NAMES, EXTENSIONS, BEFORE_SECRETS, ACTIONS].iter().flat_map(|list| list.split(' ')).collect()
+});
 
 pub(super) fn are_all_common(text: &str) -> bool {
     words(text).all(|word| {
@@ -43,11 +50,15 @@ pub(super) fn are_all_common(text: &str) -> bool {
 }
 
 pub(super) fn may_precede_secret(text: &str) -> bool {
-    has_any(BEFORE_SECRETS, text)
+    words(text).any(|word| is_listed(BEFORE_SECRETS, singular(&word)))
 }
 
-fn has_any(list: &str, text: &str) -> bool {
-    words(text).any(|word| list.split(' ').any(|listed| listed == word || listed == singular(&word)))
+pub(super) fn may_act(text: &str) -> bool {
+    words(text).any(|word| is_listed(ACTIONS, &word)) || may_precede_secret(text)
+}
+
+fn is_listed(list: &str, word: &str) -> bool {
+    list.split(' ').any(|listed| listed == word)
 }
 
 fn words(text: &str) -> impl Iterator<Item = String> {

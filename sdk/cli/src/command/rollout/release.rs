@@ -90,6 +90,14 @@ pub(super) fn verdict(rollout: &Rollout, details: &RolloutDetails) -> Option<Str
     details.verdict.as_deref().filter(|verdict| !rollout.reason.contains(verdict)).map(plain_line)
 }
 
+/// Returns the suggested checks, with the command on a line of its own.
+pub(super) fn suggestion(details: &RolloutDetails) -> Option<String> {
+    let command = plain_line(details.suggestion.as_ref()?.argument("command")?.text());
+    Some(format!(
+        "to check the most-read pages in later releases, remove any that change data, and run:\n  {command}"
+    ))
+}
+
 /// Returns a line with this label for each path.
 pub(super) fn path_lines<'a>(label: &str, paths: impl IntoIterator<Item = &'a String>) -> String {
     paths.into_iter().map(|path| [label, ": ", &plain_line(path), "\n"].concat()).collect()

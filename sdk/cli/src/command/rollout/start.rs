@@ -1,6 +1,7 @@
 //! `rollout start`
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use kenger_sdk::{Client, Consistency, Error};
 use kenger_types::api::{RolloutDetails, RolloutRequest};
@@ -12,11 +13,15 @@ use kenger_types::traffic::requests_per_second;
 use kenger_types::{Extended, NamespaceName};
 
 use super::plan::{Traffic, describe_steps, rate_text};
-use super::release::release;
+use super::release::{find, release, suggestion};
 use super::wait::wait;
 use crate::args::{RolloutStartArgs, ServiceTarget};
 use crate::error::{CommandError, is_unknown_field};
 use crate::output::Output;
+
+/// The leader has the first reports about a new rollout within this time.
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const FIRST_REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn start(
     client: &Client,
@@ -34,7 +39,30 @@ pub(super) async fn start(
     });
     output.done(&rollout, || plan)?;
 
-    if waits { wait(client, &body.ns, Some(rollout.id), output).await } else { Ok(()) }
+    if waits {
+        return wait(client, &body.ns, Some(rollout.id), output).await;
+    }
+    if !output.is_json()
+        && let Ok(Some(lines)) =
+            tokio::time::timeout(FIRST_REPORT_TIMEOUT, first_suggestion(client, &body.ns)).await
+    {
+        lines.lines().for_each(|line| output.remark(line));
+    }
+    Ok(())
+}
+
+async fn first_suggestion(client: &Client, ns: &NamespaceName) -> Option<String> {
+    // Only gateways know the pages.
+    client.gateways_with_diagnostics().await.ok()?.first()?;
+    loop {
+        let (service, rollout) = find(client, ns, false).await.ok()?;
+        let lines = suggestion(&service.extension);
+        let is_reported = service.now.as_ref().is_some_and(|now| now.step > 0 || now.step_seconds > 0);
+        if lines.is_some() || is_reported || !rollout.state.is_active() {
+            return lines;
+        }
+        tokio::time::sleep(FIRST_REPORT_INTERVAL).await;
+    }
 }
 
 fn request(args: RolloutStartArgs) -> Result<RolloutRequest, CommandError> {

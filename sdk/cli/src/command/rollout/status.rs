@@ -8,7 +8,7 @@ use kenger_types::rollout::{Evidence, Rollout, RolloutState, Tally};
 use kenger_types::traffic::percent;
 use kenger_types::{NamespaceName, NodeStatus};
 
-use super::release::{Service, find, path_lines, release, summary, verdict};
+use super::release::{Service, find, path_lines, release, suggestion, summary, verdict};
 use crate::clock;
 use crate::command::{consistency, remark_staleness};
 use crate::error::CommandError;
@@ -122,6 +122,7 @@ fn stats(services: &[Service]) -> String {
             let _ = writeln!(verdicts, "meanwhile, visitors{about} return to {}", rollout.from.label());
         }
         verdicts += &path_lines(&format!("accepted{about}"), &service.extension.options.accepted);
+        verdicts.extend(suggestion(&service.extension).map(|lines| lines + "\n"));
     }
 
     let step = if is_current { "this step" } else { "the last judged step" };

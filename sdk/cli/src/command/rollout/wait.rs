@@ -8,7 +8,7 @@ use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{Extended, NamespaceName, Revision, text};
 use tokio::time::Instant;
 
-use super::release::{find, path_lines, summary, verdict};
+use super::release::{find, path_lines, suggestion, summary, verdict};
 use crate::command::gateway::check_rollout_is_followed;
 use crate::error::CommandError;
 use crate::output::{Format, Output};
@@ -43,6 +43,7 @@ pub struct Progress {
     output: Output,
     shown: Option<Rollout>,
     shown_paths: Vec<String>,
+    has_suggested: bool,
     printed_at: Instant,
 }
 
@@ -54,6 +55,7 @@ impl Progress {
             output: Output::new(Format::Table, false),
             shown: None,
             shown_paths: Vec::new(),
+            has_suggested: false,
             printed_at: Instant::now(),
         }
     }
@@ -75,6 +77,10 @@ impl Progress {
         if has_changed {
             self.output.line(&rollout, || format!("{}  {}", rollout.changed_at, summary(&rollout)))?;
             self.shown = Some(rollout.inner.clone());
+        }
+        if let Some(lines) = suggestion(&rollout.extension).filter(|_| !self.has_suggested) {
+            lines.lines().for_each(|line| self.output.remark(&format!("  {line}")));
+            self.has_suggested = true;
         }
         let is_new_hold = has_changed && rollout.state == RolloutState::Blocked;
         if (is_new_hold || self.printed_at.elapsed() >= VERDICT_INTERVAL)
