@@ -10,7 +10,7 @@ pub(crate) enum GatewayCommand {
         visible_alias = "ls",
         after_help = "\
 LAG is the number of changes in the registry that the gateway has not applied yet. A gateway that is
-unable to report has a token with the role read, is older than Kenger 0.2, or polls the registry.
+unable to report has a token with the role read, needs an upgrade, or polls the registry.
 
 Example: kengerctl gateway list"
     )]
