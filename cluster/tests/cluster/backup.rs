@@ -163,3 +163,28 @@ async fn a_survivor_begins_a_new_cluster_with_all_that_it_knows() {
     }
     cluster.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_member_changes_its_engine_by_a_restore() {
+    let mut cluster = Cluster::started(1, StoreKind::Sled).await;
+    let data_dir = cluster.config(1).data_dir.clone();
+    let env = Env::system();
+    register_until_committed(cluster.member(1), 8_001).await;
+
+    for (store, folder) in [(StoreKind::Redb, "redb"), (StoreKind::Sled, "sled")] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        cluster.member(1).backup().unwrap().write_to(&file).unwrap();
+        cluster.stop_all().await;
+
+        cluster.config(1).store = store;
+        let backup = BackupFile::read(&env, file.path()).unwrap();
+        restore(&env, backup, &data_dir, store).await.unwrap();
+        cluster.start_all().await;
+        cluster.agreed().await;
+
+        barrier(cluster.member(1)).await;
+        assert_eq!(ports(cluster.member(1)), BTreeSet::from([8_001]));
+        assert!(data_dir.join(folder).exists());
+    }
+    cluster.stop_all().await;
+}

@@ -107,3 +107,20 @@ async fn working_and_unknown_members_are_not_replaced() {
     barrier(&member).await;
     cluster.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_changes_its_engine_by_a_replacement() {
+    let mut cluster = Cluster::started(3, StoreKind::Sled).await;
+    register_until_committed(cluster.member(1), 8_000).await;
+
+    for (store, folder) in [(StoreKind::Redb, "redb"), (StoreKind::Sled, "sled")] {
+        cluster.config(3).store = store;
+        lose_directory(&mut cluster, 3).await;
+        replaced(cluster.member(1), 3).await;
+
+        barrier(cluster.member(3)).await;
+        assert_eq!(ports(cluster.member(3)), BTreeSet::from([8_000]));
+        assert!(cluster.config(3).data_dir.join(folder).exists());
+    }
+    cluster.stop_all().await;
+}
