@@ -21,7 +21,7 @@
 //! * `admin`: the admin API and the metrics;
 //! * `gateway`: starts and stops all of them.
 //!
-//! Two rules hold everywhere (invariants 19 and 20 in `ARCHITECTURE.md`). *Unknown is not empty*: the gateway
+//! Two rules hold everywhere (invariants 19 and 20 in `docs/development/invariants.md`). *Unknown is not empty*: the gateway
 //! forgets no node because of an error, a broken connection to the registry, or an answer of an unrelated
 //! cluster. And a request never calls the registry: it reads the current table without a lock.
 

@@ -2,7 +2,7 @@
 //!
 //! By default, there is one worker for each core. Each has its own runtime, sockets and connections to nodes.
 //! Each attempt to forward a request reads the current routing table without a lock. Only opening a
-//! connection may take a lock, in [`crate::dial`] (invariant 20 in `ARCHITECTURE.md`).
+//! connection may take a lock, in [`crate::dial`] (invariant 20 in `docs/development/invariants.md`).
 //!
 //! The modules form a strict order: a [`worker`] runs the [`client`] side, which reads requests and passes them to
 //! [`exchange`], which uses the [`upstream`] side. All of them use [`stream`] and the rules in [`message`].

@@ -1,5 +1,5 @@
-//! Names that belong to one part of a crate. Cargo enforces the order of the crates, but not this (see ARCHITECTURE.md,
-//! invariants 6 and 23).
+//! Names that belong to one part of a crate. Cargo enforces the order of the crates, but not this (invariants 6 and 23
+//! in `docs/development/invariants.md`).
 
 use crate::tidy::Report;
 use crate::tidy::source::{Rust, Tree};
