@@ -260,7 +260,7 @@ fn storage(r: &mut Reader) -> (PathBuf, StoreKind, Compaction, usize) {
     }
     let store = r
         .setting("store")
-        .help("Storage engine of the log. A data directory works only with the engine that created it")
+        .help("Storage engine of the log: sled or redb. A data directory works only with its own engine")
         .choice(&[("sled", StoreKind::Sled), ("redb", StoreKind::Redb)], StoreKind::Sled);
     let default = Compaction::default();
     let compaction = Compaction {
