@@ -40,6 +40,12 @@ jobs:
           generate-run-shell: false
           micromamba-binary-path: /usr/local/bin/micromamba
 
+      # Debian 12 has Node 18. The tests of Next.js and Vite sites skip below 20.19, and a skip fails the run.
+      - uses: actions/setup-node@v6
+        with:
+          node-version: "^20.19"
+          package-manager-cache: false
+
       - name: Run the tests
         shell: bash
         run: |
