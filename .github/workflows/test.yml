@@ -22,12 +22,21 @@ env:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     # The tests install Debian's packages. Faults need network namespaces and loop devices, and the nightly run a Docker engine.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init --volume /dev:/dev --volume /var/lib/docker
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/local/.ghcup:/unused/haskell
+        - /usr/share/dotnet:/unused/dotnet
     steps:
+      # A runner promises only 14 GB. The nightly run builds four releases and several images.
+      - name: Delete toolchains that the tests do not use
+        if: env.RUNS_ALL == 'true' && runner.environment == 'github-hosted'
+        run: find /unused -mindepth 2 -delete && df -h .
+
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
