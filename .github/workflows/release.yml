@@ -1,9 +1,11 @@
-# Builds the files of a release for a version tag, and attaches them to a draft. See CONTRIBUTING.md, "Releasing".
+# Builds the files of a release for a version tag, and attaches them to a draft. Started by hand, it is a dry run,
+# which publishes nothing. See CONTRIBUTING.md, "Releasing".
 name: release
 
 on:
   push:
     tags: ["v[0-9]+.[0-9]+.[0-9]+"]
+  workflow_dispatch:
 
 permissions: {}
 
@@ -13,12 +15,13 @@ env:
 jobs:
   build:
     strategy:
+      fail-fast: false
       matrix:
         include:
           - { architecture: amd64, runner: ubuntu-24.04 }
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 180
     permissions:
       contents: read
     steps:
@@ -27,6 +30,7 @@ jobs:
           persist-credentials: false
 
       - name: Check that the tag is the version
+        if: github.ref_type == 'tag'
         run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
 
       # Linked on the runner, the program would need the runner's newer glibc.
@@ -73,6 +77,7 @@ jobs:
           sha256sum kenger* > SHA256SUMS
 
       - name: Create the draft
+        if: github.event_name == 'push'
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
