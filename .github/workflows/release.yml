@@ -1,5 +1,5 @@
-# Builds the files of a release for a version tag, and attaches them to a draft. Started by hand, it is a dry run,
-# which publishes nothing. See CONTRIBUTING.md, "Releasing".
+# Builds the files of a release for a version tag, attaches them to a draft, and publishes the image.
+# Started by hand, it is a dry run, which publishes nothing. See CONTRIBUTING.md, "Releasing".
 name: release
 
 on:
@@ -61,6 +61,7 @@ jobs:
     timeout-minutes: 15
     permissions:
       contents: write
+      packages: write
     steps:
       - uses: actions/download-artifact@v7
         with:
@@ -76,9 +77,34 @@ jobs:
           cd release
           sha256sum kenger* > SHA256SUMS
 
+      - name: Load the images
+        run: |
+          archive=$(basename release/kenger-*-linux-amd64.image.tar.gz -linux-amd64.image.tar.gz)
+          version=${archive#kenger-}
+          # The name of an image must be in lower case.
+          image="ghcr.io/${GITHUB_REPOSITORY,,}:$version"
+          for architecture in amd64 arm64; do
+            docker load --input "release/$archive-linux-$architecture.image.tar.gz"
+            docker tag "kenger:$version" "$image-$architecture"
+          done
+          echo "IMAGE=$image" >> "$GITHUB_ENV"
+
+      - name: Publish one image for both architectures
+        if: github.event_name == 'push'
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          docker push "$IMAGE-amd64"
+          docker push "$IMAGE-arm64"
+          docker buildx imagetools create --tag "$IMAGE" "$IMAGE-amd64" "$IMAGE-arm64"
+          docker buildx imagetools inspect "$IMAGE"
+
       - name: Create the draft
         if: github.event_name == 'push'
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-        run: gh release create "$GITHUB_REF_NAME" release/* --draft --verify-tag --title "Kenger ${GITHUB_REF_NAME#v}" --notes "See CHANGELOG.md."
+        run: |
+          gh release create "$GITHUB_REF_NAME" release/* --draft --verify-tag --title "Kenger ${GITHUB_REF_NAME#v}" \
+            --notes "See CHANGELOG.md. With Docker Compose, set KENGER_IMAGE=$IMAGE to skip the build."
