@@ -12,6 +12,7 @@ mod command;
 mod confirm;
 pub mod context;
 mod error;
+mod guesses;
 mod idn;
 mod input;
 mod output;
@@ -20,7 +21,7 @@ mod password_file;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use kenger_types::parse;
 
@@ -68,7 +69,7 @@ pub fn matches(mut program: clap::Command) -> Result<ArgMatches, clap::Error> {
             Err(error) => error,
         };
         let Some(ContextValue::String(value)) = error.get(ContextKind::InvalidValue) else {
-            return Err(misplaced_command(&error, &arguments).unwrap_or(error));
+            return Err(guesses::explain(&error, &arguments).unwrap_or(error));
         };
 
         // Each turn shortens an argument.
@@ -81,19 +82,6 @@ pub fn matches(mut program: clap::Command) -> Result<ArgMatches, clap::Error> {
         let Some((index, trimmed)) = arguments.iter().enumerate().find_map(trim) else { return Err(error) };
         arguments[index] = trimmed.into();
     }
-}
-
-/// Returns the error for a command of `kenger` that was given to `kengerctl`.
-fn misplaced_command(error: &clap::Error, arguments: &[OsString]) -> Option<clap::Error> {
-    let name = error.get(ContextKind::InvalidSubcommand)?.to_string();
-    let ctl = Cli::command();
-    let mut before = arguments.iter().take_while(|word| **word != *name);
-    let is_nested = before.any(|word| word == "app" || ctl.find_subcommand(word).is_some());
-    let is_misplaced = error.kind() == ErrorKind::InvalidSubcommand
-        && !is_nested
-        && shared::MACHINE_COMMANDS.contains(&&*name);
-    let message = format!("`{name}` acts on this machine; run `kenger {name}` instead\n");
-    is_misplaced.then(|| clap::Error::raw(error.kind(), message))
 }
 
 /// Runs a command and returns its exit code. `program` is the definition of the whole program, for the
