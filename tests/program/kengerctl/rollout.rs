@@ -65,7 +65,7 @@ async fn a_good_version_gets_everything_and_a_bad_one_is_rolled_back() {
 
     let start = "rollout start web --to v2 --steps 50,100 --step-time 2s --bake-time 2s --quiet-ok";
     let (code, out, err) = cluster.ctl(start).await;
-    assert_eq!((code, out.contains("A TOTAL FAILURE SHOWS AFTER")), (0, true), "{out}{err}");
+    assert_eq!((code, out.contains("to follow it: kengerctl rollout wait web")), (0, true), "{out}{err}");
     let gateways = cluster.json("gateway list").await;
     assert!(gateways[0]["requests_per_minute"].is_object(), "{gateways}");
     assert_eq!(cluster.ctl("split set web v1").await.0, 73, "the rollout decides about the split");

@@ -158,7 +158,7 @@ const SCENARIOS: &[Scenario] = &[
         v2: BROKEN,
         clients: Clients { per_second: 1, ..CLIENTS },
         steps: "",
-        plan: &["25%", "50%", "75%"],
+        plan: &["25%", "50%", "100%"],
         end: RolledBack(&["500"]),
         ..DEFAULT
     },

@@ -1,8 +1,7 @@
 //! The plan that `rollout start` prints.
 
-use kenger_types::Share;
 use kenger_types::rollout::{RolloutSettings, Steps};
-use kenger_types::rollout_plan::{Checks, FULL_LOAD_EXTENSION, estimate, full_load_seconds};
+use kenger_types::rollout_plan::{Checks, estimate};
 
 use crate::output::Table;
 
@@ -14,10 +13,6 @@ const TRAFFIC_DELAY_MAX_SECONDS: u64 = 600;
 pub(super) struct Traffic {
     pub(super) requests_per_second: f64,
     pub(super) checks: Checks,
-    /// The split has a sticky key.
-    pub(super) is_sticky: bool,
-    /// Gateways set the version cookie.
-    pub(super) has_cookie: bool,
 }
 
 /// Returns a table of the steps, followed by their total time.
@@ -25,31 +20,19 @@ pub(super) fn describe_steps(steps: &Steps, settings: &RolloutSettings, traffic:
     let estimates = estimate(steps, settings, traffic.checks, traffic.requests_per_second);
     let open_ended = if settings.manual { "until promoted" } else { "needs traffic" };
 
-    let mut table = Table::new(&[">STEP", ">SHARE", ">AT LEAST", ">A TOTAL FAILURE SHOWS AFTER"]);
-    for (step, estimate) in (1..).zip(&estimates) {
+    let mut table = Table::new(&[">STEP", ">SHARE", ">AT LEAST"]);
+    for ((step, share), estimate) in (1..).zip(steps.iter()).zip(&estimates) {
+        // The last step begins below 100%, and reaches that only if the leader ends it.
+        let share = if settings.manual { estimate.share } else { share };
         table.row([
             step.to_string(),
-            estimate.share.to_string(),
+            share.to_string(),
             estimate.seconds.map_or(open_ended.to_owned(), duration),
-            estimate.rollback_seconds.map_or("needs traffic".to_owned(), duration),
         ]);
     }
 
     let total: Option<u64> = estimates.iter().map(|estimate| estimate.seconds.map(u64::from)).sum();
     let mut lines = vec![table.render()];
-    if let Some((Share::ALL, last)) = steps.iter().zip(&estimates).last() {
-        lines.push(format!("in the last step, the old version keeps {} as the reference", last.share.rest()));
-        if !settings.manual {
-            lines.push(format!(
-                "for its last {}, the new version has all requests, and the old one stands by",
-                duration(full_load_seconds(settings))
-            ));
-            lines.push(format!(
-                "that stage lasts up to {} if clients are few, or a known write has not reached the new version",
-                duration(FULL_LOAD_EXTENSION * full_load_seconds(settings))
-            ));
-        }
-    }
     lines.push(match total {
         Some(seconds) => format!("a good version is done about {} after step 1 begins", duration(seconds)),
         None if settings.manual => {
@@ -59,14 +42,6 @@ pub(super) fn describe_steps(steps: &Steps, settings: &RolloutSettings, traffic:
     });
 
     let has_requests = traffic.requests_per_second > 0.0;
-    if !settings.manual && (traffic.is_sticky || (traffic.has_cookie && has_requests)) {
-        let clients = if traffic.is_sticky { "sticky clients" } else { "any clients with cookies" };
-        lines.push(format!(
-            "before step 1, {clients} are observed on the old version for up to {}",
-            duration(settings.step_seconds)
-        ));
-    }
-
     let shortest =
         u64::from(steps.count() - 1) * u64::from(settings.step_seconds) + u64::from(settings.bake_seconds);
     let is_delayed = total.is_some_and(|seconds| seconds > shortest + TRAFFIC_DELAY_MAX_SECONDS);
@@ -101,8 +76,7 @@ mod tests {
 
     use super::*;
 
-    const IDLE: Traffic =
-        Traffic { requests_per_second: 0.0, checks: Checks::None, is_sticky: false, has_cookie: false };
+    const IDLE: Traffic = Traffic { requests_per_second: 0.0, checks: Checks::None };
 
     fn plan(traffic: Traffic, manual: bool) -> String {
         let settings = RolloutSettings { manual, ..RolloutSettings::default() };
@@ -111,15 +85,12 @@ mod tests {
     }
 
     #[test]
-    fn the_plan_has_the_real_shares_and_the_total() {
-        let traffic = Traffic { requests_per_second: 1.0, is_sticky: true, ..IDLE };
+    fn the_plan_has_the_steps_and_the_total() {
+        let traffic = Traffic { requests_per_second: 1.0, ..IDLE };
         let text = plan(traffic, false);
-        for part in
-            ["1 25% 2m", "2 50% 1m", "3 75% 10m", "keeps 25% as the reference", "about 13m", "for up to 1m"]
-        {
+        for part in ["1 25% 2m", "2 50% 1m", "3 100% 10m", "about 13m"] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        assert!(text.contains("that stage lasts up to 6m"), "{text}");
 
         let manual = plan(traffic, true);
         assert!(manual.contains("3 95% until promoted"), "{manual}");
@@ -133,7 +104,7 @@ mod tests {
             (1.0, Checks::None, false),
             (0.0, Checks::Standard, false),
         ] {
-            let text = plan(Traffic { requests_per_second, checks, ..IDLE }, false);
+            let text = plan(Traffic { requests_per_second, checks }, false);
             assert_eq!(text.contains("--check"), expected, "{text}");
         }
         assert!(plan(IDLE, false).contains("cannot finish"));

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use kenger_sdk::{Client, Consistency, Error};
+use kenger_sdk::{Client, Error};
 use kenger_types::api::{RolloutDetails, RolloutRequest};
 use kenger_types::policy::Policy;
 use kenger_types::rollout::{Replacement, Rollout};
@@ -37,7 +37,9 @@ pub(super) async fn start(
     let plan = plan.unwrap_or_else(|error| {
         format!("rollout {} has started; cannot show its plan: {}", rollout.id, error.message())
     });
-    output.done(&rollout, || plan)?;
+    let next =
+        if waits { String::new() } else { format!("\nto follow it: kengerctl rollout wait {}", body.ns) };
+    output.done(&rollout, || plan + &next)?;
 
     if waits {
         return wait(client, &body.ns, Some(rollout.id), output).await;
@@ -154,12 +156,9 @@ async fn plan(
     rollout: &Extended<Rollout, RolloutDetails>,
 ) -> Result<String, CommandError> {
     let gateways = client.gateways_with_diagnostics().await?;
-    let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
     let mut traffic = Traffic {
         requests_per_second: f64::INFINITY,
         checks: checks(client, &body.ns, &rollout.extension.options).await,
-        is_sticky: false,
-        has_cookie: !rollout.extension.options.no_cookie,
     };
 
     let mut text = String::new();
@@ -176,8 +175,6 @@ async fn plan(
         );
 
         traffic.requests_per_second = traffic.requests_per_second.min(rate);
-        let split = namespaces.iter().find(|it| it.name == *ns).and_then(|it| it.split.as_ref());
-        traffic.is_sticky |= split.is_some_and(|split| split.sticky.is_some());
     }
     Ok(text + "\n" + &describe_steps(&rollout.steps, &rollout.settings, traffic))
 }

@@ -86,7 +86,6 @@ fn stats(services: &[Service]) -> String {
     // The rollouts of a release have the same state.
     let is_active =
         services.iter().flat_map(|service| &service.rollouts).any(|rollout| rollout.state.is_active());
-    let is_current = is_active && services.iter().all(|service| service.now.is_some());
     let is_shown = |title: &&str| match *title {
         "NAMESPACE" => services.len() > 1,
         // After the end, weights and later splits decide.
@@ -125,11 +124,7 @@ fn stats(services: &[Service]) -> String {
         verdicts.extend(suggestion(&service.extension).map(|lines| lines + "\n"));
     }
 
-    let step = if is_current { "this step" } else { "the last judged step" };
-    let table = format!(
-        "{}(client requests begun in {step}; a verdict counts finished ones, and may include earlier ones)\n",
-        table.render()
-    );
+    let table = table.render();
     if verdicts.is_empty() { table } else { table + "\n" + &verdicts }
 }
 
