@@ -4,6 +4,7 @@ import argparse
 import hashlib
 import json
 import re
+import shlex
 import sqlite3
 import sys
 import tempfile
@@ -46,6 +47,7 @@ class Result:
     seconds: int = 0
     had_share: bool = False
     verdict: str = ""
+    suggestion: str = ""
     faults: list[tuple[str, str]] = field(default_factory=list)
     data_changes: list[str] = field(default_factory=list)
 
@@ -55,7 +57,7 @@ class Result:
         return next((kind for kind in ("status", "assets", "content", "cors") if kind in kinds), "")
 
 
-def measure(application: Application, cluster: Cluster, result: Result) -> None:
+def measure(application: Application, cluster: Cluster, result: Result, uses_suggestion: bool) -> None:
     gateway_host, _ = cluster.gateway("web")
     stable = start(cluster, application, application.versions[0], "stable")
     application.seed(Visitor(stable.address, application.headers))
@@ -65,6 +67,8 @@ def measure(application: Application, cluster: Cluster, result: Result) -> None:
     visit(application, f"{gateway_host}:{PROXY_PORT}")
     quiet_until = time.monotonic() + QUIET_SECONDS
     canary = start(cluster, application, application.versions[1], result.case)
+    if uses_suggestion:
+        result.suggestion = paste_suggestion(cluster)
     time.sleep(max(0, quiet_until - time.monotonic()))
 
     before = read_data(stable.data) | read_data(canary.data)
@@ -123,6 +127,19 @@ def visit(application: Application, gateway: str) -> None:
     application.change_by_get(Visitor(gateway, application.headers, PAUSE_SECONDS))
 
 
+def paste_suggestion(cluster: Cluster) -> str:
+    """Runs the command that the start of an earlier release suggests, unchanged. Returns it, if there is one."""
+    cluster.ctl("rollout", "start", "web", "--to=earlier")
+    eventually(lambda: cluster.call("upstream/rollout/list?ns=web")[0].get("now", {}).get("step_seconds"))
+    found = re.search(r"^  kengerctl (.*)", cluster.ctl("rollout", "status", "web"), re.MULTILINE)
+    cluster.ctl("rollout", "abort", "web")
+    if not found:
+        return ""
+
+    cluster.ctl(*shlex.split(found[1]))
+    return found[1]
+
+
 def watch(cluster: Cluster, result: Result) -> None:
     """Follows the rollout until it has an outcome."""
     started = time.monotonic()
@@ -168,13 +185,13 @@ def read_data(directory: Path) -> dict[str, object]:
     return data
 
 
-def run(application: Application, case: str, kenger: Path, logs: Path) -> Result:
+def run(application: Application, case: str, kenger: Path, logs: Path, uses_suggestion: bool) -> Result:
     result = Result(application.name, case)
     directory = logs / f"{application.name}-{case}"
     directory.mkdir()
     try:
         with Cluster(directory, size=1, kenger=kenger) as cluster:
-            measure(application, cluster, result)
+            measure(application, cluster, result, uses_suggestion)
     except Exception as error:
         traceback.print_exc()
         result.outcome = "error"
@@ -194,6 +211,8 @@ def print_results(results: list[Result]) -> None:
 
     for result in results:
         print(f"\n{result.application}/{result.case}: {result.verdict}")
+        if result.suggestion:
+            print(f"  pasted: {result.suggestion}")
         for _, fault in result.faults:
             print(f"  direct GET: {fault}")
         for change in result.data_changes[:PRINTED_CHANGES]:
@@ -220,6 +239,7 @@ def main() -> int:
     parser.add_argument("filter", nargs="?", default="", help="regular expression for APPLICATION/CASE")
     parser.add_argument("--kenger", type=Path, default=KENGER, help="the binary to measure")
     parser.add_argument("--jobs", type=int, default=8, help="number of concurrent runs (default: 8)")
+    parser.add_argument("--suggested", action="store_true", help="name the checks that a rollout suggests")
     parser.add_argument("--install-only", action="store_true", help="install the applications, and exit")
     options = parser.parse_args()
 
@@ -241,7 +261,7 @@ def main() -> int:
     logs = Path(tempfile.mkdtemp(prefix="run-", dir=CACHE))
     print(f"logs: {logs}", file=sys.stderr)
     with ThreadPoolExecutor(options.jobs) as pool:
-        results = list(pool.map(lambda case: run(*case, options.kenger.resolve(), logs), cases))
+        results = list(pool.map(lambda case: run(*case, options.kenger.resolve(), logs, options.suggested), cases))
 
     (logs / "results.json").write_text(json.dumps([asdict(result) for result in results], indent=2))
     print_results(results)
