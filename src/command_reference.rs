@@ -1,6 +1,5 @@
 //! Generates `docs/commands.md` from the definitions of `kenger` and `kengerctl`, and tests that the page is current.
 
-use std::collections::BTreeMap;
 use std::{env, fs};
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
@@ -15,9 +14,6 @@ const INTRODUCTION: &str = "\
 `kenger` accepts those commands too, so `kenger cluster status` is the same as `kengerctl cluster status`.
 The same text is in `--help` and in the man pages. Durations, sizes and lists follow the common
 [value syntax](settings.md#value-syntax).";
-
-/// A link to the first command with each option, by the option's syntax and description.
-type Options = BTreeMap<(String, String), String>;
 
 /// Returns the whole page. Its blocks are separated by blank lines.
 fn page() -> String {
@@ -40,11 +36,10 @@ fn page() -> String {
         client_commands.extend(commands);
     }
 
-    let mut options = Options::new();
     for (program, commands) in [(&kenger, server_commands), (&kengerctl, client_commands)] {
-        blocks.extend(section(program, None, &mut options));
+        blocks.extend(section(program, None));
         for command in commands {
-            blocks.extend(sections(command, program, &mut options));
+            blocks.extend(sections(command, program));
         }
     }
     blocks.join("\n\n") + "\n"
@@ -81,20 +76,24 @@ fn index(heading: &str, commands: &[&Command]) -> String {
 }
 
 /// Returns the blocks of a command and of all commands below it.
-fn sections(command: &Command, parent: &Command, options: &mut Options) -> Vec<String> {
-    let mut blocks = section(command, Some(parent), options);
-    blocks.extend(subcommands(command).flat_map(|subcommand| sections(subcommand, command, options)));
+fn sections(command: &Command, parent: &Command) -> Vec<String> {
+    let mut blocks = section(command, Some(parent));
+    blocks.extend(subcommands(command).flat_map(|subcommand| sections(subcommand, command)));
     blocks
 }
 
-fn section(command: &Command, parent: Option<&Command>, options: &mut Options) -> Vec<String> {
+fn section(command: &Command, parent: Option<&Command>) -> Vec<String> {
     let name = full_name(command);
     let level = "#".repeat(name.split(' ').count() + 1);
     let mut blocks = vec![format!("{level} `{name}`")];
 
     let about = command.get_long_about().or(command.get_about());
     blocks.extend(about.map(|about| format!("{}.", markdown(about.to_string().trim_end_matches('.')))));
-    blocks.extend(command.get_visible_aliases().map(|alias| format!("Alias: `{alias}`.")));
+    match &Vec::from_iter(command.get_visible_aliases())[..] {
+        [] => {}
+        [alias] => blocks.push(format!("Alias: `{alias}`.")),
+        aliases => blocks.push(format!("Aliases: `{}`.", aliases.join("`, `"))),
+    }
 
     let usage = command.clone().render_usage().to_string();
     if parent.is_none() || !command.has_subcommands() {
@@ -107,7 +106,7 @@ fn section(command: &Command, parent: Option<&Command>, options: &mut Options) -
         .filter(|arg| is_documented(arg) && !is_inherited(arg, parent) && !is_setting(arg, command))
         .collect();
     if !arguments.is_empty() {
-        blocks.push(argument_table(command, &arguments, options));
+        blocks.push(argument_table(command, &arguments));
     }
     if takes_settings(command) {
         let owner =
@@ -120,22 +119,9 @@ fn section(command: &Command, parent: Option<&Command>, options: &mut Options) -
     blocks
 }
 
-/// Returns the table of a command's arguments. An option that an earlier command has too only links to that.
-fn argument_table(command: &Command, arguments: &[&Arg], options: &mut Options) -> String {
-    let own = link(command);
-    let mut rows = Vec::new();
-    let mut repeated = BTreeMap::<_, Vec<_>>::new();
-    for arg in arguments {
-        let first = options.entry((syntax(arg), description(arg))).or_insert_with(|| own.clone());
-        if *first == own || arg.is_positional() {
-            rows.push((syntax(arg), description(arg)));
-        } else {
-            repeated.entry(first.clone()).or_default().push(syntax(arg));
-        }
-    }
-
-    rows.extend(repeated.into_iter().map(|(first, flags)| (flags.join(", "), format!("As for {first}"))));
-    table(if command.has_subcommands() { "option of all its commands" } else { "argument" }, rows.into_iter())
+fn argument_table(command: &Command, arguments: &[&Arg]) -> String {
+    let rows = arguments.iter().map(|arg| (syntax(arg), description(arg)));
+    table(if command.has_subcommands() { "option of all its commands" } else { "argument" }, rows)
 }
 
 fn is_documented(arg: &Arg) -> bool {
