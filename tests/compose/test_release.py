@@ -45,7 +45,8 @@ class Shop:
     @contextmanager
     def interrupted(self, text, sent=signal.SIGKILL):
         """Runs the block once a release has printed the text, and then signals the release."""
-        command = [self.kenger.directory / "kenger-release", "web"]
+        # A background job ignores SIGINT, and `nohup` SIGHUP. A shell cannot trap an ignored signal.
+        command = ["env", "--default-signal", self.kenger.directory / "kenger-release", "web"]
         options = {"cwd": self.project.directory, "stdout": subprocess.PIPE, "text": True, "start_new_session": True}
         with subprocess.Popen(command, **options) as process:
             try:
