@@ -67,10 +67,11 @@ class Project:
     def __init__(self, parent, name):
         self.directory = parent / "with space" / f"{PREFIX}-{name}"
         self.directory.mkdir(parents=True)
+        #: The Compose file, apart from its services.
+        self.sections = {"networks": {"kenger": {"name": PREFIX, "external": True}}, "volumes": {"data": {}}}
 
     def write(self, **services):
-        networks = {"kenger": {"name": PREFIX, "external": True}}
-        file = {"services": services, "networks": networks, "volumes": {"data": {}}}
+        file = {"services": services, **self.sections}
         (self.directory / "compose.yaml").write_text(json.dumps(file))
 
     def compose(self, *arguments, **options):

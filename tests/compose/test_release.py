@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 from launcher import eventually
-from stack import APPS, PREFIX, docker, service
+from stack import APPS, PREFIX, SERVERS, docker, service
 
 
 class Shop:
@@ -207,3 +207,15 @@ def test_a_rollout_waits_for_the_other_machines(shop, kenger, project):
     with shop.without_failures():
         shop.release()
     shop.expect("v2")
+
+
+def test_a_changed_network_stops_no_container(shop, project):
+    ids = shop.start()
+    project.sections["networks"]["default"] = {"internal": True}
+    (project.directory / "Dockerfile").write_text(f"FROM {SERVERS}")
+
+    with shop.without_failures():
+        for fields in [{}, {"build": ".", "image": f"{PREFIX}-unbuilt", "pull_policy": "build"}]:
+            shop.edit("v2", **fields)
+            assert "would stop" in shop.release(code=73)
+    assert project.ids() == ids

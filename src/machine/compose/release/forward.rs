@@ -85,6 +85,12 @@ async fn create<'a>(site: &'a Site<'a>) -> Result<Replacement<'a>> {
     let service = &site.service;
     let existing = service.remove_unstarted().await?;
     let replicas = service.definition.replicas().max(replicas_of(&existing).unwrap_or_default());
+    if let Some(container) = service.would_stop(existing.len()).await? {
+        return Err(CommandError::Conflict(format!(
+            "Compose would stop {container} to recreate a network whose definition has changed; undo that edit, or apply it \
+             with `docker compose up -d` and a short outage"
+        )));
+    }
 
     // Only a container shows for certain what Compose makes of the file.
     let not_created = |cause: String| {

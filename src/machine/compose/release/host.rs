@@ -46,6 +46,11 @@ impl Host {
         self.request("capture", arguments, "").await
     }
 
+    /// Returns both outputs, also of a command that has failed.
+    pub(super) async fn docker_unchecked(&self, arguments: &[&str]) -> Result<String> {
+        Ok(self.exchange("capture", arguments, "").await?.1)
+    }
+
     /// Calls the engine's API. No command creates a container from another one's description.
     pub(super) async fn post(&self, path: &str, body: &Value) -> Result<()> {
         let body = body.to_string();
@@ -64,6 +69,18 @@ impl Host {
     }
 
     async fn request(&self, mode: &str, arguments: &[&str], input: &str) -> Result<String> {
+        let (code, output) = self.exchange(mode, arguments, input).await?;
+        if code != "0" {
+            return Err(CommandError::Other(format!(
+                "`docker {}` exited with code {code}",
+                arguments.join(" ")
+            )));
+        }
+        Ok(output)
+    }
+
+    /// Returns the exit code and the output.
+    async fn exchange(&self, mode: &str, arguments: &[&str], input: &str) -> Result<(String, String)> {
         if let Some(argument) = arguments.iter().find(|argument| argument.contains(char::is_control)) {
             return Err(CommandError::Usage(format!("{argument:?} must not contain control characters")));
         }
@@ -72,10 +89,7 @@ impl Host {
         write!(stdout(), "{SEPARATOR}{mode}{SEPARATOR}{}\n{input}", arguments.join(SEPARATOR))?;
         stdout().flush()?;
         match (replies.recv().await, replies.recv().await) {
-            (Some(code), Some(output)) if code == "0" => Ok(output),
-            (Some(code), Some(_)) => {
-                Err(CommandError::Other(format!("`docker {}` exited with code {code}", arguments.join(" "))))
-            }
+            (Some(code), Some(output)) => Ok((code, output)),
             // The command ends without taking this for a failure of the version.
             _ => std::future::pending().await,
         }

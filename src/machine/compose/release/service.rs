@@ -88,6 +88,18 @@ impl<'a> Service<'a> {
         Ok(containers)
     }
 
+    /// Returns a container that Compose would stop for a new one. Despite `--no-recreate`, it stops all those in a network whose
+    /// definition has changed. The hash that decides this is internal to Compose, so only a dry run tells.
+    pub(super) async fn would_stop(&self, existing: usize) -> Result<Option<String>> {
+        let scale = self.scale(existing + 1);
+        let command = ["--dry-run", "--progress=plain", "up", "--no-start"];
+        let plan = self.host.docker_unchecked(&self.beside(&command, &scale)).await?;
+
+        let words = Vec::from_iter(plan.split_whitespace());
+        let event = words.windows(3).find(|event| matches!(event, ["Container", _, "Stopping"]));
+        Ok(event.map(|event| event[1].to_owned()))
+    }
+
     /// Creates one container beside the existing ones. This may pull or build the image, so it shows its progress.
     pub(super) async fn create_first(&self, existing: usize) -> Result<()> {
         self.up(&["up", "--no-start"], existing + 1).await
@@ -104,9 +116,16 @@ impl<'a> Service<'a> {
     }
 
     async fn up(&self, command: &[&str], count: usize) -> Result<()> {
-        let scale = format!("--scale={}={count}", self.name);
-        let arguments = [command, &["--no-deps", "--no-recreate", &scale, self.name]].concat();
-        self.host.docker(&self.flags.command(&arguments)).await.map(drop)
+        self.host.docker(&self.beside(command, &self.scale(count))).await.map(drop)
+    }
+
+    fn scale(&self, count: usize) -> String {
+        format!("--scale={}={count}", self.name)
+    }
+
+    /// Completes an `up` command, so that it leaves the existing containers alone.
+    fn beside<'b>(&'b self, command: &[&'b str], scale: &'b str) -> Vec<&'b str> {
+        self.flags.command(&[command, &["--no-deps", "--no-recreate", scale, self.name]].concat())
     }
 
     /// Runs a command such as `docker stop`.
