@@ -219,3 +219,15 @@ def test_a_changed_network_stops_no_container(shop, project):
             shop.edit("v2", **fields)
             assert "would stop" in shop.release(code=73)
     assert project.ids() == ids
+
+
+def test_all_replicas_get_the_image_of_one_build(shop, project, monkeypatch):
+    shop.start(replicas=2)
+    monkeypatch.setenv("DOCKER_BUILDKIT", "0")
+    (project.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nLABEL built=yes")
+    image = f"{PREFIX}-built"
+
+    shop.edit("v2", build={"context": ".", "no_cache": True}, image=image, pull_policy="build")
+    shop.release("--now")
+    shop.expect("v2", replicas=2)
+    docker("rmi", "--force", image)

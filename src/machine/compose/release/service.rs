@@ -105,14 +105,15 @@ impl<'a> Service<'a> {
         self.up(&["up", "--no-start"], existing + 1).await
     }
 
-    /// Creates containers from the file until the service has `count`.
+    /// Creates containers from the file until the service has `count`. They get the first one's image whatever the
+    /// `pull_policy` is, or they would count as old.
     pub(super) async fn create(&self, count: usize) -> Result<()> {
-        self.up(&["--progress=quiet", "up", "--no-start"], count).await
+        self.up(&["--progress=quiet", "up", "--no-start", "--no-build", "--pull=never"], count).await
     }
 
     /// Unlike `docker start`, Compose also runs the service's hooks.
     pub(super) async fn start(&self, count: usize) -> Result<()> {
-        self.up(&["--progress=quiet", "up", "--detach"], count).await
+        self.up(&["--progress=quiet", "up", "--detach", "--no-build", "--pull=never"], count).await
     }
 
     async fn up(&self, command: &[&str], count: usize) -> Result<()> {
