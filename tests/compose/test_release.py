@@ -231,3 +231,24 @@ def test_all_replicas_get_the_image_of_one_build(shop, project, monkeypatch):
     shop.release("--now")
     shop.expect("v2", replicas=2)
     docker("rmi", "--force", image)
+
+
+def test_no_container_is_restored_without_what_compose_adds(shop, project):
+    project.sections["configs"] = {"settings": {"content": "private"}}
+    project.sections["secrets"] = {"copied": {"environment": "PATH"}, "mounted": {"file": f"{APPS}/index.php"}}
+    shop.start(configs=["settings"])
+    shop.edit("v2", configs=["settings"])
+    shop.release("--now")
+
+    for fields, lack in [
+        ({"configs": ["settings"]}, "config settings"),
+        ({"secrets": ["mounted", "copied"]}, "secret copied"),
+        ({"post_start": [{"command": "true"}]}, "post_start hook"),
+    ]:
+        shop.edit("v2", **fields)
+        assert f"would lack the {lack}" in shop.release("--rollback", code=73)
+
+    shop.edit("v1", configs=["settings"])
+    shop.release("--now")
+    shop.expect("v1")
+    assert project.compose("exec", "-T", "web", "cat", "/settings") == "private"

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::machine::compose::container::LabelMap;
 
@@ -10,6 +11,38 @@ use crate::machine::compose::container::LabelMap;
 pub(super) struct Project {
     pub(super) name: String,
     pub(super) services: BTreeMap<String, Definition>,
+    #[serde(default)]
+    configs: BTreeMap<String, FileSource>,
+    #[serde(default)]
+    secrets: BTreeMap<String, FileSource>,
+}
+
+#[derive(Deserialize)]
+struct FileSource {
+    /// Only a file is mounted. Compose copies a `content` or an `environment` into each container.
+    file: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct FileReference {
+    source: String,
+}
+
+impl Project {
+    /// Names something that Compose adds to a service's containers, and of which the engine knows nothing.
+    pub(super) fn addition_to(&self, service: &Definition) -> Option<String> {
+        for (kind, references, sources) in
+            [("config", &service.configs, &self.configs), ("secret", &service.secrets, &self.secrets)]
+        {
+            let mut names = references.iter().map(|reference| &reference.source);
+            if let Some(name) =
+                names.find(|name| sources.get(*name).is_some_and(|source| source.file.is_none()))
+            {
+                return Some(format!("the {kind} {name}"));
+            }
+        }
+        (!service.post_start.is_empty()).then(|| "the post_start hook".to_owned())
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -23,6 +56,9 @@ pub(super) struct Definition {
     ports: Vec<PortMapping>,
     scale: Option<usize>,
     deploy: Option<Deploy>,
+    configs: Vec<FileReference>,
+    secrets: Vec<FileReference>,
+    post_start: Vec<IgnoredAny>,
 }
 
 #[derive(Deserialize)]

@@ -102,6 +102,12 @@ async fn recreate<'a>(
     let model = previous.container()?;
     let present = existing.iter().filter(|container| are_alike(container, &model)).count();
     let missing = replicas_of(existing).unwrap_or(service.definition.replicas()).saturating_sub(present);
+    if let Some(addition) = service.addition.as_ref().filter(|_| missing > 0) {
+        return Err(CommandError::Conflict(format!(
+            "restored containers of {} would lack {addition}; name the old version in the file, and release it with --now",
+            service.name
+        )));
+    }
 
     let numbers =
         existing.iter().filter_map(|container| container.compose_label("container-number")?.parse().ok());

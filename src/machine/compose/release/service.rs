@@ -51,6 +51,8 @@ pub(super) struct Service<'a> {
     pub(super) name: &'a str,
     pub(super) definition: Definition,
     pub(super) labels: Labels,
+    /// What a container lacks unless Compose creates and starts it.
+    pub(super) addition: Option<String>,
 }
 
 impl<'a> Service<'a> {
@@ -59,7 +61,8 @@ impl<'a> Service<'a> {
         let mut project: Project = decode(&json.map_err(|error| CommandError::Usage(error.describe().0))?)?;
         let definition = project.services.remove(name).unwrap_or_default();
         let labels = required(name, Labels::parse(&definition.labels, &[].into()))?;
-        Ok(Self { host, flags, project: project.name, name, definition, labels })
+        let addition = project.addition_to(&definition);
+        Ok(Self { host, flags, project: project.name, name, definition, labels, addition })
     }
 
     /// Includes the stopped ones, but not those of `docker compose run`.
