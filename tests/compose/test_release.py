@@ -252,3 +252,20 @@ def test_no_container_is_restored_without_what_compose_adds(shop, project):
     shop.release("--now")
     shop.expect("v1")
     assert project.compose("exec", "-T", "web", "cat", "/settings") == "private"
+
+
+def test_stopped_old_containers_are_not_started(shop, kenger, project):
+    fields = {
+        "command": ["sh", "-c", "echo $$NAME >> /data/starts; exec node /apps/server.js"],
+        "volumes": [f"{APPS}:/apps:ro", "data:/data"],
+    }
+    shop.start(**fields)
+    project.compose("stop")
+    kenger.expect(shop.namespace, set())
+
+    shop.edit("v2", **fields, post_start=[{"command": "true"}])
+    assert "would also start the old container" in shop.release(code=73)
+    shop.edit("v2", **fields)
+    assert "unchanged" not in shop.release()
+    shop.expect("v2")
+    assert project.compose("exec", "-T", "web", "cat", "/data/starts").split() == ["v1", "v2"]

@@ -49,6 +49,11 @@ impl Container {
         self.state.status == "running"
     }
 
+    /// Returns true if it is stopped or paused.
+    pub(super) fn is_halted(&self) -> bool {
+        matches!(self.state.status.as_str(), "exited" | "paused")
+    }
+
     /// Returns one of the labels that Compose sets, such as `service`.
     pub(super) fn compose_label(&self, name: &str) -> Option<&str> {
         self.config.labels.get(&format!("com.docker.compose.{name}")).map(String::as_str)

@@ -56,7 +56,7 @@ pub(super) async fn release(
     if is_new {
         say(&format!("starting {} {version}", registry.namespace));
         warn_of_anonymous_volumes(old);
-        started = service.start(new.len() + old.len()).await;
+        started = service.start(new, old).await;
     }
     replacement.until_ready(started).await?;
 
@@ -71,7 +71,9 @@ pub(super) async fn release(
         Some(id) => replacement.watch(id).await?,
         // No other version serves, so there is nothing to compare it with.
         None if registry.share(version).await? == Share::NONE => replacement.switch(None).await?,
-        None if is_new && !old.is_empty() => say("the version is unchanged, so there is no rollout"),
+        None if is_new && site.by_version(old).await?.contains_key(version) => {
+            say("the version is unchanged, so there is no rollout");
+        }
         None => {}
     }
 
@@ -113,7 +115,10 @@ async fn create<'a>(site: &'a Site<'a>) -> Result<Replacement<'a>> {
 }
 
 /// Rejects the releases that would take traffic from something without a comparison.
-async fn check(Replacement { site, version, old, .. }: &Replacement<'_>, flags: &RolloutFlags) -> Result<()> {
+async fn check(
+    Replacement { site, version, new, old }: &Replacement<'_>,
+    flags: &RolloutFlags,
+) -> Result<()> {
     let Site { service, registry, .. } = site;
     let namespace = &registry.namespace;
     let mut earlier =
@@ -122,6 +127,15 @@ async fn check(Replacement { site, version, old, .. }: &Replacement<'_>, flags: 
         return Err(CommandError::Conflict(format!(
             "a release cannot move {} from the namespace {} to {namespace}; use `docker compose up -d`",
             service.name, other.namespace
+        )));
+    }
+    if let Some(addition) = &service.addition
+        && !new.iter().all(Container::is_running)
+        && let Some(halted) = old.iter().find(|container| container.is_halted())
+    {
+        return Err(CommandError::Conflict(format!(
+            "{addition} needs Compose, which would also start the old container {}; start or remove that first",
+            halted.name()
         )));
     }
     if flags.now {

@@ -114,8 +114,13 @@ impl<'a> Service<'a> {
         self.up(&["--progress=quiet", "up", "--no-start", "--no-build", "--pull=never"], count).await
     }
 
-    /// Unlike `docker start`, Compose also runs the service's hooks.
-    pub(super) async fn start(&self, count: usize) -> Result<()> {
+    /// Compose can only start all containers. An old one may have been stopped for a reason, such as a migration.
+    pub(super) async fn start(&self, new: &[Container], old: &[Container]) -> Result<()> {
+        if self.addition.is_none() && old.iter().any(Container::is_halted) {
+            return self.apply("start", new).await;
+        }
+
+        let count = new.len() + old.len();
         self.up(&["--progress=quiet", "up", "--detach", "--no-build", "--pull=never"], count).await
     }
 
