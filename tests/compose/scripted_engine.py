@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import queue
+import socket
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
@@ -89,13 +90,20 @@ class Engine(Server):
         self.loses_events = False
         self.events: queue.SimpleQueue[object] = queue.SimpleQueue()
         self.numbers = itertools.count(1)
+        self.published: list[socket.socket] = []
         super().__init__(Api)
+
+    def __exit__(self, *details: object) -> None:
+        super().__exit__(*details)
+        for listener in self.published:
+            listener.close()
 
     def run(self, name: str, image: str = "plain", network: str = "kenger", **labels: str) -> str:
         """Starts a container, and returns its id. Each has a published port, so its node is on loopback."""
         number = next(self.numbers)
         id = f"c{number:011x}"
         labels = {"ns": "shop", "port": str(self.application.port), **labels}
+        self.published.append(socket.create_server((self.application.host, 20000 + number)))
         ports = {f"{self.application.port}/tcp": [{"HostIp": "0.0.0.0", "HostPort": str(20000 + number)}]}
         self.containers[id] = {
             "Id": id,

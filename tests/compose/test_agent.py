@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import pytest
-from launcher import ADMIN_TOKEN, KENGER, Cluster, eventually
+from launcher import ADMIN_TOKEN, KENGER, Cluster, eventually, new_host
 from scripted_engine import Application, Engine, Server
 
 
@@ -18,10 +18,10 @@ class Machine(Cluster):
         self.markers = itertools.count()
         (directory / "token").write_text(ADMIN_TOKEN)
 
-    def start_agent(self):
+    def start_agent(self, address=None):
         flags = [
             f"--engine=tcp://{self.engine.host}:{self.engine.port}",
-            f"--address={self.engine.application.host}",
+            f"--address={address or self.engine.application.host}",
             f"--endpoints={self.api}",
             f"--token-file={self.directory}/token",
             f"--data-dir={self.directory}/agent",
@@ -94,6 +94,17 @@ def test_a_restarted_agent_changes_only_the_nodes_of_containers_that_have_ended(
     machine.start_agent()
     machine.expect("kept", "new", "stuck", "foreign")
     assert machine.nodes()["kept"]["mod_revision"] == revision
+
+
+def test_no_node_moves_to_an_address_that_does_not_work(machine, engine):
+    engine.run("web")
+    machine.expect("web")
+
+    machine.stop_agent()
+    machine.start_agent(address=new_host())
+    eventually(lambda: "KENGER_ADDRESS" in str(machine.problems()))
+    nodes = machine.call("upstream/node/list")
+    assert [(node["host"], node["status"]) for node in nodes] == [(engine.application.host, "online")]
 
 
 def test_an_unavailable_engine_is_not_an_empty_one(machine, engine):

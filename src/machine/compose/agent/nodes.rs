@@ -13,6 +13,7 @@ use kenger_types::metadata::VERSION_KEY;
 use kenger_types::{HealthPath, Invalid};
 use tokio::time::Instant;
 
+use super::placement;
 use super::readiness::{Readiness, Status};
 use super::view::{Labelled, Run, View};
 use crate::machine::compose::metadata;
@@ -64,7 +65,7 @@ impl Nodes {
             let value = |key| node.metadata.get(key).unwrap_or_default().to_owned();
             let run =
                 Run { container_id: value(metadata::CONTAINER_ID), started_at: value(metadata::STARTED_AT) };
-            ready.insert(run.clone(), node.health_path);
+            ready.insert((run.clone(), placement::published(&node.host, node.port)), node.health_path);
 
             let address = NodeAddress { ns: node.ns, host: node.host, port: node.port };
             entries.insert(address, Entry { run, state: State::Registered, since: Instant::now() });

@@ -24,6 +24,17 @@ pub(super) struct Placement {
     pub(super) is_unpublished: bool,
 }
 
+impl Placement {
+    /// Returns the published address, if the node has one.
+    pub(super) fn published(&self) -> Option<SocketAddr> {
+        published(&self.host, self.port)
+    }
+}
+
+pub(super) fn published(host: &Host, port: Port) -> Option<SocketAddr> {
+    host.address().map(|ip| SocketAddr::new(ip, port.get()))
+}
+
 impl Topology {
     pub(super) fn place(&self, container: &Container, port: Port) -> Option<Placement> {
         let shared = self.networks.iter().filter_map(|name| container.network_settings.networks.get(name));

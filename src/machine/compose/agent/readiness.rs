@@ -1,6 +1,7 @@
 //! Probes each run of a container until it is ready. From then on, the gateways check its health.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,13 @@ pub(super) enum Status {
     Ready(Option<HealthPath>),
 }
 
+/// A run and its published address. A node keeps its previous address until the new one is ready.
+type Target = (Run, Option<SocketAddr>);
+
+fn target(container: &Labelled) -> Target {
+    (container.run.clone(), container.placement.as_ref().and_then(Placement::published))
+}
+
 struct Probing {
     placement: Placement,
     status: watch::Receiver<Status>,
@@ -43,12 +51,12 @@ pub(super) struct Readiness {
     permits: Arc<Semaphore>,
     became_ready: Arc<Notify>,
     probing: BTreeMap<Run, Probing>,
-    ready: BTreeMap<Run, Option<HealthPath>>,
+    ready: BTreeMap<Target, Option<HealthPath>>,
 }
 
 impl Readiness {
     /// `ready` has the runs that an earlier agent has registered.
-    pub(super) fn new(client: Client, ready: BTreeMap<Run, Option<HealthPath>>) -> Self {
+    pub(super) fn new(client: Client, ready: BTreeMap<Target, Option<HealthPath>>) -> Self {
         let permits = Arc::new(Semaphore::new(PROBES_MAX));
         Self { client, permits, became_ready: Arc::default(), probing: BTreeMap::new(), ready }
     }
@@ -58,7 +66,7 @@ impl Readiness {
     }
 
     pub(super) fn status(&self, container: &Labelled) -> Status {
-        match (self.ready.get(&container.run), self.probing.get(&container.run)) {
+        match (self.ready.get(&target(container)), self.probing.get(&container.run)) {
             (Some(path), _) => Status::Ready(path.clone()),
             (None, Some(probing)) => probing.status.borrow().clone(),
             _ if container.health == HealthStatus::Unhealthy => {
@@ -73,14 +81,14 @@ impl Readiness {
         let mut before = std::mem::take(&mut self.probing);
         for (run, probing) in &before {
             if let Status::Ready(path) = &*probing.status.borrow() {
-                self.ready.insert(run.clone(), path.clone());
+                self.ready.insert((run.clone(), probing.placement.published()), path.clone());
             }
         }
-        self.ready.retain(|run, _| !view.has_ended(run));
+        self.ready.retain(|(run, _), _| !view.has_ended(run));
 
         for (container, placement) in view.reachable() {
             let run = &container.run;
-            if !self.ready.contains_key(run)
+            if !self.ready.contains_key(&target(container))
                 && matches!(container.health, HealthStatus::Healthy | HealthStatus::None)
             {
                 let ongoing = before.remove(run).filter(|probing| probing.placement == *placement);
@@ -123,6 +131,7 @@ impl Readiness {
 
 struct Check {
     probe: Probe,
+    placement: Placement,
     source: HealthCheckSource,
     labelled_path: Option<HealthPath>,
     uses_http: bool,
@@ -138,6 +147,7 @@ impl Check {
         };
         Self {
             probe: Probe::at(placement.host.clone(), placement.probe),
+            placement: placement.clone(),
             source: HealthCheckSource::new(labelled_path.clone(), client, container.labels.namespace.clone()),
             labelled_path,
             uses_http,
@@ -147,6 +157,11 @@ impl Check {
     /// Returns the health path to register.
     async fn run(&mut self) -> Result<Option<HealthPath>, String> {
         self.probe.connect().await?;
+        if let Some(address) = self.placement.published() {
+            Probe::at(self.placement.host.clone(), address).connect().await.map_err(|_| {
+                format!("this machine's containers do not reach its published port at {address}; check KENGER_ADDRESS and the firewall")
+            })?;
+        }
 
         let mut check = self.source.get().await?;
         let mut path = self.labelled_path.clone();
