@@ -40,9 +40,9 @@ services:
       - { host_ip: "${KENGER_LOCAL_ADDRESS:-${KENGER_ADDRESS}}", published: "5001", target: 5001 }
 
   pin:
-    environment: &own-member { KENGER_ENDPOINTS: "member-1:5000" }
+    environment: &own-member { KENGER_ENDPOINTS: "member-1:5000", KENGER_ADDRESS: "${KENGER_ADDRESS}" }
   agent:
-    environment: { <<: *own-member, KENGER_ADDRESS: "${KENGER_ADDRESS}" }
+    environment: *own-member
   release:
     environment: *own-member
 

@@ -32,6 +32,8 @@ services:
       KENGER_GATEWAY_REGISTRY: ${KENGER_MEMBER_ENDPOINTS:-member-1:5000}
       KENGER_GATEWAY_MEMBERS_FILE: /var/lib/kenger/members
       KENGER_TOKEN_FILE: /run/kenger/issued-token
+      # Has a name that outlasts the container.
+      KENGER_GATEWAY_CONFIG: /run/kenger/gateway.toml
     ports: ["${KENGER_HTTP_PORT:-80}:80", "${KENGER_HTTPS_PORT:-443}:443"]
     sysctls: { net.ipv4.ip_unprivileged_port_start: 80 }
     networks: [default, kenger]

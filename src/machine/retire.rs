@@ -25,13 +25,13 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 pub(crate) struct RetireCommand {
     /// The address of a lost machine; run the command on a member then [default: this machine]
-    address: Option<IpAddr>,
+    pub(super) address: Option<IpAddr>,
     /// Retire this machine although it has the last gateway or an application's last node, or another one that still runs
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
-    yes: bool,
+    pub(super) yes: bool,
 }
 
 /// What the cluster has at one address.
@@ -57,12 +57,21 @@ async fn retire(command: &RetireCommand) -> Result<()> {
     let client = context.client().build()?;
 
     match command.address.filter(|address| *address != network::address(&layout)) {
-        Some(address) => retire_lost(command, &client, address).await,
+        Some(address) => {
+            retire_lost(command, &client, address, "run `kenger retire` there, so that no request fails")
+                .await
+        }
         None => retire_this(command, &layout, &client).await,
     }
 }
 
-async fn retire_lost(command: &RetireCommand, client: &Client, address: IpAddr) -> Result<()> {
+/// `remedy` applies to a machine that still runs.
+pub(super) async fn retire_lost(
+    command: &RetireCommand,
+    client: &Client,
+    address: IpAddr,
+    remedy: &str,
+) -> Result<()> {
     // Fails unless this machine may revoke the tokens of others.
     client.token_claims().await?;
     let parts = Parts::read(client, address).await?;
@@ -79,7 +88,7 @@ async fn retire_lost(command: &RetireCommand, client: &Client, address: IpAddr) 
             .any(|gateway| parts.gateways.contains(&gateway.name) && reports(gateway));
     if is_running && !command.force {
         return Err(CommandError::Conflict(format!(
-            "{address} still runs, or has only just stopped; run `kenger retire` there, so that no request fails, or add --force"
+            "{address} still runs, or has only just stopped; {remedy}, or add --force"
         )));
     }
 

@@ -35,8 +35,7 @@ pub(super) async fn run(command: &InviteCommand) -> Result<()> {
         return Err(CommandError::Usage(message.to_owned()));
     };
     let api = std::net::SocketAddr::new(address, 5000).to_string();
-    let builder = Client::builder().endpoints(["127.0.0.1:5000"]);
-    let admin = builder.token_file("/run/kenger/token").pin_file("/var/lib/kenger/pin").build()?;
+    let admin = local_admin()?;
     eventually(READY_TIMEOUT, async || check_reachable(&admin, &api).await).await?;
 
     let mut rights = Rights::new(Role::Read);
@@ -50,6 +49,12 @@ pub(super) async fn run(command: &InviteCommand) -> Result<()> {
     ));
     say(&format!("KENGER_INVITATION={invitation}@{api}"));
     Ok(())
+}
+
+/// Returns a client of the member in whose container this runs.
+pub(super) fn local_admin() -> Result<Client> {
+    let builder = Client::builder().endpoints(["127.0.0.1:5000"]);
+    Ok(builder.token_file("/run/kenger/token").pin_file("/var/lib/kenger/pin").build()?)
 }
 
 async fn check_reachable(admin: &Client, api: &str) -> Result<()> {

@@ -6,6 +6,7 @@ use kenger_sdk::{Client, Endpoint};
 use kenger_types::token::{MachineRole, TokenRedeem};
 use kenger_types::{parse, trust};
 
+use super::claims;
 use super::secrets::{HAS_PUBLIC_DEMO_TOKEN, PUBLIC_TOKEN};
 use super::volumes::{self, ADMIN_TOKEN, AGENT_TOKEN, ISSUED_GATEWAY_TOKEN, JOIN, PEER_SECRET};
 use crate::machine::terminal::say;
@@ -66,6 +67,9 @@ async fn redeem(address: IpAddr, invitation: &str) -> Result<()> {
             &text.ok_or_else(|| CommandError::Other(format!("the member has sent nothing for {path}")))?,
         )?;
     }
+
+    // `pin` does this too, but only if the member succeeds in joining.
+    claims::send(&client, address).await;
     say(&format!("joining the cluster of {}", member.authority()));
     Ok(())
 }

@@ -1,10 +1,13 @@
 //! `kenger compose`: the services of the Compose files. Users keep copies of these, so commands, variables and paths must not change.
 //!
 //! Three one-shot services fill the [`volumes`]: [`join`] and [`secrets`] run before the members, and [`pin`] before their clients.
-//! [`invite`] adds a machine. The [`agent`] registers labelled containers, and [`release`] replaces them. These two share their
+//! [`invite`] adds a machine, and [`retire`] removes one by its [`claims`].
+//!
+//! The [`agent`] registers labelled containers, and [`release`] replaces them. These two share their
 //! [`context`], and what they know about a [`container`]: its [`labels`], its [`version`], and its node's [`metadata`].
 
 mod agent;
+mod claims;
 mod container;
 mod context;
 mod invite;
@@ -13,6 +16,7 @@ mod labels;
 mod metadata;
 mod pin;
 mod release;
+mod retire;
 mod secrets;
 mod version;
 mod volumes;
@@ -43,6 +47,9 @@ pub(crate) enum ComposeCommand {
         /// Also issue tokens for the gateway and the agent, unless they have valid ones
         #[arg(long)]
         issue_tokens: bool,
+        /// This machine's IP address, for which the tokens are recorded
+        #[arg(long, value_name = "IP", env = "KENGER_ADDRESS", value_parser = super::network::routable_address)]
+        address: Option<IpAddr>,
     },
     /// Register the labelled containers of a Docker engine
     Agent(Box<agent::AgentCommand>),
@@ -50,6 +57,8 @@ pub(crate) enum ComposeCommand {
     Release(Box<release::ReleaseCommand>),
     /// Print an invitation for another machine. The first one removes this machine's members 2 and 3
     Invite(invite::InviteCommand),
+    /// Remove the member, gateway, nodes and tokens of another machine
+    Retire(retire::RetireCommand),
     /// Redeem an invitation, and disable the public token
     Join {
         /// IP address at which the other machines reach this one
@@ -64,10 +73,13 @@ pub(crate) enum ComposeCommand {
 pub(crate) fn run(command: ComposeCommand) -> ExitCode {
     match command {
         ComposeCommand::Secrets { token, peer_secret } => block_on(secrets::store(&token, &peer_secret)),
-        ComposeCommand::Pin { endpoints, issue_tokens } => block_on(pin::publish(&endpoints, issue_tokens)),
+        ComposeCommand::Pin { endpoints, issue_tokens, address } => {
+            block_on(pin::publish(&endpoints, issue_tokens, address))
+        }
         ComposeCommand::Agent(command) => block_on(agent::run(&command)),
         ComposeCommand::Release(command) => block_on(release::run(&command)),
         ComposeCommand::Invite(command) => block_on(invite::run(&command)),
+        ComposeCommand::Retire(command) => block_on(retire::run(command)),
         ComposeCommand::Join { address, invitation } => block_on(join::prepare(address, &invitation)),
     }
 }

@@ -1,6 +1,7 @@
 //! Copies the cluster's pin and CA certificate to the clients' volume, issues their tokens, and finishes a rotation of the peer secret.
 
 use std::io::Write;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use kenger_types::token::{Rights, Role};
 use kenger_types::{parse, trust};
 use tempfile::NamedTempFile;
 
+use super::claims;
 use super::volumes::{
     self, ADMIN_TOKEN, AGENT_TOKEN, HAS_SECRETS, ISSUED_GATEWAY_TOKEN, MEMBER_SECRETS, PEER_SECRET,
     PREVIOUS_PEER_SECRET,
@@ -30,7 +32,11 @@ const PIN_TIMEOUT: Duration = Duration::from_secs(30);
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(20);
 const BACKUP_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn publish(endpoints: &str, issues_tokens: bool) -> Result<()> {
+pub(super) async fn publish(endpoints: &str, issues_tokens: bool, address: Option<IpAddr>) -> Result<()> {
+    if issues_tokens {
+        claims::name_gateway(address)?;
+    }
+
     let is_set_up =
         trust::pin_file(PUBLIC_PIN).is_ok() && (!issues_tokens || volumes::read(AGENT_TOKEN)?.is_some());
     let is_rotating = volumes::read(PREVIOUS_PEER_SECRET)?.is_some();
@@ -57,6 +63,9 @@ pub(super) async fn publish(endpoints: &str, issues_tokens: bool) -> Result<()> 
                 warn(&format!("cannot confirm the stored tokens: {}", error.describe().0));
             }
             issued => issued?,
+        }
+        if let Some(address) = address {
+            claims::send(&client, address).await;
         }
     }
 

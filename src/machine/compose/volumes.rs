@@ -8,6 +8,7 @@ use crate::machine::layout::{Access, Layout, failed};
 use crate::machine::{Result, eventually};
 
 pub(super) const MEMBER_SECRETS: &str = "/secrets/member";
+pub(super) const GATEWAY_SECRETS: &str = "/secrets/gateway";
 pub(super) const PEER_SECRET: &str = "/secrets/member/peer-secret";
 /// Exists during a rotation.
 pub(super) const PREVIOUS_PEER_SECRET: &str = "/secrets/member/previous-peer-secret";
