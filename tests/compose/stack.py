@@ -48,6 +48,11 @@ def copy_files(directory):
     (directory / "docker-compose.yml").write_text(main)
 
 
+def key_and_certificate(host):
+    subject = ["-subj", f"/CN={host}", "-addext", f"subjectAltName=DNS:{host}", "-addext", "basicConstraints=CA:FALSE"]
+    return run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "-", *subject).stdout
+
+
 def service(server, namespace, labels=None, **fields):
     """Describes a labelled service, which responds with its namespace."""
     required = {"kenger.ns": namespace, "kenger.port": 8000, "kenger.route": f"{namespace}.test"}
@@ -116,9 +121,7 @@ class Kenger(Project):
 
     def start(self):
         self.compose("up", "-d")
-        subject = ["-subj", "/CN=any.test", "-addext", "subjectAltName=DNS:any.test"]
-        subject += ["-addext", "basicConstraints=CA:FALSE"]
-        pem = run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "-", *subject).stdout
+        pem = key_and_certificate("any.test")
         self.ctl("cert", "add", "-", "--default", input=pem)
         self.tls.load_verify_locations(cadata=pem[pem.index("-----BEGIN CERTIFICATE") :])
 
