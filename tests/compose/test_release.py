@@ -269,3 +269,15 @@ def test_stopped_old_containers_are_not_started(shop, kenger, project):
     assert "unchanged" not in shop.release()
     shop.expect("v2")
     assert project.compose("exec", "-T", "web", "cat", "/data/starts").split() == ["v1", "v2"]
+
+
+def test_a_label_allows_replay_and_other_pages_are_only_suggested(shop, kenger):
+    labels = {"kenger.replay": "/posts/*"}
+    shop.start(labels=labels)
+    for path in ["/posts/1", "/about"] * 2:
+        assert kenger.request(shop.namespace, path=path) == (200, "v1")
+
+    shop.edit("v2", "/posts/1", labels)
+    assert "GET /posts/*" in shop.release(code=76)
+    shop.edit("v3", "/about", labels)
+    assert "--check /about" in shop.release()

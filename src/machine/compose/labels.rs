@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use kenger_types::limits::METADATA_VALUE_MAX_BYTES;
+use kenger_types::policy::ReplayPattern;
 use kenger_types::route::RouteKey;
 use kenger_types::{HealthPath, Invalid, NamespaceName, Port, ServiceVersion, parse};
 use kengerctl::shared::host_to_ascii;
@@ -15,7 +17,8 @@ const PORT: &str = "kenger.port";
 const ROUTE: &str = "kenger.route";
 const HEALTH: &str = "kenger.health";
 pub(super) const VERSION: &str = "kenger.version";
-const ALL: [&str; 5] = [NAMESPACE, PORT, ROUTE, HEALTH, VERSION];
+const REPLAY: &str = "kenger.replay";
+const ALL: [&str; 6] = [NAMESPACE, PORT, ROUTE, HEALTH, VERSION, REPLAY];
 
 const ROUTES_MAX: usize = 32;
 
@@ -26,6 +29,8 @@ pub(super) struct Labels {
     pub(super) routes: BTreeSet<RouteKey>,
     pub(super) health: Option<HealthLabel>,
     pub(super) version: Option<ServiceVersion>,
+    /// The patterns, as a node's metadata has them.
+    pub(super) replay: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -82,6 +87,7 @@ impl Labels {
             routes: read(&values, ROUTE, routes)?.unwrap_or_default(),
             health: read(&values, HEALTH, health)?,
             version: read(&values, VERSION, deploy::version)?,
+            replay: read(&values, REPLAY, replay)?,
         }))
     }
 }
@@ -117,6 +123,17 @@ fn health(text: &str) -> Result<HealthLabel, Invalid> {
     }
 }
 
+fn replay(text: &str) -> Result<String, Invalid> {
+    let list = Vec::from_iter(ReplayPattern::parse_list(text)?.iter().map(ToString::to_string)).join(",");
+    match list.len() {
+        0 => Ok("none".to_owned()),
+        1..=METADATA_VALUE_MAX_BYTES => Ok(list),
+        _ => Err(Invalid(format!(
+            "must have at most {METADATA_VALUE_MAX_BYTES} bytes; use `kengerctl policy set --replay` for a longer list"
+        ))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -144,6 +161,19 @@ mod tests {
     }
 
     #[test]
+    fn replay_patterns_become_one_line() {
+        for (typed, expected) in [
+            ("'/a/*, /b'", Some("/a/*,/b")),
+            ("/a/*\n/b\n", Some("/a/*,/b")),
+            ("None", Some("none")),
+            ("", None),
+        ] {
+            let labels = parse(&format!("kenger.ns=shop|kenger.port=80|kenger.replay={typed}"));
+            assert_eq!(labels.unwrap().unwrap().replay.as_deref(), expected);
+        }
+    }
+
+    #[test]
     fn an_error_names_the_label() {
         for (wrong, expected) in [
             ("kenger.namespace=shop", "\"kenger.namespace\" is unknown"),
@@ -156,6 +186,8 @@ mod tests {
             ("kenger.route=Host(`a.test`)", "is not a host"),
             ("kenger.route=a.test,,b.test", "kenger.route="),
             ("kenger.health=true", "or tcp"),
+            ("kenger.replay=true", "such as /posts/*, or all"),
+            (&format!("kenger.replay={}", format!("/{} ", "a".repeat(99)).repeat(6)), "at most 512 bytes"),
             ("kenger.version=*", "must name one version"),
             (&format!("kenger.route={}", "a.test,".repeat(ROUTES_MAX + 1)), "at most 32"),
         ] {

@@ -5,6 +5,7 @@ if (FAULT === "crash") process.exit(3);
 process.on("SIGTERM", () => process.exit());
 
 require("http").createServer((request, response) => {
-  response.statusCode = FAULT === "errors" && request.url !== "/health" ? 500 : 200;
+  const fails = FAULT === "errors" ? request.url !== "/health" : request.url === FAULT;
+  response.statusCode = fails ? 500 : 200;
   request.resume().on("end", () => setTimeout(() => response.end(NAME), request.method === "POST" ? 3000 : 0));
 }).listen(8000, FAULT === "loopback" ? "127.0.0.1" : "0.0.0.0");

@@ -10,6 +10,7 @@ use kenger_types::api::{
 };
 use kenger_types::limits::HEARTBEAT_BATCH_MAX_NODES;
 use kenger_types::metadata::VERSION_KEY;
+use kenger_types::policy::ReplayPattern;
 use kenger_types::{HealthPath, Invalid};
 use tokio::time::Instant;
 
@@ -163,8 +164,9 @@ impl Nodes {
             (metadata::CONTAINER_ID, &container.run.container_id),
             (metadata::STARTED_AT, &container.run.started_at),
         ];
-        let metadata =
-            BTreeMap::from(pairs.map(|(key, value)| (key.to_owned(), value.to_owned()))).try_into()?;
+        let replay = container.labels.replay.as_deref().map(|list| (ReplayPattern::METADATA_KEY, list));
+        let pairs = pairs.into_iter().chain(replay).map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let metadata = BTreeMap::from_iter(pairs).try_into()?;
         Ok(NodeRegister { health_path, metadata, ttl_seconds: Some(TTL_SECONDS.try_into()?), ..node })
     }
 
