@@ -339,6 +339,21 @@ def test_a_drain_outlasts_a_closed_connection_but_not_a_closed_port(cluster):
         assert set(listed(cluster, "p-drain")) == {drained.port, serving.port}
 
 
+def test_a_member_that_stops_or_closes_a_connection_deregisters_nothing(own_cluster):
+    cluster = own_cluster
+    token = cluster.token("leaving", "admin")
+    hosts = cluster.hosts
+    with Connection(hosts[0], token) as closed, Connection(hosts[2]) as stopped, Connection(hosts[0]) as leaving:
+        for port, client in enumerate([closed, stopped, leaving], 81):
+            assert client.register("p-stop", ip=IP, port=port)["success"]
+        cluster.ctl("token", "revoke", "leaving")
+        cluster.stop_member(2)
+
+    # The client that has left by itself shows when the others would have been deregistered.
+    eventually(lambda: f"{IP}:83" not in cluster.nodes("p-stop"))
+    assert set(cluster.nodes("p-stop")) == {f"{IP}:81", f"{IP}:82"}
+
+
 def test_no_registration_changes_the_ratio_that_an_operator_has_set(cluster):
     def set_weight(weight):
         return cluster.ctl("node", "weight", "p-ratio", f"{IP}:81", weight)

@@ -148,6 +148,7 @@ def start_without_a_backup(lab, machine):
     assert "sealed with another peer secret" in machine.sh(f"{RESTORE} --yes")
     assert HOST in machine.sh("kengerctl route list")
     assert "earlier peer secret" in machine.sh(f"{RESTORE} --secret peer-secret --yes")
+    assert machine.sh("cat /etc/kenger/peer-secret.replaced-*") == f"{2:064}"
     wait_for_health(machine)
 
 

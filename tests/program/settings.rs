@@ -152,6 +152,21 @@ fn each_wrong_value_is_reported_with_its_flag_and_the_allowed_values() {
 }
 
 #[test]
+fn a_wrong_value_is_reported_before_a_port_is_bound() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let directory = TempDir::new().unwrap();
+    let data_dir = directory.path().to_str().unwrap();
+
+    let serve = ["serve", "--token", "t", "--data-dir", data_dir, "--listen-peer", &address];
+    let gateway = ["gateway", "--listen", &format!("{address}=demo"), "--admin", "127.0.0.1:0"];
+    for (arguments, wrong) in [(&serve[..], "--node-ttl=soon"), (&gateway, "--workers=many")] {
+        assert_eq!(run(arguments, &[]).code, EXIT_UNAVAILABLE, "{arguments:?}");
+        assert_eq!(run(&[arguments, &[wrong]].concat(), &[]).code, EXIT_USAGE, "{wrong}");
+    }
+}
+
+#[test]
 fn all_mistakes_are_reported_together_with_their_places() {
     let table = "[[tokens]]\nname = \"ci\"\nrole = \"root\"\nsha256 = \"abc\"\n";
     let file = File::new(&format!("store = \"mysql\"\nnode_tll = \"10s\"\nzone = 1\n\n{table}"));

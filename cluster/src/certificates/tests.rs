@@ -15,6 +15,7 @@ use kenger_types::resource::Kind;
 use kenger_types::route::{GroupName, Route};
 use serde_json::json;
 
+use super::host::Host;
 use super::host::Job::{self, Cancel, CheckRenewal, Order, Probe, Remove};
 use super::inventory::Inventory;
 use super::record::{ACCOUNT_KEY, AcmeConfig, Backoff, HostRecord, Issued, acme_name, certificate_key};
@@ -354,4 +355,18 @@ fn hosts_that_arrive_one_by_one_stay_within_the_weekly_limit() {
         assert!(certificates < 50, "{certificates} at {interval_seconds} s");
         assert!(now < schedule::after(day(0), Duration::from_secs(100 * interval_seconds + 600)));
     }
+}
+
+#[test]
+fn a_step_does_not_overwrite_a_record_that_has_changed_since_it_was_read() {
+    let mut registry = Registry::with_certificate();
+    let revision = registry.0.resource::<HostRecord>(HOST).unwrap().record.mod_revision;
+    let host = Host { name: HOST.to_owned(), revision, ..Host::default() };
+
+    let requested = HostRecord { is_requested: true, ..HostRecord::default() };
+    let steps = [host.put(&requested), host.put(&HostRecord::default()), host.remove()];
+    let commands = steps.map(|writes| Command::write_resources(writes.unwrap()));
+    let succeeded = commands.map(|command| registry.0.apply(&Proposal::new(0, command)).result.is_ok());
+    assert_eq!(succeeded, [true, false, false]);
+    assert!(registry.0.resource::<Certificate>(&acme_name(HOST)).is_some());
 }

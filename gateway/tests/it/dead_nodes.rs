@@ -48,7 +48,7 @@ fn no_request_fails_when_services_restart_without_deregistering() {
 
 /// Returns an address that ignores attempts to connect, like a machine without power. The accept queue is
 /// full until the sockets are dropped.
-fn unresponsive_address() -> (SocketAddr, Vec<socket2::Socket>) {
+pub(crate) fn unresponsive_address() -> (SocketAddr, Vec<socket2::Socket>) {
     let socket = || socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     let listener = socket();
     listener.bind(&"127.0.0.1:0".parse::<SocketAddr>().unwrap().into()).unwrap();

@@ -1,10 +1,12 @@
 //! Draining nodes, and the reports about them.
 
 use kenger_types::{Node, NodeId, Weight};
+use serde_json::json;
 use tokio::sync::watch;
 
+use crate::dead_nodes::unresponsive_address;
 use crate::support::service::full;
-use crate::support::{RawClient, Service, TestGateway, node, with_both_relays};
+use crate::support::{RawClient, Service, TestGateway, eventually, node, with_both_relays};
 
 pub(crate) fn draining(node: &Node) -> Node {
     Node { weight: Weight::ZERO, draining_weight: Some(node.weight), ..node.clone() }
@@ -61,6 +63,21 @@ fn a_draining_node_serves_while_there_is_no_other() {
         rig.registry.put(node(other.address, 1));
         assert_eq!(reported(&rig, &first).await, None);
         assert_eq!(rig.get("/").await.text(), "other");
+    });
+}
+
+#[test]
+fn a_request_is_in_flight_while_the_gateway_still_connects() {
+    with_both_relays(async || {
+        let (address, _kept) = unresponsive_address();
+        let silent = node(address, 100);
+        let rig = TestGateway::start(vec![draining(&silent)]).await;
+        rig.registry.put_policy(json!({"timeouts": {"connect": "30s"}}));
+        assert_eq!(reported(&rig, &silent).await, Some((0, true)));
+
+        let pending = tokio::spawn(crate::support::get(rig.address, "/"));
+        eventually("it is reported", async || reported(&rig, &silent).await == Some((1, true))).await;
+        pending.abort();
     });
 }
 

@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use http::Response;
 use http_body_util::BodyExt;
+use kenger_types::Node;
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 
 use crate::support::service::full;
-use crate::support::{RawClient, Service, TestGateway, dead_address, eventually, node, with_both_relays};
+use crate::support::{
+    RawClient, Service, TestGateway, dead_address, eventually, node, run, with_both_relays,
+};
 
 /// Returns a service that reads a request and closes the connection, and the number of its requests.
 async fn closing() -> (Service, Arc<AtomicU64>) {
@@ -328,5 +332,29 @@ fn after_a_timeout_the_request_is_not_sent_to_another_node() {
             1,
             "repeating the request would increase the load of slow nodes"
         );
+    });
+}
+
+#[test]
+fn a_retry_does_not_follow_a_route_that_has_changed() {
+    run(async {
+        let (accepted, mut connections) = mpsc::unbounded_channel();
+        let silent = Service::raw(move |stream| {
+            accepted.send(stream).unwrap();
+            async {}
+        })
+        .await;
+        let (old, new) = (Service::named("old").await, Service::named("new").await);
+        let rig = TestGateway::with_route(vec![node(silent.address, 1)], json!({}), |_| ()).await;
+        let pending = tokio::spawn(crate::support::get(rig.address, "/"));
+        let connection = connections.recv().await.unwrap();
+
+        rig.registry.put(node(old.address, 1));
+        rig.registry.add_namespace("other");
+        rig.registry.put(Node { ns: "other".parse().unwrap(), ..node(new.address, 1) });
+        rig.set_route("*", json!({"namespace": "other"})).await;
+        drop(connection);
+        assert_eq!(pending.await.unwrap().text(), "new");
+        assert_eq!(old.requests(), 0);
     });
 }

@@ -83,6 +83,27 @@ async fn the_settings_of_a_running_version_are_sealed_and_never_lost() {
 }
 
 #[tokio::test]
+async fn no_endpoint_returns_the_variables_of_an_application() {
+    let server = one(Options::default()).await;
+    let node = json!({"ns": "shop", "host": "127.0.0.1", "port": 1, "metadata": {"version": "v1"}});
+    server.post("/api/upstream/node/register", node).await.data();
+    for value in ["hunter2", "other"] {
+        let body = json!({"ns": "shop", "version": "v1", "command": "kenger deploy shop", "settings": {"KEY": value}});
+        assert!(!server.post("/api/inventory/deployment", body).await.data().to_string().contains("hunter2"));
+    }
+
+    // The access matrix has every endpoint. A watch would not end, and sends what the lists have.
+    let reads = include_str!("access.txt")
+        .lines()
+        .filter_map(|line| line.strip_prefix("GET ")?.split_whitespace().next());
+    for path in
+        reads.filter(|path| !path.contains("watch")).chain(["/api/resource/list?kind=sealed-settings"])
+    {
+        assert!(!server.get(&path.replace("{name}", "shop")).await.text.contains("hunter2"), "{path}");
+    }
+}
+
+#[tokio::test]
 async fn only_the_crash_of_a_canarys_worker_rolls_it_back() {
     let server = one(Options::default()).await;
     let node = json!({"ns": "shop", "host": "127.0.0.1", "port": 1, "metadata": {"version": "v1"}});

@@ -193,3 +193,18 @@ async fn reports_pause_only_while_the_leader_is_heard() {
     tokio::task::yield_now().await;
     assert_eq!(delay_of(None).await, Duration::ZERO);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_elected_member_leads_only_once_it_has_applied_an_entry_of_its_term() {
+    let (observer, raft) = restarted(None);
+    let own = LeaderId { term: Term(8), node_id: 1 };
+    raft.update(|metrics| {
+        (metrics.current_leader, metrics.state) = (Some(1), ServerState::Leader);
+        (metrics.current_term, metrics.vote) = (own.term, VoteOf::<TypeConfig>::from_leader_id(own, true));
+        metrics.last_applied = log_id(10);
+    });
+    assert_eq!(observer.lead(), None);
+
+    raft.update(|metrics| metrics.last_applied = Some(LogIdOf::<TypeConfig>::new(own, 11)));
+    assert_eq!(observer.lead(), Some(LeadTerm(8)));
+}

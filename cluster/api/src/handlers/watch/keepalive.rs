@@ -49,3 +49,26 @@ pub(super) fn insert(
         Some((next, (events, leadership)))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use kenger_types::MemberId;
+    use kenger_types::cluster::MemberAddress;
+    use tokio::sync::watch;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn comments_stop_while_the_member_has_no_leader() {
+        let leader = MemberAddress { id: MemberId(2), api: "127.0.0.2:5000".to_owned() };
+        let (sender, leadership) =
+            watch::channel(Leadership { leader: None, is_leader: false, lag: Duration::ZERO });
+        let mut body = Box::pin(insert(stream::pending(), Duration::from_secs(1), leadership));
+
+        for has_leader in [true, false, true] {
+            sender.send_modify(|leadership| leadership.leader = has_leader.then(|| leader.clone()));
+            let next = timeout(Duration::from_secs(9), body.next()).await;
+            assert_eq!(next.ok().flatten(), has_leader.then_some(COMMENT));
+        }
+    }
+}
