@@ -9,6 +9,7 @@ use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::step_report::{PageState, StepReport};
 
+use crate::Pattern;
 use crate::compare::gap::{self, GapKind};
 use crate::compare::verdict;
 use crate::measure::ledger::{Account, Ledger};
@@ -42,8 +43,16 @@ impl<'a> Coverage<'a> {
             names(|it| successes(&it.reported.stable) + successes(&it.history) > 0.0 && !it.is_accepted);
         let content = &names(|it| has_content(&it.reported.canary)) | &pages;
 
-        let mut missed = Vec::from_iter(&(&known - &pages) - &names(|it| settled(&it.reported.canary) > 0.0));
-        missed.retain(|name| is_comparable(name));
+        let tried = &pages | &names(|it| settled(&it.reported.canary) > 0.0);
+        // A check of `/posts/7` stands for the visitors' `/posts/*`.
+        let urls = ledger
+            .checks
+            .keys()
+            .filter(|name| tried.contains(without_query(name)))
+            .filter_map(|name| name.strip_prefix("GET "));
+        let patterns = Vec::from_iter(urls.map(|url| Pattern::new(b"GET", url.as_bytes())));
+        let mut missed = Vec::from_iter(&known - &tried);
+        missed.retain(|name| is_comparable(name) && patterns.iter().all(|pattern| pattern.as_str() != *name));
         let mut exercised = Vec::from_iter(exercised);
         let is_write = |name: &str| ledger.paths.get(name).is_some_and(|account| account.is_write);
         missed.sort_by_key(|name| !is_write(name));
@@ -112,4 +121,24 @@ pub fn regression(
         responses as u64 >= REJECTIONS_MIN || (gap.kind == GapKind::Failing && gap.signal.is_server_failure())
     })?;
     Some(verdict::describe(&ledger, &gap.subject, gap.signal, rollout.to.label(), rollout.from.label()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checked_url_covers_the_reads_of_its_pattern() {
+        let mut success = Counts::ZERO;
+        for counter in [Counter::Requests, Counter::Accepted, Counter::Ended(Outcome::Success)] {
+            success.increase(counter, 1);
+        }
+
+        let mut ledger = Ledger::default();
+        ledger.checks.entry("GET /posts/7?a=1".to_owned()).or_default().reported.canary = success.clone();
+        for name in ["GET /posts/*", "GET /users/*", "PUT /posts/*"] {
+            ledger.paths.entry(name.to_owned()).or_default().history = success.clone();
+        }
+        assert_eq!(Coverage::new(&ledger).missed, ["GET /users/*", "PUT /posts/*"]);
+    }
 }
