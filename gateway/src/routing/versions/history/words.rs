@@ -38,7 +38,9 @@ const ACTIONS: &str = "\
     update upvote vote";
 
 static COMMON: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-    [NAMES, EXTENSIONS, BEFORE_SECRETS, ACTIONS].iter().flat_map(|list| list.split(' ')).collect()
+    let words = [NAMES, EXTENSIONS, BEFORE_SECRETS, ACTIONS].into_iter().flat_map(|list| list.split(' '));
+    // It is also a first name.
+    words.filter(|word| *word != "mark").collect()
 });
 
 pub(super) fn are_all_common(text: &str) -> bool {

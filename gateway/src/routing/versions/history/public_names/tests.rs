@@ -30,6 +30,7 @@ fn one_visitor_reveals_only_common_words() {
         ("PUT /qwhxkzjv", "PUT /?"),
         ("GET /files/ann-lee.pdf", "GET /files/?.pdf"),
         ("GET /users/ann.lee/orders", "GET /users/?/orders"),
+        ("GET /users/mark/orders", "GET /users/?/orders"),
         ("GET /users/*.lee", "GET /users/?"),
         ("POST /checkout", "POST /checkout"),
         ("POST /api/v2/Orders/*/**", "POST /api/v2/Orders/*/**"),
