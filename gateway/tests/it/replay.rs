@@ -7,8 +7,9 @@ use futures_util::future::join_all;
 use kenger_gateway::Gateway;
 use kenger_testkit::Poller;
 use kenger_types::outcome::{Counter, Outcome};
+use kenger_types::step_report::PageReport;
 use kenger_types::step_report::PageState::{self, Changed, Failed, Rejected, Served, Untested};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 use tokio_util::sync::CancellationToken;
 
@@ -164,6 +165,15 @@ fn a_route_that_is_restricted_on_any_gateway_is_not_entered() {
     });
 }
 
+async fn settled_pages(rig: &TestGateway) -> Vec<PageReport> {
+    let is_settled = async || {
+        let pages = step_report(rig).await.pages;
+        !pages.is_empty() && pages.iter().all(|page| page.state != PageState::Pending)
+    };
+    Poller::new(Duration::from_mins(1)).every_ms(500).until("all pages are compared", is_settled).await;
+    step_report(rig).await.pages
+}
+
 #[test]
 fn a_lasting_difference_is_reported_with_both_responses() {
     let page = "/a 200 <title>A</title><script src=/s.js></script>\n/s.js 200\n/b 200 <title>B</title>";
@@ -199,14 +209,39 @@ fn a_lasting_difference_is_reported_with_both_responses() {
         visit(&rig, 3, &["/a", "/b"]).await;
         roll_out(&rig, 0, json!({"options": {"checks": ["/"]}})).await;
 
-        let is_settled = async || {
-            let pages = step_report(&rig).await.pages;
-            !pages.is_empty() && pages.iter().all(|page| page.state != PageState::Pending)
-        };
-        Poller::new(Duration::from_mins(1)).every_ms(500).until(new, is_settled).await;
-        let worst = step_report(&rig).await.pages.into_iter().find(|page| page.state != Untested).unwrap();
+        let worst = settled_pages(&rig).await.into_iter().find(|page| page.state != Untested).unwrap();
         assert_eq!(worst.state, state, "{new}: {worst:?}");
         assert!(format!("{:?}", worst.difference).contains(text), "{new}: {worst:?}");
+    };
+    run(async {
+        join_all(cases.map(test)).await;
+    });
+}
+
+#[test]
+fn a_lost_redirect_to_the_login_is_a_change_wherever_checks_meet_it() {
+    let guarded = "/users/sign_in 200\n* 302 location=/users/sign_in";
+    let moved = "/home 200\n* 302 location=/home";
+    let cases = [
+        (
+            guarded,
+            "/ 302 location=/admin\n* 200",
+            json!([]),
+            Some("GET /admin succeeded without credentials"),
+        ),
+        (guarded, "* 200", json!(["redirects"]), Some("GET / succeeded without credentials")),
+        (moved, "* 200", json!([]), Some("those on v1 returned 302")),
+        (moved, "* 200", json!(["redirects"]), None),
+        (guarded, guarded, json!([]), None),
+    ];
+    let test = async |(old, new, allow, expected): (&str, &str, Value, Option<&str>)| {
+        let (stable, canary) = (site(old).await, site(new).await);
+        let rig = TestGateway::start(nodes(&stable, &canary)).await;
+        roll_out(&rig, 0, json!({"options": {"checks": ["/"], "allow": allow}})).await;
+
+        let changed = settled_pages(&rig).await.into_iter().find(|page| page.state == Changed);
+        assert!(format!("{changed:?}").contains(expected.unwrap_or_default()), "{new}: {changed:?}");
+        assert_eq!(changed.is_some(), expected.is_some(), "{new}: {changed:?}");
     };
     run(async {
         join_all(cases.map(test)).await;

@@ -27,6 +27,9 @@ const HANG_FACTOR: u32 = 10;
 const HANG_SLACK: Duration = Duration::from_secs(2);
 /// A page with many slow assets gets this many rounds to load them.
 const LOADING_ROUNDS_MAX: usize = 5;
+/// Parts of the usual paths of login pages, without `-` and `_`.
+const LOGIN_PATHS: [&str; 8] =
+    ["login", "logon", "signin", "/session", "oauth", "/authorize", "/openid", "/sso"];
 
 /// What decides the pause after a round.
 pub(super) struct Load {
@@ -182,6 +185,9 @@ impl<'a> Round<'a> {
             let others = pages.list.iter().filter(|page| page.path != self.path);
             responses[0].change = content::change(versions, others.filter_map(|page| page.fingerprints));
             pages.list[self.index].fingerprints = Some(Fingerprints::new(versions));
+        }
+        if visits.get(1).is_some_and(Visit::leads_to_login) {
+            responses[0].change = Some(reason::no_login_needed());
         }
 
         let now = pages.now();
@@ -382,6 +388,13 @@ impl<'a> Visit<'a> {
         // A redirect to another site, as for single sign-on, is the real response. One to the canonical origin is not.
         let is_known = !self.response().rejects_host() && self.redirect.is_none();
         reply.has_failed() || reply.is_throttled() || search.record(serves, is_known, visitor.origins)
+    }
+
+    /// Losing such a redirect holds a rollout even with `--allow redirects`.
+    fn leads_to_login(&self) -> bool {
+        let target = location(&self.visitor.url, &self.reply)
+            .map(|url| url.path().to_lowercase().replace(['-', '_'], ""));
+        target.is_some_and(|path| LOGIN_PATHS.iter().any(|part| path.contains(part)))
     }
 
     fn retry_after(&self) -> Option<Duration> {

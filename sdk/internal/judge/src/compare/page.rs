@@ -159,6 +159,12 @@ fn compare([canary, stable]: &[PageResponse; 2], has_changed: bool, options: &Ro
     match (canary.outcome, stable.outcome) {
         (Success, Success) if canary.fault.is_none() && has_changed => PageState::Changed,
         (Success, _) if canary.fault.is_none() && stable.denies_access() => PageState::Changed,
+        (Success, Redirect)
+            if canary.fault.is_none()
+                && (canary.change.is_some() || !options.allow.contains(&AllowedChange::Redirects)) =>
+        {
+            PageState::Changed
+        }
         (Success, _) if canary.fault.is_none() => PageState::Served,
         // The service is busy.
         _ if matches!(stable.status, Some(429 | 503)) => PageState::Pending,
