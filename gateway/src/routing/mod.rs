@@ -38,7 +38,7 @@ pub(crate) use tables::target::NodeHealth;
 pub(crate) use versions::active_rollout::{ActiveRollout, final_outcome};
 pub(crate) use versions::choice::Choice;
 pub(crate) use versions::history::{
-    Origin, ReplayUrl, SLOW_RESPONSE, Sample, Visit, may_have_secret, pattern_path,
+    Origin, Reader, ReplayUrl, SLOW_RESPONSE, Sample, Visit, may_have_secret, pattern_path,
 };
 pub(crate) use versions::release::{Mark, Side};
 pub(crate) use versions::skew::{Blame, Miss, OtherVersion, PageScanner, VersionPin};

@@ -330,3 +330,38 @@ fn the_type_of_an_asset_is_a_fault_only_if_browsers_block_it() {
         assert!(faults(&compare(&both, &both, json!([])).await).is_empty());
     });
 }
+
+#[test]
+fn a_configured_path_is_requested_as_most_of_its_visitors_do() {
+    run(async {
+        let stable = site("* 200 {}").await;
+        let (sender, mut checks) = tokio::sync::mpsc::unbounded_channel();
+        let canary = Service::answering(move |request| {
+            let header = |name| request.headers().get(name).map_or("-", |value| value.to_str().unwrap());
+            let _ = sender.send(["host", "accept", "origin", "x-forwarded-prefix"].map(header).join(" "));
+            std::future::ready(Response::new(full("{}")))
+        })
+        .await;
+        let rig = TestGateway::routed(nodes(&stable, &canary), |_| {}).await;
+        rig.set_route("shop.test", json!({})).await;
+        rig.set_route("api.test/v1", json!({"strip_prefix": true})).await;
+
+        roll_out(&rig, 0, json!({"id": 1, "state": "aborted"})).await;
+        for (count, url, headers) in [
+            (9, "shop.test/products", "Accept: text/html\r\n"),
+            (1, "shop.test/products", ""),
+            (2, "api.test/v1/items/3", "Origin: https://app.test\r\n"),
+        ] {
+            for _ in 0..count {
+                assert_eq!(rig.fetch(url, headers).await.status, 200);
+            }
+        }
+
+        roll_out(&rig, 0, json!({"options": {"checks": ["/items/7", "/products", "/unread"]}})).await;
+        for expected in
+            ["api.test */* https://app.test /v1", "shop.test text/html,*/*;q=0.8 - -", "shop.test */* - -"]
+        {
+            assert_eq!(checks.recv().await.unwrap(), expected);
+        }
+    });
+}

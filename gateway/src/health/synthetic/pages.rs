@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::content::Fingerprints;
 use super::origin::OriginSearch;
 use super::reference::{Reference, StableRecord};
-use crate::routing::{ReplayUrl, SLOW_RESPONSE, may_have_secret};
+use crate::routing::{Origin, Reader, ReplayUrl, SLOW_RESPONSE, may_have_secret};
 
 const REDIRECTS_MAX: usize = 16;
 /// Configured paths get at least one of this many rounds, unless they are so slow that they would use up the time for replays.
@@ -37,6 +37,8 @@ pub(super) struct Page {
     pub(super) test: PageTest,
     /// For a configured page.
     pub(super) origin: OriginSearch,
+    /// For a configured page. It stays as it was in the first round, so that all responses are comparable.
+    pub(super) reader: Reader,
     pub(super) fingerprints: Option<Fingerprints>,
     pub(super) slowest_success: Duration,
     pub(super) stable: StableRecord,
@@ -49,6 +51,20 @@ pub(super) struct Page {
 }
 
 impl Page {
+    /// Returns the origin that its visitors use, or else the service's, and the index of the candidate to try.
+    pub(super) fn current_origin(&mut self, of_service: Option<&Origin>) -> (Option<Origin>, usize) {
+        self.origin.current(self.reader.origin.as_ref().or(of_service))
+    }
+
+    pub(super) fn accept(&self) -> &str {
+        match &self.source {
+            Source::Replay(url) => &url.accept,
+            // It may be an API, which would render HTML only for the checks.
+            Source::Configured if !self.reader.wants_html => "*/*",
+            Source::Configured | Source::Redirect(_) => "text/html,*/*;q=0.8",
+        }
+    }
+
     /// Returns the response that stands in for the stable version in the next round, if any. No difference is confirmed by it, because
     /// a dependency of both versions may have failed since.
     pub(super) fn reference(&self, now: Duration) -> Option<&Reference> {
@@ -183,6 +199,7 @@ impl Pages {
             source,
             test: PageTest::new(name),
             origin: OriginSearch::default(),
+            reader: Reader::default(),
             fingerprints: None,
             slowest_success: Duration::ZERO,
             stable,

@@ -46,6 +46,7 @@ pub(super) struct Round<'a> {
     active: ActiveRollout,
     index: usize,
     path: HealthPath,
+    accept: String,
     source: Source,
     is_configured: bool,
     /// That of the canary, and that of the stable version if it has a reachable node. All lists by version have this order.
@@ -81,13 +82,18 @@ impl<'a> Round<'a> {
         let sample = service.table.history.lock();
         pages.set_replays(sample.urls.iter(unix_now()));
         let public = sample.urls.origin.clone();
+        for page in
+            pages.list.iter_mut().filter(|page| page.rounds == 0 && matches!(page.source, Source::Configured))
+        {
+            page.reader = sample.pages.reader(page.path.as_str()).cloned().unwrap_or_default();
+        }
         drop(sample);
 
         let index = pages.next()?;
         let source = pages.list[index].source.clone();
         let origin = match &source {
-            Source::Configured => pages.list[index].origin.current(public.as_ref()),
-            Source::Redirect(root) => pages.list[*root].origin.current(public.as_ref()),
+            Source::Configured => pages.list[index].current_origin(public.as_ref()),
+            Source::Redirect(root) => pages.list[*root].current_origin(public.as_ref()),
             Source::Replay(url) => (Some(url.origin.clone()), 0),
         };
 
@@ -105,6 +111,7 @@ impl<'a> Round<'a> {
         }
 
         let path = page.path.clone();
+        let accept = page.accept().to_owned();
         let reference = page.reference(now).filter(|_| visitors.len() > 1).cloned();
         report(service, active, pages);
         Some(Self {
@@ -112,6 +119,7 @@ impl<'a> Round<'a> {
             active: ActiveRollout::clone(active),
             index,
             path,
+            accept,
             source,
             is_configured,
             visitors,
@@ -232,22 +240,13 @@ impl<'a> Round<'a> {
         self.active.begin_check(visitor.side, method, self.path.as_str())
     }
 
-    fn accept(&self) -> &str {
-        match &self.source {
-            // It may be an API, which would render HTML only for the checks.
-            Source::Configured => "*/*",
-            Source::Redirect(_) => "text/html,*/*;q=0.8",
-            Source::Replay(url) => &url.accept,
-        }
-    }
-
     async fn request(&self, page: &mut Page, attempts: &mut [Attempt]) -> Vec<Reply> {
         let Service { dialer, config, .. } = self.service;
         let mut attempts = attempts.iter_mut();
         let mut checks: Vec<_> = self
             .asked()
             .iter()
-            .map(|visitor| visitor.check(&visitor.url, self.path.as_str(), self.accept(), attempts.next()))
+            .map(|visitor| visitor.check(&visitor.url, self.path.as_str(), &self.accept, attempts.next()))
             .collect();
 
         if let [canary, stable] = &mut checks[..] {
@@ -301,7 +300,7 @@ impl<'a> Round<'a> {
         if self.root().is_some()
             && other.is_none_or(|other| other.redirect != *redirect)
             && let Some((url, target)) = visitor.next_hop(&visitor.url, reply)
-            && visitor.load(url, target, self.accept()).await.is_none()
+            && visitor.load(url, target, &self.accept).await.is_none()
         {
             return Some(reason::redirect_loop());
         }

@@ -195,7 +195,11 @@ impl<'a> Visitor<'a> {
             is_secret: matches!(page.source, Source::Replay(_))
                 && service.conceal(page.path.as_str()) != page.path.as_str(),
             keeps_host: configured_host.is_some() && *candidate == 0,
-            caller: if let Source::Replay(url) = &page.source { url.caller.clone() } else { None },
+            caller: if let Source::Replay(url) = &page.source {
+                url.caller.clone()
+            } else {
+                page.reader.caller.clone()
+            },
             mark: table.mark(backend, None),
             call: matches!(page.source, Source::Configured)
                 .then(|| grpc_call(&page.path, table.policy.health.grpc.as_ref())),

@@ -4,6 +4,7 @@
 
 mod popular_pages;
 mod public_names;
+mod reader;
 mod replay_rule;
 mod replay_urls;
 mod secrets;
@@ -19,9 +20,10 @@ use tokio::time::Instant;
 
 use self::popular_pages::PopularPages;
 pub(crate) use self::public_names::{PublicNames, pattern_path};
+pub(crate) use self::reader::{Origin, Reader};
 pub(crate) use self::replay_rule::ReplayRule;
+pub(crate) use self::replay_urls::ReplayUrl;
 use self::replay_urls::ReplayUrls;
-pub(crate) use self::replay_urls::{Origin, ReplayUrl};
 pub(crate) use self::secrets::may_have_secret;
 pub(crate) use self::visit::{SLOW_RESPONSE, Visit};
 use crate::head::RequestHead;

@@ -7,6 +7,7 @@ use kenger_types::step_report::UncheckedPage;
 use serde::{Deserialize, Serialize};
 
 use super::public_names::{PublicNames, pattern_path};
+use super::reader::{Reader, vote};
 use super::secrets::may_have_secret;
 use super::visit::{SLOW_RESPONSE, Visit};
 use super::words;
@@ -18,13 +19,16 @@ const READS_MIN: u32 = 2;
 const READS_MAX: u32 = 1_000;
 
 /// The URLs with one pattern, either all with a query or all without.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Page {
     pattern: String,
     has_query: bool,
     reads: u32,
     /// Otherwise it may need a login, which checks lack.
     has_anonymous_reads: bool,
+    /// That of most reads, and its lead.
+    reader: Reader,
+    votes: u8,
     /// One whose ids and query are public. No operator has allowed it to be stored.
     #[serde(skip)]
     example: Option<HealthPath>,
@@ -70,16 +74,23 @@ impl PopularPages {
         }
 
         let has_query = target.contains('?');
-        let new = Page { pattern, has_query, reads: 0, has_anonymous_reads: false, example: None };
+        let new = Page { pattern, has_query, ..Page::default() };
         let mut page = position.map_or(new, |position| self.0.remove(position));
         page.reads += 1;
         page.has_anonymous_reads |= is_anonymous;
+        vote(&mut page.reader, &mut page.votes, Reader::of(visit));
         if page.pattern != target
             && (names.learn_url(visit) || (is_anonymous && has_only_numbers(target, &page.pattern)))
         {
             page.example = target.parse().ok().or(page.example);
         }
         self.insert(page);
+    }
+
+    /// Returns how visitors read the URLs that are like this one.
+    pub(crate) fn reader(&self, target: &str) -> Option<&Reader> {
+        let pattern = pattern_path(target);
+        self.0.iter().find(|page| page.is_for(&pattern, target)).map(|page| &page.reader)
     }
 
     fn insert(&mut self, page: Page) {

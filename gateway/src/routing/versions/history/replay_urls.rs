@@ -6,6 +6,7 @@ use kenger_judge::Pattern;
 use kenger_types::HealthPath;
 use serde::{Deserialize, Serialize};
 
+use super::reader::{Origin, vote};
 use super::replay_rule::ReplayRule;
 use super::visit::Visit;
 use crate::routing::nodes::client_response::Content;
@@ -17,13 +18,6 @@ const SAME_PATTERN_MAX: usize = 3;
 const FILES_MAX: usize = 8;
 const STALE_SECONDS: u32 = 86_400;
 const EXPIRY_SECONDS: u32 = 30 * STALE_SECONDS;
-
-/// The name under which clients reach a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Origin {
-    pub(crate) host: String,
-    pub(crate) is_https: bool,
-}
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReplayUrl {
@@ -42,7 +36,7 @@ pub(crate) struct ReplayUrl {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct ReplayUrls {
-    /// That of most successful requests, and its lead (Boyer-Moore majority vote).
+    /// That of most successful requests, and its lead.
     pub(crate) origin: Option<Origin>,
     votes: u8,
     /// Release 0.6 has stored URLs as `urls` that no operator had allowed. They are dropped.
@@ -68,10 +62,10 @@ impl ReplayUrls {
     }
 
     pub(crate) fn learn(&mut self, visit: &Visit<'_>, may_replay: bool) {
-        let Some(host) = visit.header("host").filter(|_| matches!(visit.status, 200 | 304)) else { return };
-        let origin =
-            Origin { host: host.to_owned(), is_https: visit.header("x-forwarded-proto") == Some("https") };
-        self.vote(&origin);
+        let Some(origin) = Origin::of(visit).filter(|_| matches!(visit.status, 200 | 304)) else { return };
+        if origin.is_name() {
+            vote(&mut self.origin, &mut self.votes, Some(origin.clone()));
+        }
 
         if may_replay
             && visit.is_anonymous()
@@ -91,18 +85,6 @@ impl ReplayUrls {
                 });
             }
         }
-    }
-
-    /// Ignores IP addresses, which the health checks of load balancers use.
-    fn vote(&mut self, origin: &Origin) {
-        if origin.host.starts_with('[') || !origin.host.contains(char::is_alphabetic) {
-            return;
-        }
-        if self.votes == 0 {
-            self.origin = Some(origin.clone());
-        }
-        self.votes =
-            self.votes.saturating_add_signed(if self.origin.as_ref() == Some(origin) { 1 } else { -1 });
     }
 
     fn admit(&mut self, new: ReplayUrl) {
