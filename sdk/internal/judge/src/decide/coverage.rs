@@ -43,17 +43,16 @@ impl<'a> Coverage<'a> {
             names(|it| successes(&it.reported.stable) + successes(&it.history) > 0.0 && !it.is_accepted);
         let content = &names(|it| has_content(&it.reported.canary)) | &pages;
 
-        let tried = &pages | &names(|it| settled(&it.reported.canary) > 0.0);
-        // A check of `/posts/7` stands for the visitors' `/posts/*`.
-        let urls = ledger
-            .checks
-            .keys()
-            .filter(|name| tried.contains(without_query(name)))
-            .filter_map(|name| name.strip_prefix("GET "));
-        let patterns = Vec::from_iter(urls.map(|url| Pattern::new(b"GET", url.as_bytes())));
+        let unreached = unreached_checks(ledger);
+        let tried = &(&pages | &names(|it| settled(&it.reported.canary) > 0.0)) - &unreached;
+        let checked = ledger.checks.keys().filter(|name| tried.contains(without_query(name)));
+        let patterns = Vec::from_iter(checked.filter_map(|name| pattern(name)));
         let mut missed = Vec::from_iter(&known - &tried);
         missed.retain(|name| is_comparable(name) && patterns.iter().all(|pattern| pattern.as_str() != *name));
-        let mut exercised = Vec::from_iter(exercised);
+        missed.splice(..0, &unreached - &known);
+
+        let has_succeeded = !exercised.is_empty();
+        let mut exercised = Vec::from_iter(&exercised - &unreached);
         let is_write = |name: &str| ledger.paths.get(name).is_some_and(|account| account.is_write);
         missed.sort_by_key(|name| !is_write(name));
         exercised.sort_by_key(|name| !is_write(name));
@@ -64,7 +63,7 @@ impl<'a> Coverage<'a> {
             .values()
             .chain(ledger.paths.values())
             .any(|it| successes(&it.reported.canary) > 0.0);
-        let is_untested = exercised.is_empty() && !has_had_clients && !known.is_empty();
+        let is_untested = !has_succeeded && !has_had_clients && !known.is_empty();
         Self {
             exercised,
             missed,
@@ -89,6 +88,30 @@ impl<'a> Coverage<'a> {
             false => reason::not_tested(summary, verdict::list(&self.missed)),
         }
     }
+}
+
+/// A check of `/posts/7` stands for the visitors' `/posts/*`.
+fn pattern(check: &str) -> Option<Pattern> {
+    Some(Pattern::new(b"GET", check.strip_prefix("GET ")?.as_bytes()))
+}
+
+/// Returns the configured paths whose page neither checks nor clients have got from the canary, as with a typo or behind a login.
+fn unreached_checks(ledger: &Ledger) -> BTreeSet<&str> {
+    let is_reached = |name: &str, check: &Account| {
+        let clients = pattern(name).and_then(|pattern| ledger.paths.get(pattern.as_str()));
+        if clients.is_some_and(|it| has_content(&it.history) || has_content(&it.reported.stable)) {
+            clients.into_iter().chain([check]).any(|it| has_content(&it.reported.canary))
+        } else {
+            // Every automatic rollout checks `/`, which an API may not have.
+            successes(&check.reported.canary) > 0.0 || name == "GET /"
+        }
+    };
+    let with = |wanted: bool| -> BTreeSet<_> {
+        let checks =
+            ledger.checks.iter().filter(|(name, it)| (it.is_accepted || is_reached(name, it)) == wanted);
+        checks.map(|(name, _)| without_query(name)).collect()
+    };
+    &with(false) - &with(true)
 }
 
 fn has_content(counts: &Counts) -> bool {
@@ -127,18 +150,45 @@ pub fn regression(
 mod tests {
     use super::*;
 
+    fn response(outcome: Outcome) -> Counts {
+        let mut counts = Counts::ZERO;
+        counts.increase(Counter::Requests, 1);
+        counts.increase(Counter::Accepted, (outcome != Outcome::ClientError).into());
+        counts.increase(Counter::Ended(outcome), 1);
+        counts
+    }
+
+    fn ledger(checks: &[(&str, Outcome)], visited: &[&str]) -> Ledger {
+        let mut ledger = Ledger::default();
+        for &(name, outcome) in checks {
+            ledger.checks.entry(name.to_owned()).or_default().reported.canary = response(outcome);
+        }
+        for &name in visited {
+            ledger.paths.entry(name.to_owned()).or_default().history = response(Outcome::Success);
+        }
+        ledger
+    }
+
     #[test]
     fn a_checked_url_covers_the_reads_of_its_pattern() {
-        let mut success = Counts::ZERO;
-        for counter in [Counter::Requests, Counter::Accepted, Counter::Ended(Outcome::Success)] {
-            success.increase(counter, 1);
-        }
-
-        let mut ledger = Ledger::default();
-        ledger.checks.entry("GET /posts/7?a=1".to_owned()).or_default().reported.canary = success.clone();
-        for name in ["GET /posts/*", "GET /users/*", "PUT /posts/*"] {
-            ledger.paths.entry(name.to_owned()).or_default().history = success.clone();
-        }
+        let ledger = ledger(
+            &[("GET /posts/7?a=1", Outcome::Success)],
+            &["GET /posts/*", "GET /users/*", "PUT /posts/*"],
+        );
         assert_eq!(Coverage::new(&ledger).missed, ["GET /users/*", "PUT /posts/*"]);
+    }
+
+    #[test]
+    fn a_check_that_never_gets_its_page_has_not_tested_it() {
+        let checks = [
+            ("GET /", Outcome::ClientError),
+            ("GET /typo", Outcome::ClientError),
+            ("GET /dashboard", Outcome::Redirect),
+            ("GET /old", Outcome::Redirect),
+        ];
+        let ledger = ledger(&checks, &["GET /dashboard"]);
+        let coverage = Coverage::new(&ledger);
+        assert_eq!(coverage.missed, ["GET /typo", "GET /dashboard"]);
+        assert_eq!(coverage.exercised, ["GET /old"]);
     }
 }
