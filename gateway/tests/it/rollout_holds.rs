@@ -20,7 +20,10 @@ async fn shop(version: &'static str) -> Service {
             (path, _) => &path[1..4],
         };
         let content_type = if request.uri() == "/data" { "application/json" } else { "text/html" };
-        let response = Response::builder().status(status).header("version", version);
+        let response = Response::builder()
+            .status(status)
+            .header("version", version)
+            .header("location", "/200/thanks#top");
         response.header("content-type", content_type).body(full("")).unwrap()
     })
     .await
@@ -92,6 +95,25 @@ fn a_page_that_only_the_canary_serves_stays_available_to_its_visitors() {
         assert_eq!(visitor.send(&rig, "GET /404/onward", NAVIGATION).await, "303 v2");
         assert_eq!(Visitor::default().send(&rig, "GET /404", "").await, "200 v2");
         assert_eq!(Visitor::default().send(&rig, "GET /401", "").await, "401 v1");
+    });
+}
+
+#[test]
+fn the_result_of_a_form_comes_from_its_version_unless_it_is_the_form_again() {
+    run(async {
+        for (form, expected) in [("GET /", "200 v2"), ("GET /200/thanks", "200 v1")] {
+            let (rig, _shops) = start().await;
+            let mut visitor = Visitor::default();
+            let no_retry = json!({"options": {"no_retry": true}});
+            roll_out(&rig, 100, no_retry.clone()).await;
+            visitor.send(&rig, form, NAVIGATION).await;
+
+            hold(&rig, no_retry).await;
+            assert_eq!(visitor.send(&rig, "POST /order?v2", NAVIGATION).await, "303 v2");
+            assert_eq!(visitor.send(&rig, "GET /200/thanks", NAVIGATION).await, expected);
+            assert_eq!(visitor.send(&rig, "GET /200/thanks", NAVIGATION).await, "200 v1");
+            assert_eq!(visitor.send(&rig, "GET /404", NAVIGATION).await, "200 v2");
+        }
     });
 }
 

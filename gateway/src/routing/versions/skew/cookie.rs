@@ -33,6 +33,12 @@ pub(super) struct Page {
 }
 
 impl Page {
+    /// Returns the `path_hash` that stands for a page to which a form's response has redirected, until that is loaded. A further field
+    /// would make the cookie unreadable for release 0.6.
+    pub(super) fn announced(page_hash: u32) -> u32 {
+        !page_hash
+    }
+
     /// A time in the future counts as an age too, so that a wrong clock cannot pin a client.
     pub(super) fn age_seconds(self, now: u32) -> u32 {
         now.abs_diff(self.loaded_at)

@@ -127,7 +127,9 @@ impl VersionPin {
                     || self.has_foreign_id(side)
             }
         };
-        let is_allowed = self.site.retries_calls || self.is_asset();
+        let is_allowed = self.site.retries_calls
+            || self.is_asset()
+            || (self.is_withdrawn && side == Side::Old && status == 404);
         let caller = self.caller(side);
         Some(Miss {
             may_retry: self.phase != Phase::Closed && is_plausible && is_allowed,

@@ -6,8 +6,8 @@ use super::cookie::{CookieFormat, Page, VersionCookie};
 use super::memory::{Fact, HomePage, SiteMemory};
 use super::path::Path;
 use super::references::{Owners, PageScanner, ScanBudget};
-use super::request::{Purpose, RequestClass};
-use crate::head::{RequestHead, remove_fields};
+use super::request::{Purpose, RequestClass, split_url};
+use crate::head::{RequestHead, remove_fields, values};
 use crate::routing::nodes::client_response::{ClientResponse, Content};
 use crate::routing::versions::release::Side;
 
@@ -134,6 +134,9 @@ impl VersionPin {
             }
         } else if is_page {
             self.respond_with_page(side, status, now(), &mut response);
+        } else if let Some(target) = self.result_page(status, response.head) {
+            let page = Page { loaded_at: now(), path_hash: Page::announced(target), has_moved: false };
+            self.set_cookie(side, Some(page), &mut response);
         } else if self.needs_cookie(side) && !matches!(status, 101 | 304) && !response.is_cacheable() {
             self.set_cookie(side, None, &mut response);
         } else if response.content == Content::Html && status == 200 {
@@ -187,6 +190,17 @@ impl VersionPin {
             (Purpose::Unknown, 304) => self.class.is_root || is_last_page(),
             _ => false,
         }
+    }
+
+    /// Returns the page to which a submitted form redirects. A way back to the form does not count, or a broken login would keep its
+    /// visitors on the canary.
+    fn result_page(&self, status: u16, head: &[u8]) -> Option<u32> {
+        let is_form =
+            !self.class.is_read && (self.class.purpose == Purpose::Navigation || !self.class.is_from_browser);
+        let form = self.cookie?.page.filter(|_| is_form && matches!(status, 301..=303))?;
+        let location = values(head, "location").next()?.split(|byte| *byte == b'#').next()?;
+        let path = if location.starts_with(b"/") { Path::new(location) } else { split_url(location)?.1 };
+        Some(path.page_hash(b"")).filter(|target| *target != form.path_hash)
     }
 
     /// Returns whether a response that is no page should set the cookie. The calls of a browser never do: a late response would

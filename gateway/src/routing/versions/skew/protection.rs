@@ -7,7 +7,7 @@ use kenger_judge::Client;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{ClusterId, NamespaceName, Share, Shares};
 
-use super::cookie::{CookieFormat, LIFETIME_SECONDS, VersionCookie};
+use super::cookie::{CookieFormat, LIFETIME_SECONDS, Page, VersionCookie};
 use super::memory::{Fact, HomePage};
 use super::pin::{Phase, Site, VersionPin};
 use super::references::Owners;
@@ -152,6 +152,8 @@ impl SkewProtection {
             }
             // Only the version that has rendered a form knows its fields.
             _ if (knows_page || pin.is_withdrawn) && !request.class.is_read => self.follow_page(&pin, ranked),
+            // Only the version that has processed a form may have its result.
+            _ if knows_page && is_announced(&pin, now) => self.follow_page(&pin, ranked),
             _ => ranked,
         };
         (if self.phase == Phase::Closed { ranked } else { assignment }, Some(pin))
@@ -287,6 +289,13 @@ fn may_withdraw(request: &ClientRequest<'_>, has_key: bool) -> bool {
         // Without a key, each of its requests may get either version anyway.
         None => !has_key,
     }
+}
+
+fn is_announced(pin: &VersionPin, now: u32) -> bool {
+    let page = pin.cookie.and_then(|cookie| cookie.page);
+    page.is_some_and(|page| {
+        page.path_hash == Page::announced(pin.page_hash) && page.age_seconds(now) < PAGE_LOAD_SECONDS
+    })
 }
 
 /// Returns whether a request is made by the page that has set the cookie, while that page loads.

@@ -221,7 +221,7 @@ impl<'a> Headers<'a> {
 }
 
 /// Returns the authority and the path of an absolute URL.
-fn split_url(url: &[u8]) -> Option<(&[u8], Path<'_>)> {
+pub(super) fn split_url(url: &[u8]) -> Option<(&[u8], Path<'_>)> {
     let rest = url.strip_prefix(b"https://").or_else(|| url.strip_prefix(b"http://"))?;
     let (authority, target) = rest.split_at(memchr::memchr(b'/', rest)?);
     Some((authority, Path::new(target)))
