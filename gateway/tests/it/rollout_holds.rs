@@ -118,6 +118,29 @@ fn the_result_of_a_form_comes_from_its_version_unless_it_is_the_form_again() {
 }
 
 #[test]
+fn a_form_reaches_its_version_after_another_tab_has_moved() {
+    run(async {
+        let (rig, _shops) = start().await;
+        let mut visitor = Visitor::default();
+        let submit = format!("{NAVIGATION}Referer: http://shop.test/200/form\r\n");
+        roll_out(&rig, 100, json!({})).await;
+        visitor.send(&rig, "GET /200/form", NAVIGATION).await;
+
+        hold(&rig, json!({})).await;
+        assert_eq!(visitor.send(&rig, "GET /", NAVIGATION).await, "200 v1");
+        assert_eq!(visitor.send(&rig, "POST /order?v2", &submit).await, "303 v2");
+        for page in ["GET /200/form", "GET /"] {
+            assert_eq!(visitor.send(&rig, page, NAVIGATION).await, "200 v1");
+        }
+        assert_eq!(visitor.send(&rig, "POST /order?v1", &submit).await, "200 v1");
+
+        roll_out(&rig, 100, json!({})).await;
+        assert_eq!(visitor.send(&rig, "GET /", NAVIGATION).await, "200 v2");
+        assert_eq!(visitor.send(&rig, "POST /order?v1", &submit).await, "200 v1");
+    });
+}
+
+#[test]
 fn a_program_moves_with_its_next_read() {
     run(async {
         let (rig, _shops) = start().await;

@@ -2,7 +2,7 @@
 //!
 //! A request first goes to the most likely version. A [`cookie`] holds the client's rank and the version of its last page: a
 //! navigation follows the rank, and what the page requests follows the page. Without a matching cookie, an asset goes to the version
-//! whose pages refer to it ([`references`], [`memory`]). Gateways share no state for this.
+//! whose pages refer to it ([`references`], [`memory`]), and a form to that of its tab ([`tabs`]). Gateways share no state for this.
 //!
 //! If that version responds that it does not have the resource, the request is retried on the other one. [`miss`] decides whether
 //! it then counts against the first.
@@ -18,6 +18,7 @@ mod pin;
 mod protection;
 mod references;
 mod request;
+mod tabs;
 #[cfg(test)]
 mod tests;
 

@@ -7,6 +7,7 @@ use super::memory::{Fact, HomePage, SiteMemory};
 use super::path::Path;
 use super::references::{Owners, PageScanner, ScanBudget};
 use super::request::{Purpose, RequestClass, split_url};
+use super::tabs::Tabs;
 use crate::head::{RequestHead, remove_fields, values};
 use crate::routing::nodes::client_response::{ClientResponse, Content};
 use crate::routing::versions::release::Side;
@@ -16,6 +17,7 @@ use crate::routing::versions::release::Side;
 pub(super) struct Site {
     pub(super) format: CookieFormat,
     pub(super) memory: Arc<SiteMemory>,
+    pub(super) tabs: Tabs,
     pub(super) home: Arc<HomePage>,
     /// By version, and by whether the request is a navigation, so that the GETs of programs cannot displace pages.
     pub(super) scans: [[ScanBudget; 2]; 2],
@@ -173,6 +175,7 @@ impl VersionPin {
         if self.class.uses_cache && !response.sets_cookie {
             return response.shorten_lifetime();
         }
+        self.site.tabs.record(self.rank, self.page_hash, side);
         let has_moved = self.cookie.is_some_and(|cookie| cookie.side != side);
         self.set_cookie(side, Some(Page { loaded_at: now, path_hash: self.page_hash, has_moved }), response);
     }

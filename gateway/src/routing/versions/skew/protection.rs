@@ -12,6 +12,7 @@ use super::memory::{Fact, HomePage};
 use super::pin::{Phase, Site, VersionPin};
 use super::references::Owners;
 use super::request::{ClientRequest, Purpose};
+use super::tabs::Tabs;
 use crate::clock::unix_seconds;
 use crate::head::RequestHead;
 use crate::routing::versions::assignment::Assignment;
@@ -79,6 +80,7 @@ impl SkewProtection {
             None => Arc::new(Site {
                 format,
                 memory: Arc::default(),
+                tabs: Tabs::default(),
                 home: Arc::clone(scope.home),
                 scans: Default::default(),
                 retries_calls,
@@ -151,7 +153,9 @@ impl SkewProtection {
                 self.assign_call(&request, &pin, ranked, now)
             }
             // Only the version that has rendered a form knows its fields.
-            _ if (knows_page || pin.is_withdrawn) && !request.class.is_read => self.follow_page(&pin, ranked),
+            _ if (knows_page || pin.is_withdrawn) && !request.class.is_read => {
+                self.assign_form(&request, &pin, ranked)
+            }
             // Only the version that has processed a form may have its result.
             _ if knows_page && is_announced(&pin, now) => self.follow_page(&pin, ranked),
             _ => ranked,
@@ -231,6 +235,20 @@ impl SkewProtection {
         } else {
             own
         }
+    }
+
+    /// A form of another tab goes to the version that the client has left, if that has served its page. The referrer `/` does not
+    /// count, because a referrer policy may reduce any page to it.
+    fn assign_form(&self, request: &ClientRequest<'_>, pin: &VersionPin, ranked: Assignment) -> Assignment {
+        let own = self.follow_page(pin, ranked);
+        let earlier = ranked.side.other();
+        let is_earlier_tab = self.phase == Phase::Open
+            && request.is_same_origin
+            && request.cookie.is_some_and(|cookie| is_from_other_page(request, cookie))
+            && request.referer.is_some_and(|page| {
+                !page.is_root() && self.site.tabs.has(pin.rank, page.page_hash(b""), earlier)
+            });
+        if is_earlier_tab { Assignment { side: earlier, ..own } } else { own }
     }
 
     fn assign_asset(&self, request: &ClientRequest<'_>, pin: &VersionPin, ranked: Assignment) -> Assignment {
