@@ -22,6 +22,7 @@ fn page() -> String {
 
     let mut blocks = vec![
         "# Commands".to_owned(),
+        "English | [简体中文](zh-CN/commands.md)".to_owned(),
         format!("<!-- Generated from the help of the programs: {REWRITE_COMMAND} -->"),
         INTRODUCTION.to_owned(),
     ];
