@@ -1,5 +1,7 @@
 //! English pages and their Chinese translations have the same sections, code blocks and tables, in the same order.
 
+use std::collections::BTreeSet;
+
 use crate::tidy::Report;
 use crate::tidy::source::{File, Tree};
 
@@ -13,8 +15,8 @@ enum Block {
     Heading(usize),
     /// With the code, because commands are the same in every language; comments are left out.
     Code(Vec<String>),
-    /// With the number of its rows.
-    Table(usize),
+    /// A row of a table, with the code in its first cell, such as a flag or the names of a setting.
+    Row(BTreeSet<String>),
 }
 
 pub(super) fn both_languages_have_the_same_structure(tree: &Tree, report: &mut Report) {
@@ -51,11 +53,9 @@ fn compare(english: &File, chinese: &File, report: &mut Report) {
 fn blocks(file: &File) -> Vec<(usize, Block)> {
     let mut blocks: Vec<(usize, Block)> = Vec::new();
     let mut in_code = false;
-    let mut in_table = false;
     for (number, line) in file.text.lines().enumerate().map(|(index, line)| (index + 1, line)) {
         if line.trim_start().starts_with("```") {
             in_code = !in_code;
-            in_table = false;
             if in_code {
                 blocks.push((number, Block::Code(Vec::new())));
             }
@@ -64,13 +64,8 @@ fn blocks(file: &File) -> Vec<(usize, Block)> {
                 code.extend(without_comment(line));
             }
         } else if line.starts_with('|') {
-            match blocks.last_mut() {
-                Some((_, Block::Table(rows))) if in_table => *rows += 1,
-                _ => blocks.push((number, Block::Table(1))),
-            }
-            in_table = true;
+            blocks.push((number, Block::Row(names(line))));
         } else {
-            in_table = false;
             let level = line.chars().take_while(|&char| char == '#').count();
             if level > 0 && line[level..].starts_with(' ') {
                 blocks.push((number, Block::Heading(level)));
@@ -78,6 +73,12 @@ fn blocks(file: &File) -> Vec<(usize, Block)> {
         }
     }
     blocks
+}
+
+/// Returns the code spans in the first cell of a row. A translation may reorder or repeat them.
+fn names(row: &str) -> BTreeSet<String> {
+    let first_cell = row.split_once(" |").map_or(row, |(cell, _)| cell);
+    first_cell.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
 /// Removes a comment at the end of the line. Returns `None` if nothing else is there.
@@ -119,6 +120,16 @@ mod tests {
         assert_eq!(compare("# A\n## B\n", "# A\n"), ["README.md:2: readme"]);
         assert_eq!(compare("# A\n", "# A\n## B\n"), ["README.zh-CN.md:2: readme"]);
         assert_eq!(compare("```\na\n```\n", "```\nb\n```\n"), ["README.zh-CN.md:1: readme"]);
-        assert_eq!(compare("| a |\n| b |\n", "| a |\n"), ["README.zh-CN.md:1: readme"]);
+        assert_eq!(compare("| a |\n| b |\n", "| a |\n"), ["README.md:2: readme"]);
+    }
+
+    #[test]
+    fn a_row_must_name_the_same_flags() {
+        let english = "| flag | use |\n| `-y`, `--yes` | as in `rm` |\n";
+        assert!(compare(english, "| 参数 | 用途 |\n| `--yes`、`-y` | 跳过确认 |\n").is_empty());
+        for stale in ["`--yes`", "`-y`、`--force`"] {
+            let chinese = format!("| 参数 | 用途 |\n| {stale} | 跳过确认 |\n");
+            assert_eq!(compare(english, &chinese), ["README.zh-CN.md:2: readme"]);
+        }
     }
 }
