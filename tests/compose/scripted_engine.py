@@ -98,7 +98,7 @@ class Engine(Server):
         for listener in self.published:
             listener.close()
 
-    def run(self, name: str, image: str = "plain", network: str = "kenger", **labels: str) -> str:
+    def run(self, name: str, image: str = "plain", network: str = "kenger", project: str = "own", **labels: str) -> str:
         """Starts a container, and returns its id. Each has a published port, so its node is on loopback."""
         number = next(self.numbers)
         id = f"c{number:011x}"
@@ -116,6 +116,7 @@ class Engine(Server):
                 "Ports": ports if network == "kenger" else None,
             },
         }
+        self.containers[id]["Config"]["Labels"]["com.docker.compose.project"] = project
         self.emit(id, "start", name=name, **self.containers[id]["Config"]["Labels"])
         return id
 

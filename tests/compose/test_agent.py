@@ -171,6 +171,23 @@ def test_a_problem_names_its_container_and_affects_no_other(machine, engine):
     eventually(machine.problems, {})
 
 
+def test_another_project_gets_a_namespace_only_for_the_same_routes(machine, engine):
+    same = [engine.run(name, project=name, route="shop.test") for name in ["shop", "renamed"]]
+    machine.expect("shop", "renamed")
+    engine.run("staging", project="staging", route="staging.test")
+    eventually(lambda: "kenger.ns=shop was taken by shop" in str(machine.problems()))
+
+    # It does not take over while the first project is down.
+    machine.stop_agent()
+    for id in same:
+        del engine.containers[id]
+    machine.start_agent()
+    machine.settle()
+    engine.run("back", project="shop", route="shop.test")
+    machine.expect("back")
+    assert "staging.test" not in machine.routes()
+
+
 def test_an_operators_route_stays_as_it_is_and_a_deleted_one_stays_away(machine, engine):
     shop = engine.run("shop", route="shop.test")
     engine.run("api", ns="api", route="shop.test/api")

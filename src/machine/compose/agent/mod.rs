@@ -1,9 +1,10 @@
 //! `kenger compose agent`: registers the labelled containers of one Docker engine.
 //!
 //! The [`follower`] reads the [`engine`], and publishes a [`view`] of the containers with their [`placement`]. A loop compares that
-//! view with the registry: [`readiness`], then [`nodes`], [`routes`], [`succession`] and [`problems`]. The agent deregisters nothing
+//! view with the registry: [`admission`], [`readiness`], [`nodes`], [`routes`], [`succession`] and [`problems`]. The agent deregisters nothing
 //! when it stops or loses the engine, because the containers keep running.
 
+mod admission;
 mod engine;
 mod follower;
 mod nodes;
@@ -25,7 +26,7 @@ use kenger_types::parse;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::context::Context;
+use super::context::{Context, Record};
 use crate::logging;
 use crate::machine::{CommandError, Result, network};
 use crate::process::StopSignals;
@@ -84,6 +85,7 @@ pub(super) async fn run(command: &AgentCommand) -> Result<()> {
 }
 
 struct Agent<'a> {
+    admissions: Record<admission::Decisions>,
     readiness: Readiness,
     nodes: Nodes,
     routes: Routes,
@@ -102,6 +104,7 @@ impl<'a> Agent<'a> {
         let (nodes, readiness) = adopt(&client, id.get()).await;
         tracing::info!(agent = id.get(), "following the containers");
         Ok(Self {
+            admissions: context.record("admissions")?,
             readiness,
             nodes,
             routes: Routes::new(client.clone(), context.record("routes")?),
@@ -113,6 +116,7 @@ impl<'a> Agent<'a> {
     async fn run(mut self, mut views: watch::Receiver<View>) -> Infallible {
         loop {
             let view = views.borrow_and_update().clone();
+            let view = admission::admit(view, &mut self.admissions);
             let reconciled = self.reconcile(&view).await;
             self.problems.update(&view, &self.readiness, &self.nodes, &self.routes);
             if let Err(error) = self.problems.report().await {

@@ -68,6 +68,7 @@ impl From<Image> for ImageSummary {
 #[derive(Clone)]
 pub(super) struct Labelled {
     pub(super) name: String,
+    pub(super) project: Option<String>,
     pub(super) run: Run,
     pub(super) labels: Labels,
     pub(super) version: ServiceVersion,
@@ -93,6 +94,7 @@ impl Labelled {
 
         Ok(Some(Self {
             name: container.name().to_owned(),
+            project: container.compose_label("project").map(str::to_owned),
             run: Run {
                 container_id: container.id().to_owned(),
                 started_at: container.state.started_at.clone(),

@@ -144,7 +144,11 @@ impl Replacement<'_> {
                 problem.name == late.id() && !problem.reason.has(code::container_unpublished)
             });
             if Instant::now() >= deadline
-                || problem.is_some_and(|problem| problem.reason.has(code::container_unreachable))
+                || problem.is_some_and(|problem| {
+                    [code::container_unreachable, code::container_label_invalid]
+                        .iter()
+                        .any(|code| problem.reason.has(code))
+                })
             {
                 let cause = match problem {
                     Some(problem) => problem.to_string(),
