@@ -281,3 +281,16 @@ def test_a_label_allows_replay_and_other_pages_are_only_suggested(shop, kenger):
     assert "GET /posts/*" in shop.release(code=76)
     shop.edit("v3", "/about", labels)
     assert "--check /about" in shop.release()
+
+
+def test_a_rollback_does_not_pass_for_undoing_a_plain_up(shop, project):
+    shop.start()
+    shop.edit("v2")
+    shop.release("--now")
+    shop.edit("bad", container_name="shop")
+    shop.release(code=64)
+
+    shop.edit("v3")
+    project.compose("up", "-d")
+    shop.expect("v3")
+    assert "do not come from the last release" in shop.release("--rollback", code=73)

@@ -79,15 +79,15 @@ async fn plan<'a>(
         Some(chosen) if chosen != version => {
             Err(CommandError::NotFound(format!("this machine can return only to {version}, not to {chosen}")))
         }
+        None if !is_next => Err(CommandError::Conflict(format!(
+            "the current containers do not come from the last release. To return to the version before that, add --version {version}"
+        ))),
         None if is_rolled_back || follows_failure => {
             say(&format!(
                 "nothing has changed: the last release has failed or is rolled back already. To go back further, add --version {version}"
             ));
             Ok(None)
         }
-        None if !is_next => Err(CommandError::Conflict(format!(
-            "the current containers do not come from the last release. To return to the version before that, add --version {version}"
-        ))),
         _ => recreate(site, existing, previous).await.map(Some),
     }
 }
