@@ -294,3 +294,17 @@ def test_a_rollback_does_not_pass_for_undoing_a_plain_up(shop, project):
     project.compose("up", "-d")
     shop.expect("v3")
     assert "do not come from the last release" in shop.release("--rollback", code=73)
+
+
+def test_a_release_needs_its_dependencies_and_starts_none(shop, project):
+    other = {"image": SERVERS, "command": "sleep 600", "stop_signal": "SIGKILL"}
+    needs = {name: {"condition": "service_started"} for name in ["db", "off"]}
+    needs["migrate"] = {"condition": "service_completed_successfully"}
+    web = service("node", shop.namespace, depends_on=needs)
+    project.write(web=web, db=other, migrate=other, off=other | {"scale": 0})
+    assert "run `docker compose up -d db` first" in shop.release(code=73)
+    assert project.ids() == set()
+
+    project.compose("up", "-d", "db")
+    assert "does not run migrate" in shop.release()
+    assert len(project.ids()) == 2

@@ -29,6 +29,13 @@ struct FileReference {
 }
 
 impl Project {
+    pub(super) fn has_containers_for(&self, service: &str) -> bool {
+        self.services.get(service).is_some_and(|it| {
+            it.provider.is_none()
+                && it.scale.or(it.deploy.as_ref().and_then(|deploy| deploy.replicas)) != Some(0)
+        })
+    }
+
     /// Names something that Compose adds to a service's containers, and of which the engine knows nothing.
     pub(super) fn addition_to(&self, service: &Definition) -> Option<String> {
         for (kind, references, sources) in
@@ -59,6 +66,22 @@ pub(super) struct Definition {
     configs: Vec<FileReference>,
     secrets: Vec<FileReference>,
     post_start: Vec<IgnoredAny>,
+    pub(super) depends_on: BTreeMap<String, Dependency>,
+    provider: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Dependency {
+    condition: String,
+    pub(super) required: bool,
+}
+
+impl Dependency {
+    /// Such as a migration.
+    pub(super) fn is_job(&self) -> bool {
+        self.condition == "service_completed_successfully"
+    }
 }
 
 #[derive(Deserialize)]

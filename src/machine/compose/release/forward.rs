@@ -6,7 +6,7 @@ use kenger_types::{Revision, ServiceVersion, Share};
 
 use super::previous::{Previous, keep_image};
 use super::replacement::{Replacement, Site};
-use super::service::{are_alike, replicas_of};
+use super::service::{Service, are_alike, replicas_of};
 use crate::machine::compose::container::Container;
 use crate::machine::compose::context::Record;
 use crate::machine::compose::labels::Labels;
@@ -43,6 +43,7 @@ pub(super) async fn release(
         )));
     }
 
+    check_dependencies(service).await?;
     site.await_registry().await?;
     let replacement = create(site).await?;
     let Replacement { version, new, old, .. } = &replacement;
@@ -80,6 +81,23 @@ pub(super) async fn release(
     remember(&replacement, stable, record).await?;
     failed.set(false)?;
     replacement.succeed().await
+}
+
+/// A release touches no other service, because Compose might recreate a database.
+async fn check_dependencies(service: &Service<'_>) -> Result<()> {
+    for (name, dependency) in &service.definition.depends_on {
+        if dependency.is_job() {
+            warn(&format!(
+                "a release does not run {name}; if this version needs that, run `docker compose run --rm {name}` first"
+            ));
+        } else if service.containers_of(name).await?.is_empty() {
+            return Err(CommandError::Conflict(format!(
+                "{} depends on {name}, which has no container; run `docker compose up -d {name}` first",
+                service.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Creates the new containers that are missing, and starts none.

@@ -59,7 +59,10 @@ impl<'a> Service<'a> {
     pub(super) async fn read(host: &'a Host, flags: &'a ComposeFlags, name: &'a str) -> Result<Self> {
         let json = host.docker(&flags.command(&["config", "--format", "json", name])).await;
         let mut project: Project = decode(&json.map_err(|error| CommandError::Usage(error.describe().0))?)?;
-        let definition = project.services.remove(name).unwrap_or_default();
+        let mut definition = project.services.remove(name).unwrap_or_default();
+        definition
+            .depends_on
+            .retain(|other, dependency| dependency.required && project.has_containers_for(other));
         let labels = required(name, Labels::parse(&definition.labels, &[].into()))?;
         let addition = project.addition_to(&definition);
         Ok(Self { host, flags, project: project.name, name, definition, labels, addition })
@@ -67,7 +70,11 @@ impl<'a> Service<'a> {
 
     /// Includes the stopped ones, but not those of `docker compose run`.
     pub(super) async fn containers(&self) -> Result<Vec<Container>> {
-        let filters = [("project", self.project.as_str()), ("service", self.name), ("oneoff", "False")];
+        self.containers_of(self.name).await
+    }
+
+    pub(super) async fn containers_of(&self, service: &str) -> Result<Vec<Container>> {
+        let filters = [("project", self.project.as_str()), ("service", service), ("oneoff", "False")];
         let [project, service, oneoff] =
             filters.map(|(key, value)| format!("--filter=label=com.docker.compose.{key}={value}"));
         let ids = self.host.docker(&["ps", "--all", "--quiet", &project, &service, &oneoff]).await?;
