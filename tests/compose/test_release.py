@@ -308,3 +308,13 @@ def test_a_release_needs_its_dependencies_and_starts_none(shop, project):
     project.compose("up", "-d", "db")
     assert "does not run migrate" in shop.release()
     assert len(project.ids()) == 2
+
+
+def test_a_release_says_what_it_has_not_achieved(shop, kenger):
+    shop.edit("v1")
+    assert "has not got" not in shop.release()
+    assert "nothing has changed" in shop.release()
+
+    kenger.ctl("route", "set", "taken.test", "--redirect=https://other.test")
+    shop.edit("v1", labels={"kenger.route": "taken.test"})
+    assert "has not got the route taken.test" in shop.release()

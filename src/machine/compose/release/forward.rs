@@ -1,5 +1,7 @@
 //! Releases the version that the Compose file names.
 
+use std::time::Duration;
+
 use clap::Args;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{Revision, ServiceVersion, Share};
@@ -14,6 +16,9 @@ use crate::machine::deploy::registry::RolloutChoice;
 use crate::machine::deploy::{machines, verdict};
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result, eventually};
+
+/// The agent creates a route just after it has registered the first node.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
 pub(super) struct RolloutFlags {
@@ -75,12 +80,31 @@ pub(super) async fn release(
         None if is_new && site.by_version(old).await?.contains_key(version) => {
             say("the version is unchanged, so there is no rollout");
         }
+        None if !is_new && old.is_empty() => {
+            say(
+                "nothing has changed; for a new image under the same tag, run `docker compose build` or `docker compose pull` first",
+            );
+        }
         None => {}
     }
 
     remember(&replacement, stable, record).await?;
     failed.set(false)?;
+    if let Err(error) = eventually(ROUTE_TIMEOUT, async || check_routes(site).await).await {
+        warn(&error.describe().0);
+    }
     replacement.succeed().await
+}
+
+async fn check_routes(Site { service, registry, .. }: &Site<'_>) -> Result<()> {
+    let routes = registry.routes().await?;
+    match service.labels.routes.iter().find(|route| !routes.contains(route)) {
+        Some(route) => Err(CommandError::Unavailable(format!(
+            "{} has not got the route {route}; see `kengerctl cluster status`",
+            registry.namespace
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// A release touches no other service, because Compose might recreate a database.
