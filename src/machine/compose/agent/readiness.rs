@@ -156,7 +156,7 @@ impl Check {
 
     /// Returns the health path to register.
     async fn run(&mut self) -> Result<Option<HealthPath>, String> {
-        self.probe.connect().await?;
+        self.probe.connect().await.map_err(|cause| format!("kenger.port may be wrong: {cause}"))?;
         if let Some(address) = self.placement.published() {
             Probe::at(self.placement.host.clone(), address).connect().await.map_err(|_| {
                 format!("this machine's containers do not reach its published port at {address}; check KENGER_ADDRESS and the firewall")

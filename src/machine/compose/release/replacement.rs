@@ -155,7 +155,7 @@ impl Replacement<'_> {
                     None if late.state.health.status == HealthStatus::Starting => {
                         "its HEALTHCHECK has not passed within --start-timeout".to_owned()
                     }
-                    None => "no agent has registered it within --start-timeout; check that the agent runs"
+                    None => "it was not registered within --start-timeout; check kenger.port, and that the agent runs"
                         .to_owned(),
                 };
                 return self.fail(&format!("did not become ready: {cause}"), Some(late)).await;
