@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use kenger_cluster::Env;
 use kenger_sdk::{Client, NodeQuery};
+use kenger_types::cluster::MemberRole;
 use kenger_types::token::{MachineRole, Rights, Role, TokenCreate, TokenName};
 use kenger_types::{NamespaceName, Node, NodeStatus, parse, text};
 use tokio::net::TcpStream;
@@ -109,8 +110,13 @@ async fn open(layout: &Layout, admin: &Client, mut member: SettingsFile, api: So
     let ports = member.ports();
     let is_advertised = async || {
         let status = admin.cluster_status().await?.data;
-        let own = status.members.iter().find(|member| member.id == status.member_id);
-        match own.is_some_and(|own| own.api == api.to_string()) && status.leader_id.is_some() {
+        // While this machine's member restarts, the client moves to another one.
+        match status
+            .members
+            .iter()
+            .any(|member| member.api == api.to_string() && member.role != MemberRole::Unreachable)
+            && status.leader_id.is_some()
+        {
             true => Ok(()),
             false => {
                 Err(CommandError::Unavailable(format!("the member does not serve at {api}; see its log")))
