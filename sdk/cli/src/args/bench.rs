@@ -29,7 +29,7 @@ pub(crate) struct BenchOptions {
     /// Namespace for the nodes of the benchmark; must not exist, and is deleted at the end
     #[arg(long, global = true, default_value = "bench", value_name = "NAMESPACE")]
     pub(crate) ns: NamespaceName,
-    /// Do not delete the namespace at the end, and start with the nodes of an earlier `bench load`
+    /// Do not delete the namespace at the end; `heartbeat` and `watch` also start with the nodes of an earlier `bench load`
     #[arg(long, global = true)]
     pub(crate) keep: bool,
     /// Process ids of members on this machine, to report their CPU time
