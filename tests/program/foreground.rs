@@ -120,6 +120,11 @@ async fn one_command_runs_a_machine_and_one_more_adds_another() {
     edge.redirects().await;
     assert_eq!(edge.json("member list").as_array().unwrap().len(), 2);
     assert_eq!(edge.kenger("ctl token list").output().unwrap().status.code(), Some(77));
+
+    // An invitation with another address moves the machine's member there.
+    let moved = free_ip();
+    second.output(&format!("invite --foreground --address {moved}"));
+    assert_eq!(second.json("member list")[1]["api"], format!("{moved}:{}", second.port_base));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

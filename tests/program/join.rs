@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
+use kenger_harness::free_ip;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -184,4 +185,29 @@ async fn a_byte_order_mark_or_newline_in_the_secret_does_not_keep_a_member_out()
     eventually("the first member serves", async || first.ctl("ns add before").is_some()).await;
 
     second.start("the secret of all members\r\n", Some(&first)).line("this member votes");
+}
+
+#[tokio::test]
+async fn three_members_found_a_cluster_as_the_help_says() {
+    let help = text(&kenger().args(["serve", "--help"]).output().unwrap().stdout);
+    let lines = help.lines().skip_while(|line| !line.contains("The first of three")).skip(1);
+    let example = Vec::from_iter(lines.take_while(|line| line.starts_with("    "))).join("\n");
+    let mut example =
+        example.replacen('…', TOKEN, 1).replace('…', SECRET).replace("kenger serve", "exec \"$0\" serve");
+
+    let places = [1, 2, 3].map(|id| {
+        let ip = free_ip();
+        example = example.replace(&format!("m{id}:"), &format!("{ip}:"));
+        (id, Place { api: (ip, 5000).into(), ..Place::new() })
+    });
+    let _members = places.each_ref().map(|(id, place)| {
+        let script = example.replace("-id 1", &format!("-id {id}")).replace("/var/lib/kenger", "data");
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", &script.replace("0.0.0.0", &place.api.ip().to_string())])
+            .arg(kenger().get_program());
+        shell.env_clear().current_dir(&place.directory);
+        Running::start(shell)
+    });
+    places[0].1.wait_for_voters(3).await;
 }

@@ -61,8 +61,10 @@ async fn a_fourth_member_is_added_as_the_help_says() {
         .env("KENGER_TOKEN", &cluster.settings().token);
     let _fourth = Process::start("member 4", &mut serve, &cluster.directory().join("fourth.log"), None);
 
-    eventually("the member is added", async || cluster.ctl(&format!("member add 4 {peer}")).await.0 == 0)
-        .await;
+    let add = format!("member add 4 {peer} --learner");
+    eventually("the member is added", async || cluster.ctl(&add).await.0 == 0).await;
+    assert_eq!(cluster.json("member list").await[3]["voter"], false);
+    cluster.json("member promote 4").await;
     until_status_has(&cluster, 0, "may fail  1 of 4").await;
 }
 

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
+use crate::gateway::Gateway;
 use crate::support::{Cluster, PATIENCE, TOKEN, eventually, free_address, kenger};
 
 fn client(endpoints: &[String]) -> Client {
@@ -277,7 +278,16 @@ async fn benchmarks_remove_their_nodes() {
     assert_eq!(cluster.json("ns list").await[0]["node_count"], 50);
     let nodes = cluster.json("node list bench").await;
     assert_ne!(nodes[0]["metadata"]["instance"], nodes[1]["metadata"]["instance"], "{nodes}");
+    cluster.json("bench watch --keep --watchers 1 --changes 2").await;
+    assert!(cluster.json("ns list").await[0]["node_count"].as_u64() >= Some(50));
     assert_eq!(cluster.ctl("bench load --cleanup").await.0, 0);
+
+    let address = free_address();
+    let _gateway = Gateway::start(&cluster, address).await;
+    let route = cluster
+        .json(&format!("bench route --ns demo --gateways http://{address} --nodes 2 --changes 3"))
+        .await;
+    assert_eq!(route["operations"], 3, "{route}");
     assert_eq!(cluster.json("ns list").await, json!([]));
 }
 
