@@ -1,10 +1,11 @@
 //! Shows the differences between two texts, line by line.
 
 use std::borrow::Cow;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
-use similar::{ChangeTag, TextDiff};
+use similar::algorithms::{Capture, Compact, Replace, myers};
+use similar::{ChangeTag, DiffOp, group_diff_ops};
 
 use crate::format::excerpt;
 use crate::language::Language;
@@ -44,16 +45,17 @@ pub(crate) fn diff(language: Language, before: &str, after: &str) -> Markup {
 pub(crate) fn diff_within(language: Language, before: &str, after: &str, budget: &mut Budget) -> Markup {
     // A last line that only gains or loses its line ending is unchanged.
     let ending = if after.contains("\r\n") { "\r\n" } else { "\n" };
-    let old_lines = terminated(before, ending);
-    let new_lines = terminated(after, ending);
-    let diff = TextDiff::configure().timeout(SEARCH_MAX).diff_lines(&*old_lines, &*new_lines);
+    let old_text = terminated(before, ending);
+    let new_text = terminated(after, ending);
+    let old = split_lines(&old_text);
+    let new = split_lines(&new_text);
     let note = final_newline_note(language, before, after);
 
     // `None` separates two groups of changes.
     let mut lines = Vec::new();
-    for group in diff.grouped_ops(CONTEXT_LINES) {
+    for group in group_diff_ops(compare(&old, &new), CONTEXT_LINES) {
         lines.extend((!lines.is_empty()).then_some(None));
-        lines.extend(group.iter().flat_map(|operation| diff.iter_changes(operation)).map(Some));
+        lines.extend(group.iter().flat_map(|operation| operation.iter_changes(&old, &new)).map(Some));
     }
     // Without it, a change of the line endings would be invisible.
     let carriage_return = if before.contains('\r') && !after.contains('\r') { "␍" } else { "" };
@@ -79,6 +81,30 @@ pub(crate) fn diff_within(language: Language, before: &str, after: &str, budget:
     } } }
 }
 
+/// Splits after each LF, CRLF or lone CR.
+fn split_lines(mut text: &str) -> Vec<&str> {
+    let mut lines = Vec::new();
+    while !text.is_empty() {
+        let end = match text.find(['\r', '\n']) {
+            Some(index) if text[index..].starts_with("\r\n") => index + 2,
+            Some(index) => index + 1,
+            None => text.len(),
+        };
+        lines.push(&text[..end]);
+        text = &text[end..];
+    }
+    lines
+}
+
+/// `similar::TextDiff` does the same, but compiles each of its algorithms for each of its options: about 1 MB of code.
+#[expect(clippy::disallowed_methods, reason = "the deadline limits real CPU time")]
+fn compare(old: &[&str], new: &[&str]) -> Vec<DiffOp> {
+    let deadline = Instant::now() + SEARCH_MAX;
+    let mut edits = Compact::new(Replace::new(Capture::new()), old, new);
+    let Ok(()) = myers::diff_deadline(&mut edits, old, 0..old.len(), new, 0..new.len(), Some(deadline));
+    edits.into_inner().into_inner().into_ops()
+}
+
 fn terminated<'a>(text: &'a str, ending: &str) -> Cow<'a, str> {
     if text.is_empty() || text.ends_with('\n') { text.into() } else { format!("{text}{ending}").into() }
 }
@@ -102,6 +128,12 @@ mod tests {
         let lines = "<span>  c</span><span>  d</span><del>- e</del><ins>+ &lt;e&gt;</ins>";
         assert_eq!(shown, format!(r#"<pre class="diff" tabindex="0">{lines}</pre>"#));
         assert_eq!(diff(Language::English, before, before).into_string(), "");
+    }
+
+    #[test]
+    fn lines_keep_their_endings() {
+        assert_eq!(split_lines("a\n\nb\r\n行\r\r\nd"), ["a\n", "\n", "b\r\n", "行\r", "\r\n", "d"]);
+        assert!(split_lines("").is_empty());
     }
 
     #[test]
