@@ -10,17 +10,44 @@ use crate::access::Client;
 use crate::error::HttpError;
 use crate::wire::{json, query};
 
+/// The part of a request that has the input. It is a type, so that each input compiles only the parser that it needs.
+pub(crate) trait Source {
+    const METHOD: Method;
+
+    fn parse<T: DeserializeOwned>(head: &Parts, body: &[u8]) -> Result<T, HttpError>;
+}
+
+pub(super) struct QueryString;
+
+impl Source for QueryString {
+    const METHOD: Method = Method::GET;
+
+    fn parse<T: DeserializeOwned>(head: &Parts, _: &[u8]) -> Result<T, HttpError> {
+        query::parse(head.uri.query())
+    }
+}
+
+pub(super) struct JsonBody;
+
+impl Source for JsonBody {
+    const METHOD: Method = Method::POST;
+
+    fn parse<T: DeserializeOwned>(_: &Parts, body: &[u8]) -> Result<T, HttpError> {
+        json::parse(body)
+    }
+}
+
 /// The last argument of an operation.
 pub(crate) trait Input: Sized + Send + 'static {
-    fn parse(head: &Parts, body: &[u8]) -> Result<Self, HttpError>;
+    fn parse<S: Source>(head: &Parts, body: &[u8]) -> Result<Self, HttpError>;
 
     fn describe(description: &mut Description<'_>);
 }
 
 /// The JSON body of a `POST`, or the query string of a `GET`.
 impl<T: DeserializeOwned + JsonSchema + Send + 'static> Input for T {
-    fn parse(head: &Parts, body: &[u8]) -> Result<Self, HttpError> {
-        if head.method == Method::POST { json::parse(body) } else { query::parse(head.uri.query()) }
+    fn parse<S: Source>(head: &Parts, body: &[u8]) -> Result<Self, HttpError> {
+        S::parse(head, body)
     }
 
     fn describe(description: &mut Description<'_>) {
@@ -32,7 +59,7 @@ impl<T: DeserializeOwned + JsonSchema + Send + 'static> Input for T {
 pub(crate) struct Ignored;
 
 impl Input for Ignored {
-    fn parse(_: &Parts, _: &[u8]) -> Result<Self, HttpError> {
+    fn parse<S: Source>(_: &Parts, _: &[u8]) -> Result<Self, HttpError> {
         Ok(Self)
     }
 
@@ -48,8 +75,8 @@ pub(crate) struct Http<T> {
 }
 
 impl<T: Input> Input for Http<T> {
-    fn parse(head: &Parts, body: &[u8]) -> Result<Self, HttpError> {
-        let input = T::parse(head, body)?;
+    fn parse<S: Source>(head: &Parts, body: &[u8]) -> Result<Self, HttpError> {
+        let input = T::parse::<S>(head, body)?;
         let client = head.extensions.get().cloned().ok_or_else(HttpError::internal)?;
         Ok(Self { input, client, uri: head.uri.clone(), headers: head.headers.clone() })
     }

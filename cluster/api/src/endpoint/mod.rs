@@ -21,7 +21,8 @@ use crate::operations::role::Requirement;
 use crate::operations::{Authorized, Result};
 use crate::wire::json;
 pub(crate) use describe::Description;
-pub(crate) use input::{Http, Ignored, Input};
+pub(crate) use input::{Http, Ignored, Input, Source};
+use input::{JsonBody, QueryString};
 pub(crate) use reply::Reply;
 
 /// Everything that the router, admission and the OpenAPI document know about an endpoint.
@@ -68,17 +69,7 @@ pub(crate) fn get<R: Requirement, I: Input, O: Reply>(
     operation: impl for<'a> Operation<'a, R, I, O>,
     summary: &'static str,
 ) -> Endpoint {
-    let serve: Serve = Arc::new(move |api, caller, request| {
-        Box::pin(async move {
-            let caller = Authorized::new(caller)?;
-            let (head, body) = json::split(request).await?;
-            let input = I::parse(&head, &body)?;
-            Ok(operation.run(&api, &caller, input).await?.render())
-        })
-    });
-
-    let documentation = Some(Documentation { summary, input: I::describe, reply: O::describe });
-    Endpoint { method: Method::GET, path, access: R::ACCESS, kind, serve, documentation }
+    documented::<QueryString, R, I, O>(path, kind, operation, summary)
 }
 
 /// Declares an endpoint whose request is a JSON body.
@@ -88,7 +79,26 @@ pub(crate) fn post<R: Requirement, I: Input, O: Reply>(
     operation: impl for<'a> Operation<'a, R, I, O>,
     summary: &'static str,
 ) -> Endpoint {
-    Endpoint { method: Method::POST, ..get::<R, I, O>(path, kind, operation, summary) }
+    documented::<JsonBody, R, I, O>(path, kind, operation, summary)
+}
+
+fn documented<S: Source, R: Requirement, I: Input, O: Reply>(
+    path: &'static str,
+    kind: RequestKind,
+    operation: impl for<'a> Operation<'a, R, I, O>,
+    summary: &'static str,
+) -> Endpoint {
+    let serve: Serve = Arc::new(move |api, caller, request| {
+        Box::pin(async move {
+            let caller = Authorized::new(caller)?;
+            let (head, body) = json::split(request).await?;
+            let input = I::parse::<S>(&head, &body)?;
+            Ok(operation.run(&api, &caller, input).await?.render())
+        })
+    });
+
+    let documentation = Some(Documentation { summary, input: I::describe, reply: O::describe });
+    Endpoint { method: S::METHOD, path, access: R::ACCESS, kind, serve, documentation }
 }
 
 /// Declares an endpoint with a plain axum handler, for `GET` or `POST`. The OpenAPI document omits it.

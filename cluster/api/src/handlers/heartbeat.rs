@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use axum::http::request::Parts;
 use kenger_types::api::{HeartbeatAck, HeartbeatBatch, HeartbeatBatchAck, NodeAddress};
 use kenger_types::{Host, NamespaceName, Port};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -10,13 +11,15 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
+use crate::endpoint::{Description, Input, Source};
 use crate::error::HttpError;
 use crate::operations::{Authorized, Result, heartbeat, role};
+use crate::wire::json;
 
 /// Both forms of the body in one type, so that it is parsed once.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Heartbeat {
+struct Heartbeat {
     #[serde(alias = "namespace")]
     ns: Option<NamespaceName>,
     host: Option<Host>,
@@ -58,9 +61,19 @@ impl<'de> Deserialize<'de> for AddressObject {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Nodes {
+pub(crate) enum Nodes {
     One(NodeAddress),
     Many(Vec<NodeAddress>),
+}
+
+impl Input for Nodes {
+    fn parse<S: Source>(_: &Parts, body: &[u8]) -> Result<Self, HttpError> {
+        json::parse_fast::<Heartbeat>(body)?.into_nodes()
+    }
+
+    fn describe(description: &mut Description<'_>) {
+        description.request::<Heartbeat>();
+    }
 }
 
 impl Heartbeat {
@@ -93,9 +106,9 @@ pub(crate) enum HeartbeatResult {
 pub(crate) async fn renew(
     api: &Api,
     caller: &Authorized<role::Register>,
-    body: Heartbeat,
+    nodes: Nodes,
 ) -> Result<HeartbeatResult> {
-    match body.into_nodes()? {
+    match nodes {
         Nodes::One(node) => heartbeat::one(api, caller, node).await.map(HeartbeatResult::One),
         Nodes::Many(nodes) => heartbeat::batch(api, caller, nodes).await.map(HeartbeatResult::Many),
     }

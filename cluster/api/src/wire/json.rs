@@ -1,5 +1,7 @@
 //! JSON bodies. An error names the wrong field, or the place in the text.
 
+use std::borrow::Cow;
+
 use axum::body::{Bytes, to_bytes};
 use axum::extract::Request;
 use axum::http::Method;
@@ -11,6 +13,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::HttpError;
+
+type PathError = serde_path_to_error::Error<serde_json::Error>;
 
 /// Returns the head of a request, and the body of a `POST`, which `admission` has received within its limits.
 pub(crate) async fn split(request: Request) -> Result<(Parts, Bytes), HttpError> {
@@ -26,50 +30,63 @@ pub(crate) async fn split(request: Request) -> Result<(Parts, Bytes), HttpError>
 
 /// Parses a JSON object.
 pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
+    let text = object_text(bytes)?;
+    parse_strictly(&text).or_else(|error| parse_leniently(&text, error))
+}
+
+/// As [`parse`], but saves an allocation for each key of a valid body. That compiles one more parser of `T`.
+pub(crate) fn parse_fast<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
+    serde_json::from_str(&object_text(bytes)?).or_else(|_| parse(bytes))
+}
+
+fn object_text(bytes: &[u8]) -> Result<Cow<'_, str>, HttpError> {
     let text = decode(bytes).map_err(|e| HttpError::invalid("", format!("the body is {e}")))?;
     // serde_json would accept an array with the values of the fields, too.
     match text.trim_start().as_bytes().first() {
-        Some(b'{') => {}
-        Some(_) => return Err(HttpError::invalid("", "the body is not a JSON object")),
-        None => return Err(HttpError::invalid("", "the body is empty; send a JSON object")),
+        Some(b'{') => Ok(text),
+        Some(_) => Err(HttpError::invalid("", "the body is not a JSON object")),
+        None => Err(HttpError::invalid("", "the body is empty; send a JSON object")),
     }
-    serde_json::from_str(&text).or_else(|e| parse_leniently(&text, explain::<T>(&text, &e)))
+}
+
+fn parse_strictly<T: DeserializeOwned>(text: &str) -> Result<T, HttpError> {
+    let mut json = serde_json::Deserializer::from_str(text);
+    let parsed = serde_path_to_error::deserialize(&mut json).map_err(|error| explain(&error))?;
+    json.end().map_err(|error| HttpError::invalid("", error))?;
+    Ok(parsed)
 }
 
 /// Tries again without `null` in optional fields, and without whitespace around names.
 #[cold]
 fn parse_leniently<T: DeserializeOwned>(text: &str, first: HttpError) -> Result<T, HttpError> {
-    let Ok(mut value) = serde_json::from_str::<Value>(text) else { return Err(first) };
-    // Of a repeated key, `Value` keeps only one entry, and so one colon.
-    let has_repeated_key = text.matches(':').count() > value.to_string().matches(':').count();
-    if has_repeated_key {
-        return Err(first);
-    }
-
+    let Some(mut value) = value_with_unique_keys(text) else { return Err(first) };
     if let Some(parsed) = lenient(&mut value) {
         return Ok(parsed);
     }
-    serde_path_to_error::deserialize(&value).map_err(|error| {
-        let message = error.inner().to_string();
-        let field = field(&error.path().to_string(), &message);
-        // The first error describes the value that was sent.
-        if first.error().field.as_ref() == Some(&field) { first } else { HttpError::invalid(field, message) }
-    })
+    serde_path_to_error::deserialize(&value).map_err(|error| explain_remaining(&error, first))
 }
 
-/// Parses the text again, slower, to find the path of the wrong value.
-fn explain<T: DeserializeOwned>(text: &str, error: &serde_json::Error) -> HttpError {
-    let mut json = serde_json::Deserializer::from_str(text);
-    let Err(with_path) = serde_path_to_error::deserialize::<_, T>(&mut json) else {
-        // The object is valid. Something follows it.
-        return HttpError::invalid("", error);
-    };
-    let message = with_path.inner().to_string();
-    if !with_path.inner().is_data() {
+fn value_with_unique_keys(text: &str) -> Option<Value> {
+    let value: Value = serde_json::from_str(text).ok()?;
+    // Of a repeated key, `Value` keeps only one entry, and so one colon.
+    let has_repeated_key = text.matches(':').count() > value.to_string().matches(':').count();
+    (!has_repeated_key).then_some(value)
+}
+
+fn explain(error: &PathError) -> HttpError {
+    let message = error.inner().to_string();
+    if !error.inner().is_data() {
         return HttpError::invalid("", format!("the body is not JSON: {message}"));
     }
-    let path = with_path.path().to_string();
-    HttpError::invalid(field(&path, &message), message)
+    HttpError::invalid(field(&error.path().to_string(), &message), message)
+}
+
+/// Explains the error that is left after the lenient corrections.
+fn explain_remaining(error: &PathError, first: HttpError) -> HttpError {
+    let message = error.inner().to_string();
+    let field = field(&error.path().to_string(), &message);
+    // The first error describes the value that was sent.
+    if first.error().field.as_ref() == Some(&field) { first } else { HttpError::invalid(field, message) }
 }
 
 /// Returns the path of the wrong field. serde's path ends at the object if a field is missing, unknown or given

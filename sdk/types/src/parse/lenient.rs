@@ -24,18 +24,19 @@ const VARIANTS: [&str; 3] = ["header", "cookie", "address"];
 /// Returns `None` if it is still invalid. Parsing the changed `value` then gives the remaining error.
 pub fn lenient<T: DeserializeOwned>(value: &mut Value) -> Option<T> {
     for _ in 0..=CORRECTIONS_MAX {
-        let error = match serde_path_to_error::deserialize(&*value) {
+        match serde_path_to_error::deserialize(&*value) {
             Ok(parsed) => return Some(parsed),
-            Err(error) => error,
-        };
-
-        // A misspelt field is an error, whatever its value. serde's errors have no codes.
-        let is_unknown = error.inner().to_string().starts_with("unknown field");
-        if is_unknown || !correct(value, &Vec::from_iter(error.path())) {
-            break;
+            Err(error) if correct_error(value, &error) => {}
+            Err(_) => break,
         }
     }
     None
+}
+
+fn correct_error(value: &mut Value, error: &serde_path_to_error::Error<serde_json::Error>) -> bool {
+    // A misspelt field is an error, whatever its value. serde's errors have no codes.
+    let is_unknown = error.inner().to_string().starts_with("unknown field");
+    !is_unknown && correct(value, &Vec::from_iter(error.path()))
 }
 
 /// Returns whether anything has changed.
