@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kenger_types::{ClusterId, Incarnation};
 use nix::sys::statfs::{self, statfs};
 use tokio::time::Instant;
@@ -84,14 +85,16 @@ fn sync_times(path: &Path) -> io::Result<Vec<Duration>> {
 ///
 /// # Errors
 /// The reason why there is no answer.
-pub async fn ask_member(
-    env: &Env,
-    config: &MemberConfig,
-    member: &StaticMember,
-) -> Result<Option<ClusterId>, String> {
-    let incarnation = Incarnation(env.random_u128());
-    let from = PeerIdentity { cluster: None, member: config.id, incarnation };
-    let to = PeerAddress { member: member.id, address: member.peer.clone(), incarnation: None };
-    let answer = peer::probe(env, config, from, &to).await;
-    answer.map(|identity| identity.cluster).map_err(|error| error.to_string())
+pub fn ask_member<'a>(
+    env: &'a Env,
+    config: &'a MemberConfig,
+    member: &'a StaticMember,
+) -> BoxFuture<'a, Result<Option<ClusterId>, String>> {
+    Box::pin(async move {
+        let incarnation = Incarnation(env.random_u128());
+        let from = PeerIdentity { cluster: None, member: config.id, incarnation };
+        let to = PeerAddress { member: member.id, address: member.peer.clone(), incarnation: None };
+        let answer = peer::probe(env, config, from, &to).await;
+        answer.map(|identity| identity.cluster).map_err(|error| error.to_string())
+    })
 }

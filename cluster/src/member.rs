@@ -62,6 +62,8 @@ mod webhook;
 pub use stats::MemberStats;
 pub use tls_report::OwnReport;
 
+type ActiveRollouts = BTreeMap<NamespaceName, Extended<RolloutNow, RolloutDetails>>;
+
 /// A failed backup is listed for this time. It is retried every ten seconds.
 const BACKUP_FAILURE_LASTS: Duration = Duration::from_secs(30);
 
@@ -165,8 +167,8 @@ impl Member {
     }
 
     /// After a start, waits up to two seconds for the other members' clocks. Returns false if all of them are still unknown.
-    pub async fn learn_cluster_time(&self) -> bool {
-        self.parts().reporter.clock.learn().await
+    pub fn learn_cluster_time(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.parts().reporter.clock.learn())
     }
 
     /// Returns by how many milliseconds each member's clock is ahead of [`Member::cluster_time`].
@@ -234,18 +236,20 @@ impl Member {
     ///
     /// # Errors
     /// See [`ProposeError`].
-    pub async fn propose(&self, command: Command, actor: Actor) -> Result<Committed, ProposeError> {
-        if self.parts().stopping().is_cancelled() {
-            return Err(ProposeError::Stopping);
-        }
-        self.parts().check_schema(&command, &actor).await?;
-        let committed = self.parts().proposer.propose(command, actor).await?;
+    pub fn propose(&self, command: Command, actor: Actor) -> BoxFuture<'_, Result<Committed, ProposeError>> {
+        Box::pin(async move {
+            if self.parts().stopping().is_cancelled() {
+                return Err(ProposeError::Stopping);
+            }
+            self.parts().check_schema(&command, &actor).await?;
+            let committed = self.parts().proposer.propose(command, actor).await?;
 
-        // A write that was synced just before the loss may have been applied too late for the backup.
-        if self.0.has_lost_directory.load(Ordering::SeqCst) {
-            return Err(ProposeError::Unknown("the member has lost its data directory".to_owned()));
-        }
-        Ok(committed)
+            // A write that was synced just before the loss may have been applied too late for the backup.
+            if self.0.has_lost_directory.load(Ordering::SeqCst) {
+                return Err(ProposeError::Unknown("the member has lost its data directory".to_owned()));
+            }
+            Ok(committed)
+        })
     }
 
     /// Makes sure that a namespace with automatic rollouts gives new versions no requests. `first` is a version that is about to
@@ -272,8 +276,8 @@ impl Member {
 
     /// Adds something that has already happened outside of the replicated state to the audit log. It never fails and
     /// waits at most a second, so the operation needs no quorum: without one, the event goes to this member's log.
-    pub async fn record_event(&self, event: AuditEvent, retention: Retention, actor: Actor) {
-        self.parts().record_event(event, retention, actor).await;
+    pub fn record_event(&self, event: AuditEvent, retention: Retention, actor: Actor) -> BoxFuture<'_, ()> {
+        Box::pin(self.parts().record_event(event, retention, actor))
     }
 
     /// Records heartbeats of nodes. Answers in the order of `nodes`, after the leader has recorded them.
@@ -304,16 +308,18 @@ impl Member {
     ///
     /// # Errors
     /// No leader responded.
-    pub async fn node_ages(&self, ids: Vec<NodeId>) -> Result<Vec<NodeAges>, ReadError> {
-        let Parts { leader: call, keeper, .. } = self.parts();
-        let Leader::Other(leader) = call.leader()? else { return keeper.ages(&ids) };
-        let extract = |response| match response {
-            Response::NodeAges(ages) => Ok(ages),
-            other => Err(other),
-        };
+    pub fn node_ages(&self, ids: Vec<NodeId>) -> BoxFuture<'_, Result<Vec<NodeAges>, ReadError>> {
+        Box::pin(async move {
+            let Parts { leader: call, keeper, .. } = self.parts();
+            let Leader::Other(leader) = call.leader()? else { return keeper.ages(&ids) };
+            let extract = |response| match response {
+                Response::NodeAges(ages) => Ok(ages),
+                other => Err(other),
+            };
 
-        let limit = call.timing.election_timeout_max;
-        call.ask(&leader, Purpose::Lease, &Request::NodeAges(ids), limit, extract).await
+            let limit = call.timing.election_timeout_max;
+            call.ask(&leader, Purpose::Lease, &Request::NodeAges(ids), limit, extract).await
+        })
     }
 
     /// Returns the time to live of a node that has not registered one.
@@ -325,8 +331,11 @@ impl Member {
     ///
     /// # Errors
     /// There is no leader, or it knows too many gateways already.
-    pub async fn report_gateway(&self, report: WithDiagnostics<GatewayReport>) -> Result<(), ReadError> {
-        self.parts().gateways.report(report).await
+    pub fn report_gateway(
+        &self,
+        report: WithDiagnostics<GatewayReport>,
+    ) -> BoxFuture<'_, Result<(), ReadError>> {
+        Box::pin(self.parts().gateways.report(report))
     }
 
     /// Notes that a client was sent data and may route by it, because it may not report itself.
@@ -343,8 +352,8 @@ impl Member {
     ///
     /// # Errors
     /// No leader answered.
-    pub async fn gateways(&self) -> Result<Vec<WithDiagnostics<Gateway>>, ReadError> {
-        self.parts().gateways.list().await
+    pub fn gateways(&self) -> BoxFuture<'_, Result<Vec<WithDiagnostics<Gateway>>, ReadError>> {
+        Box::pin(self.parts().gateways.list())
     }
 
     /// Removes the dead processes of a gateway, and with `force` also those that members reject. Returns `None` if the
@@ -352,20 +361,22 @@ impl Member {
     ///
     /// # Errors
     /// There is no leader.
-    pub async fn forget_gateway(
-        &self,
-        name: &GatewayName,
+    pub fn forget_gateway<'a>(
+        &'a self,
+        name: &'a GatewayName,
         force: bool,
-    ) -> Result<Option<ForgetOutcome>, ReadError> {
-        self.parts().gateways.forget(name, force).await
+    ) -> BoxFuture<'a, Result<Option<ForgetOutcome>, ReadError>> {
+        Box::pin(self.parts().gateways.forget(name, force))
     }
 
     /// Asks all gateways for reports, and waits for them for a moment. Does nothing while a member runs an earlier release.
     ///
     /// # Errors
     /// There is no leader.
-    pub async fn refresh_gateways(&self) -> Result<(), ReadError> {
-        if self.supports(Schema::V3).await { self.parts().gateways.refresh().await } else { Ok(()) }
+    pub fn refresh_gateways(&self) -> BoxFuture<'_, Result<(), ReadError>> {
+        Box::pin(async move {
+            if self.supports(Schema::V3).await { self.parts().gateways.refresh().await } else { Ok(()) }
+        })
     }
 
     /// Sets the server that evaluates the queries of rollouts while this member leads.
@@ -377,10 +388,8 @@ impl Member {
     ///
     /// # Errors
     /// There is no leader.
-    pub async fn rollouts(
-        &self,
-    ) -> Result<BTreeMap<NamespaceName, Extended<RolloutNow, RolloutDetails>>, ReadError> {
-        self.parts().gateways.rollouts().await
+    pub fn rollouts(&self) -> BoxFuture<'_, Result<ActiveRollouts, ReadError>> {
+        Box::pin(self.parts().gateways.rollouts())
     }
 
     /// Returns the number of gateways that meet the condition, and the other gateways. Waits for them, for at most
@@ -388,12 +397,12 @@ impl Member {
     ///
     /// # Errors
     /// No leader answered.
-    pub async fn gateway_delays(
+    pub fn gateway_delays(
         &self,
         condition: Condition,
         wait: Duration,
-    ) -> Result<(u64, Vec<Delay>), ReadError> {
-        self.parts().gateways.delays(condition, wait).await
+    ) -> BoxFuture<'_, Result<(u64, Vec<Delay>), ReadError>> {
+        Box::pin(self.parts().gateways.delays(condition, wait))
     }
 
     /// Notifies when gateways shall report at once. The number has no meaning but to differ.
@@ -450,12 +459,12 @@ impl Member {
     ///
     /// # Errors
     /// See [`MembershipError`].
-    pub async fn change_members_as(
+    pub fn change_members_as(
         &self,
         actor: Actor,
         change: MemberChange,
-    ) -> Result<MemberProgress, MembershipError> {
-        self.0.parts.change_members_on_leader(change, actor).await
+    ) -> BoxFuture<'_, Result<MemberProgress, MembershipError>> {
+        Box::pin(self.0.parts.change_members_on_leader(change, actor))
     }
 
     /// Asks for this member's promotion if it is being readmitted after the loss of its data directory. The leader
@@ -489,13 +498,13 @@ impl Member {
     }
 
     /// Returns the status and the problems that it shows, except for [`Member::clock_problems`]. Writes nothing.
-    pub async fn diagnose(&self) -> Diagnosis {
-        Box::pin(self.parts().reporter.diagnose()).await
+    pub fn diagnose(&self) -> BoxFuture<'_, Diagnosis> {
+        Box::pin(self.parts().reporter.diagnose())
     }
 
     /// As [`Member::diagnose`], but reports an outage unless a write that changes nothing is committed.
-    pub async fn diagnose_by_commit(&self) -> Diagnosis {
-        Box::pin(self.parts().reporter.diagnose_by_commit()).await
+    pub fn diagnose_by_commit(&self) -> BoxFuture<'_, Diagnosis> {
+        Box::pin(self.parts().reporter.diagnose_by_commit())
     }
 
     /// Returns a problem for each member whose clock differs too much from [`Member::cluster_time`].
@@ -510,9 +519,11 @@ impl Member {
     }
 
     /// Asks all members for what only they know. Those that take longer than `timeout` report nothing.
-    pub async fn own_reports(&self, timeout: Duration) -> Vec<OwnReport> {
-        let parts = self.parts();
-        parts.tls_reporter.collect(&parts.leader, self.id(), self.state().schema(), timeout).await
+    pub fn own_reports(&self, timeout: Duration) -> BoxFuture<'_, Vec<OwnReport>> {
+        Box::pin(async move {
+            let parts = self.parts();
+            parts.tls_reporter.collect(&parts.leader, self.id(), self.state().schema(), timeout).await
+        })
     }
 
     /// Returns the API addresses of all members, as far as this one knows them.
@@ -534,38 +545,43 @@ impl Member {
 
     /// Checks whether the data directory is lost. If so, the member accepts no more work, and the result has every
     /// write that it has acknowledged as the only voter. Call it before the process exits.
-    pub async fn directory_loss(&self) -> Option<DirectoryLoss> {
-        let parts = self.parts();
-        let reason = parts.lost_file().await?;
+    pub fn directory_loss(&self) -> BoxFuture<'_, Option<DirectoryLoss>> {
+        Box::pin(async move {
+            let parts = self.parts();
+            let reason = parts.lost_file().await?;
 
-        parts.stopping().cancel();
-        self.0.has_lost_directory.store(true, Ordering::SeqCst);
+            parts.stopping().cancel();
+            self.0.has_lost_directory.store(true, Ordering::SeqCst);
 
-        let secret = parts.replica.authorities.secret();
-        Some(DirectoryLoss {
-            reason,
-            member: self.id(),
-            backup: self.backup().filter(|backup| backup.revision() > Revision(0)),
-            is_only_voter: parts.reporter.voters() == [self.id()],
-            generated_secret: parts.config.peer_secret.is_generated().then(|| secret.clone()),
+            let secret = parts.replica.authorities.secret();
+            Some(DirectoryLoss {
+                reason,
+                member: self.id(),
+                backup: self.backup().filter(|backup| backup.revision() > Revision(0)),
+                is_only_voter: parts.reporter.voters() == [self.id()],
+                generated_secret: parts.config.peer_secret.is_generated().then(|| secret.clone()),
+            })
         })
     }
 
     /// Writes regular backups as long as it is polled.
-    pub async fn write_backups(&self, schedule: &Schedule) {
-        self.0.backup_interval.get_or_init(|| schedule.interval);
+    pub fn write_backups<'a>(&'a self, schedule: &'a Schedule) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.0.backup_interval.get_or_init(|| schedule.interval);
 
-        // A restarted member first applies its log again.
-        let take = || self.is_ready().then(|| self.backup()).flatten();
-        let written = |outcome| match outcome {
-            Ok(at_ms) => self.0.last_backup_ms.store(at_ms, Ordering::Relaxed),
-            Err(error) => {
-                let failing = reason::backup_failing(self.id().0, error);
-                let problem = Problem::new(Subject::Member, self.id(), failing, reason::check_backup_dir());
-                self.raise_problem(problem, BACKUP_FAILURE_LASTS);
-            }
-        };
-        schedule.run(&self.parts().leader.env, self.id(), take, written).await;
+            // A restarted member first applies its log again.
+            let take = || self.is_ready().then(|| self.backup()).flatten();
+            let written = |outcome| match outcome {
+                Ok(at_ms) => self.0.last_backup_ms.store(at_ms, Ordering::Relaxed),
+                Err(error) => {
+                    let failing = reason::backup_failing(self.id().0, error);
+                    let problem =
+                        Problem::new(Subject::Member, self.id(), failing, reason::check_backup_dir());
+                    self.raise_problem(problem, BACKUP_FAILURE_LASTS);
+                }
+            };
+            schedule.run(&self.parts().leader.env, self.id(), take, written).await;
+        })
     }
 
     /// Returns counts for metrics. Cheap.
@@ -579,8 +595,10 @@ impl Member {
 
     /// Transfers leadership if this member leads, finishes the requests under way, and closes the store.
     /// Every caller waits until that is done.
-    pub async fn shutdown(&self) {
-        self.0.stopped.get_or_init(|| self.parts().shutdown()).await;
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.0.stopped.get_or_init(|| self.parts().shutdown()).await;
+        })
     }
 
     /// Waits until the member cannot continue, for instance after a failed sync. The process has to end then.

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kenger_sdk::Client;
 use kenger_types::{GatewayName, ProcessId};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
@@ -111,10 +112,14 @@ impl Gateway {
     }
 
     /// As [`Gateway::start`], and keeps the listening sockets in a store.
-    pub async fn start_with(
-        mut config: Config,
+    pub fn start_with(
+        config: Config,
         store: Option<Arc<dyn SocketStore>>,
-    ) -> Result<Self, RunError> {
+    ) -> BoxFuture<'static, Result<Self, RunError>> {
+        Box::pin(Self::launch(config, store))
+    }
+
+    async fn launch(mut config: Config, store: Option<Arc<dyn SocketStore>>) -> Result<Self, RunError> {
         let started = Instant::now();
         let client = client(&config.registry)?;
         let access_log = config.access_log.as_ref().map(AccessLog::open).transpose()?;

@@ -80,34 +80,41 @@ pub struct Listeners {
 
 /// Serves the API and the `enabled` adapters until the member is stopping and all connections are closed.
 /// `datacenter` is the only one that Consul's clients may name.
-pub async fn serve(listeners: Listeners, api: Api, enabled: BTreeSet<Adapter>, datacenter: Option<String>) {
-    let registry = Registry::new(api.clone());
-    let handlers = Adapter::ALL.map(|adapter| {
-        let handler = adapter.handler(&registry, datacenter.clone());
-        if enabled.contains(&adapter) { handler } else { Arc::new(Disabled { adapter, handler }) }
-    });
+pub fn serve(
+    listeners: Listeners,
+    api: Api,
+    enabled: BTreeSet<Adapter>,
+    datacenter: Option<String>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let registry = Registry::new(api.clone());
+        let handlers = Adapter::ALL.map(|adapter| {
+            let handler = adapter.handler(&registry, datacenter.clone());
+            if enabled.contains(&adapter) { handler } else { Arc::new(Disabled { adapter, handler }) }
+        });
 
-    let mut background = JoinSet::new();
-    if !enabled.is_empty() || listeners.dns.is_some() {
-        let registry = registry.clone();
-        background.spawn(async move { registry.catch_up().await });
-    }
-    if enabled.contains(&Adapter::Consul) || enabled.contains(&Adapter::Nacos) {
-        background.spawn(checks::run(registry.clone()));
-        background.spawn(balance::run(registry.clone()));
-    }
-    if enabled.contains(&Adapter::Nacos) {
-        background.spawn(checks::orphans::run(registry.clone()));
-    }
-    if let Some(server) = listeners.dns {
-        background.spawn_on(server.run(registry.clone()), &registry.read_pool().handle());
-    }
+        let mut background = JoinSet::new();
+        if !enabled.is_empty() || listeners.dns.is_some() {
+            let registry = registry.clone();
+            background.spawn(async move { registry.catch_up().await });
+        }
+        if enabled.contains(&Adapter::Consul) || enabled.contains(&Adapter::Nacos) {
+            background.spawn(checks::run(registry.clone()));
+            background.spawn(balance::run(registry.clone()));
+        }
+        if enabled.contains(&Adapter::Nacos) {
+            background.spawn(checks::orphans::run(registry.clone()));
+        }
+        if let Some(server) = listeners.dns {
+            background.spawn_on(server.run(registry.clone()), &registry.read_pool().handle());
+        }
 
-    let grpc = listeners.nacos_grpc.map(|listener| nacos::serve_grpc(listener, api.clone()));
-    tokio::join!(
-        kenger_api::serve_with_adapters(listeners.api, api, handlers.into()),
-        OptionFuture::from(grpc)
-    );
+        let grpc = listeners.nacos_grpc.map(|listener| nacos::serve_grpc(listener, api.clone()));
+        tokio::join!(
+            kenger_api::serve_with_adapters(listeners.api, api, handlers.into()),
+            OptionFuture::from(grpc)
+        );
+    })
 }
 
 /// Tells the clients of an adapter, in their protocol, that it is not enabled.

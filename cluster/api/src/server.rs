@@ -17,6 +17,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
+use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -27,10 +28,11 @@ use kenger_net::gateway_mark;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::io::InspectWriter;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
 use crate::access::{Client, record_expiries};
@@ -116,17 +118,26 @@ pub async fn serve(listener: impl Listener, api: Api) {
 /// As [`serve`], with the protocols of other registries beside the API.
 pub async fn serve_with_adapters(listener: impl Listener, api: Api, adapters: Vec<Arc<dyn HttpAdapter>>) {
     let router = routes::router(api.clone(), adapters);
-    let _collecting = AbortOnDropHandle::new(tokio::spawn(dashboard::collect(api.clone())));
-    let authenticator = Arc::clone(&api.authenticator);
-    let _replicating =
-        AbortOnDropHandle::new(tokio::spawn(async move { authenticator.sessions().replicate().await }));
-    let _expiring = AbortOnDropHandle::new(tokio::spawn(record_expiries(api.member().clone())));
-    api.tls.load_certificate(api.config().certificate.clone()).await;
-    let _following = AbortOnDropHandle::new(tokio::spawn(follow_tls_settings(api.clone())));
+    let _tasks = spawn_tasks(&api).await;
 
     let of_connections = api.clone();
     let serve = move |stream, client| connection(stream, client, router, of_connections);
     accept_all(listener, &api, Protocol::Http1, serve).await;
+}
+
+/// Loads the certificate, and spawns the background tasks. Dropping the set aborts them.
+fn spawn_tasks(api: &Api) -> BoxFuture<'_, JoinSet<()>> {
+    Box::pin(async move {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(dashboard::collect(api.clone()));
+        let authenticator = Arc::clone(&api.authenticator);
+        tasks.spawn(async move { authenticator.sessions().replicate().await });
+        tasks.spawn(record_expiries(api.member().clone()));
+
+        api.tls.load_certificate(api.config().certificate.clone()).await;
+        tasks.spawn(follow_tls_settings(api.clone()));
+        tasks
+    })
 }
 
 /// Accepts the connections of an adapter that speaks HTTP/2, with the API's limit and TLS. Returns when the member is
@@ -248,45 +259,47 @@ async fn handshake(
     accepted.inspect_err(|error| tracing::debug!(%error, "a connection ended before its first request")).ok()
 }
 
-async fn connection(stream: BoxStream, client: Client, router: Router, api: Api) {
-    let stopping = api.stopping.clone();
-    let forbidden = {
-        let api = api.clone();
-        let security = Arc::clone(&client.security);
-        async move { api.tls.forbids(&security, api.member()).await }
-    };
+fn connection(stream: BoxStream, client: Client, router: Router, api: Api) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let stopping = api.stopping.clone();
+        let forbidden = {
+            let api = api.clone();
+            let security = Arc::clone(&client.security);
+            async move { api.tls.forbids(&security, api.member()).await }
+        };
 
-    // A client that still receives a long response is not idle.
-    let activity = Arc::clone(&client.activity);
-    let stream = InspectWriter::new(stream, move |_| activity.touch());
-    let service = router.map_request(move |request: hyper::Request<Incoming>| {
-        client.activity.touch();
-        let mut request = request.map(Body::new);
-        client.mark_if_proxied(request.headers_mut());
-        request.extensions_mut().insert(client.clone());
-        dashboard::as_client_request(&mut request, api.member().cluster_id());
-        request
-    });
-    let service = service.map_response(|response: Response| response.map(leave_pool_after));
-    let service = TowerToHyperService::new(service);
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_READ_MAX)
-        .max_buf_size(BUFFER_MAX_BYTES)
-        .serve_connection(TokioIo::new(stream), service);
-    let mut connection = pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = stopping.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
+        // A client that still receives a long response is not idle.
+        let activity = Arc::clone(&client.activity);
+        let stream = InspectWriter::new(stream, move |_| activity.touch());
+        let service = router.map_request(move |request: hyper::Request<Incoming>| {
+            client.activity.touch();
+            let mut request = request.map(Body::new);
+            client.mark_if_proxied(request.headers_mut());
+            request.extensions_mut().insert(client.clone());
+            dashboard::as_client_request(&mut request, api.member().cluster_id());
+            request
+        });
+        let service = service.map_response(|response: Response| response.map(leave_pool_after));
+        let service = TowerToHyperService::new(service);
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEAD_READ_MAX)
+            .max_buf_size(BUFFER_MAX_BYTES)
+            .serve_connection(TokioIo::new(stream), service);
+        let mut connection = pin!(connection);
+        let ended = tokio::select! {
+            ended = connection.as_mut() => ended,
+            () = stopping.cancelled() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+            () = forbidden => {
+                connection.as_mut().graceful_shutdown();
+                timeout(FORBIDDEN_DRAIN_MAX, connection).await.unwrap_or(Ok(()))
+            }
+        };
+        if let Err(e) = ended {
+            tracing::debug!(error = %e, "a connection ended");
         }
-        () = forbidden => {
-            connection.as_mut().graceful_shutdown();
-            timeout(FORBIDDEN_DRAIN_MAX, connection).await.unwrap_or(Ok(()))
-        }
-    };
-    if let Err(e) = ended {
-        tracing::debug!(error = %e, "a connection ended");
-    }
+    })
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use kenger_state::State;
 use kenger_types::{ClusterId, MemberId};
 
@@ -68,47 +68,51 @@ impl Survivor {
     ///
     /// # Errors
     /// The directory is in use or damaged, or belongs to no cluster.
-    pub async fn read(env: Env, config: &MemberConfig) -> Result<Self, StartError> {
-        let data_dir = config.data_dir.clone();
-        let Some(stored) = StoredMember::read(&env, &data_dir, config.store).await? else {
-            return Err(StartError::data_dir(&data_dir, "it does not belong to a member"));
-        };
-        let StoredMember { identity, membership, last, last_write_at_ms, state } = stored;
-        let Some(cluster) = identity.cluster else {
-            return Err(StartError::data_dir(&data_dir, "its member has not joined a cluster yet"));
-        };
-        let others = membership.nodes().filter(|(id, _)| **id != identity.member.0);
-        let others: Vec<_> = others.map(|(id, node)| PeerAddress::of(*id, node)).collect();
-        let asked = others.iter().map(|other| peer::probe(&env, config, identity, other));
-        let answers = join_all(asked).await;
-        if let Some(by) =
-            answers.iter().filter_map(|answer| answer.as_ref().err()).find_map(peer::replaced_by)
-        {
-            let reason = format!("cluster {by} has replaced the cluster of this member already, and runs");
-            return Err(StartError::data_dir(&data_dir, reason));
-        }
-        let runs =
-            |answer: io::Result<PeerIdentity>| answer.is_ok_and(|found| found.cluster == identity.cluster);
-        let (running, lost): (Vec<_>, Vec<_>) = others
-            .iter()
-            .map(|other| other.member)
-            .zip(answers.into_iter().map(runs))
-            .partition(|(_, runs)| *runs);
-        let voters: Vec<_> = membership.voter_ids().map(MemberId).collect();
-        let is_there = |id: &&MemberId| **id == identity.member || running.contains(&(**id, true));
-        let has_majority = voters.iter().filter(is_there).count() > voters.len() / 2;
-        let ids = |members: Vec<(MemberId, bool)>| members.into_iter().map(|(id, _)| id).collect();
-        Ok(Self {
-            env,
-            data_dir,
-            member: identity.member,
-            cluster,
-            last: LastEntry(last),
-            last_write_at_ms,
-            has_majority,
-            running: ids(running),
-            lost: ids(lost),
-            state,
+    pub fn read(env: Env, config: &MemberConfig) -> BoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(async move {
+            let data_dir = config.data_dir.clone();
+            let Some(stored) = StoredMember::read(&env, &data_dir, config.store).await? else {
+                return Err(StartError::data_dir(&data_dir, "it does not belong to a member"));
+            };
+            let StoredMember { identity, membership, last, last_write_at_ms, state } = stored;
+            let Some(cluster) = identity.cluster else {
+                return Err(StartError::data_dir(&data_dir, "its member has not joined a cluster yet"));
+            };
+            let others = membership.nodes().filter(|(id, _)| **id != identity.member.0);
+            let others: Vec<_> = others.map(|(id, node)| PeerAddress::of(*id, node)).collect();
+            let asked = others.iter().map(|other| peer::probe(&env, config, identity, other));
+            let answers = join_all(asked).await;
+            if let Some(by) =
+                answers.iter().filter_map(|answer| answer.as_ref().err()).find_map(peer::replaced_by)
+            {
+                let reason =
+                    format!("cluster {by} has replaced the cluster of this member already, and runs");
+                return Err(StartError::data_dir(&data_dir, reason));
+            }
+            let runs = |answer: io::Result<PeerIdentity>| {
+                answer.is_ok_and(|found| found.cluster == identity.cluster)
+            };
+            let (running, lost): (Vec<_>, Vec<_>) = others
+                .iter()
+                .map(|other| other.member)
+                .zip(answers.into_iter().map(runs))
+                .partition(|(_, runs)| *runs);
+            let voters: Vec<_> = membership.voter_ids().map(MemberId).collect();
+            let is_there = |id: &&MemberId| **id == identity.member || running.contains(&(**id, true));
+            let has_majority = voters.iter().filter(is_there).count() > voters.len() / 2;
+            let ids = |members: Vec<(MemberId, bool)>| members.into_iter().map(|(id, _)| id).collect();
+            Ok(Self {
+                env,
+                data_dir,
+                member: identity.member,
+                cluster,
+                last: LastEntry(last),
+                last_write_at_ms,
+                has_majority,
+                running: ids(running),
+                lost: ids(lost),
+                state,
+            })
         })
     }
 

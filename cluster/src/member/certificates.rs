@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
 use kenger_state::{Actor, Command, Proposal, ResourceWrite, State};
 use kenger_types::Revision;
 use kenger_types::certificate::{
@@ -104,19 +105,21 @@ impl Member {
     }
 
     /// Registers with a CA from this member, and lets the leader order from it.
-    pub async fn enable_acme(
-        &self,
-        request: &AcmeEnable,
+    pub fn enable_acme<'a>(
+        &'a self,
+        request: &'a AcmeEnable,
         actor: Actor,
-    ) -> Result<(Revision, AcmeStatus), CertificateError> {
-        let (settings, external) = acme::settings::check(request)?;
-        let state = self.state();
-        let env = &self.parts().leader.env;
-        let writes =
-            acme::account::enable(env, &state, &self.vault(&state), settings, external.as_ref()).await?;
+    ) -> BoxFuture<'a, Result<(Revision, AcmeStatus), CertificateError>> {
+        Box::pin(async move {
+            let (settings, external) = acme::settings::check(request)?;
+            let state = self.state();
+            let env = &self.parts().leader.env;
+            let writes =
+                acme::account::enable(env, &state, &self.vault(&state), settings, external.as_ref()).await?;
 
-        let (revision, enabled) = self.write_and_apply(&state, writes, actor).await?;
-        Ok((revision, acme_status(&enabled)))
+            let (revision, enabled) = self.write_and_apply(&state, writes, actor).await?;
+            Ok((revision, acme_status(&enabled)))
+        })
     }
 
     /// Stops orders and renewals. Certificates and the account stay.

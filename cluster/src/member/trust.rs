@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kenger_state::Actor;
 use kenger_tls::Authority;
 use kenger_types::api::tls::MemberTls;
@@ -33,29 +34,35 @@ impl Member {
     /// # Errors
     /// There are two CAs already, the peer secret is being rotated, or the write has failed. Without `force`, also if
     /// a CA would be replaced while a member does not respond.
-    pub async fn rotate_api_authority(&self, actor: Actor, force: bool) -> Result<Pin, TrustError> {
-        self.read_barrier().await?;
-        self.parts().authority_keeper.rotate(actor, force).await
+    pub fn rotate_api_authority(&self, actor: Actor, force: bool) -> BoxFuture<'_, Result<Pin, TrustError>> {
+        Box::pin(async move {
+            self.read_barrier().await?;
+            self.parts().authority_keeper.rotate(actor, force).await
+        })
     }
 
     /// Removes the older of two CAs, and returns its pin.
     ///
     /// # Errors
     /// There is only one CA, the peer secret is being rotated, or the write has failed.
-    pub async fn retire_api_authority(&self, actor: Actor) -> Result<Pin, TrustError> {
-        self.read_barrier().await?;
-        self.parts().authority_keeper.retire(actor).await
+    pub fn retire_api_authority(&self, actor: Actor) -> BoxFuture<'_, Result<Pin, TrustError>> {
+        Box::pin(async move {
+            self.read_barrier().await?;
+            self.parts().authority_keeper.retire(actor).await
+        })
     }
 
     /// Returns what the operator has to do about the secrets of all members. Asks the other members.
-    pub async fn trust_warnings(&self) -> Vec<String> {
-        let reports = self.parts().reporter.trust().await;
-        let all: Vec<_> = reports.values().copied().collect();
-        let of_members = (reports.into_iter())
-            .filter_map(|(id, report)| Some(format!("member {id}: {}", report?.warning(&all)?)));
+    pub fn trust_warnings(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            let reports = self.parts().reporter.trust().await;
+            let all: Vec<_> = reports.values().copied().collect();
+            let of_members = (reports.into_iter())
+                .filter_map(|(id, report)| Some(format!("member {id}: {}", report?.warning(&all)?)));
 
-        let is_public = self.parts().config.has_public_secret();
-        of_members.chain(is_public.then(|| PUBLIC_SECRET.to_owned())).collect()
+            let is_public = self.parts().config.has_public_secret();
+            of_members.chain(is_public.then(|| PUBLIC_SECRET.to_owned())).collect()
+        })
     }
 
     /// Sets the source of this member's entry in [`tls_reports`](Self::tls_reports). The API calls it once.

@@ -4,6 +4,7 @@
 use std::io;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kenger_state::{Schema, since};
 use kenger_tls::peer::Protocol;
 use kenger_types::ClusterId;
@@ -94,14 +95,20 @@ impl JoinClient {
         }
     }
 
-    async fn call(&self, address: &str, request: &JoinRequest) -> io::Result<JoinResponse> {
-        let exchange = async {
-            let Channel { mut reader, mut writer, .. } = self.0.connect(address, Protocol::Join).await?;
-            frame::open_up(&mut reader);
-            frame::send(&mut writer, frame::seal(Kind::JoinRequest, request)?).await?;
-            frame::unseal(Kind::JoinResponse, &frame::receive(&mut reader).await?)
-        };
-        timeout(JOIN_TIMEOUT, Box::pin(exchange)).await?
+    fn call<'a>(
+        &'a self,
+        address: &'a str,
+        request: &'a JoinRequest,
+    ) -> BoxFuture<'a, io::Result<JoinResponse>> {
+        Box::pin(async move {
+            let exchange = async {
+                let Channel { mut reader, mut writer, .. } = self.0.connect(address, Protocol::Join).await?;
+                frame::open_up(&mut reader);
+                frame::send(&mut writer, frame::seal(Kind::JoinRequest, request)?).await?;
+                frame::unseal(Kind::JoinResponse, &frame::receive(&mut reader).await?)
+            };
+            timeout(JOIN_TIMEOUT, Box::pin(exchange)).await?
+        })
     }
 }
 

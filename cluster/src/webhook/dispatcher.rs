@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kenger_outbound::webhook::{Retries, Webhook};
 use kenger_types::log::THROTTLED;
 use kenger_types::webhook::{Topic, WebhookStatus};
@@ -90,29 +91,35 @@ impl Dispatcher {
     }
 
     /// Runs until `stop` is cancelled. A request in flight is completed, so that the next leader does not repeat it.
-    pub async fn run(mut self, mut settings: watch::Receiver<Option<Arc<Webhook>>>, stop: CancellationToken) {
-        while !stop.is_cancelled() {
-            let configured = settings.borrow_and_update().clone();
-            self.load_stored().await;
-            let pause = match configured.is_some() || self.stored.is_some() {
-                true => self.step(configured.as_deref()).await.unwrap_or_default().max(POLL_INTERVAL),
-                false => SLOW_POLL_INTERVAL,
-            };
-            self.sender.raise_problems();
+    pub fn run(
+        mut self,
+        mut settings: watch::Receiver<Option<Arc<Webhook>>>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while !stop.is_cancelled() {
+                let configured = settings.borrow_and_update().clone();
+                self.load_stored().await;
+                let pause = match configured.is_some() || self.stored.is_some() {
+                    true => self.step(configured.as_deref()).await.unwrap_or_default().max(POLL_INTERVAL),
+                    false => SLOW_POLL_INTERVAL,
+                };
+                self.sender.raise_problems();
 
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                Ok(()) = settings.changed() => {
-                    self.rollouts.not_before = None;
+                tokio::select! {
+                    () = tokio::time::sleep(pause) => {}
+                    Ok(()) = settings.changed() => {
+                        self.rollouts.not_before = None;
+                        self.sender.health[CONFIGURED].reset();
+                    }
+                    () = stop.cancelled() => {}
+                }
+                if configured.is_none() {
+                    self.enabled_at = self.sender.member.wall_clock();
                     self.sender.health[CONFIGURED].reset();
                 }
-                () = stop.cancelled() => {}
             }
-            if configured.is_none() {
-                self.enabled_at = self.sender.member.wall_clock();
-                self.sender.health[CONFIGURED].reset();
-            }
-        }
+        })
     }
 
     async fn load_stored(&mut self) {

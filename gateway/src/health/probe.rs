@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kenger_types::policy::{Policy, Protocol};
 use kenger_types::{HealthPath, Host, Port};
 use tokio::net::TcpStream;
@@ -40,30 +41,32 @@ pub(crate) async fn probe(check: &DueCheck, dialer: &Dialer) -> CheckResult {
 ///
 /// # Errors
 /// The reason why the node has failed.
-pub async fn check_readiness(
+pub fn check_readiness<'a>(
     tcp: TcpStream,
-    host: &Host,
+    host: &'a Host,
     port: Port,
-    path: &HealthPath,
-    policy: &Policy,
-) -> Result<(), String> {
-    let config = HealthConfig::default().with_policy(&policy.health);
-    let transport = Transport::new(&policy.upstream, Protocol::Http);
-    let path = config.path(path);
+    path: &'a HealthPath,
+    policy: &'a Policy,
+) -> BoxFuture<'a, Result<(), String>> {
+    Box::pin(async move {
+        let config = HealthConfig::default().with_policy(&policy.health);
+        let transport = Transport::new(&policy.upstream, Protocol::Http);
+        let path = config.path(path);
 
-    let probe = Probe {
-        host,
-        port,
-        transport: &transport,
-        config: &config,
-        deadline: Instant::now() + config.timeout,
-    };
-    let result = probe.run(tcp, Some(path)).await;
-    if result.is_tolerated(&config) {
-        Ok(())
-    } else {
-        Err(result.describe(path, transport.protocol).to_string())
-    }
+        let probe = Probe {
+            host,
+            port,
+            transport: &transport,
+            config: &config,
+            deadline: Instant::now() + config.timeout,
+        };
+        let result = probe.run(tcp, Some(path)).await;
+        if result.is_tolerated(&config) {
+            Ok(())
+        } else {
+            Err(result.describe(path, transport.protocol).to_string())
+        }
+    })
 }
 
 struct Probe<'a> {

@@ -96,9 +96,11 @@ impl AnyTransport {
         self.pool.refreshed().await.generation
     }
 
-    pub(crate) async fn connect(&self, endpoint: &Endpoint) -> io::Result<Connection> {
-        let uri = endpoint.url("/").parse().map_err(io::Error::other)?;
-        self.pool.refreshed().await.connect(&uri).await.map_err(io::Error::other)
+    pub(crate) fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> BoxFuture<'a, io::Result<Connection>> {
+        Box::pin(async move {
+            let uri = endpoint.url("/").parse().map_err(io::Error::other)?;
+            self.pool.refreshed().await.connect(&uri).await.map_err(io::Error::other)
+        })
     }
 
     /// Like [`send`](Self::send), for a response without an end. It breaks when the credentials change, so that no
@@ -111,21 +113,26 @@ impl AnyTransport {
     }
 
     /// Sends a request with the client's token.
-    pub(crate) async fn send(&self, request: RequestBuilder) -> Result<TransportResponse, SendError> {
-        let pool = self.pool.refreshed().await;
-        let mut request = request.build().map_err(|error| SendError::NotConnected(error.to_string()))?;
-        if let Some(value) = &pool.credentials.authorization {
-            request.headers_mut().insert(AUTHORIZATION, value.clone());
-        }
+    pub(crate) fn send(
+        &self,
+        request: RequestBuilder,
+    ) -> BoxFuture<'_, Result<TransportResponse, SendError>> {
+        Box::pin(async move {
+            let pool = self.pool.refreshed().await;
+            let mut request = request.build().map_err(|error| SendError::NotConnected(error.to_string()))?;
+            if let Some(value) = &pool.credentials.authorization {
+                request.headers_mut().insert(AUTHORIZATION, value.clone());
+            }
 
-        if let Some(transport) = &self.custom {
-            return Ok(transport.send(request).await?);
-        }
-        let (head, body) = pool.send(request).await?.into_parts();
-        Ok(TransportResponse {
-            status: head.status,
-            headers: head.headers,
-            body: Box::new(ResponseBody(body)),
+            if let Some(transport) = &self.custom {
+                return Ok(transport.send(request).await?);
+            }
+            let (head, body) = pool.send(request).await?.into_parts();
+            Ok(TransportResponse {
+                status: head.status,
+                headers: head.headers,
+                body: Box::new(ResponseBody(body)),
+            })
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kenger_cluster::connections::InUse;
 use kenger_cluster::state::{Declared, NodeRecord};
 use kenger_cluster::{FeedFilter, read_pool};
@@ -195,28 +196,39 @@ impl Principal {
         self.caller.is_admin()
     }
 
-    pub async fn register(&self, request: NodeRegister, declared: Declared) -> Result<()> {
-        let register = async |caller: &_| node::register_declared(&self.api, caller, request, declared).await;
-        self.run(RequestKind::Write, register).await.map(drop)
+    pub fn register(&self, request: NodeRegister, declared: Declared) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let register =
+                async |caller: &_| node::register_declared(&self.api, caller, request, declared).await;
+            self.run(RequestKind::Write, register).await.map(drop)
+        })
     }
 
     /// Replaces the declared properties. Fails with `RevisionMismatch` if the node has changed since it was read.
-    pub async fn declare(&self, node: &NodeRecord, declared: Declared) -> Result<()> {
-        let declare = async |caller: &_| node::declare(&self.api, caller, node, declared).await;
-        self.run(RequestKind::Write, declare).await.map(drop)
+    pub fn declare<'a>(&'a self, node: &'a NodeRecord, declared: Declared) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let declare = async |caller: &_| node::declare(&self.api, caller, node, declared).await;
+            self.run(RequestKind::Write, declare).await.map(drop)
+        })
     }
 
     /// Also succeeds if there is no such node.
-    pub async fn deregister(&self, address: NodeAddress, if_revision: Option<Revision>) -> Result<()> {
-        let NodeAddress { ns, host, port } = address;
-        let request = NodeDeregister { ns, host, port, if_revision };
-        match self
-            .run(RequestKind::Write, async |caller| node::deregister(&self.api, caller, request).await)
-            .await
-        {
-            Err(error) if error.error != ErrorCode::NodeNotFound => Err(error),
-            _ => Ok(()),
-        }
+    pub fn deregister(
+        &self,
+        address: NodeAddress,
+        if_revision: Option<Revision>,
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let NodeAddress { ns, host, port } = address;
+            let request = NodeDeregister { ns, host, port, if_revision };
+            match self
+                .run(RequestKind::Write, async |caller| node::deregister(&self.api, caller, request).await)
+                .await
+            {
+                Err(error) if error.error != ErrorCode::NodeNotFound => Err(error),
+                _ => Ok(()),
+            }
+        })
     }
 
     /// Renews leases. Returns for each node whether it is registered.
@@ -244,35 +256,43 @@ impl Principal {
     }
 
     /// Replaces the entry if it `exists`, and else adds it. Fails if another client has created or deleted it meanwhile.
-    pub async fn put_config(
+    pub fn put_config(
         &self,
         new: ConfigAdd,
         exists: bool,
         if_revision: Option<Revision>,
-    ) -> Result<()> {
-        let put = async |caller: &_| {
-            if !exists {
-                return config::add(&self.api, caller, new).await.map(drop);
-            }
-            let ConfigAdd { key, value, value_type, description, .. } = new;
-            let update = ConfigUpdate { description, if_revision, ..ConfigUpdate::default() };
-            let update =
-                ConfigUpdate { key: Some(key), value: Some(value), value_type: Some(value_type), ..update };
-            config::update(&self.api, caller, update).await.map(drop)
-        };
-        self.run(RequestKind::Write, put).await
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let put = async |caller: &_| {
+                if !exists {
+                    return config::add(&self.api, caller, new).await.map(drop);
+                }
+                let ConfigAdd { key, value, value_type, description, .. } = new;
+                let update = ConfigUpdate { description, if_revision, ..ConfigUpdate::default() };
+                let update = ConfigUpdate {
+                    key: Some(key),
+                    value: Some(value),
+                    value_type: Some(value_type),
+                    ..update
+                };
+                config::update(&self.api, caller, update).await.map(drop)
+            };
+            self.run(RequestKind::Write, put).await
+        })
     }
 
     /// Also succeeds if there is no such entry.
-    pub async fn delete_config(&self, key: ConfigKey, if_revision: Option<Revision>) -> Result<()> {
-        let request = ConfigDelete { id: None, key: Some(key), if_revision };
-        match self
-            .run(RequestKind::Write, async |caller| config::delete(&self.api, caller, request).await)
-            .await
-        {
-            Err(error) if error.error != ErrorCode::ConfigNotFound => Err(error),
-            _ => Ok(()),
-        }
+    pub fn delete_config(&self, key: ConfigKey, if_revision: Option<Revision>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let request = ConfigDelete { id: None, key: Some(key), if_revision };
+            match self
+                .run(RequestKind::Write, async |caller| config::delete(&self.api, caller, request).await)
+                .await
+            {
+                Err(error) if error.error != ErrorCode::ConfigNotFound => Err(error),
+                _ => Ok(()),
+            }
+        })
     }
 }
 

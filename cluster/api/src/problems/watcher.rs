@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kenger_cluster::problems::ProblemRecord;
 use kenger_cluster::state::{Actor, Command, ResourceWrite, Schema, State};
 use kenger_cluster::{Member, ProposeError};
@@ -26,29 +27,31 @@ const UNSENT_MAX_MS: u64 = 3_600_000;
 const RECORDS_PER_CODE_MAX: usize = 200;
 
 /// Runs until it is dropped.
-pub async fn watch_problems(api: Api) {
-    let member = api.member();
-    let mut tracker = Tracker::default();
-    loop {
-        // A deposed leader may not know the records of its successor.
-        let leads = member.leadership().is_leader && member.read_barrier().await.is_ok();
-        let state = member.state();
-        let delay = subscription(&state).map_or(DELAY_DEFAULT_SECONDS, |webhook| webhook.delay_seconds);
-        let delay = Duration::from_secs(delay.into());
+pub fn watch_problems(api: Api) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let member = api.member();
+        let mut tracker = Tracker::default();
+        loop {
+            // A deposed leader may not know the records of its successor.
+            let leads = member.leadership().is_leader && member.read_barrier().await.is_ok();
+            let state = member.state();
+            let delay = subscription(&state).map_or(DELAY_DEFAULT_SECONDS, |webhook| webhook.delay_seconds);
+            let delay = Duration::from_secs(delay.into());
 
-        let sources = Sources::ask(member, member.diagnose()).await;
-        let problems = sources.problems(member);
-        if !leads || state.schema() < Schema::V5 {
-            tracker = Tracker::default();
-        } else if let Some(gateways) = &sources.gateways {
-            let mut writes = groups::writes(&state, gateways);
-            writes.extend(record(&mut tracker, &state, &problems, delay, member.wall_clock()));
-            write_each(member, writes).await;
+            let sources = Sources::ask(member, member.diagnose()).await;
+            let problems = sources.problems(member);
+            if !leads || state.schema() < Schema::V5 {
+                tracker = Tracker::default();
+            } else if let Some(gateways) = &sources.gateways {
+                let mut writes = groups::writes(&state, gateways);
+                writes.extend(record(&mut tracker, &state, &problems, delay, member.wall_clock()));
+                write_each(member, writes).await;
+            }
+            api.metrics.set_problems(problems);
+
+            tokio::time::sleep(INTERVAL.min(delay)).await;
         }
-        api.metrics.set_problems(problems);
-
-        tokio::time::sleep(INTERVAL.min(delay)).await;
-    }
+    })
 }
 
 /// Returns the webhook if it gets problems.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING, USER_AGENT};
@@ -105,7 +106,7 @@ impl HttpClient {
         request: Request<Bytes>,
         timeout: Duration,
     ) -> Result<Response<Vec<u8>>, String> {
-        let response = tokio::time::timeout(timeout, Box::pin(self.exchange(request))).await;
+        let response = tokio::time::timeout(timeout, self.exchange(request)).await;
         response.map_err(|_| format!("no response within {timeout:?}"))?.map_err(|error| {
             let causes = iter::successors(Some(&*error as &dyn Error), |&error| error.source());
             causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
@@ -128,29 +129,31 @@ impl HttpClient {
         Ok((sender.send_request(request.map(Full::new)).await?, connection))
     }
 
-    async fn exchange(&self, mut request: Request<Bytes>) -> Result<Response<Vec<u8>>, BoxError> {
-        request.headers_mut().insert(USER_AGENT, PROGRAM);
-        let stream = self.connect(request.uri().host().ok_or(NO_HOST)?, request.uri().port_u16()).await?;
-        let (response, _connection) = Self::send_over(stream, request).await?;
-        let (mut head, mut incoming) = response.into_parts();
+    fn exchange(&self, mut request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Vec<u8>>, BoxError>> {
+        Box::pin(async move {
+            request.headers_mut().insert(USER_AGENT, PROGRAM);
+            let stream = self.connect(request.uri().host().ok_or(NO_HOST)?, request.uri().port_u16()).await?;
+            let (response, _connection) = Self::send_over(stream, request).await?;
+            let (mut head, mut incoming) = response.into_parts();
 
-        // An error in the body does not undo the status. If only the end of the connection delimits the body, an error
-        // means nothing: many servers close without TLS close_notify (RFC 9112, section 9.8).
-        let is_delimited =
-            [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| head.headers.contains_key(name));
-        let mut body = Vec::new();
-        while body.len() < RESPONSE_BYTES_MAX
-            && let Some(frame) = incoming.frame().await
-        {
-            let Ok(frame) = frame else {
-                if is_delimited {
-                    head.extensions.insert(Truncated);
-                }
-                break;
-            };
-            body.extend_from_slice(&frame.into_data().unwrap_or_default());
-        }
-        Ok(Response::from_parts(head, body))
+            // An error in the body does not undo the status. If only the end of the connection delimits the body, an error
+            // means nothing: many servers close without TLS close_notify (RFC 9112, section 9.8).
+            let is_delimited =
+                [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| head.headers.contains_key(name));
+            let mut body = Vec::new();
+            while body.len() < RESPONSE_BYTES_MAX
+                && let Some(frame) = incoming.frame().await
+            {
+                let Ok(frame) = frame else {
+                    if is_delimited {
+                        head.extensions.insert(Truncated);
+                    }
+                    break;
+                };
+                body.extend_from_slice(&frame.into_data().unwrap_or_default());
+            }
+            Ok(Response::from_parts(head, body))
+        })
     }
 
     async fn connect(&self, host: &str, port: Option<u16>) -> Result<BoxStream, BoxError> {

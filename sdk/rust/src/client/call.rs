@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::Method;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use kenger_types::api::Envelope;
@@ -85,25 +86,36 @@ impl Client {
     }
 
     /// Tries one endpoint after another until one answers, starting with the preferred one.
-    pub(super) async fn send(&self, call: &Call) -> Result<(Endpoint, RawAnswer), CallError> {
-        let deadline = Instant::now() + self.inner.timeout + call.wait;
-        let send = |attempt| self.attempt(attempt, call, deadline);
-        match call.repeat {
-            Repeat::Read | Repeat::Idempotent => {
-                self.send_repeatedly(call.repeat, Some(deadline), send).await
+    pub(super) fn send<'a>(
+        &'a self,
+        call: &'a Call,
+    ) -> BoxFuture<'a, Result<(Endpoint, RawAnswer), CallError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.inner.timeout + call.wait;
+            let send = |attempt| self.attempt(attempt, call, deadline);
+            match call.repeat {
+                Repeat::Read | Repeat::Idempotent => {
+                    self.send_repeatedly(call.repeat, Some(deadline), send).await
+                }
+                Repeat::Never => self.send_once(deadline, send).await,
             }
-            Repeat::Never => self.send_once(deadline, send).await,
-        }
+        })
     }
 
     /// Sends a read to one endpoint.
-    pub(super) async fn send_to(&self, endpoint: &Endpoint, call: &Call) -> Result<RawAnswer, Error> {
-        self.exchange(endpoint, call, self.inner.timeout + call.wait, &Progress::start()).await.map_err(
-            |error| match error {
-                AttemptError::Refused(error, reason) => Error::refused(endpoint.clone(), error, reason),
-                error => into_error(vec![(endpoint.clone(), error)], std::slice::from_ref(endpoint)),
-            },
-        )
+    pub(super) fn send_to<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        call: &'a Call,
+    ) -> BoxFuture<'a, Result<RawAnswer, Error>> {
+        Box::pin(async move {
+            self.exchange(endpoint, call, self.inner.timeout + call.wait, &Progress::start()).await.map_err(
+                |error| match error {
+                    AttemptError::Refused(error, reason) => Error::refused(endpoint.clone(), error, reason),
+                    error => into_error(vec![(endpoint.clone(), error)], std::slice::from_ref(endpoint)),
+                },
+            )
+        })
     }
 
     /// Sends a call to one endpoint. Gives up before the deadline if the endpoint is silent and another one can be tried.

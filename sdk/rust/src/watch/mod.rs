@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kenger_types::feed::FeedExtension;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
 use kenger_types::resource::{Kind, Resource};
@@ -150,46 +151,53 @@ impl Watch {
     }
 
     /// Waits until an attempt has opened a stream or failed.
-    async fn connect(&mut self) {
-        let open = |attempt: &Attempt| -> Opening<Stream> {
-            let request = self.request.build(attempt, self.cursor.cluster(), self.cursor.revision());
-            Box::pin(stream::open(self.client.transport().clone(), request))
-        };
-        match self.dialer.next(&self.client, open).await {
-            Ok((attempt, stream)) => self.begin(attempt, stream),
-            Err(Disconnected { endpoint, reason }) => self.report(endpoint, reason),
-        }
+    fn connect(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let open = |attempt: &Attempt| -> Opening<Stream> {
+                let request = self.request.build(attempt, self.cursor.cluster(), self.cursor.revision());
+                Box::pin(stream::open(self.client.transport().clone(), request))
+            };
+            match self.dialer.next(&self.client, open).await {
+                Ok((attempt, stream)) => self.begin(attempt, stream),
+                Err(Disconnected { endpoint, reason }) => self.report(endpoint, reason),
+            }
+        })
     }
 
     /// Waits until the stream delivers something, becomes overdue, or is replaced by a better one.
-    async fn read(&mut self) {
-        let Some(Streaming { attempt, stream, search, .. }) = self.streaming.as_deref_mut() else { return };
-        let attempts = &mut self.dialer.attempts;
+    fn read(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(Streaming { attempt, stream, search, .. }) = self.streaming.as_deref_mut() else {
+                return;
+            };
+            let attempts = &mut self.dialer.attempts;
 
-        let overdue_at = stream.overdue_at();
-        let is_overdue = overdue_at <= Instant::now();
-        let lacks_leader = attempts.wants_leader() && !self.cursor.is_from_leader();
-        let defect = is_overdue.then_some(Defect::Silent).or(lacks_leader.then_some(Defect::NotFromLeader));
-        if defect != search.as_ref().map(|search| search.defect) {
-            attempts.set_endpoints(self.client.known_endpoints());
-            *search =
-                defect.map(|defect| Search::new(defect, &attempt.endpoint, attempts, self.request.clone()));
-        }
-
-        let found = async { Some(search.as_mut()?.next(&self.client, &self.cursor).await) };
-        tokio::select! {
-            // After a pause of the consumer, the stream only seems overdue.
-            biased;
-            received = stream.next() => if let Some(received) = received.transpose() {
-                self.received(received);
-            },
-            // The new stream may repeat some events.
-            Some((attempt, (stream, first))) = found => {
-                self.begin(attempt, stream);
-                self.received(Ok(first));
+            let overdue_at = stream.overdue_at();
+            let is_overdue = overdue_at <= Instant::now();
+            let lacks_leader = attempts.wants_leader() && !self.cursor.is_from_leader();
+            let defect =
+                is_overdue.then_some(Defect::Silent).or(lacks_leader.then_some(Defect::NotFromLeader));
+            if defect != search.as_ref().map(|search| search.defect) {
+                attempts.set_endpoints(self.client.known_endpoints());
+                *search = defect
+                    .map(|defect| Search::new(defect, &attempt.endpoint, attempts, self.request.clone()));
             }
-            () = tokio::time::sleep_until(overdue_at), if !is_overdue => {}
-        }
+
+            let found = async { Some(search.as_mut()?.next(&self.client, &self.cursor).await) };
+            tokio::select! {
+                // After a pause of the consumer, the stream only seems overdue.
+                biased;
+                received = stream.next() => if let Some(received) = received.transpose() {
+                    self.received(received);
+                },
+                // The new stream may repeat some events.
+                Some((attempt, (stream, first))) = found => {
+                    self.begin(attempt, stream);
+                    self.received(Ok(first));
+                }
+                () = tokio::time::sleep_until(overdue_at), if !is_overdue => {}
+            }
+        })
     }
 
     /// Starts to read a stream.
