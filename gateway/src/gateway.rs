@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use kenger_sdk::Client;
 use kenger_types::{GatewayName, ProcessId};
@@ -362,10 +363,7 @@ fn spawn(
     name: &'static str,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> AbortHandle {
-    tasks.spawn(async move {
-        task.await;
-        name
-    })
+    tasks.spawn(task.map(move |()| name).boxed())
 }
 
 /// Spawns a task that runs until `end`.

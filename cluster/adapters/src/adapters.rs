@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::response::Response;
+use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use kenger_api::Api;
 use kenger_api::adapter::{HttpAdapter, Registry, Request, Result};
@@ -96,14 +97,14 @@ pub fn serve(
         let mut background = JoinSet::new();
         if !enabled.is_empty() || listeners.dns.is_some() {
             let registry = registry.clone();
-            background.spawn(async move { registry.catch_up().await });
+            background.spawn(async move { registry.catch_up().await }.boxed());
         }
         if enabled.contains(&Adapter::Consul) || enabled.contains(&Adapter::Nacos) {
-            background.spawn(checks::run(registry.clone()));
-            background.spawn(balance::run(registry.clone()));
+            background.spawn(checks::run(registry.clone()).boxed());
+            background.spawn(balance::run(registry.clone()).boxed());
         }
         if enabled.contains(&Adapter::Nacos) {
-            background.spawn(checks::orphans::run(registry.clone()));
+            background.spawn(checks::orphans::run(registry.clone()).boxed());
         }
         if let Some(server) = listeners.dns {
             background.spawn_on(server.run(registry.clone()), &registry.read_pool().handle());

@@ -17,6 +17,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -129,13 +130,13 @@ pub async fn serve_with_adapters(listener: impl Listener, api: Api, adapters: Ve
 fn spawn_tasks(api: &Api) -> BoxFuture<'_, JoinSet<()>> {
     Box::pin(async move {
         let mut tasks = JoinSet::new();
-        tasks.spawn(dashboard::collect(api.clone()));
+        tasks.spawn(dashboard::collect(api.clone()).boxed());
         let authenticator = Arc::clone(&api.authenticator);
-        tasks.spawn(async move { authenticator.sessions().replicate().await });
-        tasks.spawn(record_expiries(api.member().clone()));
+        tasks.spawn(async move { authenticator.sessions().replicate().await }.boxed());
+        tasks.spawn(record_expiries(api.member().clone()).boxed());
 
         api.tls.load_certificate(api.config().certificate.clone()).await;
-        tasks.spawn(follow_tls_settings(api.clone()));
+        tasks.spawn(follow_tls_settings(api.clone()).boxed());
         tasks
     })
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::FutureExt;
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::{Applied, State};
 use kenger_types::Revision;
@@ -34,7 +35,7 @@ impl Hub {
 
     pub(super) fn with_limits(state: Arc<State>, limits: RingLimits, workers: Workers) -> Self {
         let shared = Arc::new(Shared::new(state, limits, workers));
-        tokio::spawn(wake_subscribers(Arc::clone(&shared)));
+        tokio::spawn(wake_subscribers(Arc::clone(&shared)).boxed());
         Self { shared }
     }
 

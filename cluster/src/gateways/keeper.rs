@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use kenger_judge::StepReports;
 use kenger_state::NodeRecord;
@@ -120,9 +121,9 @@ impl GatewayKeeper {
             has_list: AtomicBool::default(),
         });
         let mut tasks = JoinSet::new();
-        tasks.spawn(Arc::clone(&shared).share_while_leading(lead));
-        tasks.spawn(Arc::clone(&shared).send_notes());
-        tasks.spawn(Arc::clone(&shared).fetch_list());
+        tasks.spawn(Arc::clone(&shared).share_while_leading(lead).boxed());
+        tasks.spawn(Arc::clone(&shared).send_notes().boxed());
+        tasks.spawn(Arc::clone(&shared).fetch_list().boxed());
 
         let of_lists = Arc::clone(&shared);
         let lists = Rounds::start(move |_| Arc::clone(&of_lists).list());

@@ -3,6 +3,7 @@
 //! Readers that come during a round wait for the next one. They cannot join the round that has begun, because a write
 //! or a heartbeat may have been acknowledged since.
 
+use futures_util::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::ReadError;
@@ -24,7 +25,7 @@ impl<Q: Send + 'static, T: Clone + Send + 'static> Rounds<Q, T> {
         F: Future<Output = Result<T, ReadError>> + Send,
     {
         let (waiters, mut queue) = mpsc::channel::<(Q, Waiter<T>)>(READS_WAITING_MAX);
-        tokio::spawn(async move {
+        let asking = async move {
             while let Some(first) = queue.recv().await {
                 // Requests that have already arrived are read first, so that their readers share this round.
                 tokio::task::yield_now().await;
@@ -35,7 +36,8 @@ impl<Q: Send + 'static, T: Clone + Send + 'static> Rounds<Q, T> {
                     share(ask(queries), waiters).await;
                 }
             }
-        });
+        };
+        tokio::spawn(asking.boxed());
         Self { waiters }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use kenger_types::NodeId;
 use kenger_types::api::NodeAddress;
 use tokio::task::JoinSet;
@@ -34,10 +35,10 @@ impl LeaseKeeper {
         let expiry = Expiry::new(Arc::clone(&sessions), Arc::clone(&cluster));
         let recorder = Arc::new(Recorder { sessions, cluster, returns });
         let (relay, relay_worker) = Relay::new(Arc::clone(&recorder));
-        tasks.spawn(return_worker.run());
-        tasks.spawn(relay_worker.run());
-        tasks.spawn(expiry.clone().run());
-        tasks.spawn(run_ticks(Arc::clone(&recorder), expiry));
+        tasks.spawn(return_worker.run().boxed());
+        tasks.spawn(relay_worker.run().boxed());
+        tasks.spawn(expiry.clone().run().boxed());
+        tasks.spawn(run_ticks(Arc::clone(&recorder), expiry).boxed());
         Self { recorder, relay, _tasks: tasks }
     }
 

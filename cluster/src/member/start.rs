@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use futures_util::FutureExt;
 use kenger_state::State;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -56,7 +57,7 @@ pub(super) async fn start(
     let hub = Arc::new(Hub::new(Arc::new(State::default()), config.feed_ring_revisions, env.workers()));
     let (checkpoints, taken) = mpsc::channel(1);
     let digest = Arc::new(OwnDigest::default());
-    tokio::spawn(Arc::clone(&digest).follow(taken, env.workers()));
+    tokio::spawn(Arc::clone(&digest).follow(taken, env.workers()).boxed());
     let publisher = {
         let sessions = Arc::clone(&sessions);
         let hub = Arc::clone(&hub);
@@ -178,7 +179,7 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
         done: parts.introduced.clone(),
         stop: stop.clone(),
     };
-    tokio::spawn(reports.run());
+    tokio::spawn(reports.run().boxed());
     let admission = Arc::new(PeerAdmission(Arc::clone(parts)));
     let server = Server::new(Arc::clone(&replica.local), admission);
     let port_open = parts.port_closed.clone().drop_guard();
@@ -186,8 +187,8 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
         server.run(listener).await;
         drop(port_open);
     });
-    tokio::spawn(leader.observer.clone().recover(stop.clone()));
-    tokio::spawn(leader.observer.clone().watch(Arc::clone(changes), stop.clone()));
+    tokio::spawn(leader.observer.clone().recover(stop.clone()).boxed());
+    tokio::spawn(leader.observer.clone().watch(Arc::clone(changes), stop.clone()).boxed());
     let failover = Failover {
         raft: replica.raft.clone(),
         observer: leader.observer.clone(),
@@ -195,51 +196,50 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
         timing: parts.config.timing,
         incarnation: replica.local.identity.incarnation(),
     };
-    tokio::spawn(stop.clone().run_until_cancelled_owned(failover.run()));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(failover.run()).boxed());
     let (raft, stats) = (replica.raft.clone(), Arc::clone(&replica.machine_stats));
     let store = (replica.store.log_store.clone(), replica.store.snapshots.clone());
-    tokio::spawn(raft::compaction::run(
-        env.clone(),
-        parts.config.compaction,
-        raft,
-        store,
-        stats,
-        stop.clone(),
-    ));
+    tokio::spawn(
+        raft::compaction::run(env.clone(), parts.config.compaction, raft, store, stats, stop.clone()).boxed(),
+    );
     let upgrade = Upgrade {
         first_write: parts.first_write.clone(),
         reporter: Arc::clone(&parts.reporter),
         proposer: Arc::clone(&parts.proposer),
     };
-    tokio::spawn(upgrade.run(changes.subscribe_lead(), parts.stopping().clone()));
+    tokio::spawn(upgrade.run(changes.subscribe_lead(), parts.stopping().clone()).boxed());
     let checks = ConsistencyChecks {
         reporter: Arc::clone(&parts.reporter),
         proposer: Arc::clone(&parts.proposer),
         fatal: Arc::clone(&parts.fatal),
     };
-    tokio::spawn(checks.run(changes.subscribe_lead(), parts.stopping().clone()));
+    tokio::spawn(checks.run(changes.subscribe_lead(), parts.stopping().clone()).boxed());
     let displacer = Displacer {
         gateways: Arc::clone(&parts.gateways),
         proposer: Arc::clone(&parts.proposer),
         state: replica.state.clone(),
     };
-    tokio::spawn(parts.stopping().clone().run_until_cancelled_owned(displacer.run(changes.subscribe_lead())));
+    tokio::spawn(
+        parts.stopping().clone().run_until_cancelled_owned(displacer.run(changes.subscribe_lead())).boxed(),
+    );
     spawn_rollout_tasks(parts);
     spawn_acme(parts);
     spawn_health_tasks(parts);
     spawn_membership_tasks(parts);
-    tokio::spawn(watch_for_failure(Arc::clone(parts)));
-    tokio::spawn(disk_watch::watch_files(Arc::clone(parts)));
-    tokio::spawn(disk_watch::run(Arc::clone(parts)));
+    tokio::spawn(watch_for_failure(Arc::clone(parts)).boxed());
+    tokio::spawn(disk_watch::watch_files(Arc::clone(parts)).boxed());
+    tokio::spawn(disk_watch::run(Arc::clone(parts)).boxed());
 }
 
 fn spawn_health_tasks(parts: &Arc<Parts>) {
     let Parts { health, replica, stop, .. } = &**parts;
     let measuring = Arc::clone(health).run(Arc::clone(&replica.elections));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(health).exchange_vitals()));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(health).test_new_connections()));
-    tokio::spawn(parts.stopping().clone().run_until_cancelled_owned(handover::run(Arc::clone(parts))));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(measuring).boxed());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(health).exchange_vitals()).boxed());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(health).test_new_connections()).boxed());
+    tokio::spawn(
+        parts.stopping().clone().run_until_cancelled_owned(handover::run(Arc::clone(parts))).boxed(),
+    );
 }
 
 fn spawn_rollout_tasks(parts: &Parts) {
@@ -250,14 +250,14 @@ fn spawn_rollout_tasks(parts: &Parts) {
         proposer: Arc::clone(proposer),
         state: replica.state.clone(),
     };
-    tokio::spawn(driver.run(changes.subscribe_lead(), parts.stopping().clone()));
+    tokio::spawn(driver.run(changes.subscribe_lead(), parts.stopping().clone()).boxed());
 
     let starter = RolloutStarter {
         gateways: Arc::clone(gateways),
         proposer: Arc::clone(proposer),
         state: replica.state.clone(),
     };
-    tokio::spawn(starter.run(changes.subscribe_lead(), parts.stopping().clone()));
+    tokio::spawn(starter.run(changes.subscribe_lead(), parts.stopping().clone()).boxed());
 }
 
 fn spawn_acme(parts: &Parts) {
@@ -273,7 +273,7 @@ fn spawn_acme(parts: &Parts) {
         gateways: Arc::clone(&parts.gateways),
         proposer: Arc::clone(&parts.proposer),
     };
-    tokio::spawn(acme::run(context, parts.changes.subscribe_lead(), parts.stopping().clone()));
+    tokio::spawn(acme::run(context, parts.changes.subscribe_lead(), parts.stopping().clone()).boxed());
 }
 
 fn spawn_membership_tasks(parts: &Arc<Parts>) {
@@ -297,15 +297,15 @@ fn spawn_membership_tasks(parts: &Arc<Parts>) {
         obstacles: Arc::clone(&parts.obstacles),
         stop: stop.clone(),
     };
-    tokio::spawn(bootstrap.report_to(Arc::clone(&parts.fatal)));
+    tokio::spawn(bootstrap.report_to(Arc::clone(&parts.fatal)).boxed());
     if env.uses_tls() {
-        tokio::spawn(Arc::clone(&parts.authority_keeper).run());
+        tokio::spawn(Arc::clone(&parts.authority_keeper).run().boxed());
     }
-    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&parts.reporter.clock).run()));
-    tokio::spawn(follow_moves(Arc::clone(parts)));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&parts.reporter.clock).run()).boxed());
+    tokio::spawn(follow_moves(Arc::clone(parts)).boxed());
     let readmission =
         Readmission { observer: leader.observer.clone(), membership: Arc::clone(&parts.membership) };
-    tokio::spawn(readmission.run(parts.stopping().clone()));
+    tokio::spawn(readmission.run(parts.stopping().clone()).boxed());
 }
 
 /// Keeps the addresses in the membership up to date while this member leads.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use kenger_state::State;
 use kenger_types::{Incarnation, MemberId};
 use openraft::alias::{StoredMembershipOf, WatchReceiverOf};
@@ -37,8 +38,8 @@ pub(crate) async fn start(
         raft.run();
         // Raft's task answers this after it has published its first metrics.
         raft.is_initialized().await?;
-        tokio::spawn(elect_only_if_named(raft.clone(), id, incarnation));
-        tokio::spawn(heartbeat::refresh_queued(raft.clone()));
+        tokio::spawn(elect_only_if_named(raft.clone(), id, incarnation).boxed());
+        tokio::spawn(heartbeat::refresh_queued(raft.clone()).boxed());
         Ok::<Raft, RaftError<TypeConfig, ConfigError>>(raft)
     });
     starting.await.map_err(|error| StartError::Raft(error.to_string()))
