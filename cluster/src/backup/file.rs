@@ -70,7 +70,7 @@ impl Backup {
     ///
     /// # Errors
     /// Those of `writer`.
-    pub fn write_to(&self, writer: impl Write) -> io::Result<()> {
+    pub fn write_to(&self, writer: &mut dyn Write) -> io::Result<()> {
         state_file::write(&self.head, &self.state, writer).map(drop)
     }
 

@@ -26,7 +26,7 @@ pub(crate) fn write_stream<T: Serialize>(
     kind: Kind,
     value: &T,
     oldest: Schema,
-    writer: impl Write,
+    mut writer: impl Write,
 ) -> io::Result<u32> {
     let max_bytes = kind.payload_max_bytes();
     let schema = match oldest {
@@ -35,7 +35,9 @@ pub(crate) fn write_stream<T: Serialize>(
         _ => since::needed_schema(|| options().serialized_size(value)).1.max(oldest),
     };
 
-    let mut checked = ChecksumWriter { inner: writer, checksum: 0, bytes: 0, max_bytes: u64::MAX };
+    // With `dyn`, the serializer of `T` is compiled once for all writers.
+    let inner: &mut dyn Write = &mut writer;
+    let mut checked = ChecksumWriter { inner, checksum: 0, bytes: 0, max_bytes: u64::MAX };
     checked.write_all(&checked_header(kind, schema))?;
     checked.max_bytes = max_bytes + CHECKED_HEADER_BYTES as u64;
 
@@ -47,7 +49,7 @@ pub(crate) fn write_stream<T: Serialize>(
             other => CodecError::malformed(kind, &other).into(),
         }
     })?;
-    let mut checked = buffered.into_inner().map_err(IntoInnerError::into_error)?;
+    let checked = buffered.into_inner().map_err(IntoInnerError::into_error)?;
 
     let checksum = checked.checksum;
     checked.inner.write_all(&checksum.to_le_bytes())?;

@@ -52,7 +52,7 @@ async fn a_backup_becomes_the_first_state_of_a_new_cluster() {
     cluster.stop_all().await;
 
     let file = tempfile::NamedTempFile::new().unwrap();
-    backup.write_to(&file).unwrap();
+    backup.write_to(&mut &file).unwrap();
     let env = Env::system();
     let backup = BackupFile::read(&env, file.path()).unwrap();
     let first = cluster.config(1).data_dir.clone();
@@ -173,7 +173,7 @@ async fn a_single_member_changes_its_engine_by_a_restore() {
 
     for (store, folder) in [(StoreKind::Redb, "redb"), (StoreKind::Sled, "sled")] {
         let file = tempfile::NamedTempFile::new().unwrap();
-        cluster.member(1).backup().unwrap().write_to(&file).unwrap();
+        cluster.member(1).backup().unwrap().write_to(&mut &file).unwrap();
         cluster.stop_all().await;
 
         cluster.config(1).store = store;

@@ -210,7 +210,7 @@ async fn a_restore_keeps_the_pin_if_it_has_the_secret_and_the_data_in_any_case()
     let before = cluster.member(1).pin().expect("the CA precedes the first write");
     let fingerprint = upload(cluster.member(1), "shop").await.unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
-    cluster.member(1).backup().unwrap().write_to(&file).unwrap();
+    cluster.member(1).backup().unwrap().write_to(&mut &file).unwrap();
 
     let env = Env::system();
     let kept = || Inheritance::Kept(vec![before]);
