@@ -22,6 +22,8 @@ use stage::Stage;
 pub(crate) use wheel::wheel_name;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The size limits and the compression were measured only there.
+const IS_AMD64: bool = cfg!(target_arch = "x86_64");
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
