@@ -40,7 +40,7 @@ impl Spec {
     /// # Errors
     /// It does not fit the type. The message begins with the path of the field.
     pub fn decode<K: Kind>(&self) -> Result<K, Invalid> {
-        serde_path_to_error::deserialize(self.value()).map_err(|error| Invalid(error.to_string()))
+        serde_path_to_error::deserialize(&self.value()).map_err(|error| Invalid(error.to_string()))
     }
 
     /// As [`Spec::decode`], but ignores fields that a later release has added. Writing the result back would lose them.
