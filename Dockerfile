@@ -5,15 +5,31 @@
 ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
 ARG RUNTIME_IMAGE=docker.io/library/debian:bookworm-slim
 
+# The workspace with empty crates. It changes only with the manifests, so the compiled dependencies stay in the cache.
+FROM ${BUILD_IMAGE} AS skeleton
+WORKDIR /src
+COPY . .
+RUN find . ! -type d ! -name Cargo.toml ! -name Cargo.lock ! -path './.cargo/*' \
+        ! -regex '.*/\(lib\|main\|build\|bin/[^/]*\|tests/[^/]*\)\.rs' -delete \
+    && find . -path '*/src/*/*' ! -path '*/src/bin/*' -delete \
+    && find . -mindepth 1 -type d -empty -delete \
+    && echo '#[allow(dead_code)] fn main() {}' | tee $(find . -name '*.rs') > /dev/null
+
 FROM ${BUILD_IMAGE} AS build
 # A cargo profile: `dev` builds faster, for tests.
 ARG PROFILE=release
+# Fewer parallel jobs need less memory.
+ARG CARGO_BUILD_JOBS=default
 WORKDIR /src
+COPY --from=skeleton /src .
+RUN if [ -f Cargo.toml ]; then cargo build --locked --profile "${PROFILE}" --package kenger --bin kenger; fi
 COPY . .
 # Installing rather than building puts the programs into one place for every profile. The context of
 # `cargo xtask dist` has the compiled program instead of the sources.
+# COPY keeps modification times, so without `touch`, cargo would take the empty crates for up to date.
 RUN if [ -f bin/kenger ]; then install -D bin/kenger /out/bin/kenger; \
-    else cargo install --locked --path . --root /out --profile "${PROFILE}" --no-track --bin kenger; fi
+    else find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
+        && cargo install --locked --path . --root /out --profile "${PROFILE}" --no-track --bin kenger; fi
 # Root certificates for the ACME CA, HTTPS nodes and webhooks. The slim image has none.
 RUN mkdir /out/certs && if [ -f /etc/ssl/certs/ca-certificates.crt ]; then cp /etc/ssl/certs/ca-certificates.crt /out/certs/; fi
 

@@ -11,9 +11,10 @@ use super::engine::Engine;
 
 const IMAGE: &str = "kenger-test/built:latest";
 const DIRECTORY: &str = "/usr/local/bin";
-/// Replaces cargo in the build stage, for `cargo install … --root DIRECTORY …`.
+/// Replaces cargo in the build stage, for `cargo install … --root DIRECTORY …`. Other commands do nothing.
 const CARGO: &str = r#"#!/bin/sh
 set -eu
+[ "$1" = install ] || exit 0
 here=$(dirname "$0")
 while read -r file; do
     [ -e "$file" ] || { echo "error: the build stage has no $file; see .dockerignore" >&2; exit 1; }
