@@ -1,8 +1,10 @@
 //! `cargo xtask dist`: builds the files of a release in `target/dist`.
 //!
-//! [`pgo`] optimizes the program, and [`glibc`] checks it. [`stage`] lays it out as it is installed, with its documentation and the
-//! notices of [`licenses`]. [`deb`], [`tarball`] and [`image`] pack the staged files, and [`wheel`] packs the Python SDK.
+//! [`pgo`] optimizes the program, and [`glibc`] and [`code_size`] check it. [`stage`] lays it out as it is installed, with its
+//! documentation and the notices of [`licenses`]. [`deb`], [`tarball`] and [`image`] pack the staged files, and [`wheel`] packs
+//! the Python SDK.
 
+mod code_size;
 mod deb;
 mod glibc;
 mod image;
@@ -82,6 +84,9 @@ fn release(root: &Path, target: &Path, dist: &Path, options: &Options) -> Result
     let stage = Stage::new(root, target, &program, Purpose::Release)?;
     check_version(&stage.program())?;
     println!("the program needs glibc {}", glibc::check(&stage.program())?);
+    if IS_AMD64 {
+        println!("the program has {:.1} MB of machine code", code_size::check(&stage.program())?);
+    }
 
     empty_directory(dist)?;
     deb::build(root, target, &stage, options.revision, dist)?;
