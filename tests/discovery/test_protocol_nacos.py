@@ -349,7 +349,7 @@ def test_a_member_that_stops_or_closes_a_connection_deregisters_nothing(own_clus
         cluster.ctl("token", "revoke", "leaving")
         cluster.stop_member(2)
 
-    # The client that has left by itself shows when the others would have been deregistered.
+    # The client that has disconnected shows when the others would have been deregistered.
     eventually(lambda: f"{IP}:83" not in cluster.nodes("p-stop"))
     assert set(cluster.nodes("p-stop")) == {f"{IP}:81", f"{IP}:82"}
 

@@ -10,7 +10,7 @@ use crate::support::{Service, TestGateway, run};
 const NAVIGATION: &str = "Sec-Fetch-Dest: document\r\nSec-Fetch-Site: same-origin\r\n";
 const FETCH: &str = "Sec-Fetch-Dest: empty\r\nSec-Fetch-Site: same-origin\r\n";
 
-/// Accepts only the fields of its own form. v2 redirects after an order, to pages that v1 fails with the status in their path.
+/// Accepts only its version's form fields. v2 redirects after an order, to pages that v1 fails with the status in their path.
 async fn shop(version: &'static str) -> Service {
     Service::answering(move |request| async move {
         let status = match (request.uri().path(), version) {

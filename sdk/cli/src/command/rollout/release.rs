@@ -90,7 +90,7 @@ pub(super) fn verdict(rollout: &Rollout, details: &RolloutDetails) -> Option<Str
     details.verdict.as_deref().filter(|verdict| !rollout.reason.contains(verdict)).map(plain_line)
 }
 
-/// Returns the suggested checks, with the command on a line of its own.
+/// Returns the suggested checks, with the command on a separate line.
 pub(super) fn suggestion(details: &RolloutDetails) -> Option<String> {
     let command = plain_line(details.suggestion.as_ref()?.argument("command")?.text());
     Some(format!(
