@@ -135,8 +135,7 @@ fn dashboard_endpoints() -> Vec<Endpoint> {
         undocumented(Method::GET, "/", Access::Open, Probe, dashboard::root),
         undocumented(Method::GET, "/ui/ns/{name}", VIEWER, Read, dashboard::show),
         undocumented(Method::GET, "/ui/action", VIEWER, Read, dashboard::action),
-        // Admission bounds the bodies of polls, but not those of reads.
-        undocumented(Method::POST, dashboard::PREVIEW, VIEWER, Poll, dashboard::action),
+        undocumented(Method::POST, dashboard::PREVIEW, VIEWER, Read, dashboard::action).with_body(),
         undocumented(Method::POST, "/ui/login", VIEWER, Read, dashboard::login),
         undocumented(Method::POST, "/ui/logout", Access::Open, Read, dashboard::logout),
         undocumented(Method::GET, "/ui/page.js", Access::Open, Read, dashboard::script),
@@ -161,9 +160,9 @@ async fn openapi(_: &Api, _: &Authorized<role::Anyone>, _: Ignored) -> operation
 
 pub(crate) fn router(api: Api, adapters: Vec<Arc<dyn HttpAdapter>>) -> Router {
     let mut router = adapters.into_iter().fold(Router::new(), |router, it| adapter::mount(router, &api, it));
-    for Endpoint { method, path, access, kind, serve, .. } in table() {
+    for Endpoint { method, path, access, kind, has_body, serve, .. } in table() {
         let admission = Admission::new(&api, path, access, kind);
-        let handler = admission.clone().guard(serve);
+        let handler = admission.clone().with_body(has_body).guard(serve);
         let route = if method == Method::POST { routing::post(handler) } else { routing::get(handler) };
         let route = route.fallback(admission.guard(from_handler(method_not_allowed)));
         let is_page = path.starts_with(dashboard::ROOT);

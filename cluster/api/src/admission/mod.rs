@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::handler::Handler;
-use axum::http::{HeaderMap, Method};
+use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -47,12 +47,13 @@ pub(crate) struct Admission {
     path: &'static str,
     access: Access,
     kind: RequestKind,
+    has_body: bool,
     metrics: RouteMetrics,
 }
 
 impl Admission {
     pub(crate) fn new(api: &Api, path: &'static str, access: Access, kind: RequestKind) -> Self {
-        Self { api: api.clone(), path, access, kind, metrics: api.metrics.route(path) }
+        Self { api: api.clone(), path, access, kind, has_body: false, metrics: api.metrics.route(path) }
     }
 
     /// Admits requests for paths that do not exist, so that a wrong token gets the same response on every path.
@@ -61,6 +62,11 @@ impl Admission {
             path: "an unknown path",
             ..Self::new(api, "unmatched", Access::Role(Role::Read), RequestKind::Probe)
         }
+    }
+
+    /// Sets whether the handler reads the body.
+    pub(crate) fn with_body(self, has_body: bool) -> Self {
+        Self { has_body, ..self }
     }
 
     fn is_pooled(&self) -> bool {
@@ -153,9 +159,7 @@ async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> R
     }
     let is_config_write = *access == Access::Config && *kind == RequestKind::Write;
     let mut body_memory = api.limits.reserve_body(&caller);
-    if request.method() == Method::POST
-        && matches!(kind, RequestKind::Heartbeat | RequestKind::Write | RequestKind::Poll)
-    {
+    if admission.has_body {
         request = body::receive(request, body::max_bytes(path), &mut body_memory, is_open).await?;
         revocation::check_before_write(api, &caller, *kind).await?;
     }

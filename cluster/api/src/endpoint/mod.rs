@@ -32,9 +32,18 @@ pub(crate) struct Endpoint {
     pub(crate) access: Access,
     /// The limit that its requests count against.
     pub(crate) kind: RequestKind,
+    /// Whether admission receives the request's body for it.
+    pub(crate) has_body: bool,
     pub(crate) serve: Serve,
     /// `None` for the dashboard, which is not part of the API.
     documentation: Option<Documentation>,
+}
+
+impl Endpoint {
+    /// Lets the handler read the body.
+    pub(crate) fn with_body(self) -> Self {
+        Self { has_body: true, ..self }
+    }
 }
 
 struct Documentation {
@@ -79,7 +88,7 @@ pub(crate) fn post<R: Requirement, I: Input, O: Reply>(
     operation: impl for<'a> Operation<'a, R, I, O>,
     summary: &'static str,
 ) -> Endpoint {
-    documented::<JsonBody, R, I, O>(path, kind, operation, summary)
+    documented::<JsonBody, R, I, O>(path, kind, operation, summary).with_body()
 }
 
 fn documented<S: Source, R: Requirement, I: Input, O: Reply>(
@@ -98,7 +107,7 @@ fn documented<S: Source, R: Requirement, I: Input, O: Reply>(
     });
 
     let documentation = Some(Documentation { summary, input: I::describe, reply: O::describe });
-    Endpoint { method: S::METHOD, path, access: R::ACCESS, kind, serve, documentation }
+    Endpoint { method: S::METHOD, path, access: R::ACCESS, kind, has_body: false, serve, documentation }
 }
 
 /// Declares an endpoint with a plain axum handler, for `GET` or `POST`. The OpenAPI document omits it.
@@ -109,7 +118,15 @@ pub(crate) fn undocumented<T: 'static>(
     kind: RequestKind,
     handler: impl Handler<T, Api>,
 ) -> Endpoint {
-    Endpoint { method, path, access, kind, serve: from_handler(handler), documentation: None }
+    Endpoint {
+        method,
+        path,
+        access,
+        kind,
+        has_body: false,
+        serve: from_handler(handler),
+        documentation: None,
+    }
 }
 
 /// Adapts an axum handler, which can extract the caller.

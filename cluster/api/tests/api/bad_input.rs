@@ -217,6 +217,29 @@ async fn a_body_above_one_mebibyte_is_refused_with_and_without_content_length() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_endpoint_that_reads_a_body_limits_its_size() {
+    let server = one(Options::default()).await;
+    for (method, path) in kenger_api::endpoints() {
+        if method != "POST" || ["/ui/login", "/ui/logout"].contains(&path) {
+            continue;
+        }
+
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nHost: x\r\nX-API-Token: {}\r\nContent-Length: {}\r\nExpect: 100-continue\r\n\r\n",
+            crate::support::ADMIN,
+            kenger_types::limits::RESOURCE_BATCH_BODY_MAX_BYTES + 1
+        );
+        stream.write_all(head.as_bytes()).await.unwrap();
+
+        let mut status = [0; 12];
+        tokio::time::timeout(SOON, stream.read_exact(&mut status)).await.unwrap().unwrap();
+        assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 413", "{path}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn errors_of_path_method_and_content_type_have_the_envelope() {
     let server = one(Options::default()).await;
     let unknown = server.get("/api/upstream/nope").await;
