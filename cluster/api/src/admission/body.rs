@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use axum::body::{Body, HttpBody};
-use axum::extract::Request;
+use axum::body::{Body, Bytes, HttpBody};
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use http_body_util::BodyExt;
@@ -24,14 +23,14 @@ pub(super) fn max_bytes(path: &str) -> usize {
 /// Waits for the whole body before the request gets a place among those in progress, so that slow clients
 /// occupy none. `memory` grows with the body. With `needs_type`, a body without a `Content-Type` is refused.
 pub(super) async fn receive(
-    request: Request,
+    headers: &HeaderMap,
+    body: Body,
     max_bytes: usize,
     memory: &mut Reservation,
     needs_type: bool,
-) -> Result<Request, HttpError> {
-    check_content_type(request.headers(), needs_type)?;
-    let (parts, body) = request.into_parts();
-    Ok(Request::from_parts(parts, Body::from(read_in_time(body, max_bytes, memory).await?)))
+) -> Result<Bytes, HttpError> {
+    check_content_type(headers, needs_type)?;
+    Ok(read_in_time(body, max_bytes, memory).await?.into())
 }
 
 pub(crate) async fn read_in_time(
@@ -101,7 +100,6 @@ fn too_large(max_bytes: usize) -> HttpError {
 mod tests {
     use std::convert::Infallible;
 
-    use axum::body::Bytes;
     use axum::response::IntoResponse;
     use futures_util::{StreamExt, stream};
     use tokio::time::Instant;
@@ -113,9 +111,9 @@ mod tests {
     async fn a_body_that_does_not_arrive_ends_its_connection() {
         let begin = stream::iter([Ok::<_, Infallible>(Bytes::from_static(b"{"))]);
         let started = Instant::now();
-        let request = Request::new(Body::from_stream(begin.chain(stream::pending())));
+        let body = Body::from_stream(begin.chain(stream::pending()));
         let mut memory = Quota::new(1_000).reserve_nothing(&Caller::default());
-        let error = receive(request, BODY_MAX_BYTES, &mut memory, false).await.unwrap_err();
+        let error = receive(&HeaderMap::new(), body, BODY_MAX_BYTES, &mut memory, false).await.unwrap_err();
         assert_eq!(started.elapsed(), BODY_READ_MAX);
         assert_eq!(error.code(), ErrorCode::InvalidArgument);
         assert!(error.error().message.contains("within 10 s"), "{}", error.error().message);

@@ -12,9 +12,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -37,8 +39,11 @@ const HANDLER_MAX: Duration = Duration::from_secs(30);
 const UNPOOLED_PATHS: [&str; 3] = [path::NODE_LIST, path::SYNC, path::NODE_DRAIN];
 
 /// Responds to an admitted request. Not generic, so that axum's services are compiled once instead of once per endpoint.
-pub(crate) type Serve =
-    Arc<dyn Fn(Api, Caller, Request) -> BoxFuture<'static, Result<Response, HttpError>> + Send + Sync>;
+pub(crate) type Serve = Arc<
+    dyn for<'a> Fn(&'a Api, Caller, &'a Parts, &'a Bytes) -> BoxFuture<'a, Result<Response, HttpError>>
+        + Send
+        + Sync,
+>;
 
 /// The rules of one path.
 #[derive(Clone)]
@@ -159,18 +164,24 @@ async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> R
     }
     let is_config_write = *access == Access::Config && *kind == RequestKind::Write;
     let mut body_memory = api.limits.reserve_body(&caller);
-    if admission.has_body {
-        request = body::receive(request, body::max_bytes(path), &mut body_memory, is_open).await?;
+    let (head, incoming) = request.into_parts();
+    let body = if admission.has_body {
+        let body =
+            body::receive(&head.headers, incoming, body::max_bytes(path), &mut body_memory, is_open).await?;
         revocation::check_before_write(api, &caller, *kind).await?;
-    }
+        body
+    } else {
+        drop(incoming);
+        Bytes::new()
+    };
 
     if admission.is_pooled() {
         let _in_use = client.activity.in_use();
         read_pool::enter().await;
     }
 
-    let is_read = request.method().is_safe();
-    let serving = serve(api.clone(), caller.clone(), request).map(IntoResponse::into_response);
+    let is_read = head.method.is_safe();
+    let serving = serve(api, caller.clone(), &head, &body).map(IntoResponse::into_response);
     let handler = pin!(within_limits(&api.limits, *kind, &caller, client, serving));
     let response =
         if is_read { revocation::guard_read(api, &caller, *kind, handler).await? } else { handler.await? };

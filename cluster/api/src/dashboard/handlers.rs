@@ -1,12 +1,13 @@
 //! Answers requests of browsers.
 
 use axum::Extension;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, VIA,
     X_CONTENT_TYPE_OPTIONS,
 };
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -20,7 +21,6 @@ use super::view::{self, View};
 use crate::access::{Caller, Client};
 use crate::api::Api;
 use crate::error::{self, HttpError};
-use crate::wire::json;
 
 /// The page runs only its own script, sends requests only to its own member, and cannot be framed by other pages.
 const POLICY: HeaderValue = HeaderValue::from_static(
@@ -67,9 +67,9 @@ pub(crate) async fn show(
 pub(crate) async fn action(
     State(api): State<Api>,
     caller: Caller,
-    request: Request,
+    head: Parts,
+    body: Bytes,
 ) -> Result<Response, HttpError> {
-    let (head, body) = json::split(request).await?;
     let fields: Fields = if head.method == Method::POST {
         serde_json::from_slice(&body).map_err(|error| HttpError::invalid("", error))?
     } else {

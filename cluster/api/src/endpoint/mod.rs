@@ -10,6 +10,7 @@ mod reply;
 
 use std::sync::Arc;
 
+use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::Method;
 use futures_util::FutureExt;
@@ -19,7 +20,6 @@ use crate::admission::Serve;
 use crate::api::Api;
 use crate::operations::role::Requirement;
 use crate::operations::{Authorized, Result};
-use crate::wire::json;
 pub(crate) use describe::Description;
 pub(crate) use input::{Http, Ignored, Input, Source};
 use input::{JsonBody, QueryString};
@@ -97,12 +97,11 @@ fn documented<S: Source, R: Requirement, I: Input, O: Reply>(
     operation: impl for<'a> Operation<'a, R, I, O>,
     summary: &'static str,
 ) -> Endpoint {
-    let serve: Serve = Arc::new(move |api, caller, request| {
+    let serve: Serve = Arc::new(move |api, caller, head, body| {
         Box::pin(async move {
             let caller = Authorized::new(caller)?;
-            let (head, body) = json::split(request).await?;
-            let input = I::parse::<S>(&head, &body)?;
-            Ok(operation.run(&api, &caller, input).await?.render())
+            let input = I::parse::<S>(head, body)?;
+            Ok(operation.run(api, &caller, input).await?.render())
         })
     });
 
@@ -131,8 +130,9 @@ pub(crate) fn undocumented<T: 'static>(
 
 /// Adapts an axum handler, which can extract the caller.
 pub(crate) fn from_handler<T: 'static>(handler: impl Handler<T, Api>) -> Serve {
-    Arc::new(move |api, caller, mut request| {
+    Arc::new(move |api, caller, head, body| {
+        let mut request = Request::from_parts(head.clone(), body.clone().into());
         request.extensions_mut().insert(caller);
-        Box::pin(handler.clone().call(request, api).map(Ok))
+        Box::pin(handler.clone().call(request, api.clone()).map(Ok))
     })
 }

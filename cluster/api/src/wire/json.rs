@@ -2,12 +2,6 @@
 
 use std::borrow::Cow;
 
-use axum::body::{Bytes, to_bytes};
-use axum::extract::Request;
-use axum::http::Method;
-use axum::http::request::Parts;
-use kenger_types::ErrorCode;
-use kenger_types::limits::RESOURCE_BATCH_BODY_MAX_BYTES;
 use kenger_types::parse::{decode, lenient};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -15,18 +9,6 @@ use serde_json::Value;
 use crate::error::HttpError;
 
 type PathError = serde_path_to_error::Error<serde_json::Error>;
-
-/// Returns the head of a request, and the body of a `POST`, which `admission` has received within its limits.
-pub(crate) async fn split(request: Request) -> Result<(Parts, Bytes), HttpError> {
-    let (head, body) = request.into_parts();
-    if head.method != Method::POST {
-        return Ok((head, Bytes::new()));
-    }
-
-    let body = to_bytes(body, RESOURCE_BATCH_BODY_MAX_BYTES).await;
-    let body = body.map_err(|e| HttpError::new(ErrorCode::Internal, format!("reading the body: {e}")))?;
-    Ok((head, body))
-}
 
 /// Parses a JSON object.
 pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
@@ -107,6 +89,7 @@ pub(super) fn field(path: &str, message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kenger_types::ErrorCode;
     use kenger_types::api::{ConfigAdd, HeartbeatBatch, NodeRegister, NodeUpdate, NodeWeight, SplitSet};
     use serde_json::json;
 
