@@ -21,7 +21,7 @@ pub use self::upstream::{
 };
 pub use self::values::{HostHeader, Period, StatusSet};
 use crate::api::rollout_request::{checks, seconds};
-use crate::resource::{Descriptor, Kind, Quota, Scope, Visibility};
+use crate::resource::{Descriptor, FieldError, Kind, Quota, Scope, Visibility};
 use crate::rollout::Steps;
 use crate::rollout_options::{AllowedChange, MetricQuery, PageText, RolloutOptions};
 use crate::{HealthPath, Invalid};
@@ -207,6 +207,10 @@ impl Kind for Policy {
     const NAME: &str = "policy";
     const DESCRIPTOR: Descriptor =
         Descriptor::new(Scope::Namespace, Visibility::Public, Quota { count: 10_000, bytes: 8 << 20 });
+
+    fn parse_spec(spec: &serde_json::Value) -> Result<Self, FieldError> {
+        serde_path_to_error::deserialize(spec)
+    }
 
     fn validate(&self) -> Result<(), Invalid> {
         let Self { health, timeouts, .. } = self;

@@ -8,7 +8,9 @@ use crate::route::Route;
 use crate::{Invalid, parse};
 
 /// All public kinds of this release.
-pub const PUBLIC_KINDS: &[PublicKind] = &[PublicKind::of::<Policy>(), PublicKind::of::<Route>()];
+pub const PUBLIC_KINDS: &[PublicKind] = &KINDS;
+/// Static, because the functions in a constant are compiled in each crate that uses it.
+static KINDS: [PublicKind; 2] = [PublicKind::of::<Policy>(), PublicKind::of::<Route>()];
 
 /// A public [`Kind`] without its type.
 #[derive(Debug, Clone, Copy)]

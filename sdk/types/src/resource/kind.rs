@@ -2,6 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::Invalid;
 use crate::name::ResourceName;
@@ -37,7 +38,15 @@ pub trait Kind: Serialize + DeserializeOwned {
     fn incompatibility_marker(&self) -> Option<(&'static str, &'static str)> {
         None
     }
+
+    /// Parses a spec. A provided method is compiled in each crate that calls it, so large kinds repeat this one.
+    #[doc(hidden)]
+    fn parse_spec(spec: &Value) -> Result<Self, FieldError> {
+        serde_path_to_error::deserialize(spec)
+    }
 }
+
+pub(crate) type FieldError = serde_path_to_error::Error<serde_json::Error>;
 
 /// Everything that the state machine knows about a kind.
 ///

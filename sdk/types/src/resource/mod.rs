@@ -11,6 +11,7 @@ mod spec;
 mod view;
 
 pub use catalog::{PUBLIC_KINDS, PublicKind};
+pub(crate) use kind::FieldError;
 pub use kind::{Descriptor, Kind, Quota, Scope, Visibility};
 pub use spec::Spec;
 pub use view::{Resource, ResourceKey};

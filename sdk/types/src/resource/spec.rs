@@ -40,7 +40,7 @@ impl Spec {
     /// # Errors
     /// It does not fit the type. The message begins with the path of the field.
     pub fn decode<K: Kind>(&self) -> Result<K, Invalid> {
-        serde_path_to_error::deserialize(&self.value()).map_err(|error| Invalid(error.to_string()))
+        K::parse_spec(&self.value()).map_err(|error| Invalid(error.to_string()))
     }
 
     /// As [`Spec::decode`], but ignores fields that a later release has added. Writing the result back would lose them.
@@ -50,7 +50,7 @@ impl Spec {
     pub fn decode_known<K: Kind>(&self) -> Result<K, Invalid> {
         let mut value = self.value();
         loop {
-            let error = match serde_path_to_error::deserialize(&value) {
+            let error = match K::parse_spec(&value) {
                 Ok(decoded) => return Ok(decoded),
                 Err(error) => error,
             };

@@ -13,7 +13,7 @@ use super::redirect::RedirectUrl;
 use super::values::{REQUESTS_MAX, Rate, Timeout};
 use crate::address::Network;
 use crate::policy::HostHeader;
-use crate::resource::{Descriptor, Kind, Quota, ResourceName, Scope, Visibility};
+use crate::resource::{Descriptor, FieldError, Kind, Quota, ResourceName, Scope, Visibility};
 use crate::{ByteSize, Invalid, NamespaceName};
 
 /// RFC 9110, section 15.4.
@@ -330,6 +330,10 @@ impl Kind for Route {
     const NAME: &str = "route";
     const DESCRIPTOR: Descriptor =
         Descriptor::new(Scope::Reference, Visibility::Public, Quota { count: 10_000, bytes: 4 << 20 });
+
+    fn parse_spec(spec: &serde_json::Value) -> Result<Self, FieldError> {
+        serde_path_to_error::deserialize(spec)
+    }
 
     fn canonical_name(name: &ResourceName) -> Result<ResourceName, Invalid> {
         name.as_str().parse::<RouteKey>()?.to_string().parse()
