@@ -99,8 +99,8 @@ pub(crate) fn run(command: &DoctorCommand) -> ExitCode {
         findings.push(Finding { level: Level::Problem, ..Finding::ok("store", error.to_string()) });
     }
     findings.push(open_files());
-    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => findings.extend(runtime.block_on(members(&config))),
+    match crate::runtime::block_on(members(&config)) {
+        Ok(of_members) => findings.extend(of_members),
         Err(error) => {
             findings.push(Finding::problem("runtime", error.to_string(), "check the limits of the process"));
         }

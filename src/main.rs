@@ -16,6 +16,7 @@ mod notify;
 mod pin;
 mod process;
 mod restore;
+mod runtime;
 mod serve;
 mod settings;
 

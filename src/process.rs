@@ -2,9 +2,9 @@
 
 use std::future::Future;
 use std::io;
-use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
@@ -35,6 +35,12 @@ pub(crate) fn run<F: Future<Output = u8>>(
     warnings: &[String],
     task: impl FnOnce(Control) -> F,
 ) -> u8 {
+    run_boxed(log, warnings, Box::new(|control| Box::pin(task(control))))
+}
+
+type Task<'a> = Box<dyn FnOnce(Control) -> LocalBoxFuture<'a, u8> + 'a>;
+
+fn run_boxed(log: &LogConfig, warnings: &[String], task: Task<'_>) -> u8 {
     let throttle = logging::start(log);
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let open_files_max = raise_file_limit();
@@ -58,10 +64,7 @@ pub(crate) fn run<F: Future<Output = u8>>(
     code
 }
 
-async fn run_until_stopped<F: Future<Output = u8>>(
-    task: impl FnOnce(Control) -> F,
-    open_files_max: u64,
-) -> u8 {
+async fn run_until_stopped(task: Task<'_>, open_files_max: u64) -> u8 {
     let (mut signals, hangup) = match Signals::listen() {
         Ok(listening) => listening,
         Err(error) => {
@@ -70,7 +73,7 @@ async fn run_until_stopped<F: Future<Output = u8>>(
         }
     };
     let stop = CancellationToken::new();
-    let mut running = pin!(task(Control { stop: stop.clone(), hangup, open_files_max }));
+    let mut running = task(Control { stop: stop.clone(), hangup, open_files_max });
     tokio::select! {
         code = running.as_mut() => return code,
         () = signals.stop_requested() => stop.cancel(),

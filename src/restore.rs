@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::fs;
-use std::future::Future;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -20,6 +19,7 @@ use nix::unistd::{geteuid, setegid, seteuid};
 use thiserror::Error;
 
 use crate::machine::restore::{MachineArgs, Restore, describe_applications};
+use crate::runtime::block_on;
 use crate::settings::{self, Arguments};
 use crate::{exit, machine};
 
@@ -267,10 +267,6 @@ async fn running_members(env: &Env, config: &MemberConfig) -> Vec<MemberId> {
     let answers = join_all(others.iter().map(|other| doctor::ask_member(env, config, other))).await;
     let running = others.iter().zip(answers).filter(|(_, answer)| matches!(answer, Ok(Some(_))));
     running.map(|(other, _)| other.id).collect()
-}
-
-fn block_on<F: Future>(work: F) -> io::Result<F::Output> {
-    Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work))
 }
 
 fn recover_in(options: &Options, config: &MemberConfig) -> Result<(), Problem> {

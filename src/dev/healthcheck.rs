@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::runtime;
+
 /// Shorter than the time limit of a container engine's health check.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -17,8 +19,7 @@ pub(crate) struct HealthcheckArgs {
 }
 
 pub(crate) fn run(args: &HealthcheckArgs) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let healthy = runtime.is_ok_and(|runtime| runtime.block_on(is_healthy(&args.url)));
+    let healthy = runtime::block_on(is_healthy(&args.url)).unwrap_or(false);
     if healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -61,9 +61,7 @@ pub(crate) struct DevArgs {
 pub(crate) fn run(args: &DevArgs) -> ExitCode {
     // One thread only: the kernel kills the processes when the thread that started them ends, and the main thread
     // lives as long as this program.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(DevError::io("starting the runtime"));
-    match runtime.and_then(|runtime| runtime.block_on(run_system(args))) {
+    match crate::runtime::block_on(run_system(args)).map_err(DevError::io("starting the runtime")).flatten() {
         Ok(()) => ExitCode::from(exit::OK),
         Err(error) => {
             eprintln!("error: {error}");

@@ -35,17 +35,16 @@ use kenger_types::{ErrorCode, NamespaceName};
 pub(crate) use kengerctl::shared::CommandError;
 use tokio::time::{Instant, sleep};
 
-use crate::exit;
+use crate::{exit, runtime};
 use layout::{Access, Layout};
 
 pub(crate) type Result<T, E = CommandError> = std::result::Result<T, E>;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs a command on the main thread, where processes that end with this one must be started.
+/// Runs a command, and prints its error.
 pub(crate) fn block_on(command: impl Future<Output = Result<()>>) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime.map_err(CommandError::Io).and_then(|runtime| runtime.block_on(command)) {
+    match runtime::block_on(command).map_err(CommandError::Io).flatten() {
         Ok(()) => exit::OK.into(),
         Err(error) => {
             let (message, code) = error.describe();

@@ -82,7 +82,7 @@ pub(crate) fn run(command: &RunCommand) -> ExitCode {
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     // One thread is enough, and `child::end_with_parent` needs the main thread.
     let runtime = || {
-        let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let built = crate::runtime::single_threaded();
         built.inspect_err(|error| tracing::error!(%error, "cannot start the runtime"))
     };
 
