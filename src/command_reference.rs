@@ -7,7 +7,7 @@ use kengerctl::COMMAND_GROUPS;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/commands.md");
 const REWRITE_VARIABLE: &str = "KENGER_REWRITE_DOCS";
-const REWRITE_COMMAND: &str = "KENGER_REWRITE_DOCS=1 cargo test -p kenger --bin kenger command_reference";
+const REWRITE_COMMAND: &str = "KENGER_REWRITE_DOCS=1 cargo test -p kenger --lib command_reference";
 
 const INTRODUCTION: &str = "\
 [`kenger`](#kenger) sets up machines and runs members, gateways and applications. [`kengerctl`](#kengerctl) manages a running cluster.
