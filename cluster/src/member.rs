@@ -13,39 +13,36 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use kenger_outbound::Prometheus;
 use kenger_state::audit::{AuditEvent, Retention};
 use kenger_state::{Actor, Command, NodeRecord, Schema, State};
-use kenger_types::api::{NodeAddress, RolloutDetails, RolloutNow};
+use kenger_types::api::NodeAddress;
 use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberAddress, MemberProgress, MemberStep};
-use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
-use kenger_types::problem::{Problem, Subject};
+use kenger_types::problem::Problem;
 use kenger_types::{
-    ClusterId, Extended, GatewayName, MemberId, NamespaceName, NodeId, Revision, ServiceVersion, Timestamp,
-    reason,
+    ClusterId, Extended, MemberId, NamespaceName, NodeId, Revision, ServiceVersion, Timestamp,
 };
 use tokio::sync::{OnceCell, watch};
 
-use crate::backup::{Backup, BackupHead, Schedule, Seed};
+use crate::backup::Seed;
 use crate::config::MemberConfig;
 use crate::env::{Env, Listener};
 use crate::error::{FatalError, MembershipError, ProposeError, ReadError, StartError};
 use crate::feed::{FeedFilter, Subscription};
-use crate::gateways::{Condition, Reader};
 use crate::leader::{Leader, Leadership};
 use crate::membership::Diagnosis;
 use crate::outcome::{Committed, HeartbeatOutcome, NodeAges};
 use crate::peer::{self, MemberChange, Purpose, Request, Response};
 use crate::read_pool::ReadPool;
 use crate::rollout::hold_command;
-use crate::secret::PeerSecret;
 use parts::Parts;
 
 mod admission;
 mod app_settings;
 mod audit;
+mod backups;
 mod certificates;
 mod disk_watch;
+mod gateways;
 mod handover;
 mod incoming_snapshot;
 mod parts;
@@ -59,26 +56,9 @@ mod tls_report;
 mod trust;
 mod webhook;
 
+pub use backups::DirectoryLoss;
 pub use stats::MemberStats;
 pub use tls_report::OwnReport;
-
-type ActiveRollouts = BTreeMap<NamespaceName, Extended<RolloutNow, RolloutDetails>>;
-
-/// A failed backup is listed for this time. It is retried every ten seconds.
-const BACKUP_FAILURE_LASTS: Duration = Duration::from_secs(30);
-
-/// What remains of a member whose data directory was deleted, moved or replaced while it ran.
-pub struct DirectoryLoss {
-    /// Names the file, and what happened to it.
-    pub reason: String,
-    pub member: MemberId,
-    /// The applied state. `None` if the member has none yet.
-    pub backup: Option<Backup>,
-    /// True if no other member can continue the cluster.
-    pub is_only_voter: bool,
-    /// Seals the CA in the backup, and was stored only in the directory. `None` if a secret is configured.
-    pub generated_secret: Option<PeerSecret>,
-}
 
 /// A running member. Clones are handles to the same member.
 #[derive(Clone)]
@@ -327,89 +307,6 @@ impl Member {
         self.parts().config.lease.ttl
     }
 
-    /// Takes the report of a gateway.
-    ///
-    /// # Errors
-    /// There is no leader, or it knows too many gateways already.
-    pub fn report_gateway(
-        &self,
-        report: WithDiagnostics<GatewayReport>,
-    ) -> BoxFuture<'_, Result<(), ReadError>> {
-        Box::pin(self.parts().gateways.report(report))
-    }
-
-    /// Notes that a client was sent data and may route by it, because it may not report itself.
-    pub fn note_reader(&self, reader: Reader) {
-        self.parts().gateways.note(reader);
-    }
-
-    /// Returns whether the leader has recently listed this client. Asks nobody.
-    pub fn knows_reader(&self, reader: &Reader) -> bool {
-        self.parts().gateways.knows(reader)
-    }
-
-    /// Lists the gateways that the leader knows.
-    ///
-    /// # Errors
-    /// No leader answered.
-    pub fn gateways(&self) -> BoxFuture<'_, Result<Vec<WithDiagnostics<Gateway>>, ReadError>> {
-        Box::pin(self.parts().gateways.list())
-    }
-
-    /// Removes the dead processes of a gateway, and with `force` also those that members reject. Returns `None` if the
-    /// leader is older than release 0.4.
-    ///
-    /// # Errors
-    /// There is no leader.
-    pub fn forget_gateway<'a>(
-        &'a self,
-        name: &'a GatewayName,
-        force: bool,
-    ) -> BoxFuture<'a, Result<Option<ForgetOutcome>, ReadError>> {
-        Box::pin(self.parts().gateways.forget(name, force))
-    }
-
-    /// Asks all gateways for reports, and waits for them for a moment. Does nothing while a member runs an earlier release.
-    ///
-    /// # Errors
-    /// There is no leader.
-    pub fn refresh_gateways(&self) -> BoxFuture<'_, Result<(), ReadError>> {
-        Box::pin(async move {
-            if self.supports(Schema::V3).await { self.parts().gateways.refresh().await } else { Ok(()) }
-        })
-    }
-
-    /// Sets the server that evaluates the queries of rollouts while this member leads.
-    pub fn set_prometheus(&self, server: Option<Arc<Prometheus>>) {
-        self.parts().queries.set_server(server);
-    }
-
-    /// Returns the present figures of all active rollouts.
-    ///
-    /// # Errors
-    /// There is no leader.
-    pub fn rollouts(&self) -> BoxFuture<'_, Result<ActiveRollouts, ReadError>> {
-        Box::pin(self.parts().gateways.rollouts())
-    }
-
-    /// Returns the number of gateways that meet the condition, and the other gateways. Waits for them, for at most
-    /// `wait` and half a second.
-    ///
-    /// # Errors
-    /// No leader answered.
-    pub fn gateway_delays(
-        &self,
-        condition: Condition,
-        wait: Duration,
-    ) -> BoxFuture<'_, Result<(u64, Vec<Delay>), ReadError>> {
-        Box::pin(self.parts().gateways.delays(condition, wait))
-    }
-
-    /// Notifies when gateways shall report at once. The number has no meaning but to differ.
-    pub fn reports_wanted(&self) -> watch::Receiver<u64> {
-        self.parts().gateways.wanted()
-    }
-
     /// Returns true if `node` can be online although its last heartbeat was at `heard_at_ms`, in milliseconds
     /// since 1970.
     pub fn is_recent(&self, node: &NodeRecord, heard_at_ms: u64) -> bool {
@@ -531,57 +428,9 @@ impl Member {
         self.parts().leader.observer.members()
     }
 
-    /// Returns the present state for a backup. It is linearizable only after a [`Member::read_barrier`]. `None` before the
-    /// first start of the cluster.
-    pub fn backup(&self) -> Option<Backup> {
-        let head = BackupHead::new(&self.parts().leader.env, self.cluster_id()?, self.id());
-        Some(Backup::new(head, self.state()))
-    }
-
     /// Returns true if the cluster has other members, as far as this one knows.
     pub fn has_peers(&self) -> bool {
         !self.parts().leader.observer.others().is_empty()
-    }
-
-    /// Checks whether the data directory is lost. If so, the member accepts no more work, and the result has every
-    /// write that it has acknowledged as the only voter. Call it before the process exits.
-    pub fn directory_loss(&self) -> BoxFuture<'_, Option<DirectoryLoss>> {
-        Box::pin(async move {
-            let parts = self.parts();
-            let reason = parts.lost_file().await?;
-
-            parts.stopping().cancel();
-            self.0.has_lost_directory.store(true, Ordering::SeqCst);
-
-            let secret = parts.replica.authorities.secret();
-            Some(DirectoryLoss {
-                reason,
-                member: self.id(),
-                backup: self.backup().filter(|backup| backup.revision() > Revision(0)),
-                is_only_voter: parts.reporter.voters() == [self.id()],
-                generated_secret: parts.config.peer_secret.is_generated().then(|| secret.clone()),
-            })
-        })
-    }
-
-    /// Writes regular backups as long as it is polled.
-    pub fn write_backups<'a>(&'a self, schedule: &'a Schedule) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            self.0.backup_interval.get_or_init(|| schedule.interval);
-
-            // A restarted member first applies its log again.
-            let take = || self.is_ready().then(|| self.backup()).flatten();
-            let written = |outcome| match outcome {
-                Ok(at_ms) => self.0.last_backup_ms.store(at_ms, Ordering::Relaxed),
-                Err(error) => {
-                    let failing = reason::backup_failing(self.id().0, error);
-                    let problem =
-                        Problem::new(Subject::Member, self.id(), failing, reason::check_backup_dir());
-                    self.raise_problem(problem, BACKUP_FAILURE_LASTS);
-                }
-            };
-            schedule.run(&self.parts().leader.env, self.id(), take, written).await;
-        })
     }
 
     /// Returns counts for metrics. Cheap.
