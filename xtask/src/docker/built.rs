@@ -86,6 +86,24 @@ mod tests {
         assert_eq!(files, [PathBuf::from("/r/src/main.rs"), PathBuf::from("/r/a b.txt")]);
     }
 
+    /// The check of [`stage`] is exact, but needs an engine. Git's patterns are close enough to Docker's.
+    #[test]
+    #[ignore = "needs git"]
+    fn the_build_context_excludes_no_rust_source() {
+        let root = crate::workspace::root();
+        if !root.join(".git").exists() {
+            return kenger_testkit::skip("build context", "this is no git clone");
+        }
+
+        let rules = std::fs::read_to_string(root.join(".dockerignore")).unwrap();
+        let patterns = rules.lines().filter(|line| *line != "*" && !line.starts_with(['#', '!']));
+
+        let mut git = Command::new("git");
+        git.args(["ls-files", "--cached", "--ignored"]).current_dir(&root);
+        git.args(patterns.map(|pattern| format!("--exclude=/{pattern}"))).arg("*.rs");
+        assert_eq!(kenger_testkit::run(&mut git).unwrap(), "");
+    }
+
     #[test]
     fn the_source_list_has_manifests_and_programs() {
         let root = crate::workspace::root();
