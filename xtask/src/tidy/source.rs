@@ -52,7 +52,8 @@ impl Tree {
                 let kind = entry.file_type()?;
                 if kind.is_dir() {
                     let skipped = SKIPPED_DIRECTORIES.contains(&name.as_str()) || name.starts_with("target-");
-                    if !skipped {
+                    let is_module = entry.path().with_extension("rs").is_file();
+                    if !skipped || is_module {
                         directories.push(entry.path());
                     }
                 } else if kind.is_file() && name != GIT_LINK && entry.metadata()?.len() <= TEXT_MAX_BYTES {
@@ -167,6 +168,19 @@ fn body_after(code: &str, from: usize) -> Option<Range<usize>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_module_named_target_is_no_build_output() {
+        let root = tempfile::tempdir().unwrap();
+        for file in ["target/built.rs", "src/target.rs", "src/target/part.rs"] {
+            let path = root.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+
+        let paths = Vec::from_iter(Tree::read(root.path()).unwrap().files.into_iter().map(|file| file.path));
+        assert_eq!(paths, ["src/target.rs", "src/target/part.rs"]);
+    }
 
     #[test]
     fn items_under_cfg_test_are_test_code() {
