@@ -28,7 +28,7 @@ pub struct DirectoryLoss {
 }
 
 impl Member {
-    /// Returns the present state for a backup. It is linearizable only after a [`Member::read_barrier`]. `None` before the
+    /// Returns the current state for a backup. It is linearizable only after a [`Member::read_barrier`]. `None` before the
     /// first start of the cluster.
     pub fn backup(&self) -> Option<Backup> {
         let head = BackupHead::new(&self.parts().leader.env, self.cluster_id()?, self.id());

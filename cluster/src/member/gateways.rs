@@ -43,7 +43,7 @@ impl Member {
     /// Lists the gateways that the leader knows.
     ///
     /// # Errors
-    /// No leader answered.
+    /// No leader responded.
     pub fn gateways(&self) -> BoxFuture<'_, Result<Vec<WithDiagnostics<Gateway>>, ReadError>> {
         Box::pin(self.parts().gateways.list())
     }
@@ -76,7 +76,7 @@ impl Member {
         self.parts().queries.set_server(server);
     }
 
-    /// Returns the present figures of all active rollouts.
+    /// Returns the current stats of all active rollouts.
     ///
     /// # Errors
     /// There is no leader.
@@ -88,7 +88,7 @@ impl Member {
     /// `wait` and half a second.
     ///
     /// # Errors
-    /// No leader answered.
+    /// No leader responded.
     pub fn gateway_delays(
         &self,
         condition: Condition,
@@ -97,7 +97,7 @@ impl Member {
         Box::pin(self.parts().gateways.delays(condition, wait))
     }
 
-    /// Notifies when gateways shall report at once. The number has no meaning but to differ.
+    /// Notifies when gateways should report immediately. The number has no meaning but to differ.
     pub fn reports_wanted(&self) -> watch::Receiver<u64> {
         self.parts().gateways.wanted()
     }
