@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use tokio::task::JoinError;
+use tokio_util::task::TaskTracker;
 
 use super::disk::{Disk, NativeDisk};
 
@@ -35,12 +36,17 @@ impl Workers {
 pub(crate) struct DiskIo {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) workers: Workers,
+    running: TaskTracker,
 }
 
 impl DiskIo {
+    pub(super) fn new(disk: Arc<dyn Disk>, workers: Workers) -> Self {
+        Self { disk, workers, running: TaskTracker::new() }
+    }
+
     /// Returns the operating system's disk and threads.
     pub(crate) fn native() -> Self {
-        Self { disk: Arc::new(NativeDisk), workers: Workers::Threads }
+        Self::new(Arc::new(NativeDisk), Workers::Threads)
     }
 
     /// Runs `work`, which may block.
@@ -49,6 +55,41 @@ impl DiskIo {
         work: impl FnOnce(&dyn Disk) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let disk = Arc::clone(&self.disk);
-        self.workers.run(move || work(&*disk)).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+        let token = self.running.token();
+        let tracked = move || {
+            let _token = token;
+            work(&*disk)
+        };
+        self.workers.run(tracked).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+    }
+
+    /// Waits until no work runs. A thread continues its work after the caller of [`Self::run`] was cancelled.
+    pub(crate) async fn idle(&self) {
+        self.running.close();
+        self.running.wait().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_disk_is_not_idle_while_the_work_of_a_cancelled_caller_runs() {
+        let disk_io = DiskIo::native();
+        assert!(disk_io.idle().now_or_never().is_some());
+
+        let barrier = Arc::new(Barrier::new(2));
+        let of_work = Arc::clone(&barrier);
+        let cancelled = disk_io.run(move |_| Ok(of_work.wait())).now_or_never();
+        let was_idle = disk_io.idle().now_or_never().is_some();
+        barrier.wait();
+
+        assert!(cancelled.is_none() && !was_idle);
+        disk_io.idle().await;
     }
 }

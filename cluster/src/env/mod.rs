@@ -62,7 +62,7 @@ impl Env {
     /// Replaces the disk, and decides where long work runs.
     #[must_use]
     pub fn with_disk(self, disk: Arc<dyn Disk>, workers: Workers) -> Self {
-        Self { disk_io: DiskIo { disk, workers }, ..self }
+        Self { disk_io: DiskIo::new(disk, workers), ..self }
     }
 
     /// Makes members speak plaintext and create no CA. For simulations: keys and TLS handshakes take their random

@@ -37,6 +37,8 @@ const REACHABLE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Raft and the store may take this long to end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Enough to finish a small file. A large snapshot or backup does not delay the shutdown further.
+const DISK_WORK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The leader may take this long for one step of a change of the membership.
 const MEMBERSHIP_STEP_MAX: Duration = Duration::from_secs(10);
@@ -214,6 +216,8 @@ impl Parts {
         }
         self.stop.cancel();
         self.port_closed.cancelled().await;
+        // Closing the store unlocks the data directory.
+        let _ = timeout(DISK_WORK_TIMEOUT, self.leader.env.disk_io().idle()).await;
         if timeout(CLOSE_TIMEOUT, store.log_store.close()).await.is_err() {
             tracing::warn!("the store did not close in time; no acknowledged write is lost");
         }
