@@ -64,7 +64,7 @@ const LIVENESS_PROBES: usize = 2;
 const LIVENESS_PROBE_WAIT: Duration = Duration::from_millis(750);
 
 /// Longest wait for the followers to forget a gateway. Shorter than [`ANSWER_TIMEOUT`].
-const FORGET_SHARE_TIMEOUT: Duration = Duration::from_secs(1);
+const REMOVAL_SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type GatewayList = Arc<Vec<WithDiagnostics<Gateway>>>;
 
@@ -96,6 +96,10 @@ struct Shared {
     complete: Mutex<Option<(LeadTerm, Instant)>>,
     /// See [`GatewayKeeper::can_succeed`].
     has_list: AtomicBool,
+    /// The followers were not told about the last removal of a gateway.
+    has_unshared_removal: AtomicBool,
+    /// Held while they are told.
+    sharing_removals: tokio::sync::Mutex<()>,
 }
 
 impl GatewayKeeper {
@@ -119,6 +123,8 @@ impl GatewayKeeper {
             rollouts: Mutex::default(),
             complete: Mutex::default(),
             has_list: AtomicBool::default(),
+            has_unshared_removal: AtomicBool::default(),
+            sharing_removals: tokio::sync::Mutex::default(),
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(Arc::clone(&shared).share_while_leading(lead).boxed());
@@ -347,8 +353,12 @@ impl Shared {
                 if report.revision > self.state.load().revision() {
                     report.inner.revision = Revision(0);
                 }
+                let has_stopped = report.stopped;
                 let has_room = lock(&self.table).report(report, now);
                 self.changed.send_replace(());
+                if has_stopped {
+                    self.share_removal().await;
+                }
                 if has_room { Ok(Answer::Noted) } else { Err(ReadError::TooMany(GATEWAYS_MAX)) }
             }
             Question::Readers(readers) => {
@@ -379,8 +389,7 @@ impl Shared {
                 if outcome.forgotten > 0 {
                     tracing::info!(gateway = %name, force = *force, "an operator has removed a gateway");
                     self.changed.send_replace(());
-                    // A follower that misses this gets the list again within `SHARE_INTERVAL`.
-                    let _ = timeout(FORGET_SHARE_TIMEOUT, self.share(now)).await;
+                    self.share_removal().await;
                 }
                 Ok(Answer::Forgotten(outcome))
             }
@@ -488,6 +497,19 @@ impl Shared {
                 return;
             }
         }
+    }
+
+    /// Sends the list after a gateway was removed, so that the next leader does not wait for that gateway. Concurrent removals
+    /// use one message. A follower that misses it gets the list again within [`SHARE_INTERVAL`].
+    async fn share_removal(&self) {
+        self.has_unshared_removal.store(true, Ordering::SeqCst);
+        let sharing = async {
+            let _guard = self.sharing_removals.lock().await;
+            if self.has_unshared_removal.swap(false, Ordering::SeqCst) {
+                self.share(self.leader.env.now()).await;
+            }
+        };
+        let _ = timeout(REMOVAL_SHARE_TIMEOUT, sharing).await;
     }
 
     async fn share(&self, now: Instant) {

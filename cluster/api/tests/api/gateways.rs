@@ -250,6 +250,31 @@ async fn a_forgotten_gateway_stays_forgotten_after_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_gateway_does_not_return_after_a_failover() {
+    let mut servers = started().await;
+    let leader = servers.iter().position(|server| server.member.leadership().is_leader).unwrap();
+    let leader = servers.remove(leader);
+    let send = async |name: &str, stopped: bool| {
+        let fields = json!({"gateway": name, "process": name.repeat(32), "stopped": stopped});
+        report(&leader, 1 + u64::from(stopped), &json!(1), fields).await;
+    };
+    for name in ["a", "b", "c", "d"] {
+        send(name, false).await;
+    }
+    // This tells the followers about the other three.
+    leader.post("/api/upstream/gateway/forget", json!({"gateway": "a"})).await.data();
+
+    tokio::join!(send("b", true), send("c", true));
+    leader.stop().await;
+
+    let left = listed(&servers[0]).await;
+    assert_eq!((&left[0]["name"], &left[1]), (&json!("d"), &Value::Null));
+    for server in servers {
+        server.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ineffective_checks_are_shown_to_those_who_may_see_their_namespace() {
     let tokens = vec![token(ADMIN, Role::Admin, &[]), token("shop-token", Role::Admin, &["shop"])];
     let server = one(Options { tokens, ..Options::default() }).await;
