@@ -325,8 +325,9 @@ impl Gateway {
         }
         self.stop.cancel();
         let finished = async { while self.workers.join_next().await.is_some() {} };
+        let shutdown = shutdown.shared();
         let limit = async {
-            shutdown.await;
+            shutdown.clone().await;
             tokio::time::sleep(self.shutdown_grace).await;
             self.close.cancel();
             std::future::pending::<()>().await;
@@ -343,7 +344,7 @@ impl Gateway {
             let _ = history.await;
         }
         self.tasks.shutdown().await;
-        self.reporter.stopped().await;
+        self.reporter.stopped(shutdown).await;
         if let Some(log) = self.access_log.take() {
             log.close().await;
         }

@@ -9,11 +9,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use kenger_sdk::{Client, Error};
 use kenger_types::gateway::{Diagnostics, DrainingNode, GatewayReport, Ingress, WithDiagnostics};
 use kenger_types::limits::REPORT_MAX_NODES;
 use kenger_types::{ClusterId, ErrorCode, GatewayName, NamespaceName, ProcessId, Revision};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 use crate::certificates::CertificateStore;
 use crate::config::{Config, ListenerKind};
@@ -30,8 +31,11 @@ const SETTLE_INTERVAL: Duration = Duration::from_millis(1);
 const JUDGE_INTERVAL: Duration = Duration::from_secs(1);
 /// The gateway is alone if the registry has taken no report for this time.
 const ALONE_AFTER: Duration = Duration::from_secs(3);
-/// The last report of a gateway may take this long.
+/// The last report may delay a requested shutdown this long.
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A replaced process tries this long to send its last report, with this pause after a failed call.
+const LAST_REPORT_RETRY_FOR: Duration = Duration::from_secs(10);
+const LAST_REPORT_PAUSE: Duration = Duration::from_millis(500);
 const REGRESSIONS_MAX: usize = 16;
 /// Maximum number of namespaces for which a report names a failing address.
 const FAILING_ADDRESSES_MAX: usize = 8;
@@ -105,11 +109,23 @@ impl Reporter {
     }
 
     /// Reports to the registry that this gateway routes no more requests.
-    pub(crate) async fn stopped(&self) {
+    ///
+    /// Without this report, `--wait` and `node drain` keep waiting for the process. So it is retried through an election,
+    /// unless `shutdown` asks the process to exit.
+    pub(crate) async fn stopped(&self, shutdown: impl Future<Output = ()> + Clone) {
         let Some((cluster_id, revision)) = self.router.position() else { return };
         let last = GatewayReport { stopped: true, ..self.report(u64::MAX, cluster_id, revision, &[]).inner };
-        // Without this report, the registry shows the gateway as silent for a while.
-        let _ = tokio::time::timeout(LAST_REPORT_TIMEOUT, self.client.report_gateway(&last)).await;
+        let send = async {
+            while self.client.report_gateway(&last).await.is_err_and(|error| error.is_retryable()) {
+                if timeout(LAST_REPORT_PAUSE, shutdown.clone()).await.is_ok() {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            _ = timeout(LAST_REPORT_RETRY_FOR, send) => {}
+            () = shutdown.clone().then(|()| tokio::time::sleep(LAST_REPORT_TIMEOUT)) => {}
+        }
     }
 
     /// Waits until the next report is due.

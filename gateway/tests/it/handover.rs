@@ -79,6 +79,31 @@ fn the_old_gateway_finishes_its_requests() {
 }
 
 #[test]
+fn the_old_gateway_reports_its_end_after_an_outage_of_the_registry() {
+    run(async {
+        let service = Service::named("ok").await;
+        let nodes = vec![node(service.address, 1)];
+        let (registry, of_next) =
+            (Registry::start(nodes.clone()).await, Registry::start(nodes.clone()).await);
+        let address = registry.address();
+        let (running, settings) = start(config(address)).await;
+        let process = registry.report().await.process;
+
+        registry.kill().await;
+        let next = Config { registry: config(of_next.address()).registry, ..settings };
+        let next = Gateway::start(next).await.unwrap();
+        // Longer than a gateway waits that was told to stop.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(!running.is_finished());
+
+        let registry = Registry::at(address, nodes).await;
+        assert_eq!(registry.last_report().await.process, process);
+        assert_eq!(running.await.unwrap().unwrap(), Outcome::Replaced);
+        next.shutdown().await;
+    });
+}
+
+#[test]
 fn only_the_new_gateway_writes_the_cache() {
     run(async {
         let service = Service::answering(|_| async {
