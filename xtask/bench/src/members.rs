@@ -50,17 +50,22 @@ impl Members<'_> {
             "ns": ns, "from": "v1", "to": "v2", "steps": [percent, 100], "manual": true, "warm_up_seconds": 86_400,
         });
         self.post("/api/upstream/rollout/start", &body)?;
-        wait_until("the canary has a share", ROLLOUT_START_LIMIT, || self.is_rolling_out(ns))?;
+        wait_until("the canary has a share", ROLLOUT_START_LIMIT, || self.check_rolling_out(ns).is_ok())?;
         Ok(())
     }
 
-    pub(super) fn is_rolling_out(&self, ns: &str) -> bool {
-        self.servers()[0].get(&format!("/api/upstream/rollout/list?ns={ns}"), CALL_LIMIT).is_ok_and(
-            |response| {
-                let rollout = &response.json()["data"][0]["rollouts"][0];
-                rollout["step"] == 1 && (rollout["state"] == "running" || rollout["state"] == "blocked")
-            },
-        )
+    /// Fails, with the cause, unless the namespace's rollout is in its first step.
+    pub(super) fn check_rolling_out(&self, ns: &str) -> Result<(), String> {
+        let path = format!("/api/upstream/rollout/list?ns={ns}");
+        let response =
+            self.servers()[0].get(&path, CALL_LIMIT).map_err(|error| format!("{path}: {error}"))?;
+        let list = response.json();
+        let rollout = &list["data"][0]["rollouts"][0];
+        if rollout["step"] == 1 && (rollout["state"] == "running" || rollout["state"] == "blocked") {
+            Ok(())
+        } else {
+            Err(format!("the rollout is not in its first step: {list}"))
+        }
     }
 
     /// Starts a gateway with one worker for one namespace. Returns its address.

@@ -46,9 +46,7 @@ pub(crate) fn run(lab: &Lab, members: &Members<'_>, plan: &Plan) -> Result<Vec<R
         let what = format!("gateway, {} connections, {} bytes", case.connections, case.answer_bytes);
         rows.extend(compare(&what, &proxies, &costs));
     }
-    if !members.is_rolling_out(ROLLOUT_NAMESPACE) {
-        return Err("the rollout ended during the measurement".to_owned());
-    }
+    members.check_rolling_out(ROLLOUT_NAMESPACE)?;
     rows.push(memory(&started)?);
     rows.extend(
         ["envoy", "traefik"].iter().filter(|name| find_program(name).is_none()).map(|name| {
