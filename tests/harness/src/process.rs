@@ -83,6 +83,17 @@ impl Process {
         self.child.wait().unwrap();
     }
 
+    /// The successor of a reloaded gateway would outlive a test that fails before it stops the gateway.
+    fn kill_children(&self) {
+        for thread in std::fs::read_dir(format!("/proc/{}/task", self.pid())).into_iter().flatten().flatten()
+        {
+            let children = std::fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            for pid in children.split_whitespace().flat_map(str::parse) {
+                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            }
+        }
+    }
+
     /// Returns the exit status if the process has ended.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().unwrap()
@@ -116,6 +127,9 @@ pub(super) fn limit_open_files(command: &mut Command, max: u64) {
 impl Drop for Process {
     fn drop(&mut self) {
         let status = self.exit_status();
+        if status.is_none() && std::thread::panicking() {
+            self.kill_children();
+        }
         self.kill();
         if std::thread::panicking() {
             let end = match status {
