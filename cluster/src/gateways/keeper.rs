@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -96,10 +96,8 @@ struct Shared {
     complete: Mutex<Option<(LeadTerm, Instant)>>,
     /// See [`GatewayKeeper::can_succeed`].
     has_list: AtomicBool,
-    /// The followers were not told about the last removal of a gateway.
-    has_unshared_removal: AtomicBool,
-    /// Held while they are told.
-    sharing_removals: tokio::sync::Mutex<()>,
+    /// Sends the list to the followers after removals.
+    removals: Rounds<(), ()>,
 }
 
 impl GatewayKeeper {
@@ -109,7 +107,7 @@ impl GatewayKeeper {
         state: StateHandle,
         lead: watch::Receiver<Option<LeadTerm>>,
     ) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new_cyclic(|shared| Shared {
             leader,
             state,
             table: Mutex::default(),
@@ -123,8 +121,7 @@ impl GatewayKeeper {
             rollouts: Mutex::default(),
             complete: Mutex::default(),
             has_list: AtomicBool::default(),
-            has_unshared_removal: AtomicBool::default(),
-            sharing_removals: tokio::sync::Mutex::default(),
+            removals: Shared::removal_rounds(Weak::clone(shared)),
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(Arc::clone(&shared).share_while_leading(lead).boxed());
@@ -502,14 +499,18 @@ impl Shared {
     /// Sends the list after a gateway was removed, so that the next leader does not wait for that gateway. Concurrent removals
     /// use one message. A follower that misses it gets the list again within [`SHARE_INTERVAL`].
     async fn share_removal(&self) {
-        self.has_unshared_removal.store(true, Ordering::SeqCst);
-        let sharing = async {
-            let _guard = self.sharing_removals.lock().await;
-            if self.has_unshared_removal.swap(false, Ordering::SeqCst) {
-                self.share(self.leader.env.now()).await;
+        let _ = timeout(REMOVAL_SHARE_TIMEOUT, self.removals.next(())).await;
+    }
+
+    fn removal_rounds(shared: Weak<Self>) -> Rounds<(), ()> {
+        Rounds::start(move |_| {
+            let shared = shared.upgrade();
+            async move {
+                let shared = shared.ok_or(ReadError::Stopping)?;
+                let _ = timeout(REMOVAL_SHARE_TIMEOUT, shared.share(shared.leader.env.now())).await;
+                Ok(())
             }
-        };
-        let _ = timeout(REMOVAL_SHARE_TIMEOUT, sharing).await;
+        })
     }
 
     async fn share(&self, now: Instant) {
