@@ -35,6 +35,7 @@ def populate(member: Member) -> None:
     host, port = NODE
     member.call("upstream/node/register", {"ns": "visited", "host": host, "port": port, "metadata": {"version": "v1"}})
     member.ctl("route", "set", f"{UPLOADED_HOST}/{VISITED_PAGE}", "visited", "--allow-http")
+    member.ctl("policy", "set", "visited", f"--replay=/{VISITED_PAGE}")
 
 
 def visit(gateway_host: str, file: Path) -> None:

@@ -14,13 +14,15 @@ HTPASSWD = """\
 bcrypt:$2y$05$pEHVyG3sJ61vJznQ8haIJeJU.JiXkDyuY8u4.JKsw0nCX9j0u4NjW
 apr1:$apr1$1RoL/es2$4KSfpgGSIJ2SmtDN1hl710
 """
+# Since release 0.7, which accepts the user names of nginx.
+NGINX_LOGIN = "o'neil:sésame"
 # The namespace has no nodes, so this is the response to an admitted request.
 ADMITTED = (503, "no_nodes")
 
 
 def populate(member: Member) -> None:
     users = member.directory / "users.txt"
-    users.write_text(f"{LOGIN}\n")
+    users.write_text(f"{LOGIN}\n{NGINX_LOGIN}\n")
     htpasswd = member.directory / "htpasswd"
     htpasswd.write_text(HTPASSWD)
     page = member.directory / "sorry.html"
@@ -34,11 +36,12 @@ def populate(member: Member) -> None:
         "/maintenance": ["--maintenance", f"--error-page={page}"],
         "/htpasswd": [f"--password-file={htpasswd}"],
         "/preview": ["--maintenance", "--maintenance-allow-from=127.0.0.0/8"],
+        "/prefixed": ["--keep-proxy-header=x-forwarded-prefix"],
     }.items():
         member.ctl("route", "set", UPLOADED_HOST + path, "empty", "--allow-http", *flags)
 
 
-def assert_enforced(gateway_host: str, is_since_0_6: bool) -> None:
+def assert_enforced(gateway_host: str, is_since_0_6: bool, is_since_0_7: bool) -> None:
     gateway = f"{gateway_host}:{HTTP_PORT}"
 
     def get(path: str, login: str = "") -> tuple[int, str | None]:
@@ -54,6 +57,8 @@ def assert_enforced(gateway_host: str, is_since_0_6: bool) -> None:
     if is_since_0_6:
         assert get("/htpasswd", "bcrypt:sésame") == get("/htpasswd", "apr1:sésame") == get("/preview") == ADMITTED
         assert get("/htpasswd", "apr1:wrong")[0] == 401
+    if is_since_0_7:
+        assert get("/password", NGINX_LOGIN) == get("/prefixed") == ADMITTED
 
     with request(gateway, "GET", "/maintenance", headers={"Host": UPLOADED_HOST, "Accept": "text/html"}) as response:
         assert response.read().decode() == "<h1>抱歉 503 Service Unavailable</h1>"

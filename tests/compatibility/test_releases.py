@@ -79,7 +79,7 @@ def assert_registry_acts(member, recording):
     if not is_since(recording, 0, 5):
         return
 
-    restrictions.assert_enforced(host, is_since(recording, 0, 6))
+    restrictions.assert_enforced(host, is_since(recording, 0, 6), is_since(recording, 0, 7))
     consul_kv.assert_usable(member, expected_content(recording))
     with webhook.listening_receiver() as messages:
         member.ctl("webhook", "test")
@@ -207,7 +207,7 @@ def test_gateway_starts_from_cache_without_registry(recording, tmp_path):
 
         if is_since(recording, 0, 5):
             with webhook.listening_receiver() as messages:
-                restrictions.assert_enforced(host, is_since(recording, 0, 6))
+                restrictions.assert_enforced(host, is_since(recording, 0, 6), is_since(recording, 0, 7))
                 wait_until("the gateway reports the outage", lambda: "registry_unreachable" in json.dumps(messages))
         if is_since(recording, 0, 6):
             history.assert_kept(gateway, member.cache_file(host).with_suffix(".cache.history"))

@@ -90,7 +90,12 @@ async fn an_old_gateway_does_not_serve_a_restricted_route() {
 #[tokio::test]
 async fn new_options_of_routes_wait_for_the_last_member() {
     let Some(old) = old_kenger() else { return skip("routes with earlier members", NO_OLD_BIN) };
-    let is_0_6 = command_of(&old).arg("--version").output().unwrap().stdout.starts_with(b"kenger 0.6");
+    let version = command_of(&old).arg("--version").output().unwrap().stdout;
+    if version.starts_with(b"kenger 0.7") {
+        // It has these options. The test also runs with release 0.3.
+        return;
+    }
+    let is_0_6 = version.starts_with(b"kenger 0.6");
 
     let mut cluster = Cluster::start(Settings { program: Some(old), ..Settings::default() }).await;
     let password_of = |user: &str| {

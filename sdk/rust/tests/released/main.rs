@@ -10,6 +10,8 @@ mod v0_4;
 mod v0_5;
 #[rustfmt::skip]
 mod v0_6;
+#[rustfmt::skip]
+mod v0_7;
 
 use std::any::TypeId;
 
