@@ -145,6 +145,7 @@ impl Gateway {
             started,
             router: Arc::clone(&router),
             feed: Arc::clone(&feed),
+            dialer: Arc::clone(&dialer),
             ingress: report::ingress(&config),
             certificates: sources.certificates.clone(),
         });

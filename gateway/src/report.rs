@@ -18,6 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 use crate::certificates::CertificateStore;
 use crate::config::{Config, ListenerKind};
+use crate::dial::Dialer;
 use crate::discovery::FeedStatus;
 use crate::request_rate::{RequestRates, SAMPLE_INTERVAL};
 use crate::routing::Router;
@@ -50,6 +51,7 @@ pub(crate) struct Reporter {
     pub(crate) started: Instant,
     pub(crate) router: Arc<Router>,
     pub(crate) feed: Arc<FeedStatus>,
+    pub(crate) dialer: Arc<Dialer>,
     /// `None` without routed listeners.
     pub(crate) ingress: Option<Ingress>,
     pub(crate) certificates: Option<Arc<CertificateStore>>,
@@ -197,6 +199,7 @@ impl Reporter {
         report.diagnostics.rollouts = self.router.step_reports();
         report.diagnostics.regressions = self.router.regressions(REGRESSIONS_MAX);
         report.diagnostics.failing_addresses = self.router.failing_addresses(FAILING_ADDRESSES_MAX);
+        report.diagnostics.failing_name_servers = self.dialer.failing_name_servers();
         report.diagnostics.admin = Some(self.admin);
         report.diagnostics.ingress.clone_from(&self.ingress);
         if let Some((store, ingress)) = self.certificates.as_ref().zip(report.diagnostics.ingress.as_mut()) {

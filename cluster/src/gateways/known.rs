@@ -113,6 +113,7 @@ impl Known {
             diagnostics.ineffective_checks.clone_from(&last.diagnostics.ineffective_checks);
             diagnostics.regressions.clone_from(&last.diagnostics.regressions);
             diagnostics.failing_addresses.clone_from(&last.diagnostics.failing_addresses);
+            diagnostics.failing_name_servers.clone_from(&last.diagnostics.failing_name_servers);
             diagnostics.coded_problems.clone_from(&last.diagnostics.coded_problems);
         }
         diagnostics

@@ -6,6 +6,8 @@ use std::net::{IpAddr, ToSocketAddrs};
 
 use kenger_types::Host;
 
+use super::name_server::RecordType;
+
 /// Maximum number of addresses of one name that are used.
 const ADDRESSES_MAX: usize = 64;
 /// A known address is gone if this many equal responses lack it.
@@ -31,6 +33,21 @@ pub(super) fn all_addresses(known: &[IpAddr], mut query: impl FnMut() -> Lookup)
         found.extend(addresses);
     }
     Some(found.into_iter().take(ADDRESSES_MAX).collect())
+}
+
+/// Turns a result into a failure if it lacks all `known` addresses of a family, and the name server does not confirm that.
+///
+/// The C library reports a missing name if DNS fails and a later source such as `myhostname` does not know the name. It also
+/// ignores a failed query for one family if the query for the other gets a response.
+pub(super) fn verified(known: &[IpAddr], found: Vec<IpAddr>, denies: impl Fn(RecordType) -> bool) -> Lookup {
+    if found.iter().any(|ip| !known.contains(ip)) {
+        return Some(found);
+    }
+
+    let has = |ips: &[IpAddr], record| ips.iter().any(|ip| RecordType::of(*ip) == record);
+    let is_expected = |record| has(known, record) || (known.is_empty() && record == RecordType::A);
+    let is_missing = |record: &RecordType| is_expected(*record) && !has(&found, *record);
+    [RecordType::A, RecordType::Aaaa].into_iter().filter(is_missing).all(denies).then_some(found)
 }
 
 /// Looks a name up with the C library (`/etc/hosts`, DNS), as other programs of this machine do.
@@ -79,6 +96,20 @@ mod tests {
         assert_eq!(looked_up(&[1, 2], &[&[2]]), (ips(&[2]), EQUAL_RESPONSES));
         assert_eq!(looked_up(&[1, 2, 3], &[&[2], &[3], &[1]]), (ips(&[1, 2, 3]), 3));
         assert_eq!(looked_up(&[1, 2, 3], &[&[2], &[3]]), (ips(&[2, 3]), QUERIES_MAX));
+    }
+
+    #[test]
+    fn a_family_of_addresses_is_lost_only_if_the_name_server_denies_it() {
+        let [ipv4, moved, ipv6] = ["127.0.0.1", "127.0.0.2", "::1"].map(|ip| ip.parse().unwrap());
+        let while_a_fails =
+            |known: &[IpAddr], found| verified(known, found, |record| record != RecordType::A);
+
+        assert_eq!(while_a_fails(&[], vec![]), None);
+        assert_eq!(while_a_fails(&[ipv4], vec![]), None);
+        assert_eq!(while_a_fails(&[ipv4, ipv6], vec![ipv6]), None);
+        assert_eq!(while_a_fails(&[ipv4, ipv6], vec![ipv4]), Some(vec![ipv4]));
+        assert_eq!(verified(&[ipv4, ipv6], vec![moved], |_| false), Some(vec![moved]));
+        assert_eq!(verified(&[ipv4, ipv6], vec![], |_| true), Some(vec![]));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 mod address_filter;
 mod lookup;
+mod name_server;
 mod resolver;
 mod transport;
 mod verifier;
@@ -64,10 +65,7 @@ impl Dialer {
     /// Creates a dialer that refuses the gateway's own addresses and, unless `networks` is empty, all
     /// addresses outside them. Resolves names in the current runtime.
     pub(crate) fn new(own: Vec<SocketAddr>, networks: Vec<Network>, listener: AddressListener) -> Self {
-        Self {
-            resolver: Resolver::new(Box::new(lookup::ask_system), listener),
-            filter: AddressFilter::new(own, networks),
-        }
+        Self { resolver: Resolver::of_system(listener), filter: AddressFilter::new(own, networks) }
     }
 
     pub(crate) async fn connect(
@@ -109,6 +107,16 @@ impl Dialer {
     /// Returns whether the last lookup of a name got no response.
     pub(crate) fn is_name_server_down(&self) -> bool {
         self.resolver.is_server_down()
+    }
+
+    /// Returns the name servers if they fail to resolve a name that is in use.
+    pub(crate) fn failing_name_servers(&self) -> Vec<IpAddr> {
+        self.resolver.failing_servers()
+    }
+
+    /// Returns whether Docker has no running container with this name, although its response looks like an outage.
+    pub(crate) fn is_stopped_container(&self, host: &Host) -> bool {
+        self.resolver.is_stopped_container(host)
     }
 
     /// Keeps the addresses of a name up to date while it needs no new connections.

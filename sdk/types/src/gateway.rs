@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use derive_more::Deref;
@@ -366,6 +366,9 @@ pub struct Diagnostics {
     /// Describes an address of a node's host name that fails while another one serves. Since release 0.7.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failing_addresses: BTreeMap<NamespaceName, Reason>,
+    /// The gateway's name servers, while they fail to resolve the host name of a node. Since release 0.8.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_name_servers: Vec<IpAddr>,
 }
 
 impl Diagnostics {

@@ -52,6 +52,7 @@ impl Sources {
             found.extend(report.extension.problems.iter().cloned());
         }
         found.extend(gateways.iter().filter_map(|gateway| rules::of_gateway(gateway, gateways)));
+        found.extend(gateways.iter().filter_map(rules::of_resolver));
         if self.gateways.is_some() {
             found.extend(groups::problems(&state, gateways));
         }

@@ -48,6 +48,13 @@ pub(super) fn of_gateway(gateway: &WithDiagnostics<Gateway>, all: &Gateways) -> 
     Some(Problem::new(Subject::Gateway, name, reason, remedy))
 }
 
+pub(super) fn of_resolver(gateway: &WithDiagnostics<Gateway>) -> Option<Problem> {
+    let servers = gateway.diagnostics.failing_name_servers.iter().map(ToString::to_string);
+    let servers = servers.reduce(|all, next| format!("{all}, {next}"))?;
+    let failing = reason::resolver_failing(&gateway.name, servers);
+    Some(Problem::new(Subject::Gateway, &gateway.name, failing, reason::repair_resolver()))
+}
+
 /// A leader of release 0.4 does not say so, but has the version of a gateway that has reported.
 fn is_down(gateway: &WithDiagnostics<Gateway>) -> bool {
     gateway.diagnostics.down || (gateway.status == GatewayStatus::Silent && gateway.version.is_some())

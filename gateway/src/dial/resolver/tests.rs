@@ -102,21 +102,11 @@ async fn a_name_whose_lookups_fail_loses_an_address_that_another_name_has_taken(
 
 #[tokio::test]
 async fn a_lookup_that_hangs_holds_up_neither_connections_nor_later_lookups() {
-    let (_release, hang) = std::sync::mpsc::channel::<()>();
-    let hang = Mutex::new(hang);
-    let queries = AtomicUsize::new(0);
-    let query = move |_: &Host| match queries.fetch_add(1, Ordering::SeqCst) {
-        0 => Some(vec![ip(1)]),
-        1 => hang.lock().unwrap().recv().ok().map(|()| Vec::new()),
-        _ => Some(vec![ip(2)]),
-    };
-    let resolver = Resolver::new(Box::new(query), Box::new(|_, _| ()));
-    let host = "blog".parse().unwrap();
+    // The query and both of its retries.
+    let (resolver, host, _release) = losing(3).await;
+    resolver.update(&host, Freshness::New, TIMEOUT).await;
+    assert!(resolver.has(&host, (ip(1), 80).into()));
 
-    for _ in 0..2 {
-        resolver.update(&host, Freshness::New, TIMEOUT).await;
-        assert!(resolver.has(&host, (ip(1), 80).into()));
-    }
     let has_moved = async || {
         resolver.update(&host, Freshness::New, TIMEOUT).await;
         resolver.has(&host, (ip(2), 80).into())
@@ -140,4 +130,53 @@ async fn a_connection_waits_for_a_slow_name_server() {
         assert!(resolver.has(&host, (ip(last), 80).into()));
     }
     assert_eq!(queries.load(Ordering::SeqCst), 2);
+}
+
+/// Returns a resolver whose queries after the first hang, `lost` times. Later ones find another address.
+async fn losing(lost: usize) -> (Arc<Resolver>, Host, std::sync::mpsc::Sender<()>) {
+    let (release, hang) = std::sync::mpsc::channel::<()>();
+    let hang = Mutex::new(hang);
+    let queries = AtomicUsize::new(0);
+    let query = move |_: &Host| match queries.fetch_add(1, Ordering::SeqCst) {
+        0 => Some(vec![ip(1)]),
+        number if number <= lost => hang.lock().unwrap().recv().ok().map(|()| Vec::new()),
+        _ => Some(vec![ip(2)]),
+    };
+
+    let resolver = Resolver::new(Box::new(query), Box::new(|_, _| ()));
+    let host = "blog".parse().unwrap();
+    resolver.update(&host, Freshness::Current, TIMEOUT).await;
+    tokio::time::sleep(CURRENT_FOR).await;
+    (resolver, host, release)
+}
+
+/// Returns whether `work` ends within this simulated time. A blocked thread keeps tokio from advancing the clock.
+async fn ends_within(work: &mut (impl Future + Unpin), time: Duration) -> bool {
+    for _ in 0..time.as_millis() {
+        if futures_util::FutureExt::now_or_never(&mut *work).is_some() {
+            return true;
+        }
+        tokio::time::advance(Duration::from_millis(1)).await;
+    }
+    false
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_waits_long_for_lost_queries_only_after_a_sign_of_change() {
+    for (freshness, is_brief) in [(Freshness::Current, true), (Freshness::New, false)] {
+        let (resolver, host, _release) = losing(usize::MAX).await;
+        let mut connection = Box::pin(async {
+            resolver.update(&host, freshness, TIMEOUT).await;
+            resolver.await_claims(&host).await;
+        });
+        assert_eq!(ends_within(&mut connection, Duration::from_millis(300)).await, is_brief);
+        assert!(resolver.has(&host, (ip(1), 80).into()));
+    }
+}
+
+#[tokio::test]
+async fn a_lost_query_is_repeated_for_the_connection_that_waits() {
+    let (resolver, host, _release) = losing(1).await;
+    resolver.update(&host, Freshness::New, TIMEOUT).await;
+    assert!(resolver.has(&host, (ip(2), 80).into()));
 }

@@ -592,6 +592,13 @@ reasons! {
     only_rejected(ns: Text, version: Text)
         "{version} is running, but it was rolled back and gets no writes until `kengerctl split set {ns} {version}`",
         "{version} 正在运行，但它已被回滚，运行 `kengerctl split set {ns} {version}` 之前不会收到写请求";
+    resolver_failing(gateway: Text, servers: Text)
+        "gateway {gateway} cannot resolve the host names of nodes: the name server ({servers}) fails or does not respond",
+        "网关 {gateway} 无法解析节点的主机名：DNS 服务器（{servers}）出错或没有响应";
+    repair_resolver()
+        "repair the name server, or correct /etc/resolv.conf of the gateway; until then, names keep their last addresses, \
+         so do not restart the gateway",
+        "请修复 DNS 服务器，或更正网关的 /etc/resolv.conf；在此之前主机名沿用上次的地址，因此请不要重启网关";
     address_failing(ns: Text, problem: Reason)
         "a host name of {ns} has an address that fails: {problem}",
         "{ns} 的一个主机名下有地址出现故障：{problem}";
