@@ -288,16 +288,19 @@ impl State {
         self.rival_claim(node) == Some(AddressClaim::Trusted)
     }
 
-    /// Returns the strongest claim of the online nodes that other namespaces have at this node's address.
+    /// Returns the strongest claim of the node's [rivals](Self::rivals).
     pub fn rival_claim(&self, node: &NodeRecord) -> Option<AddressClaim> {
+        self.rivals(node).map(|other| other.claim).min()
+    }
+
+    /// Returns the online nodes that other namespaces have at this node's address, the oldest first.
+    pub fn rivals(&self, node: &NodeRecord) -> impl DoubleEndedIterator<Item = &Arc<NodeRecord>> {
         let hash = AddressHash::of(node);
         self.addresses
             .range((hash, NodeId(0))..=(hash, NodeId(u64::MAX)))
             .filter_map(|(_, id)| self.node_by_id(*id))
             .filter(|other| other.ns_id != node.ns_id && other.host == node.host && other.port == node.port)
             .filter(|other| other.status == NodeStatus::Online)
-            .map(|other| other.claim)
-            .min()
     }
 
     /// Former names of namespaces that were deleted or renamed within [`DELETED_NAMESPACE_KEPT_MS`], except names

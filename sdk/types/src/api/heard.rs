@@ -34,6 +34,9 @@ pub struct NodeHeard {
     pub heard_ms_ago: Option<u64>,
     /// The age of its last registration, or of the heartbeat that brought it back online.
     pub registered_ms_ago: Option<u64>,
+    /// The age of the last registration of its host and port in another namespace. Since release 0.8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claimed_ms_ago: Option<u64>,
     /// It sends no heartbeats.
     #[serde(rename = "static")]
     pub is_static: bool,
@@ -42,6 +45,6 @@ pub struct NodeHeard {
 impl NodeHeard {
     /// Describes a node that the leader has not heard from.
     pub fn never(id: NodeId) -> Self {
-        Self { id, heard_ms_ago: None, registered_ms_ago: None, is_static: false }
+        Self { id, heard_ms_ago: None, registered_ms_ago: None, claimed_ms_ago: None, is_static: false }
     }
 }
