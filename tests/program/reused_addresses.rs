@@ -73,7 +73,7 @@ async fn each_address_of_a_name_has_its_own_share_health_and_connections() {
 }
 
 #[tokio::test]
-async fn the_address_of_a_killed_node_gets_nothing_until_the_registry_hears_from_it() {
+async fn the_address_of_a_killed_node_gets_nothing_once_it_is_claimed_or_the_node_is_offline() {
     // The gateway asks a follower.
     let cluster = Cluster::start(3).await;
     cluster.json("cluster transfer-leader 2").await;
@@ -81,7 +81,9 @@ async fn the_address_of_a_killed_node_gets_nothing_until_the_registry_hears_from
     let address = free_address();
     let host = address.ip().to_string();
 
-    for ttl_seconds in [600, 600, 2] {
+    // This gateway follows neither `unserved`, nor the second registration of `blog`, which changes nothing.
+    for (ttl_seconds, rival) in [(600, Some("blog")), (600, Some("blog")), (600, Some("unserved")), (2, None)]
+    {
         let server = serve("shop", address).await;
         let heartbeats = site.register("shop", &host, json!({"ttl_seconds": ttl_seconds})).await;
         site.until_served_by("shop", "shop").await;
@@ -89,24 +91,40 @@ async fn the_address_of_a_killed_node_gets_nothing_until_the_registry_hears_from
         server.kill().await;
         site.until_missed("shop", address).await;
 
+        if let Some(rival) = rival {
+            site.register(rival, &host, json!({})).await.kill().await;
+        }
+        site.until_excluded("shop", address).await;
+
         let stranger = serve("stranger", address).await;
         eventually("it passes the check, or the node is offline", async || {
             assert_eq!(site.get("shop").await, None);
-            let health = site.health("shop", address).await;
-            health.is_none_or(|entry| ttl_seconds > 2 && entry["check_status"] == 200)
+            site.health("shop", address).await.is_none_or(|entry| entry["check_status"] == 200)
         })
         .await;
         assert_eq!(site.get("shop").await, None);
         stranger.kill().await;
     }
+}
 
-    // A supervisor restarts the server, and only goes on with its heartbeats.
-    site.register("shop", &host, json!({"ttl_seconds": 600})).await;
-    for _ in 0..2 {
-        let server = serve("shop", address).await;
-        site.until_served_by("shop", "shop").await;
+#[tokio::test]
+async fn services_that_share_an_address_serve_as_soon_as_its_port_is_open_again() {
+    let Some(site) = Site::start(Cluster::start(1).await).await else { return };
+    let address = free_address();
+    let mut server = serve("both", address).await;
+    for service in ["shop", "blog"] {
+        site.register(service, &address.ip().to_string(), json!({})).await.kill().await;
+        site.until_served_by(service, "both").await;
+    }
+
+    for _ in 0..3 {
+        for service in ["shop", "blog"] {
+            assert_eq!(site.get(service).await.as_deref(), Some("both"));
+        }
         server.kill().await;
         site.until_missed("shop", address).await;
+        site.until_missed("blog", address).await;
+        server = serve("both", address).await;
     }
 }
 

@@ -1,12 +1,11 @@
 //! Keeps the last known state of the registry in a file, so that a gateway can start without the registry.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::feed::{FeedExtension, SnapshotEvent};
-use kenger_types::{Extended, NodeId, Timestamp};
+use kenger_types::{Extended, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -15,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::status::FeedStatus;
 use crate::cache_file::{CacheError, Format};
 use crate::clock::wall_clock_now;
-use crate::routing::{CacheScope, LocalStop, Router};
+use crate::routing::{CacheScope, EndedNodes, LocalStop, Router};
 
 const FORMAT: Format = Format { name: "kenger-gateway-cache 1" };
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -41,9 +40,8 @@ pub(crate) struct Cached {
     /// Since release 0.4. Earlier releases ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) local_stops: Vec<LocalStop>,
-    /// The nodes whose process the gateway has seen end. Since release 0.7.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) ended_nodes: BTreeSet<NodeId>,
+    #[serde(flatten)]
+    pub(crate) ended_nodes: EndedNodes,
 }
 
 /// Reads a cache file. Returns `None` if it does not exist.
@@ -138,7 +136,7 @@ mod tests {
             release: String::new(),
             scope: CacheScope { namespaces: ["demo".parse().unwrap()].into(), ..CacheScope::default() },
             snapshot,
-            ended_nodes: BTreeSet::new(),
+            ended_nodes: EndedNodes::default(),
             local_stops: vec![LocalStop::new(
                 kenger_types::Revision(9),
                 kenger_types::reason::canary_failed(),

@@ -1,5 +1,5 @@
-//! Asks the registry whether it has heard from the nodes that are in doubt. The feed cannot tell: neither a heartbeat nor an equal
-//! registration is a change.
+//! Asks the registry whether it has heard from the nodes that are in doubt, or from others at their addresses. The feed cannot
+//! tell: neither a heartbeat nor an equal registration is a change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::status::FeedStatus;
 use crate::routing::{Confirmation, Router};
 
-/// The pause between questions while a doubt is recent, which a restarted node has to wait.
+/// The pause between questions while a doubt is recent.
 const QUICK_INTERVAL: Duration = Duration::from_millis(100);
 const RECENT_FOR: Duration = Duration::from_secs(60);
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
-/// The registry counts as unavailable after this time without a response. An election takes less.
-const UNAVAILABLE_AFTER: Duration = Duration::from_secs(3);
+/// A question is abandoned after this time, so that the next one includes newer doubts. An election takes less.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Never returns. Sends nothing while no node is in doubt.
 pub(crate) async fn confirm_nodes(client: Client, router: Arc<Router>, feed: Arc<FeedStatus>) {
@@ -30,9 +30,7 @@ pub(crate) async fn confirm_nodes(client: Client, router: Arc<Router>, feed: Arc
         };
 
         for ids in ids.chunks(HeardQuery::NODES_MAX) {
-            if timeout(UNAVAILABLE_AFTER, ask(&client, &router, &feed, ids)).await.is_err() {
-                router.confirm(&|_| Some(Confirmation::Unavailable));
-            }
+            let _ = timeout(QUESTION_TIMEOUT, ask(&client, &router, &feed, ids)).await;
             sleep(QUICK_INTERVAL).await;
         }
         if latest.elapsed() > RECENT_FOR {

@@ -113,7 +113,7 @@ impl ProxyError {
                 (9, "all_weights_zero", StatusCode::SERVICE_UNAVAILABLE)
             }
             ProxyError::ResolveFailed => (10, "resolve_failed", StatusCode::BAD_GATEWAY),
-            ProxyError::ConnectFailed | ProxyError::NoNode(NoNodeReason::AllEnded) => {
+            ProxyError::ConnectFailed | ProxyError::NoNode(NoNodeReason::AllClaimed) => {
                 (11, "connect_failed", StatusCode::BAD_GATEWAY)
             }
             ProxyError::ConnectTimeout => (12, "connect_timeout", StatusCode::GATEWAY_TIMEOUT),
@@ -180,8 +180,8 @@ impl ProxyError {
             ProxyError::NoNode(NoNodeReason::AllWeightsZero) => {
                 "each online node of the namespace has a weight of 0"
             }
-            ProxyError::NoNode(NoNodeReason::AllEnded) => {
-                "the process of each node has ended, and none has registered again"
+            ProxyError::NoNode(NoNodeReason::AllClaimed) => {
+                "the process of each node has ended, and another service has its address"
             }
             ProxyError::NoNode(NoNodeReason::OnlyRejected) => {
                 "only a version that was rolled back is running, and it gets no writes"

@@ -29,12 +29,12 @@ pub(crate) use restricted_paths::RestrictedPaths;
 pub(crate) use router::{CacheScope, FeedUpdate, Router};
 pub(crate) use routes::{CurrentRoutes, NamedRoute, Routes};
 pub(crate) use tables::decisions::LocalStop;
-pub(crate) use tables::doubt::Confirmation;
 pub(crate) use tables::group::Backend;
+pub(crate) use tables::namespace::EndedNodes;
 pub(crate) use tables::policy::decode_policy;
 pub(crate) use tables::selection::{NoNodeReason, Serving};
 pub(crate) use tables::table::{SharedTable, Table};
-pub(crate) use tables::target::NodeHealth;
+pub(crate) use tables::target::{Confirmation, NodeHealth};
 pub(crate) use versions::active_rollout::{ActiveRollout, final_outcome};
 pub(crate) use versions::choice::Choice;
 pub(crate) use versions::history::{

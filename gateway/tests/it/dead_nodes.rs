@@ -96,7 +96,7 @@ fn a_single_node_serves_again_once_it_has_restarted_and_registered() {
 }
 
 #[test]
-fn a_restarted_gateway_remembers_that_a_node_has_ended() {
+fn a_restarted_gateway_remembers_that_another_service_has_a_nodes_address() {
     run(async {
         let service = Service::named("one").await;
         let (_directory, path) = cache_file();
@@ -104,19 +104,16 @@ fn a_restarted_gateway_remembers_that_a_node_has_ended() {
         let mut rig = TestGateway::with(nodes, |config| config.cache_file = Some(path.clone())).await;
         assert_eq!(rig.get("/").await.text(), "one");
 
-        rig.registry.hear_nothing();
+        rig.registry.hear_rivals();
         let address = service.kill().await;
         eventually("the end is seen", async || rig.get("/").await.text().contains("has ended")).await;
         let stranger = Service::named_at("stranger", address).await;
 
         rig.gateway.shutdown().await;
         let config = Config { cache_file: Some(path), ..config(rig.registry.address()) };
+        rig.registry.kill().await;
         rig.gateway = Gateway::start(config).await.unwrap();
         let listener = rig.gateway.listeners()[0];
         assert_eq!((get(listener, "/").await.error_code(), stranger.requests()), (Some("connect_failed"), 0));
-
-        // Nobody can tell it from the node any more, and the service must not depend on the registry.
-        rig.registry.kill().await;
-        eventually("it serves", async || get(listener, "/").await.status == 200).await;
     });
 }

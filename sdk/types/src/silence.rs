@@ -6,6 +6,9 @@
 
 use std::ops::RangeInclusive;
 
+/// The time to live of a node, unless its registration or the members' settings name another.
+pub const USUAL_TTL_SECONDS: u64 = 30;
+
 /// Returns true if the silent nodes of a namespace may receive traffic. They may while the online nodes have
 /// less than half of the namespace's weight.
 ///
@@ -21,8 +24,6 @@ pub const fn are_silent_nodes_candidates(online_weight: u64, silent_weight: u64)
 /// It went offline a time to live later, when its replacement was long running. The first heartbeat was due after a third of that
 /// time. Without `ttl_seconds`, this assumes the default of a cluster.
 pub fn lifetime(created_ms: u64, offline_ms: u64, ttl_seconds: Option<u64>) -> RangeInclusive<u64> {
-    const USUAL_TTL_SECONDS: u64 = 30;
-
     let ttl_ms = 1_000 * ttl_seconds.unwrap_or(USUAL_TTL_SECONDS);
     created_ms..=offline_ms.saturating_sub(ttl_ms).max(created_ms.saturating_add(ttl_ms / 3)).min(offline_ms)
 }

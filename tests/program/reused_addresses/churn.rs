@@ -1,6 +1,7 @@
 //! Services are restarted, killed and scaled at random over a small pool of addresses, while clients check who responds.
 //!
-//! A takeover stays just outside the documented bounds: a lookup has aged, or the gateway has tried the dead address once.
+//! A takeover stays just outside the documented bounds. For a name, a lookup has aged. For an IP address, the gateway has tried
+//! it once, and has learned of the next owner's claim, or that the node is offline.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -33,10 +34,10 @@ struct Pool<'a> {
 }
 
 impl Pool<'_> {
-    fn publish_names(&self) {
+    fn publish_names(&self, starting: Option<(&'static str, SocketAddr)>) {
         let running =
             self.slots.iter().filter_map(|(address, program)| Some((program.as_ref()?.name, *address)));
-        let mut names: Vec<_> = running.collect();
+        let mut names: Vec<_> = running.chain(starting).collect();
         for service in SERVICES {
             if names.iter().all(|(name, _)| *name != service) {
                 names.push((service, self.parking));
@@ -51,7 +52,7 @@ impl Pool<'_> {
             heartbeats.kill().await;
         }
         program.server.kill().await;
-        self.publish_names();
+        self.publish_names(None);
 
         if program.name == BY_ADDRESS {
             self.site.until_missed(program.name, self.slots[slot].0).await;
@@ -61,6 +62,11 @@ impl Pool<'_> {
 
     async fn start(&mut self, slot: usize, name: &'static str) {
         let address = self.slots[slot].0;
+        self.publish_names(Some((name, address)));
+        if name != BY_ADDRESS {
+            self.site.until_excluded(BY_ADDRESS, address).await;
+        }
+
         let mut program = Program { name, server: serve(name, address).await, heartbeats: None };
         if name == BY_ADDRESS {
             let node = json!({"ttl_seconds": 3});
@@ -72,7 +78,6 @@ impl Pool<'_> {
             .await;
         }
         self.slots[slot].1 = Some(program);
-        self.publish_names();
 
         if SERVICES.contains(&name) {
             self.site.until_served_by(name, name).await;
@@ -85,7 +90,7 @@ async fn no_response_comes_from_another_service() {
     let Some(site) = Site::start(Cluster::start(1).await).await else { return };
     let slots = [(); ADDRESSES].map(|()| (free_address(), None));
     let mut pool = Pool { site: &site, slots, parking: free_address() };
-    pool.publish_names();
+    pool.publish_names(None);
     for name in SERVICES.into_iter().filter(|name| *name != BY_ADDRESS) {
         site.register(name, &format!("{name}.test"), json!({})).await;
     }

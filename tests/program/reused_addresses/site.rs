@@ -121,6 +121,15 @@ impl Site {
         .await;
     }
 
+    /// Waits until the gateway knows that another service has a node's address, or that the node is offline.
+    pub(super) async fn until_excluded(&self, service: &str, node: SocketAddr) {
+        eventually("the gateway has evidence", async || {
+            let health = self.health(service, node).await;
+            health.is_none_or(|entry| entry["reason"].to_string().contains("has taken its address"))
+        })
+        .await;
+    }
+
     pub(super) async fn api(&self, path: &str) -> Value {
         let request = self.client.get(format!("http://{}{path}", self.cluster.api_address(1)));
         request.bearer_auth(TOKEN).send().await.unwrap().json::<Value>().await.unwrap()["data"].take()

@@ -177,6 +177,7 @@ impl<'a> Attempt<'a> {
     /// Records the arrival of the response head.
     pub(super) fn record_head(&self, endpoint: &Arc<Endpoint>, head: &ResponseHead, now: Instant) {
         endpoint.record_success(self.is_new_connection);
+        endpoint.record_response_time(self.context.client.worker.index, now);
         if self.is_new_connection {
             self.context.client.worker.pool.record_first_response(endpoint, head.keep_alive);
         }

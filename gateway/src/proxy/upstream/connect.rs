@@ -23,7 +23,7 @@ pub(super) async fn connect(
     let endpoint = &usage.endpoint;
     let tcp = endpoint.connect(dialer, timeout).await.map_err(|error| connect_error(usage, &error))?;
     // The kernel repeats a SYN for seconds, until the next owner of the address accepts it.
-    if endpoint.has_ended() {
+    if endpoint.is_excluded(dialer) {
         usage.fail();
         return Err(ProxyError::ConnectFailed);
     }

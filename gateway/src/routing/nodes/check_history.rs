@@ -40,6 +40,11 @@ impl CheckResult {
         if is_remote_error(why) { CheckResult::NoConnection(why) } else { CheckResult::LocalError(why) }
     }
 
+    /// Returns whether the node has responded, whatever it has said.
+    pub(in crate::routing) fn is_response(&self) -> bool {
+        matches!(self, CheckResult::Status(_) | CheckResult::Grpc(_) | CheckResult::Connected)
+    }
+
     /// Returns whether the node passes by the strict rule of [`CheckHistory`].
     fn is_expected(&self, config: &HealthConfig) -> bool {
         match self {

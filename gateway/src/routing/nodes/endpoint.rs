@@ -10,12 +10,13 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::{Add, Sub};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use kenger_types::{Host, NamespaceId, Port};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::counters::{Counter, Padded};
 use crate::dial::{DialError, Dialer, Freshness, Transport};
@@ -88,6 +89,8 @@ pub(crate) struct EndpointCounters {
     /// Uses of the endpoint that have begun, see [`InFlight`].
     begun: Counter,
     ended: Counter,
+    /// The time of the last response, in microseconds after [`Endpoint::created_at`].
+    responded_us: AtomicU64,
 }
 
 /// Numbers of responses.
@@ -198,8 +201,12 @@ pub(crate) struct Endpoint {
     failures: AtomicU32,
     /// The worst [`Interruption`] that the router has not seen yet, or 0. Unlike `failures`, no response resets it.
     interruption: AtomicU8,
-    /// The current table excludes it, because another program may have its address.
+    /// Its port has closed, and the registry has not heard from its node since.
     has_ended: AtomicBool,
+    /// There is evidence that another program has its address.
+    is_excluded: AtomicBool,
+    /// The start of `counters`.
+    created_at: Instant,
     signals: Arc<EndpointSignals>,
 }
 
@@ -263,6 +270,18 @@ impl Endpoint {
             self.counters[worker].errors.increment();
             self.signals.error_counted.notify_one();
         }
+    }
+
+    #[inline]
+    pub(crate) fn record_response_time(&self, worker: usize, now: Instant) {
+        let us = (now - self.created_at).as_micros() as u64;
+        self.counters[worker].responded_us.store(us, Ordering::Relaxed);
+    }
+
+    /// Returns when it last responded to a request, or else when it was created.
+    pub(in crate::routing) fn last_response(&self) -> Instant {
+        let times = self.counters.iter().map(|counters| counters.responded_us.load(Ordering::Relaxed));
+        self.created_at + Duration::from_micros(times.max().unwrap_or(0))
     }
 
     /// Returns the responses of all workers.
@@ -338,8 +357,17 @@ impl Endpoint {
         [Interruption::Vanished, Interruption::Ended].into_iter().find(|known| *known as u8 == taken)
     }
 
-    /// Returns whether whoever accepts a connection now may be another program, whatever table the request has read.
-    pub(crate) fn has_ended(&self) -> bool {
+    /// Returns whether a connection that was just accepted must get no request, whatever table that request has read.
+    pub(crate) fn is_excluded(&self, dialer: &Dialer) -> bool {
+        self.is_excluded.load(Ordering::Relaxed)
+            || (self.is_named && self.has_ended() && dialer.is_stopped_container(&self.host))
+    }
+
+    pub(in crate::routing) fn set_excluded(&self, is_excluded: bool) {
+        self.is_excluded.store(is_excluded, Ordering::Relaxed);
+    }
+
+    pub(in crate::routing) fn has_ended(&self) -> bool {
         self.interruption.load(Ordering::Relaxed) == Interruption::Ended as u8
             || self.has_ended.load(Ordering::Relaxed)
     }
@@ -431,9 +459,9 @@ impl Endpoints {
             return Arc::clone(endpoint);
         }
 
-        let counters = match known.iter().find(|(other, _)| other.address == address) {
-            Some((other, _)) => Arc::clone(&other.counters),
-            None => (0..self.workers).map(|_| Padded::default()).collect(),
+        let (counters, created_at) = match known.iter().find(|(other, _)| other.address == address) {
+            Some((other, _)) => (Arc::clone(&other.counters), other.created_at),
+            None => ((0..self.workers).map(|_| Padded::default()).collect(), Instant::now()),
         };
         let endpoint = Arc::new(Endpoint {
             id: EndpointId(self.next_id),
@@ -449,6 +477,8 @@ impl Endpoints {
             failures: AtomicU32::new(STARTING),
             interruption: AtomicU8::new(0),
             has_ended: AtomicBool::new(false),
+            is_excluded: AtomicBool::new(false),
+            created_at,
             signals: Arc::clone(&self.signals),
         });
         self.next_id += 1;

@@ -26,6 +26,8 @@ const REPEAT_EVIDENCE_MIN: f64 = 6.0;
 const SIBLING_ERRORS_MIN: u64 = 20;
 /// The ejection time doubles with each ejection, up to this multiple of the first. It is reset when the node has served for as long.
 const BACKOFF_FACTOR_MAX: u32 = 10;
+/// How long a run of errors counts for [`OutlierState::returns_errors`].
+const ERRORS_REMEMBERED: Duration = Duration::from_secs(30);
 
 /// The responses of a node and of its siblings.
 #[derive(Debug, Clone, Copy, Default)]
@@ -73,6 +75,10 @@ pub(in crate::routing) struct OutlierState {
     ejection: Option<Ejection>,
     /// The end and the duration of the previous ejection.
     previous: Option<(Instant, Duration)>,
+    /// The latest responses, as long as their error rate is that of an outlier.
+    error_run: Responses,
+    /// When such a run last reached [`ERRORS_MIN`].
+    error_run_at: Option<Instant>,
 }
 
 impl OutlierState {
@@ -84,6 +90,25 @@ impl OutlierState {
     pub(in crate::routing) fn sample(&mut self, totals: Responses) -> Responses {
         let baseline = self.baseline.replace(totals).filter(|_| self.ejection.is_none());
         baseline.map_or_else(Responses::default, |baseline| totals - baseline)
+    }
+
+    /// Returns whether the node has lately failed as an outlier does. Without a sibling that serves, that ejects no node.
+    pub(in crate::routing) fn returns_errors(&self, now: Instant) -> bool {
+        self.error_run_at.is_some_and(|at| now - at < ERRORS_REMEMBERED)
+    }
+
+    /// Adds a sample. Returns true if the node begins to [return errors](Self::returns_errors).
+    pub(in crate::routing) fn count_errors(&mut self, sample: Responses, now: Instant) -> bool {
+        let before = self.returns_errors(now);
+        let run = std::mem::take(&mut self.error_run) + sample;
+        if run.error_rate() >= ERROR_RATE_MIN {
+            if run.errors < ERRORS_MIN {
+                self.error_run = run;
+            } else {
+                self.error_run_at = Some(now);
+            }
+        }
+        !before && self.returns_errors(now)
     }
 
     /// Must be called when the node's share of the requests changes, because earlier responses are not comparable.

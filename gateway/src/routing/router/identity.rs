@@ -1,14 +1,13 @@
 //! Applies what the name server, the registry and the cache say about who is at an address.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use kenger_types::{Host, NodeId};
 use tokio::time::Instant;
 
 use super::{Router, State};
-use crate::routing::tables::doubt::Confirmation;
-use crate::routing::tables::namespace::ServedNamespace;
+use crate::routing::tables::namespace::{EndedNodes, ServedNamespace};
+use crate::routing::tables::target::Confirmation;
 
 impl Router {
     /// Replaces the addresses of a host name. The new tables are in effect when this returns.
@@ -33,15 +32,16 @@ impl Router {
         self.rebuild_tables(state);
     }
 
-    /// Returns the nodes that get nothing until the registry hears from them.
-    pub(crate) fn ended_nodes(&self) -> BTreeSet<NodeId> {
-        self.lock().namespaces.values().flat_map(ServedNamespace::ended_nodes).collect()
+    pub(crate) fn ended_nodes(&self) -> EndedNodes {
+        let mut ended = EndedNodes::default();
+        self.lock().namespaces.values().for_each(|namespace| namespace.add_ended_nodes(&mut ended));
+        ended
     }
 
     /// Adopts the nodes that had ended when the cache was written, at this time.
-    pub(crate) fn restore_ended(&self, ids: &BTreeSet<NodeId>, at: Instant) {
+    pub(crate) fn restore_ended(&self, ended: &EndedNodes, at: Instant) {
         let mut state = self.lock();
-        state.namespaces.for_each(|_, namespace, _| namespace.restore_ended(ids, at));
+        state.namespaces.for_each(|_, namespace, _| namespace.restore_ended(ended, at));
         self.rebuild_tables(state);
     }
 }

@@ -5,14 +5,14 @@
 //! divides the requests among the versions, and a [`group`] picks the node by the method of the [`policy`]. [`namespace`] rebuilds
 //! its table when a target has changed, and [`served`] has the namespaces that listeners or routes name.
 //!
-//! A node without heartbeats is *silent*. It may still serve, because perhaps only its connection to the registry is broken. If
-//! the gateway cannot reach it either, it is *lost* and gets no requests. See [`selection::Presence`]. An online node whose address has
-//! stopped accepting connections is in [`doubt`] until the registry hears from it.
+//! A node without heartbeats may still run, and what responds after a closed port may be another program. [`identity`] follows
+//! both, with the [`claims`] of other services as evidence.
 
+mod claims;
 pub(super) mod decisions;
-pub(super) mod doubt;
 mod failover;
 pub(super) mod group;
+mod identity;
 pub(super) mod namespace;
 pub(super) mod policy;
 pub(super) mod selection;

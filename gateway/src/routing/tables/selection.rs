@@ -31,24 +31,26 @@ pub(crate) enum NoNodeReason {
     AllOffline,
     /// Each online node has a weight of 0.
     AllWeightsZero,
-    /// See [`Presence::Ended`].
-    AllEnded,
+    /// See [`Presence::Claimed`].
+    AllClaimed,
     /// Only a rejected version could serve, and the request is a write. No table has this reason.
     OnlyRejected,
 }
 
-/// The state of a node's heartbeats.
+/// How tables treat a node by its [identity](super::identity).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Presence {
     /// The registry receives heartbeats.
     Online,
+    /// It is online, but was interrupted after its last heartbeat. It serves if too few other nodes can.
+    Doubted,
+    /// It is online, but another service has its address. It gets no traffic until the registry hears from it.
+    Claimed,
     /// The heartbeats have stopped, but the node may be alive: perhaps it only cannot reach the registry.
     Silent,
-    /// The heartbeats have stopped, and afterwards the gateway could not reach the node either. It gets no
+    /// The heartbeats have stopped, and the gateway could not reach the node either. It gets no
     /// traffic until the registry receives heartbeats again: another process may have its address.
     Lost,
-    /// It is still online, but the gateway has seen its process end. It gets no traffic until the registry hears from it again.
-    Ended,
 }
 
 /// The health of a node according to checks and traffic, from the best to the worst.
@@ -103,6 +105,8 @@ pub(crate) struct Candidate<'a> {
     pub(crate) is_draining: bool,
     /// It is an [outlier](crate::routing::nodes::outlier). It is selected as usual, but the other nodes of its group get its requests.
     pub(crate) is_ejected: bool,
+    /// Many of its latest responses were 5xx.
+    pub(crate) returns_errors: bool,
     /// The part of its weight by which it gets requests. Below 100 while it is new.
     pub(crate) share_percent: u32,
     /// The version of its service; empty if it has none.
@@ -126,7 +130,7 @@ impl Candidate<'_> {
 
     /// Returns whether it may get a request at all.
     pub(super) fn is_usable(&self) -> bool {
-        self.weight > 0 && matches!(self.presence, Presence::Online | Presence::Silent)
+        self.weight > 0 && matches!(self.presence, Presence::Online | Presence::Doubted | Presence::Silent)
     }
 
     /// A share overrules the verdict of a rollout.
@@ -165,6 +169,7 @@ pub(super) fn divide_weights(candidates: &mut [Candidate<'_>]) {
 pub(super) struct SelectionRule {
     pub(in crate::routing) serving: Serving,
     do_silent_nodes_serve: bool,
+    do_doubted_nodes_serve: bool,
     /// Candidates with a worse health do not serve.
     worst: Health,
     do_draining_nodes_serve: bool,
@@ -175,6 +180,7 @@ impl SelectionRule {
     pub(super) const STRICTEST: Self = Self {
         serving: Serving::Normal,
         do_silent_nodes_serve: false,
+        do_doubted_nodes_serve: false,
         worst: Health::Healthy,
         do_draining_nodes_serve: false,
     };
@@ -199,8 +205,8 @@ impl SelectionRule {
         (self.serving, self.worst) == (Serving::Normal, Health::Starting)
     }
 
-    /// If less than `panic_percent` of the weight is healthy, unhealthy nodes serve, too. If no node is healthy, `worst` is
-    /// worse than [`Health::Unhealthy`].
+    /// Doubted nodes serve if they have more healthy weight than the confirmed ones, or if these alone would need a node that is
+    /// not healthy.
     fn of(candidates: &[Candidate<'_>], panic_percent: u16) -> Self {
         let weight = |candidate: &Candidate<'_>| u64::from(candidate.scaled_weight(100));
         let with = |presence| candidates.iter().filter(move |candidate| candidate.presence == presence);
@@ -210,13 +216,29 @@ impl SelectionRule {
             Peak::of(with(Presence::Silent).map(|node| (node.lifetime.0..=node.lifetime.1, weight(node))));
         let do_silent_nodes_serve = are_silent_nodes_candidates(online, silent.weight);
 
-        let mut rule = Self { do_silent_nodes_serve, ..Self::STRICTEST };
+        let healthy = |presence| with(presence).filter(|node| node.health == Health::Healthy);
+        let confirmed: u64 = healthy(Presence::Online)
+            .filter(|node| !node.is_ejected && !node.returns_errors)
+            .map(weight)
+            .sum();
+        let doubted: u64 = healthy(Presence::Doubted).map(weight).sum();
+
+        let rule = Self { do_silent_nodes_serve, ..Self::STRICTEST }.by_health(candidates, panic_percent);
+        if confirmed < doubted || rule.worst != Health::Healthy {
+            return Self { do_doubted_nodes_serve: true, ..rule }.by_health(candidates, panic_percent);
+        }
+        rule
+    }
+
+    /// If less than `panic_percent` of the weight is healthy, unhealthy nodes serve, too. If no node is healthy, `worst` is
+    /// worse than [`Health::Unhealthy`].
+    fn by_health(self, candidates: &[Candidate<'_>], panic_percent: u16) -> Self {
         let mut weight_by_health = [0_u64; 4];
-        for candidate in candidates.iter().filter(|candidate| rule.is_present(candidate)) {
-            weight_by_health[candidate.health as usize] += weight(candidate);
+        for candidate in candidates.iter().filter(|candidate| self.is_present(candidate)) {
+            weight_by_health[candidate.health as usize] += u64::from(candidate.scaled_weight(100));
         }
         let [healthy, unhealthy, starting, _] = weight_by_health;
-        (rule.serving, rule.worst) = if healthy > 0 {
+        let (serving, worst) = if healthy > 0 {
             let is_enough = healthy * 100 >= (healthy + unhealthy) * u64::from(panic_percent);
             if is_enough { (Serving::Normal, Health::Healthy) } else { (Serving::Panic, Health::Unhealthy) }
         } else if unhealthy > 0 {
@@ -227,14 +249,15 @@ impl SelectionRule {
         } else {
             (Serving::Panic, Health::Unreachable)
         };
-        rule
+        Self { serving, worst, ..self }
     }
 
     fn is_present(&self, candidate: &Candidate<'_>) -> bool {
         match candidate.presence {
             Presence::Online => true,
             Presence::Silent => self.do_silent_nodes_serve,
-            Presence::Lost | Presence::Ended => false,
+            Presence::Doubted => self.do_doubted_nodes_serve,
+            Presence::Lost | Presence::Claimed => false,
         }
     }
 

@@ -12,6 +12,7 @@ use kenger_types::gateway::DrainingNode;
 use kenger_types::{ClusterId, Host, NamespaceId, NamespaceName, Revision};
 use tokio::time::Instant;
 
+use super::claims::Claims;
 use super::namespace::{ServedNamespace, SharedState, TableUpdate};
 use super::selection::NoNodeReason;
 use super::table::{CurrentTable, SharedTable, Table};
@@ -55,6 +56,7 @@ impl ServedNamespaces {
                 endpoints: Endpoints::new(workers),
                 schedule: CheckSchedule::default(),
                 names: HashMap::new(),
+                claims: Claims::default(),
                 cluster_id: None,
                 tcp_namespaces: BTreeSet::new(),
             },
@@ -128,7 +130,7 @@ impl ServedNamespaces {
                 // Nothing waits for a name that is gone. After a rename, the new name counts the same requests.
                 self.retiring.insert(name);
             } else if let Some(mut namespace) = self.remove(&name) {
-                updates.extend(namespace.rebuild_table(view.revision()));
+                updates.extend(namespace.rebuild_table(view.revision(), &self.shared.claims));
             }
         }
         updates
@@ -258,6 +260,10 @@ impl ServedNamespaces {
 
     /// Replaces all stale tables.
     pub(in crate::routing) fn rebuild_tables(&mut self, view: &mut RegistryView) -> Vec<TableUpdate> {
+        if self.shared.claims.take_new() {
+            self.for_each(|_, namespace, shared| namespace.apply_claims(&shared.claims));
+        }
+
         let now = Instant::now();
         self.changed.extend(self.rebuild_at.extract_if(.., |_, at| *at <= now).map(|(name, _)| name));
 
@@ -270,7 +276,7 @@ impl ServedNamespaces {
                 }
             }
 
-            updates.extend(namespace.rebuild_table(view.revision()));
+            updates.extend(namespace.rebuild_table(view.revision(), &self.shared.claims));
             match namespace.rebuild_at() {
                 Some(at) => self.rebuild_at.insert(name, at),
                 None => self.rebuild_at.remove(&name),

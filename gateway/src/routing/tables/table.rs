@@ -85,7 +85,7 @@ pub(crate) struct Table {
     demanded: Box<[DemandedVersion]>,
     /// The nodes for [`Table::pick_side`].
     sides: Box<[Group]>,
-    /// Draining and ejected nodes, and nodes with a worse health. A request that failed on all endpoints is sent to them: a node may have
+    /// Draining, ejected and doubted nodes, and nodes with a worse health. A request that failed on all endpoints is sent to them: a node may have
     /// recovered a moment ago, and a draining node may still serve.
     reserve: Box<[Backend]>,
     /// Held nodes. They get a request if all others refuse connections.
@@ -130,12 +130,14 @@ impl Table {
         let selection = Selection::new(&shares, candidates, panic_percent);
         let selected: Vec<_> = candidates.iter().filter(|candidate| selection.selects(candidate)).collect();
         if selected.is_empty() {
-            let is_any_online = candidates.iter().any(|candidate| candidate.presence == Presence::Online);
-            let has_any_ended =
-                candidates.iter().any(|node| node.presence == Presence::Ended && node.weight > 0);
+            let is_any_online = candidates
+                .iter()
+                .any(|candidate| matches!(candidate.presence, Presence::Online | Presence::Doubted));
+            let is_any_claimed =
+                candidates.iter().any(|node| node.presence == Presence::Claimed && node.weight > 0);
             let why = match (candidates.is_empty(), is_any_online) {
                 (true, _) => NoNodeReason::NoNodes,
-                _ if has_any_ended => NoNodeReason::AllEnded,
+                _ if is_any_claimed => NoNodeReason::AllClaimed,
                 (false, false) => NoNodeReason::AllOffline,
                 (false, true) => NoNodeReason::AllWeightsZero,
             };

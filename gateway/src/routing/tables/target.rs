@@ -1,11 +1,12 @@
 //! A target of the health checks: one node of a served namespace, or one address of its host name. Combines what the registry, the
 //! checks and the requests report about it.
 
-mod identity;
+mod evidence;
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::ErrorKind;
+use std::mem::discriminant;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +16,9 @@ use kenger_types::reason::{self, Reason};
 use kenger_types::{HealthPath, Node, NodeStatus};
 use tokio::time::Instant;
 
+pub(crate) use self::evidence::Confirmation;
 use super::decisions::Decisions;
-use super::doubt::Doubt;
+use super::identity::{Event, Identity};
 use super::selection::{Candidate, Health, Presence};
 use crate::config::HealthConfig;
 use crate::routing::nodes::check_history::{CheckHistory, CheckResult};
@@ -30,9 +32,8 @@ use crate::routing::versions::version_traffic::VersionSlot;
 /// The wait before the next check of a node that has failed a check or has become unreachable. It doubles
 /// until the node is fit to serve.
 const RECHECK_MIN: Duration = Duration::from_millis(100);
-/// The longest such wait for a node that responds at once, even if it refuses the connection: it may be ready
-/// at any moment, and the check costs little.
-const QUICK_RECHECK_MAX: Duration = Duration::from_secs(1);
+/// The longest such wait, so that a node that is ready again serves within a second.
+const QUICK_RECHECK_MAX: Duration = Duration::from_millis(800);
 /// Limits the exponent. [`RECHECK_MIN`] reaches the configured interval earlier.
 const DOUBLINGS_MAX: u32 = 16;
 /// A new node gets at least this part of its share.
@@ -64,6 +65,7 @@ pub(super) struct TableInput {
     is_draining: bool,
     presence: Presence,
     pub(super) is_in_doubt: bool,
+    has_ended: bool,
     is_forgotten: bool,
     health: Health,
     is_ejected: bool,
@@ -102,15 +104,10 @@ pub(super) struct Target {
     weight: u16,
     is_draining: bool,
     version: VersionKey,
-    /// Never [`Presence::Ended`], which follows from `doubt`.
-    presence: Presence,
-    /// Only while it is online.
-    doubt: Option<Doubt>,
-    /// It is silent, and other nodes have served in its place since this time.
-    replaced_since: Option<Instant>,
-    /// The registry has dropped its record.
-    is_forgotten: bool,
+    identity: Identity,
     history: CheckHistory,
+    /// When it last responded to a check, or else when it was added.
+    checked_at: Instant,
     /// The state of the endpoint at the last call of [`Target::update_reachability`].
     reachability: Reachability,
     /// The node became reachable or unreachable at this time.
@@ -125,8 +122,6 @@ pub(super) struct Target {
     is_serving: bool,
     /// It began to serve beside others at this time, and gets its full share later.
     joined_at: Option<Instant>,
-    /// The node has failed a check since its heartbeats stopped.
-    has_failed_while_silent: bool,
     /// Counts checks in a row after which the node was not fit to serve, and quick changes to unreachable.
     /// The wait before the next check grows with it.
     misses: u32,
@@ -150,18 +145,15 @@ impl Target {
             weight: weight(&known.node),
             is_draining: known.node.draining_weight.is_some(),
             version: VersionKey::new(&known.node, path),
-            presence: Presence::Online,
-            doubt: None,
-            replaced_since: None,
-            is_forgotten: false,
+            identity: Identity::Confirmed,
             history: CheckHistory::default(),
+            checked_at: Instant::now(),
             reachability: endpoint.reachability(),
             reachability_since: Instant::now(),
             is_trusted: !config.is_on,
             is_new: true,
             is_serving: false,
             joined_at: None,
-            has_failed_while_silent: false,
             misses: 0,
             is_logged_as_unhealthy: false,
             endpoint,
@@ -178,9 +170,9 @@ impl Target {
         path: &HealthPath,
         config: &HealthConfig,
     ) -> bool {
-        let before = self.presence;
+        let before = self.identity;
         self.update_presence(known);
-        if before == Presence::Online && self.node.id != known.node.id {
+        if before.is_online() && self.node.id != known.node.id {
             // It deregistered and registered again: this is a new process, which may not be ready.
             (self.history, self.is_trusted) = (CheckHistory::default(), !config.is_on);
             self.is_new = true;
@@ -189,7 +181,7 @@ impl Target {
         if *path != self.path {
             // Results for the old path say nothing about the new one.
             (self.path, self.history) = (path.clone(), CheckHistory::default());
-        } else if self.presence == before && self.node == known.node {
+        } else if self.identity.presence() == before.presence() && self.node == known.node {
             return false;
         }
         if self.node.metadata.version() != known.node.metadata.version() {
@@ -222,6 +214,7 @@ impl Target {
         config: &HealthConfig,
         strict: &StrictVersions,
     ) -> Option<Duration> {
+        let has_responded = result.is_response();
         match result {
             CheckResult::Status(_) | CheckResult::Grpc(_) | CheckResult::Connected => {
                 self.endpoint.record_success(true);
@@ -240,8 +233,14 @@ impl Target {
             CheckResult::NoResponse(_) | CheckResult::TlsTimeout | CheckResult::LocalError(_) => {}
         }
         self.update_reachability(config);
-        let has_failed = self.history.add(result, config);
-        self.has_failed_while_silent |= has_failed && self.presence == Presence::Silent;
+
+        let now = Instant::now();
+        if self.history.add(result, config) {
+            self.record(Event::CheckFailed, now);
+        }
+        if has_responded {
+            self.checked_at = now;
+        }
         self.update_lost();
         if self.health(strict) >= Health::Starting {
             self.misses += 1;
@@ -251,7 +250,7 @@ impl Target {
 
     /// Reads the state of the endpoint. Returns whether the state of the node has changed.
     pub(in crate::routing) fn update_reachability(&mut self, config: &HealthConfig) -> bool {
-        let presence_before = (self.routing_presence(), self.doubt.is_some());
+        let identity_before = discriminant(&self.identity);
         let before = std::mem::replace(&mut self.reachability, self.endpoint.reachability());
         if (before == Reachability::Reachable) != (self.reachability == Reachability::Reachable) {
             let was_steady = self.reachability_since.elapsed() >= config.interval;
@@ -264,11 +263,12 @@ impl Target {
                 self.history = CheckHistory { last, ..CheckHistory::default() };
             }
         }
-        if let Some(interruption) = self.endpoint.take_interruption() {
-            self.interrupt(interruption, Instant::now());
+        if let Some(cause) = self.endpoint.take_interruption() {
+            let last_response = self.endpoint.last_response().max(self.checked_at);
+            self.record(Event::Interrupted { cause, last_response }, Instant::now());
         }
         self.update_lost();
-        (before, presence_before) != (self.reachability, (self.routing_presence(), self.doubt.is_some()))
+        (before, identity_before) != (self.reachability, discriminant(&self.identity))
     }
 
     /// Returns the wait before the next check, or `None` if no check is needed.
@@ -278,8 +278,8 @@ impl Target {
         strict: &StrictVersions,
     ) -> Option<Duration> {
         // If active checks are off, only unreachable and silent nodes are checked.
-        let is_fine = self.presence == Presence::Online && self.reachability == Reachability::Reachable;
-        if self.presence == Presence::Lost || (is_fine && !config.is_on) {
+        let is_fine = self.identity.is_online() && self.reachability == Reachability::Reachable;
+        if self.is_lost() || (is_fine && !config.is_on) {
             return None;
         }
         let doubled = RECHECK_MIN * (1 << self.misses.saturating_sub(1).min(DOUBLINGS_MAX));
@@ -287,21 +287,22 @@ impl Target {
         Some(match self.health(strict) {
             Health::Healthy | Health::Unhealthy if self.history.is_settled() => config.interval,
             Health::Healthy | Health::Unhealthy => RECHECK_MIN.min(config.interval),
-            // The check of a name looks it up, and its container may be back at another address.
-            Health::Unreachable
-                if self.reachability == Reachability::Unresponsive && !self.endpoint.is_named =>
-            {
-                doubled
-            }
+            Health::Unreachable if self.backs_off() => doubled,
             Health::Starting | Health::Unreachable => doubled.min(QUICK_RECHECK_MAX),
         })
     }
 
+    /// Returns whether an unreachable node is checked ever more rarely: it is offline, or it passes checks only to break further
+    /// requests. The check of a name looks it up, and its container may be back at another address.
+    fn backs_off(&self) -> bool {
+        self.reachability == Reachability::Unresponsive
+            && !self.endpoint.is_named
+            && (self.is_silent() || self.history.last.as_ref().is_some_and(CheckResult::is_response))
+    }
+
     /// Returns whether nothing suggests a problem, so that the next check is mere routine.
     pub(super) fn is_steady(&self, strict: &StrictVersions) -> bool {
-        self.presence == Presence::Online
-            && self.health(strict) == Health::Healthy
-            && self.history.is_settled()
+        self.identity.is_online() && self.health(strict) == Health::Healthy && self.history.is_settled()
     }
 
     pub(super) fn is_reachable(&self) -> bool {
@@ -313,9 +314,7 @@ impl Target {
         match (self.reachability, &self.history.last) {
             (Reachability::Reachable, _)
             | (_, Some(CheckResult::NoResponse(ErrorKind::TimedOut) | CheckResult::TlsTimeout)) => true,
-            (Reachability::Unresponsive, last) => {
-                matches!(last, Some(CheckResult::Status(_) | CheckResult::Grpc(_) | CheckResult::Connected))
-            }
+            (Reachability::Unresponsive, last) => last.as_ref().is_some_and(CheckResult::is_response),
             (Reachability::Refusing, _) => false,
         }
     }
@@ -342,7 +341,7 @@ impl Target {
 
     /// Returns whether it is known if the node can serve.
     pub(in crate::routing) fn is_assessed(&self, config: &HealthConfig) -> bool {
-        !config.is_on || self.presence == Presence::Lost || !self.is_reachable() || self.history.is_settled()
+        !config.is_on || self.is_lost() || !self.is_reachable() || self.history.is_settled()
     }
 
     /// Returns its version if the node has ever responded to a check with the expected status.
@@ -358,7 +357,7 @@ impl Target {
             Some(false) if self.is_trusted => Health::Unhealthy,
             None if !self.is_trusted => Health::Starting,
             Some(false) => Health::Starting,
-            _ if self.has_failed_while_silent => Health::Unhealthy,
+            _ if self.identity.has_failed_while_silent() => Health::Unhealthy,
             Some(true) | None => Health::Healthy,
         }
     }
@@ -368,9 +367,10 @@ impl Target {
             accepts_connections: self.accepts_connections(),
             weight: self.weight,
             is_draining: self.is_draining,
-            presence: self.routing_presence(),
-            is_in_doubt: self.doubt.is_some(),
-            is_forgotten: self.is_forgotten,
+            presence: self.identity.presence(),
+            is_in_doubt: self.identity.in_doubt_since().is_some(),
+            has_ended: self.identity.has_ended(),
+            is_forgotten: self.identity.is_forgotten(),
             health: self.health(strict),
             is_ejected: self.is_ejected(),
             version: self.version,
@@ -384,6 +384,7 @@ impl Target {
         slow_start: Duration,
         split: Option<&RoutingSplit>,
         decisions: &Decisions,
+        now: Instant,
     ) -> Candidate<'_> {
         let TableInput { weight, is_draining, presence, health, is_ejected, .. } = self.table_input(strict);
         let share_percent = self.share_percent(slow_start);
@@ -400,6 +401,7 @@ impl Target {
             health,
             is_draining,
             is_ejected,
+            returns_errors: self.outlier.returns_errors(now),
             share_percent,
             version,
             position,
@@ -481,10 +483,10 @@ impl Target {
         config: &HealthConfig,
     ) -> NodeHealth {
         let health = self.health(strict);
-        let silence = match (self.presence, self.node.status) {
-            (Presence::Online, _) => None,
-            (_, NodeStatus::Offline) => Some(format!("no heartbeats since {}", self.node.updated_at)),
-            (_, NodeStatus::Online) => Some("not registered yet with the new registry".to_owned()),
+        let silence = match self.node.status {
+            _ if self.identity.is_online() => None,
+            NodeStatus::Offline => Some(format!("no heartbeats since {}", self.node.updated_at)),
+            NodeStatus::Online => Some("not registered yet with the new registry".to_owned()),
         };
         let failure = self.failure(health).map(|failure| failure.to_string());
         let is_held = split.is_some_and(|split| split.position(self.version_name()).is_none());
@@ -511,6 +513,9 @@ impl Target {
         if let Some(ejection) = self.outlier.ejection() {
             return Some(ejection.describe());
         }
+        if self.is_claimed() {
+            return Some(reason::address_claimed());
+        }
         if health == Health::Healthy && self.awaits_heartbeat() {
             return Some(reason::awaiting_heartbeat());
         }
@@ -519,7 +524,7 @@ impl Target {
                 reason::node_unreachable()
             }
             None => reason::not_checked_yet(),
-            Some(_) if self.has_failed_while_silent => reason::failed_while_silent(),
+            Some(_) if self.identity.has_failed_while_silent() => reason::failed_while_silent(),
             Some(last) => last.describe(&self.path, self.endpoint.transport.protocol),
         })
     }
@@ -531,9 +536,8 @@ impl Target {
         strict: &StrictVersions,
         in_flight: u64,
     ) -> Option<(NodeUse, Option<Reason>)> {
-        let problem =
-            if self.presence == Presence::Online { self.failure(self.health(strict)) } else { None };
-        let is_notable = in_flight > 0 || problem.is_some() || self.presence == Presence::Silent;
+        let problem = if self.identity.is_online() { self.failure(self.health(strict)) } else { None };
+        let is_notable = in_flight > 0 || problem.is_some() || self.is_silent();
         let node = NodeUse { id: self.node.id, in_flight, problem: problem.as_ref().map(Reason::to_string) };
         is_notable.then_some((node, problem))
     }
@@ -563,6 +567,7 @@ impl Target {
         is_unhealthy != std::mem::replace(&mut self.is_logged_as_unhealthy, is_unhealthy)
     }
 }
+
 /// Returns the weight of a node, also of a draining one.
 fn weight(node: &Node) -> u16 {
     node.draining_weight.unwrap_or(node.weight).get()

@@ -1,14 +1,15 @@
 //! Online nodes whose address stops accepting connections, and then responds again.
 
-use kenger_types::NodeId;
+use kenger_types::{ClusterId, NodeId};
 
 use super::*;
+use crate::clock::wall_clock_now;
 
 const TIMED_OUT: CheckResult = CheckResult::NoConnection(ErrorKind::TimedOut);
 
 impl Sim {
     async fn running(ports: &[u16]) -> Self {
-        let sim = Sim::new(equal(ports));
+        let sim = Sim::of(HealthConfig::default(), &["demo", "other"], equal(ports));
         sim.pass(10 * SECOND).await;
         sim
     }
@@ -22,7 +23,7 @@ impl Sim {
         self.pass(7 * SECOND).await;
     }
 
-    fn hear(&self, edit: fn(&mut NodeHeard)) {
+    fn hear(&self, edit: impl Fn(&mut NodeHeard)) {
         self.router.confirm(&|id| {
             let mut heard = NodeHeard::never(id);
             edit(&mut heard);
@@ -31,43 +32,188 @@ impl Sim {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_program_at_the_address_of_killed_nodes_gets_nothing_before_or_after_they_go_offline() {
-    let mut sim = Sim::running(&[1, 2, 3]).await;
-    sim.take_over(&[1, 2], &REFUSED).await;
-    let retry = |sim: &Sim| {
-        let random = &mut fastrand::Rng::with_seed(1);
-        sim.table("demo").pick(random, &Choice::Random, None, |tried| tried.port.get() == 3).is_some()
-    };
-    assert_eq!((sim.ports(), retry(&sim)), (vec![3], false));
-    assert!(sim.reason(1).unwrap().contains("has not heard from it"));
-
-    sim.apply([1, 2].map(|port| put(offline(port))).into());
-    sim.pass(10 * SECOND).await;
-    assert!(sim.pass(60 * SECOND).await.iter().all(|port| *port == 3));
-    assert_eq!((sim.ports(), retry(&sim)), (vec![3], false));
-
-    sim.apply(vec![put(node("demo", 1, 100))]);
-    sim.pass(SECOND).await;
-    assert_eq!(sim.ports(), [1, 3]);
+/// Returns a node of the namespace `other` that has just registered.
+fn rival(host: &str, port: u16) -> Node {
+    Node {
+        id: NodeId(99),
+        host: host.parse().unwrap(),
+        created_at: wall_clock_now(),
+        ..node("other", port, 100)
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_what_the_registry_has_heard_after_the_end_brings_a_node_back() {
-    let after = async |edit: fn(&mut NodeHeard)| {
-        let mut sim = Sim::running(&[1]).await;
+async fn a_doubted_node_is_a_reserve_beside_enough_others_and_gets_nothing_once_it_is_offline() {
+    let mut sim = Sim::running(&[1, 2]).await;
+    sim.take_over(&[1], &REFUSED).await;
+    let retry = |sim: &Sim| {
+        let random = &mut fastrand::Rng::with_seed(1);
+        sim.table("demo").pick(random, &Choice::Random, None, |tried| tried.port.get() == 2).is_some()
+    };
+    assert_eq!((sim.ports(), retry(&sim)), (vec![2], true));
+    assert!(sim.reason(1).unwrap().contains("has not heard from it"));
+
+    sim.apply(vec![put(offline(1))]);
+    sim.pass(10 * SECOND).await;
+    assert!(sim.pass(60 * SECOND).await.iter().all(|port| *port == 2));
+    assert_eq!((sim.ports(), retry(&sim)), (vec![2], false));
+
+    sim.apply(vec![put(node("demo", 1, 100))]);
+    sim.pass(SECOND).await;
+    assert_eq!(sim.ports(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_serves_within_a_second_in_place_of_sick_ones() {
+    for outage_ms in (7_000..20_000).step_by(700) {
+        for meanwhile in [REFUSED, TIMED_OUT] {
+            let mut sim = Sim { dead: vec![1], ..Sim::running(&[1, 2]).await };
+            sim.results.extend([(1, meanwhile), (2, BROKEN)]);
+            sim.pass(Duration::from_millis(outage_ms)).await;
+            assert_eq!(sim.ports(), [2]);
+
+            sim.results.remove(&1);
+            sim.pass(SECOND * 9 / 10).await;
+            assert_eq!((sim.ports(), sim.reason(1)), (vec![1], None));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn doubted_nodes_serve_if_they_are_needed_whatever_the_registry_says() {
+    for (all, restarted, sick, serving) in [
+        (&[1][..], &[1][..], &[][..], &[1][..]),
+        (&[1, 2, 3], &[1], &[], &[2, 3]),
+        (&[1, 2, 3], &[1, 2], &[], &[1, 2, 3]),
+        (&[1, 2, 3, 4], &[1], &[3, 4], &[1, 2]),
+        // Its check may always have been broken.
+        (&[1], &[1], &[1], &[1]),
+    ] {
+        let mut sim = Sim::running(all).await;
+        sim.take_over(restarted, &REFUSED).await;
+        sim.results.extend(sick.iter().map(|port| (*port, BROKEN)));
+        sim.pass(7 * SECOND).await;
+        assert_eq!(sim.ports(), serving, "without the registry");
+
+        sim.hear(|_| ());
+        assert_eq!(sim.ports(), serving, "a new leader has heard nothing");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_doubted_node_serves_beside_one_that_passes_its_checks_but_fails_requests() {
+    for (errors_in_ten, serving) in [(1, &[2][..]), (10, &[1, 2])] {
+        let mut sim = Sim::running(&[1, 2]).await;
+        sim.take_over(&[1], &REFUSED).await;
+        for request in 0..100 {
+            sim.endpoint(2).count_response(0, if request % 10 < errors_in_ten { 500 } else { 200 });
+            sim.router.detect_outliers();
+        }
+        assert_eq!(sim.ports(), serving);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_what_the_registry_has_heard_after_the_end_confirms_a_node() {
+    let is_confirmed = async |edit: fn(&mut NodeHeard)| {
+        let mut sim = Sim::running(&[1, 2]).await;
         sim.take_over(&[1], &REFUSED).await;
         sim.hear(edit);
-        sim.table("demo").serving
+        sim.ports() == [1, 2]
     };
-    let ended = Serving::Unavailable(NoNodeReason::AllEnded);
 
-    assert_eq!(after(|_| ()).await, ended, "a new leader has heard nothing");
-    assert_eq!(after(|heard| heard.registered_ms_ago = Some(15_000)).await, ended);
-    assert_eq!(after(|heard| heard.heard_ms_ago = Some(8_500)).await, ended, "the port was still closed");
-    assert_eq!(after(|heard| heard.registered_ms_ago = Some(8_500)).await, Serving::Normal);
-    assert_eq!(after(|heard| heard.heard_ms_ago = Some(6_000)).await, Serving::Normal);
-    assert_eq!(after(|heard| heard.is_static = true).await, Serving::Normal);
+    assert!(!is_confirmed(|_| ()).await, "a new leader has heard nothing");
+    assert!(!is_confirmed(|heard| heard.registered_ms_ago = Some(15_000)).await);
+    assert!(!is_confirmed(|heard| heard.heard_ms_ago = Some(8_500)).await, "the port was still closed");
+    assert!(is_confirmed(|heard| heard.registered_ms_ago = Some(8_500)).await);
+    assert!(is_confirmed(|heard| heard.heard_ms_ago = Some(6_000)).await);
+    assert!(is_confirmed(|heard| heard.is_static = true).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_after_the_end_excludes_a_node_until_its_next_heartbeat() {
+    let mut sim = Sim::running(&[1]).await;
+    sim.take_over(&[1], &REFUSED).await;
+    sim.hear(|heard| heard.claimed_ms_ago = Some(20_000));
+    assert_eq!(sim.ports(), [1], "both have used the address before");
+
+    sim.hear(|heard| heard.claimed_ms_ago = Some(0));
+    sim.hear(|_| ());
+    assert_eq!(sim.table("demo").serving, Serving::Unavailable(NoNodeReason::AllClaimed));
+    assert!(sim.reason(1).unwrap().contains("another service has taken its address"));
+
+    sim.hear(|heard| (heard.heard_ms_ago, heard.claimed_ms_ago) = (Some(0), Some(0)));
+    assert_eq!(sim.ports(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_before_the_first_refusal_counts_unless_the_node_has_outlived_it() {
+    for (responded_ms_ago, registered_ms_ago, serves) in
+        [(300, None, false), (100, None, true), (300, Some(250), true)]
+    {
+        let sim = Sim::running(&[1]).await;
+        let endpoint = sim.endpoint(1);
+        tokio::time::advance(SECOND).await;
+        endpoint.record_response_time(0, Instant::now() - Duration::from_millis(responded_ms_ago));
+        endpoint.record_connect_error(ErrorKind::ConnectionRefused);
+        sim.router.update_reachability();
+
+        sim.hear(|heard| (heard.claimed_ms_ago, heard.registered_ms_ago) = (Some(200), registered_ms_ago));
+        assert_eq!(!sim.ports().is_empty(), serves);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_service_excludes_only_an_ended_node_at_its_own_address_and_port() {
+    for (meanwhile, host, port, serves) in [
+        (REFUSED, "127.0.0.1", 1, false),
+        (REFUSED, "web", 1, false),
+        (REFUSED, "web", 2, true),
+        (TIMED_OUT, "127.0.0.1", 1, true),
+        (GOOD, "127.0.0.1", 1, true),
+    ] {
+        let mut sim = Sim::running(&[1]).await;
+        sim.take_over(&[1], &meanwhile).await;
+        sim.apply(vec![put(rival(host, port))]);
+        sim.router.set_addresses(&"web".parse().unwrap(), &[[127, 0, 0, 1].into()]);
+        assert_eq!(!sim.ports().is_empty(), serves, "{meanwhile:?} {host}:{port}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_claims_an_address_by_moving_there() {
+    for (before, serves) in [([127, 0, 0, 2], false), ([127, 0, 0, 1], true)] {
+        let mut sim = Sim::running(&[1]).await;
+        let web = rival("web", 1);
+        sim.apply(vec![put(web.clone())]);
+        sim.router.set_addresses(&web.host, &[before.into()]);
+        sim.pass(10 * SECOND).await;
+
+        sim.take_over(&[1], &REFUSED).await;
+        sim.router.set_addresses(&web.host, &[[127, 0, 0, 1].into()]);
+        assert_eq!(!sim.ports().is_empty(), serves);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_has_one_ttl_to_register_with_a_restored_registry() {
+    let mut sim = Sim::running(&[1]).await;
+    sim.take_over(&[1], &REFUSED).await;
+    let mut event = snapshot(900, &[], Vec::new());
+    event.replaces = vec![std::mem::replace(&mut event.cluster_id, ClusterId(99))];
+    sim.router.apply([FeedUpdate::Snapshot(event.into())]).unwrap();
+
+    sim.pass(29 * SECOND).await;
+    assert_eq!(sim.ports(), [1]);
+    sim.pass(2 * SECOND).await;
+    assert!(sim.ports().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_ended_nodes_in_a_cache_of_release_0_7_are_doubted() {
+    let sim = Sim::running(&[1, 2]).await;
+    sim.router.restore_ended(&serde_json::from_str(r#"{"ended_nodes": [1]}"#).unwrap(), Instant::now());
+    assert_eq!(sim.ports(), [2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,20 +262,14 @@ async fn a_container_that_closes_its_connections_and_vanishes_has_ended() {
 
     sim.endpoint(1).record_closed();
     sim.take_over(&[1], &TIMED_OUT).await;
+    sim.hear(|heard| heard.claimed_ms_ago = Some(0));
     assert!(sim.ports().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_the_registry_restarted_nodes_serve_if_they_are_needed() {
+async fn with_members_that_cannot_confirm_nodes_health_checks_decide() {
     let mut sim = Sim::running(&[1, 2]).await;
-    for (restarted, serving) in [(&[1][..], &[2][..]), (&[1, 2], &[1, 2])] {
-        sim.take_over(restarted, &REFUSED).await;
-        sim.router.confirm(&|_| Some(Confirmation::Unavailable));
-        assert_eq!(sim.ports(), serving);
-    }
-
-    sim.hear(|_| ());
-    assert!(sim.ports().is_empty());
+    sim.take_over(&[1], &REFUSED).await;
     sim.router.confirm(&|_| Some(Confirmation::Unsupported));
     assert_eq!(sim.ports(), [1, 2]);
 }

@@ -35,7 +35,7 @@ struct State {
     keys: Vec<CertificateKey>,
     denies_keys: bool,
     /// Otherwise, each node has registered a moment ago.
-    hears_nothing: bool,
+    hears_rivals: bool,
     /// The raw text of each event after the first snapshot, with its revision.
     log: Vec<(Revision, String)>,
     /// If set, `/watch` redirects to this address.
@@ -80,7 +80,7 @@ impl Registry {
             resources: BTreeMap::new(),
             keys: Vec::new(),
             denies_keys: false,
-            hears_nothing: false,
+            hears_rivals: false,
             log: Vec::new(),
             leader: None,
             watches: 0,
@@ -204,8 +204,9 @@ impl Registry {
         state.revision = state.revision.next();
     }
 
-    pub(crate) fn hear_nothing(&self) {
-        self.state.lock().unwrap().hears_nothing = true;
+    /// From now on, other services register the addresses of all nodes, and the nodes themselves are not heard.
+    pub(crate) fn hear_rivals(&self) {
+        self.state.lock().unwrap().hears_rivals = true;
     }
 
     /// Deregisters a node.
@@ -334,8 +335,8 @@ async fn serve(
             state.lock().unwrap().key_response(&body)
         } else if is_for_heard {
             let state = state.lock().unwrap();
-            let age = (!state.hears_nothing).then_some(0);
-            let heard = |node: &Node| json!({"id": node.id, "registered_ms_ago": age, "static": false});
+            let age = if state.hears_rivals { "claimed_ms_ago" } else { "registered_ms_ago" };
+            let heard = |node: &Node| json!({"id": node.id, age: 0, "static": false});
             (
                 200,
                 json!({"code": 0, "message": "ok", "data": Value::from_iter(state.nodes.iter().map(heard))}),

@@ -257,6 +257,9 @@ reasons! {
     awaiting_heartbeat()
         "its address stopped accepting connections, and the registry has not heard from it since",
         "其地址曾停止接受连接，此后注册中心还没有收到它的心跳";
+    address_claimed()
+        "its process has ended, and another service has taken its address",
+        "其进程已结束，地址已被其他服务占用";
     ejected(duration: Text, errors: Number, total: Number, other_errors: Number, other_total: Number)
         "ejected for {duration}: {errors} of {total} responses were 5xx, against {other_errors} of {other_total} on \
          other nodes",

@@ -14,11 +14,15 @@ impl ServedNamespace {
         let now = Instant::now();
         let ejection_time = self.health.ejection_time;
         let mut has_changed = false;
+        let has_doubts = !self.in_doubt.is_empty();
         for siblings in self.sibling_groups(now) {
             let mut samples: Vec<_> = siblings
                 .into_iter()
                 .map(|target| (target.outlier.sample(target.endpoint.responses()), &mut target.outlier))
                 .collect();
+            for (sample, node) in &mut samples {
+                has_changed |= node.count_errors(*sample, now) && has_doubts;
+            }
             has_changed |= outlier::detect(&mut samples, ejection_time, now);
         }
 

@@ -24,7 +24,9 @@ use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::{ClusterId, Host, NamespaceName, Revision, ServiceVersion, Share};
 use tokio::time::Instant;
 
+pub(crate) use self::doubts::EndedNodes;
 pub(in crate::routing) use self::rebuild::TableUpdate;
+use super::claims::Claims;
 use super::decisions::{Decisions, LocalStop};
 use super::group::Balancing;
 use super::policy::decode_policy;
@@ -54,6 +56,7 @@ pub(in crate::routing) struct SharedState {
     pub(in crate::routing) schedule: CheckSchedule,
     /// The host names that have addresses.
     pub(in crate::routing) names: HashMap<Host, Vec<IpAddr>>,
+    pub(in crate::routing) claims: Claims,
     /// The registry that the gateway follows.
     pub(in crate::routing) cluster_id: Option<ClusterId>,
     /// Their default protocol is `tcp`.
@@ -80,6 +83,8 @@ pub(in crate::routing) struct ServedNamespace {
     in_doubt: Vec<Location>,
     /// The number of targets that had ended by then.
     ended: usize,
+    /// The number of those whose address was claimed.
+    claimed: usize,
     /// The versions whose nodes must respond to health checks with the expected status, and not only with any
     /// status below 500. Determined again for each table.
     strict_versions: StrictVersions,
@@ -124,6 +129,7 @@ impl ServedNamespace {
             former_endpoints: Vec::new(),
             in_doubt: Vec::new(),
             ended: 0,
+            claimed: 0,
             strict_versions: StrictVersions::new(),
             ineffective_checks: BTreeSet::new(),
             needs_rebuild: false,

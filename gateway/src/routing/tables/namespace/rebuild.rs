@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 use super::ServedNamespace;
 use crate::clock::unix_now;
+use crate::routing::tables::claims::Claims;
+use crate::routing::tables::identity::Event;
 use crate::routing::tables::selection::{Candidate, Health, NoNodeReason, Presence, Serving, divide_weights};
 use crate::routing::tables::table::Table;
 use crate::routing::tables::target::{NodeHealth, Target};
@@ -36,13 +38,17 @@ impl ServedNamespace {
     }
 
     /// Replaces the table if it is stale.
-    pub(in crate::routing) fn rebuild_table(&mut self, revision: Revision) -> Option<TableUpdate> {
+    pub(in crate::routing) fn rebuild_table(
+        &mut self,
+        revision: Revision,
+        claims: &Claims,
+    ) -> Option<TableUpdate> {
         let now = Instant::now();
         if !std::mem::take(&mut self.needs_rebuild) && self.rebuild_at.is_none_or(|at| now < at) {
             return None;
         }
         self.rebuild_at = None;
-        let have_doubts_changed = self.review_doubts();
+        let have_doubts_changed = self.review_doubts(claims);
         self.strict_versions = self.targets.values().filter_map(Target::strict_version).collect();
         let strict = &self.strict_versions;
         let config = &self.health;
@@ -52,12 +58,9 @@ impl ServedNamespace {
         let mut candidates: Vec<_> = self
             .targets
             .values()
-            .map(|target| target.candidate(strict, slow_start, split, &self.decisions))
+            .map(|target| target.candidate(strict, slow_start, split, &self.decisions, now))
             .collect();
         divide_weights(&mut candidates);
-        for node in &candidates {
-            node.endpoint.set_ended(matches!(node.presence, Presence::Ended | Presence::Lost));
-        }
 
         let hold_timeout = self.policy.timeouts.hold.map(Period::get);
         let is_gap = hold_timeout.is_some() && !candidates.iter().any(Candidate::is_ready);
@@ -102,8 +105,8 @@ impl ServedNamespace {
         };
         for (target, verdict) in self.targets.values_mut().zip(verdicts) {
             let Verdict { health, is_selected, has_online_sibling } = verdict;
-            let lost_at = target.record_replacement(!is_selected, has_online_sibling);
-            self.rebuild_at = self.rebuild_at.into_iter().chain(lost_at).min();
+            target.record(Event::Table { is_selected, has_online_sibling }, now);
+            self.rebuild_at = self.rebuild_at.into_iter().chain(target.identity().given_up_at()).min();
 
             // A node that serves because it is fit, and not because of panic mode, counts as healthy until it fails a
             // check.

@@ -7,6 +7,7 @@ use kenger_types::policy::ReplayPattern;
 use kenger_types::{Host, Port};
 
 use super::{ServedNamespace, SharedState};
+use crate::clock::wall_clock_now;
 use crate::routing::nodes::endpoint::{Address, EndpointId, Location};
 use crate::routing::registry_view::{NamespaceView, NodeRecord};
 use crate::routing::tables::target::{TableInput, Target};
@@ -106,7 +107,7 @@ impl ServedNamespace {
         earlier: Option<&Location>,
         shared: &mut SharedState,
     ) {
-        let SharedState { endpoints, schedule, .. } = shared;
+        let SharedState { endpoints, schedule, claims, .. } = shared;
         let config = &self.health;
         let endpoint = endpoints.acquire(view.namespace.id, &location, &self.transport);
         let check = schedule.add(&self.name, &location);
@@ -115,8 +116,17 @@ impl ServedNamespace {
 
         let path = config.path(view.health_path(&known.node));
         let mut target = Target::new(known, path, (endpoint, version_slot), check, config);
-        if let Some(earlier) = earlier.and_then(|location| self.targets.get(location)) {
+        let earlier = earlier.and_then(|location| self.targets.get(location));
+        if let Some(earlier) = earlier {
             target.succeed(earlier);
+        }
+
+        if earlier.is_some_and(|earlier| !earlier.awaits_first_lookup()) {
+            // Its name has just moved here.
+            claims.add(&target.endpoint, Duration::ZERO);
+        } else if known.is_online() {
+            let age_ms = wall_clock_now().unix_ms().saturating_sub(known.node.created_at.unix_ms());
+            claims.add(&target.endpoint, Duration::from_millis(age_ms));
         }
 
         if self.is_unavailable() && config.is_on && self.policy.timeouts.hold.is_none() {
