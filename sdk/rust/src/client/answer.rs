@@ -54,6 +54,8 @@ pub(crate) enum AttemptError {
     Refused(ApiError, Option<Arc<Reason>>),
     /// Nothing was done; another member may do it.
     NotDone(Option<ErrorCode>, String),
+    /// Nothing was sent, and a single lost packet may be the cause.
+    ConnectTimeout(String),
     /// The request may have been carried out.
     Unknown(Option<ErrorCode>, String),
     /// The response is not that of a registry member.
@@ -66,6 +68,7 @@ impl From<SendError> for AttemptError {
     fn from(error: SendError) -> Self {
         match error {
             SendError::NotConnected(reason) => Self::NotDone(None, reason),
+            SendError::ConnectTimeout(reason) => Self::ConnectTimeout(reason),
             SendError::Untrusted(reason) => Self::Untrusted(reason),
             SendError::Lost(reason) => Self::Unknown(None, reason),
         }

@@ -133,7 +133,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Limits the time for connecting to an endpoint. Default: 1 s.
+    /// Limits each attempt to connect to an endpoint. If no member responds, a call tries again within its
+    /// [timeout](Self::timeout). Default: 1 s.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;

@@ -109,12 +109,23 @@ impl Client {
         call: &'a Call,
     ) -> BoxFuture<'a, Result<RawAnswer, Error>> {
         Box::pin(async move {
-            self.exchange(endpoint, call, self.inner.timeout + call.wait, &Progress::start()).await.map_err(
-                |error| match error {
-                    AttemptError::Refused(error, reason) => Error::refused(endpoint.clone(), error, reason),
-                    error => into_error(vec![(endpoint.clone(), error)], std::slice::from_ref(endpoint)),
-                },
-            )
+            let deadline = Instant::now() + self.inner.timeout + call.wait;
+            loop {
+                let left = deadline.saturating_duration_since(Instant::now());
+                let failures = match self.exchange(endpoint, call, left, &Progress::start()).await {
+                    Ok(raw) => return Ok(raw),
+                    Err(AttemptError::Refused(error, reason)) => {
+                        return Err(Error::refused(endpoint.clone(), error, reason));
+                    }
+                    Err(error) => vec![(endpoint.clone(), error)],
+                };
+
+                // A caller that asks several members must not wait for one that is down.
+                let is_only = self.endpoints() == std::slice::from_ref(endpoint);
+                if !is_only || self.reconnect(&failures, deadline).await.is_none() {
+                    return Err(into_error(failures, std::slice::from_ref(endpoint)));
+                }
+            }
         })
     }
 

@@ -72,7 +72,11 @@ impl Client {
         let mut running = FuturesUnordered::new();
         let mut latest: Option<Attempt> = None;
         let mut outcome = Outcome::new(self, repeat);
+        let reconnect_by = deadline.unwrap_or_else(|| Instant::now() + self.timeout());
         loop {
+            if running.is_empty() && untried.is_empty() {
+                untried.extend(outcome.reconnect(reconnect_by).await);
+            }
             if latest.is_none() && !untried.is_empty() && deadline.is_none_or(|at| Instant::now() < at) {
                 let endpoint = untried.remove(0);
                 let attempt = Attempt {
@@ -122,7 +126,11 @@ impl Client {
                 Ok(endpoint) if Instant::now() < deadline => endpoint.clone(),
                 unanswered => {
                     outcome.failures.extend(unanswered.err().unwrap_or_default());
-                    return Err(outcome.into_error());
+                    untried = Vec::from_iter(outcome.reconnect(deadline).await);
+                    if untried.is_empty() {
+                        return Err(outcome.into_error());
+                    }
+                    continue;
                 }
             };
             untried.retain(|other| *other != endpoint);
@@ -195,6 +203,13 @@ impl<'a> Outcome<'a> {
         }
         self.failures.push((endpoint.clone(), error));
         Ok(None)
+    }
+
+    /// Returns an endpoint that gets another attempt, see [`Client::reconnect`].
+    async fn reconnect(&mut self, deadline: Instant) -> Option<Endpoint> {
+        let endpoint = self.client.reconnect(&self.failures, deadline).await?;
+        self.failures.retain(|(failed, _)| *failed != endpoint);
+        Some(endpoint)
     }
 
     fn into_error(self) -> CallError {

@@ -6,6 +6,14 @@ use crate::{Endpoint, EndpointError, Error};
 /// The attempts that did not carry out a call.
 pub(super) type Failures = Vec<(Endpoint, AttemptError)>;
 
+/// Returns whether no member has got the request, and a connection has timed out.
+pub(super) fn suggest_packet_loss(attempts: &[(Endpoint, AttemptError)]) -> bool {
+    let errors = || attempts.iter().map(|(_, error)| error);
+    errors().any(|error| matches!(error, AttemptError::ConnectTimeout(_)))
+        && errors()
+            .all(|error| matches!(error, AttemptError::ConnectTimeout(_) | AttemptError::NotDone(None, _)))
+}
+
 /// The error is retryable, unless all endpoints have the same lasting problem. A member that is down does not
 /// hide a wrong pin. Only a configured endpoint can show one: a learned address may be outdated.
 pub(super) fn into_error(attempts: Failures, configured: &[Endpoint]) -> Error {
@@ -13,7 +21,10 @@ pub(super) fn into_error(attempts: Failures, configured: &[Endpoint]) -> Error {
     let is_unanswered = all(|error| {
         matches!(
             error,
-            AttemptError::Untrusted(_) | AttemptError::NotDone(None, _) | AttemptError::Unknown(None, _)
+            AttemptError::Untrusted(_)
+                | AttemptError::ConnectTimeout(_)
+                | AttemptError::NotDone(None, _)
+                | AttemptError::Unknown(None, _)
         )
     });
     let is_untrusted = is_unanswered
@@ -36,7 +47,9 @@ fn describe((endpoint, error): (Endpoint, AttemptError)) -> EndpointError {
     let (code, reason) = match error {
         AttemptError::Refused(error, _) => (Some(error.error), error.message),
         AttemptError::NotDone(code, reason) | AttemptError::Unknown(code, reason) => (code, reason),
-        AttemptError::Untrusted(reason) | AttemptError::Unexpected(reason) => (None, reason),
+        AttemptError::ConnectTimeout(reason)
+        | AttemptError::Untrusted(reason)
+        | AttemptError::Unexpected(reason) => (None, reason),
     };
     EndpointError { endpoint, code, reason }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::Client;
 use super::answer::AttemptError;
 use super::call::exchange;
-use super::failures::{Failures, into_error};
+use super::failures::{Failures, into_error, suggest_packet_loss};
 use super::progress::Progress;
 use crate::transport::{RequestBuilder, SendError};
 use crate::{Endpoint, Error};
@@ -123,6 +123,24 @@ impl Client {
                 () = sleep(delay), if order.len() > 0 => {}
             }
         }
+    }
+
+    /// Probes the endpoints to which a call could not connect in time, until `deadline` and as long as lost packets may be the
+    /// cause. Returns the first one that responds.
+    ///
+    /// TCP repeats a SYN after a second (RFC 6298, section 2.1), just when the default connect timeout ends. A longer timeout
+    /// would delay each failover.
+    pub(super) async fn reconnect(&self, failures: &Failures, deadline: Instant) -> Option<Endpoint> {
+        let timed_out = failures.iter().filter(|(_, error)| matches!(error, AttemptError::ConnectTimeout(_)));
+        let endpoints: Vec<_> = timed_out.map(|(endpoint, _)| endpoint.clone()).collect();
+        let mut is_promising = !self.retries_soon && suggest_packet_loss(failures);
+        while is_promising && Instant::now() < deadline {
+            match Box::pin(self.first_to_answer(&endpoints, deadline)).await {
+                Ok(endpoint) => return Some(endpoint.clone()),
+                Err(failures) => is_promising = suggest_packet_loss(&failures),
+            }
+        }
+        None
     }
 
     /// Returns one of `others` that responds while `endpoint` sends nothing and ignores a probe for at least `patience`.

@@ -1,6 +1,7 @@
 //! Opens connections to members. Only the client's settings decide about TLS, never the scheme of an address:
 //! so no redirect and no leader hint can cause a downgrade.
 
+use std::error::Error;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -89,12 +90,15 @@ impl Connector {
         // The timeout of `HttpConnector` does not include the DNS lookup.
         match timeout(self.connect_timeout, self.tcp.clone().oneshot(uri.clone())).await {
             Ok(Ok(stream)) => Ok(stream.into_inner()),
-            Ok(Err(error)) => Err(SendError::NotConnected(root_cause(&error))),
-            Err(_) => {
-                Err(SendError::NotConnected(format!("no connection within {:?}", self.connect_timeout)))
-            }
+            Ok(Err(error)) if !is_timeout(&error) => Err(SendError::NotConnected(root_cause(&error))),
+            _ => Err(SendError::ConnectTimeout(format!("no connection within {:?}", self.connect_timeout))),
         }
     }
+}
+
+fn is_timeout(error: &dyn Error) -> bool {
+    error.source().and_then(|cause| cause.downcast_ref()).map(io::Error::kind)
+        == Some(io::ErrorKind::TimedOut)
 }
 
 impl Service<Uri> for Connector {

@@ -58,11 +58,14 @@ fn plain_words(error: &(dyn Error + 'static)) -> Option<&'static str> {
     })
 }
 
-/// A [`TransportError`], which as a released enum cannot gain a variant, or a failed verification.
+/// A [`TransportError`], which as a released enum cannot gain a variant, or a cause that it lacks.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum SendError {
     #[error("{0}")]
     NotConnected(String),
+    /// Nothing was sent, and a single lost packet may be the cause.
+    #[error("{0}")]
+    ConnectTimeout(String),
     /// The server could not be verified, so nothing was sent.
     #[error("{0}")]
     Untrusted(String),

@@ -131,7 +131,9 @@ pub(super) enum OpenError {
 /// Opens a stream.
 pub(super) async fn open(transport: AnyTransport, request: RequestBuilder) -> Result<Stream, OpenError> {
     let connection = |error: SendError| match error {
-        SendError::NotConnected(reason) | SendError::Untrusted(reason) => OpenError::NotConnected(reason),
+        SendError::NotConnected(reason)
+        | SendError::ConnectTimeout(reason)
+        | SendError::Untrusted(reason) => OpenError::NotConnected(reason),
         SendError::Lost(reason) => OpenError::Other(DisconnectReason::Connection(reason)),
     };
     let late = || OpenError::NotConnected(format!("no response within {HEADERS_TIMEOUT:?}"));
@@ -154,9 +156,11 @@ pub(super) async fn open(transport: AnyTransport, request: RequestBuilder) -> Re
     Err(OpenError::Other(match check_response(status, &body) {
         Ok(()) => DisconnectReason::Unexpected(format!("HTTP {status}, but no event stream")),
         Err(AttemptError::Refused(error, _)) => DisconnectReason::Refused(error),
-        Err(AttemptError::NotDone(_, reason) | AttemptError::Unknown(_, reason)) => {
-            DisconnectReason::Unavailable(reason)
-        }
+        Err(
+            AttemptError::NotDone(_, reason)
+            | AttemptError::ConnectTimeout(reason)
+            | AttemptError::Unknown(_, reason),
+        ) => DisconnectReason::Unavailable(reason),
         Err(AttemptError::Unexpected(reason) | AttemptError::Untrusted(reason)) => {
             DisconnectReason::Unexpected(reason)
         }
