@@ -1,19 +1,15 @@
-//! Watches the disk of this member: warns before it is full, measures its syncs, and transfers leadership if another member has
-//! a much faster one.
+//! Watches the disk of this member: warns before it is full, and measures its syncs.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_state::Actor;
-use kenger_types::MemberId;
 use kenger_types::cluster::DiskStatus;
 use tokio::time::Instant;
 
 use super::parts::Parts;
 use crate::env::Disk;
-use crate::peer::{MemberChange, MemberReport};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between checks for lost files.
@@ -22,8 +18,6 @@ const FILES_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// The duration of a sync is the mean of at least this many.
 const SYNCS_MIN: u64 = 5;
-/// A leader transfers leadership to a member whose syncs are this many times faster.
-const FASTER: u64 = 4;
 
 /// Runs until the member stops.
 pub(super) async fn run(parts: Arc<Parts>) {
@@ -43,14 +37,13 @@ pub(super) async fn run(parts: Arc<Parts>) {
                 DiskStatus { sync_micros, ..DiskStatus::default() }
             }
         };
-        parts.reporter.disk.store(Some(Arc::new(status)));
+        parts.reporter.disk.send_replace(Some(status));
         let Some(warning) = status.warning() else { continue };
         let now = parts.leader.env.now();
         if warned.is_none_or(|at| now.saturating_duration_since(at) >= WARNING_INTERVAL) {
             warned = Some(now);
             tracing::warn!("{warning}");
         }
-        hand_over(&parts, &status).await;
     }
 }
 
@@ -70,34 +63,4 @@ fn micros(time: Duration) -> u64 {
 fn measure(disk: &dyn Disk, directory: &Path) -> io::Result<DiskStatus> {
     let space = disk.space(directory)?.unwrap_or_default();
     Ok(DiskStatus { free_bytes: space.free_bytes, total_bytes: space.total_bytes, sync_micros: None })
-}
-
-/// Transfers leadership if the disk of this member is slow and that of another one is much faster.
-async fn hand_over(parts: &Arc<Parts>, own: &DiskStatus) {
-    if !own.is_slow() || parts.leader.observer.lead().is_none() {
-        return;
-    }
-    // Leadership would come back from a member with worse links.
-    let view = parts.health.view();
-    let mut voters = view.voters();
-    voters.retain(|voter| view.better_than(*voter).is_empty());
-
-    let reports = parts.reporter.others().await.into_iter().filter(|(id, _)| voters.contains(id));
-    let Some(next) = much_faster(own, reports) else { return };
-    tracing::warn!("member {next} has a much faster disk: transferring leadership to it");
-    if let Err(error) =
-        parts.change_members(MemberChange::TransferLeadership(Some(next)), Actor::Leader).await
-    {
-        tracing::warn!("leadership was not transferred: {error}");
-    }
-}
-
-/// Returns the member with the fastest disk, if it is much faster than this one.
-fn much_faster(
-    own: &DiskStatus,
-    reports: impl Iterator<Item = (MemberId, Option<MemberReport>)>,
-) -> Option<MemberId> {
-    let syncs = reports.filter_map(|(id, report)| Some((report?.disk?.sync_micros?, id)));
-    let (fastest, id) = syncs.min()?;
-    (fastest.saturating_mul(FASTER) <= own.sync_micros?).then_some(id)
 }

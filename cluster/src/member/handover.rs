@@ -1,22 +1,28 @@
 //! Makes a leader give way to a member that would serve the cluster better.
 //!
-//! A stall only raises the question, because all members may be equally slow. Another member must first succeed in a
-//! [`Rehearsal`]. If no member takes over after that, this one continues.
+//! A stall or a slow disk only raises the question, because all members may be equally slow. Another member must first succeed
+//! in a [`Rehearsal`]. If no member takes over after that, this one continues.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
+use kenger_state::Actor;
 use kenger_types::MemberId;
+use kenger_types::cluster::DiskStatus;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::parts::Parts;
 use crate::health::{MUCH_SLOWER, Members, Rehearsal, View};
+use crate::peer::MemberChange;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum number of members that rehearse concurrently.
 const CANDIDATES_MAX: usize = 2;
+
+/// A leader with a slow disk gives way to a member whose syncs are this many times faster.
+const FASTER_DISK: u64 = 4;
 
 // The following are multiples of `Timing::stall_limit`.
 
@@ -33,19 +39,23 @@ const MUTED_MAX: u32 = 4;
 
 /// Never returns.
 pub(super) async fn run(parts: Arc<Parts>) {
+    tokio::join!(watch_progress(&parts), watch_syncs(&parts));
+}
+
+async fn watch_progress(parts: &Parts) {
     let stall_limit = parts.config.timing.stall_limit();
     let mut pause = stall_limit;
     loop {
         let started = parts.leader.env.now();
-        wait_for_doubt(&parts).await;
+        wait_for_doubt(parts).await;
         if started.elapsed() > PAUSE_MAX * stall_limit {
             pause = stall_limit;
         }
 
-        if let Some(successor) = find_successor(&parts).await
+        if let Some(successor) = find_successor(parts).await
             && !mutant::is(Mutant::StalledLeaderStays)
         {
-            give_way(&parts, successor).await;
+            give_way(parts, successor).await;
         }
         sleep(pause).await;
         pause = (2 * pause).min(PAUSE_MAX * stall_limit);
@@ -140,6 +150,47 @@ async fn give_way(parts: &Parts, successor: MemberId) {
     replica.elections.set_muted(true);
     let _ = timeout(muted_max, replaced).await;
     replica.elections.set_muted(false);
+}
+
+/// A slow disk delays each commit without stalling it.
+async fn watch_syncs(parts: &Arc<Parts>) {
+    let mut measurements = parts.reporter.disk.subscribe();
+    while measurements.changed().await.is_ok() {
+        let own = measurements.borrow().unwrap_or_default();
+        let Some(successor) = find_faster_disk(parts, own).await else { continue };
+
+        tracing::warn!("member {successor} has a much faster disk: transferring leadership to it");
+        let transfer = MemberChange::TransferLeadership(Some(successor));
+        if let Err(error) = parts.change_members(transfer, Actor::Leader).await {
+            tracing::warn!("leadership was not transferred: {error}");
+        }
+    }
+}
+
+/// Returns a member whose disk is much faster than this leader's slow one, and which has just shown that it could lead.
+async fn find_faster_disk(parts: &Parts, own: DiskStatus) -> Option<MemberId> {
+    let Parts { health, config, leader, reporter, .. } = parts;
+    let own_micros = own.sync_micros.filter(|_| own.is_slow())?;
+    let term = leader.observer.lead()?;
+
+    // Leadership would come back from a member with worse links.
+    let view = health.view();
+    let is_eligible = |id: MemberId| view.voters().contains(&id) && view.better_than(id).is_empty();
+    let reports = reporter.others().await.into_iter();
+    let mut faster: Vec<_> =
+        reports.filter_map(|(id, report)| Some((report?.disk?.sync_micros?, id))).collect();
+    faster.retain(|(micros, id)| micros.saturating_mul(FASTER_DISK) <= own_micros && is_eligible(*id));
+    faster.sort_unstable();
+
+    // Only members with vitals know rehearsals.
+    let able = faster.into_iter().map(|(_, id)| id).filter(|id| view.vitals.contains_key(id));
+    let candidates = able.take(CANDIDATES_MAX).collect();
+    let rehearsal = Rehearsal(health);
+    let (fastest, took) = rehearsal.fastest_of(&candidates, view.disputed(config.id, &candidates)).await?;
+
+    // Its links may cost more time than its disk saves.
+    let is_worse = matches!(timeout(took / 2, rehearsal.run()).await, Ok(Some(_)));
+    (!is_worse && leader.observer.lead() == Some(term)).then_some(fastest)
 }
 
 fn do_commits_stall(parts: &Parts) -> bool {

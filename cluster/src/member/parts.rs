@@ -253,7 +253,7 @@ impl Parts {
             syncs_total: storage.syncs(),
             sync_time: storage.sync_time(),
             sync_buckets: storage.sync_buckets(),
-            disk: self.reporter.disk.load().as_deref().copied(),
+            disk: *self.reporter.disk.borrow(),
             appended_entries_total: storage.appended_entries(),
             appended_bytes_total: storage.appended_bytes(),
             snapshots_total: machine.snapshots(),

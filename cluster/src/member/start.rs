@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
 use futures_util::FutureExt;
 use kenger_state::State;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::admission::PeerAdmission;
@@ -99,7 +98,7 @@ pub(super) async fn start(
         digest,
         authorities: Arc::clone(&replica.authorities),
         clock: Arc::new(ClusterClock::new(leader.clone(), replica.state.clone())),
-        disk: ArcSwapOption::default(),
+        disk: watch::Sender::default(),
         health: Arc::clone(&health),
         commit_tests: StatusReporter::test_commits(Arc::clone(&proposer)),
         directory_size: DirectorySize::new(env.disk_io().clone(), identity.directory().to_owned()),

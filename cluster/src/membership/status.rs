@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
 use futures_util::future::join_all;
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::Schema;
 use kenger_types::cluster::{ClusterDetails, ClusterStatus, DiskStatus, MemberRole, MemberStatus};
 use kenger_types::{Extended, MemberId, Revision};
 use openraft::ServerState;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clock::{ClusterClock, skew_warning};
@@ -42,7 +42,7 @@ pub(crate) struct StatusReporter {
     pub(crate) authorities: Arc<Authorities>,
     pub(crate) clock: Arc<ClusterClock>,
     /// The last measurement.
-    pub(crate) disk: ArcSwapOption<DiskStatus>,
+    pub(crate) disk: watch::Sender<Option<DiskStatus>>,
     pub(crate) directory_size: DirectorySize,
     pub(crate) health: Arc<Monitor>,
     pub(crate) commit_tests: Rounds<(), bool>,
@@ -82,7 +82,7 @@ impl StatusReporter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             digest: self.digest.last(),
             // A member of release 0.1 would close the connection.
-            disk: self.disk.load().as_deref().copied().filter(|_| schema >= Schema::V2),
+            disk: self.disk.borrow().filter(|_| schema >= Schema::V2),
             trust: self.authorities.report(),
             leader_seconds: led_for.filter(|_| schema >= Schema::V6).map(|time| time.as_secs()),
         }
