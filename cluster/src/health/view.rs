@@ -67,6 +67,11 @@ impl View {
         Some(if has_restarted { LinkFault::Untested } else { fault })
     }
 
+    /// Returns whether `me`, whose view this is, has lately heard from another member over a link that works.
+    pub(crate) fn hears(&self, me: MemberId, other: MemberId) -> bool {
+        self.vitals.contains_key(&other) && !self.fault(me, other).is_some_and(LinkFault::breaks_link)
+    }
+
     fn faults_between(&self, a: MemberId, b: MemberId) -> impl Iterator<Item = LinkFault> {
         self.fault(a, b).into_iter().chain(self.fault(b, a))
     }

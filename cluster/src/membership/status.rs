@@ -301,6 +301,21 @@ impl StatusReporter {
         }
     }
 
+    /// Returns the time that it has waited for a member's report. A lost packet delays a report by several round trips, so a
+    /// member gets more time while its vitals keep arriving.
+    async fn until_overdue(&self, id: MemberId) -> Duration {
+        let step = self.report_timeout() / 5;
+        let mut waited = self.report_timeout();
+        sleep(waited).await;
+        while waited < 2 * self.leader.timing.stall_limit()
+            && self.health.view().hears(self.identity.member(), id)
+        {
+            sleep(step).await;
+            waited += step;
+        }
+        waited
+    }
+
     /// Asks another member for its report.
     ///
     /// # Errors
@@ -310,7 +325,7 @@ impl StatusReporter {
             return Err("this member does not ask itself".to_owned());
         }
         let (address, purpose, request) = self.question(id, listed);
-        match self.leader.peers.call(&address, purpose, &request, self.report_timeout()).await {
+        match self.leader.peers.call_until(&address, purpose, &request, self.until_overdue(id)).await {
             Ok(Response::Status(report)) => Ok(*report),
             Ok(Response::Probe(answer)) if answer.initialized => {
                 Err("belongs to a cluster, and reports to its members only".to_owned())
