@@ -1,4 +1,4 @@
-//! Links that half work, which turmoil does not have: a firewall, an MTU black hole, and a slow link with a long queue.
+//! Links that half work, which turmoil does not have: a firewall, an MTU black hole, packet loss, and a slow link with a long queue.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,6 +23,8 @@ pub(crate) struct Uplink {
     pub(crate) drops_new_connections: bool,
     pub(crate) drops_large_sent: bool,
     pub(crate) drops_large_received: bool,
+    /// One in this many of the segments that the member sends is lost, and arrives this much later.
+    pub(crate) loss: Option<(u32, Duration)>,
     /// For each direction, shared by all connections.
     pub(crate) bytes_per_second: Option<u32>,
 }
@@ -36,6 +38,7 @@ struct Host {
     uplink: Uplink,
     /// The simulated times at which the queues for sending and for receiving are empty.
     busy_until: [Duration; 2],
+    segments_sent: u32,
 }
 
 impl Links {
@@ -77,7 +80,8 @@ impl Links {
         let send = async {
             let mut buffer = vec![0; SEGMENT_BYTES];
             while let Ok(bytes @ 1..) = reader.read(&mut buffer).await {
-                let _ = queue.send((Instant::now() + self.enqueue(&ends, bytes), buffer[..bytes].to_vec()));
+                let delay = self.enqueue(&ends, bytes) + self.retransmission_delay(&ends[0]);
+                let _ = queue.send((Instant::now() + delay, buffer[..bytes].to_vec()));
             }
             drop(queue);
         };
@@ -97,12 +101,20 @@ impl Links {
         let _ = tokio::join!(send, deliver);
     }
 
+    fn retransmission_delay(&self, sender: &str) -> Duration {
+        let mut hosts = lock(&self.0);
+        let Some(host) = hosts.get_mut(sender) else { return Duration::ZERO };
+        host.segments_sent += 1;
+        let loss = host.uplink.loss.filter(|(one_in, _)| host.segments_sent.is_multiple_of(*one_in));
+        loss.map_or(Duration::ZERO, |(_, delay)| delay)
+    }
+
     /// Returns how long a segment waits in the queues of its sender and its receiver.
     fn enqueue(&self, ends: &[String; 2], bytes: usize) -> Duration {
         let now = turmoil::sim_elapsed().unwrap_or_default();
         let mut hosts = lock(&self.0);
         let delays = ends.iter().enumerate().filter_map(|(direction, end)| {
-            let Host { uplink, busy_until } = hosts.get_mut(end)?;
+            let Host { uplink, busy_until, .. } = hosts.get_mut(end)?;
             let transmission = Duration::from_secs(bytes as u64) / uplink.bytes_per_second?;
             busy_until[direction] = busy_until[direction].max(now) + transmission;
             Some(busy_until[direction] - now)

@@ -405,3 +405,38 @@ fn a_member_that_has_missed_its_removal_promises_no_election() {
         assert_eq!(problem_list(removed).await.problems[0].remedy.code(), "regain_quorum");
     });
 }
+
+#[test]
+#[ignore = "slow; see `cargo xtask test`"]
+fn lost_packets_put_no_member_down() {
+    simulate(&settings(3), async |cluster, leader, followers| {
+        set_rtt(cluster, 150);
+        // Linux retransmits after a round trip and at least 200 ms.
+        set_uplinks(cluster, Uplink { loss: Some((50, Duration::from_millis(400))), ..Uplink::default() });
+        for _ in 0..100 {
+            let members = api(leader).status().await.unwrap().members;
+            assert!(members.iter().all(|member| member.is_reachable()), "{members:?}");
+        }
+
+        cluster.kill(followers[0]);
+        sleep(2 * SECOND).await;
+        assert_eq!(problems(leader).await, [format!("member_down {}", followers[0])]);
+    });
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test`"]
+fn a_slow_disk_moves_no_leadership_to_a_member_that_rehearses_worse() {
+    simulate(&settings(3), async |cluster, leader, followers| {
+        let before = leader_at(leader).await;
+        set_fsync(cluster, &[leader, followers[0]], 120);
+        cluster
+            .machine(followers[1])
+            .set_uplink(Uplink { bytes_per_second: Some(40_000), ..Uplink::default() });
+        for _ in 0..40 {
+            assert!(write(leader, 1).await);
+            sleep(SECOND / 2).await;
+        }
+        assert_eq!(leader_at(leader).await, before);
+    });
+}
