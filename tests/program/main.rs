@@ -7,6 +7,7 @@ mod certificates;
 mod data_directories;
 mod dev;
 mod files;
+mod first_start;
 mod foreground;
 mod full_disk;
 mod gateway;

@@ -94,6 +94,7 @@ pub(super) async fn start(
         started: env.now(),
         members: config.members.clone(),
         joins: config.joins,
+        is_restored: replica.seed == Some(Seed::Restored),
         obstacles: Arc::clone(&obstacles),
         digest,
         authorities: Arc::clone(&replica.authorities),

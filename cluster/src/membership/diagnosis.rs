@@ -8,6 +8,7 @@ use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason::{self, Reason, code};
 use kenger_types::{Extended, MemberId};
 
+use super::first_start::FirstStart;
 use crate::health::{Members, View};
 use crate::peer::LinkFault;
 
@@ -26,6 +27,7 @@ pub(super) struct Survey {
     pub(super) leaderless_for: Duration,
     /// Why members have sent no report. Unlike the view, it is also known during an upgrade and before the first start.
     pub(super) faults: BTreeMap<MemberId, LinkFault>,
+    pub(super) first_start: Option<FirstStart>,
 }
 
 impl Survey {
@@ -53,7 +55,16 @@ impl Survey {
         let running = self.running();
         let surplus = self.view.surplus(&self.view.sound(&running)).filter(|_| commits);
 
-        let absent = self.status.members.iter().filter(|member| !running.contains(&member.id));
+        // Before the first start, members send no reports, but respond to probes.
+        let first_start = self.first_start.as_ref();
+        let blocked_start = first_start.and_then(FirstStart::problem);
+        let is_waiting = |id| blocked_start.is_some() && first_start.is_some_and(|start| start.responds(id));
+
+        let absent = self
+            .status
+            .members
+            .iter()
+            .filter(|member| !running.contains(&member.id) && !is_waiting(member.id));
         let mut faults: Vec<_> = absent.map(|member| self.absence(member, commits)).collect();
         faults.extend(running.iter().filter_map(|member| self.disk_problem(*member)));
         faults.extend(self.link_problems(&running));
@@ -69,9 +80,14 @@ impl Survey {
         // The status alone shows the warnings. Of outages and absences it knows less than the vitals.
         let mut warnings = self.status.problems();
         warnings.retain(|problem| {
-            problem.subject == Subject::Member && problem.reason.code() != code::member_down
+            let is_explained = blocked_start.is_some() && problem.reason.code() == code::member_waits;
+            problem.subject == Subject::Member && problem.reason.code() != code::member_down && !is_explained
         });
-        let first = if commits { self.unfinished_change() } else { Some(self.outage(&running)) };
+        let first = if commits {
+            self.unfinished_change()
+        } else {
+            blocked_start.or_else(|| Some(self.outage(&running)))
+        };
 
         // Followers still hear a leader that has lost its majority.
         let Extended { inner: status, extension: details } = &mut self.status;

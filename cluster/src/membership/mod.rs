@@ -11,6 +11,7 @@ mod consistency;
 mod diagnosis;
 mod digest;
 mod directory_size;
+mod first_start;
 mod founding;
 mod obstacle;
 mod position_reports;

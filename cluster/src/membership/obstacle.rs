@@ -83,7 +83,7 @@ impl Obstacles {
                 let members: Vec<_> = members.iter().map(ToString::to_string).collect();
                 format!(
                     "member {me} begins a new cluster with a backup, and waits for members that still have the data of \
-                     another cluster ({}): stop each, and start it with an empty data directory",
+                     another cluster ({}): stop each, move its data directory away and keep it, and start it again",
                     members.join(", ")
                 )
             }

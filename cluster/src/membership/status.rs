@@ -17,7 +17,9 @@ use super::clock::{ClusterClock, skew_warning};
 use super::diagnosis::{Diagnosis, Survey};
 use super::digest::OwnDigest;
 use super::directory_size::DirectorySize;
+use super::first_start::{FirstStart, Stage};
 use super::obstacle::Obstacles;
+use super::probe::probe;
 use crate::config::StaticMember;
 use crate::health::Monitor;
 use crate::leader::{LeadTerm, LeaderCall, LeadershipChanges, Proposer, Rounds, Standing};
@@ -37,6 +39,8 @@ pub(crate) struct StatusReporter {
     pub(crate) members: Vec<StaticMember>,
     /// This member waits to be added to a running cluster.
     pub(crate) joins: bool,
+    /// This member was started with a restored backup.
+    pub(crate) is_restored: bool,
     pub(crate) obstacles: Arc<Obstacles>,
     pub(crate) digest: Arc<OwnDigest>,
     pub(crate) authorities: Arc<Authorities>,
@@ -162,14 +166,39 @@ impl StatusReporter {
     }
 
     async fn survey(&self) -> Survey {
-        let (status, view) = tokio::join!(self.cluster(), self.health.fresh_view(self.report_timeout()));
+        let (status, first_start, _) =
+            tokio::join!(self.cluster(), self.first_start(), self.health.fresh_view(self.report_timeout()));
+        // The reports may have taken longer than the vitals.
+        let view = self.health.view();
         let listed = self.listed(&self.leader.observer.metrics());
         let faults = listed.iter().filter(|(id, _)| status.is_silent(**id)).filter_map(|(id, listed)| {
             let (address, purpose, _) = self.question(*id, listed);
             Some((*id, self.leader.peers.fault_of(&address, purpose, view.timing.stall_limit())?))
         });
         let leaderless_for = self.leader.observer.leadership().lag.min(self.started.elapsed());
-        Survey { faults: faults.collect(), leaderless_for, status, view }
+        Survey { faults: faults.collect(), leaderless_for, status, view, first_start }
+    }
+
+    /// Asks the listed members how far they are, if this one waits for the first start.
+    async fn first_start(&self) -> Option<FirstStart> {
+        if self.joins || !self.voters().is_empty() {
+            return None;
+        }
+
+        let me = self.identity.member();
+        let stages = self.members.iter().map(|member| async move {
+            if member.id == me {
+                return (me, Stage::without_log(self.identity.cluster()));
+            }
+            let response = probe(&self.leader.peers, member.id, &member.peer, &self.members);
+            let response = timeout(self.leader.timing.stall_limit(), response).await;
+            (member.id, response.ok().and_then(Result::ok).as_ref().map_or(Stage::Silent, Stage::of))
+        });
+        Some(FirstStart {
+            me,
+            is_restored: self.is_restored,
+            stages: join_all(stages).await.into_iter().collect(),
+        })
     }
 
     /// Reports the status of all members. Those without an answer in time are `Unreachable`.

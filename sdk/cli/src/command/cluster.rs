@@ -161,7 +161,9 @@ fn text(status: &Status, wide: bool) -> String {
 /// Ranks the reports of an outage. A member with a shorter log may not know that the membership has changed.
 fn knowledge(status: &Status) -> impl Ord + use<> {
     let own = status.members.iter().find(|member| member.id == status.member_id);
-    (status.cluster_id.is_some(), own.and_then(|own| own.last_log_index), reachable(status))
+    // A restored member has no log yet, but knows why the others must give up theirs.
+    let has_instructions = own.is_some_and(|own| own.problem.is_some());
+    (status.cluster_id.is_some(), has_instructions, own.and_then(|own| own.last_log_index), reachable(status))
 }
 
 fn reachable(status: &Status) -> usize {

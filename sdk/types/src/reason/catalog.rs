@@ -420,6 +420,27 @@ reasons! {
     start_all_members()
         "start the missing members; if they are running, check again in a few seconds",
         "请启动缺少的成员；如果它们已在运行，请几秒后再查看";
+    founder_waits(founder: Number, members: Text)
+        "member {founder} is founding a new cluster, which needs all members, and waits for member {members}",
+        "成员 {founder} 正在创建新集群，这需要全部成员，目前在等待成员 {members}";
+    start_without_old_data(founder: Number, members: Text)
+        "start member {members}; if a data directory there is from before a restore, first stop the member and move the \
+         directory away, but keep it, because it may have writes that the backup lacks; to go on without a lost machine, \
+         restart member {founder} with only itself in `members`, and add the others with `kengerctl member add`",
+        "请启动成员 {members}；如果其数据目录早于本次恢复，请先停止该成员并移走目录，但要保留它，因为其中可能有备份缺少的写入；\
+         如果某台机器已丢失，请让成员 {founder} 的 `members` 只包含它自己并重启它，再用 `kengerctl member add` 添加其他成员";
+    founder_emptied(founder: Number, members: Text)
+        "the first start was interrupted: member {members} already joined the cluster of member {founder}, whose data \
+         directory is now empty",
+        "首次启动被中断：成员 {members} 已加入成员 {founder} 的集群，但后者的数据目录现在是空的";
+    start_with_data(members: Text)
+        "start member {members} without changing any data directory, because one may have the only copy of a write; then \
+         check again",
+        "请启动成员 {members}，不要改动任何数据目录，因为其中可能有某次写入的唯一副本；然后再次查看";
+    repeat_first_start(founder: Number, members: Text)
+        "if the earlier directory of member {founder} still exists, restart it with that; otherwise stop member {members}, \
+         move the data directories there away, which have no writes, and start again",
+        "如果成员 {founder} 原来的目录还在，请用它重启该成员；否则请停止成员 {members}，移走其数据目录（其中没有任何写入），再重新启动";
     not_joined(member: Number)
         "member {member} cannot join the cluster without manual intervention",
         "成员 {member} 无法加入集群，需要人工处理";
