@@ -20,6 +20,8 @@ const TEST_GO: &str = "KENGER_TEST_GO";
 /// The files in `tests/discovery` that have their own steps.
 const PROTOCOL_TESTS: &str = "test_protocol_";
 const APPLICATION_TESTS: &str = "test_apps_";
+/// Its schedule takes minutes, and has deadlines.
+const NGINX_CONTROL: &str = "tests/availability/test_beside_nginx.py";
 
 /// The earlier releases that upgrades start from, with the names of the steps that build them.
 const RELEASES: [(&str, &str); 3] = [
@@ -80,6 +82,7 @@ impl Suite {
             "releases of real sites",
             self.pytest(&["--numprocesses=4", "--dist=worksteal", "tests/releases"]),
         );
+        self.check("availability beside nginx", self.pytest(&[NGINX_CONTROL]));
         self.python_servers();
         self.discovery_applications();
         self.upgrades(&tests);
@@ -144,6 +147,7 @@ impl Suite {
             ("openapi", self.pytest(&["tests/openapi"])),
             ("discovery protocols", self.pytest(&["tests/discovery", "-k", PROTOCOL_TESTS])),
             ("label agent", self.pytest(&[super::artifacts::SCRIPTED_AGENT])),
+            ("availability", self.pytest(&["tests/availability", "--ignore", NGINX_CONTROL])),
         ];
         for step in commands.map(|(name, command)| self.background(name, Schedule::Normal, command)) {
             self.join(step);
