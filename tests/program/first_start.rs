@@ -49,7 +49,7 @@ async fn a_member_that_has_missed_a_restore_joins_without_its_directory() {
     until_advised(&cluster, &[2], advice).await;
 
     cluster.start_member(3);
-    until_advised(&cluster, &[3], "no quorum").await;
+    until_advised(&cluster, &[3], advice).await;
     until_advised(&cluster, &[1, 2, 3], advice).await;
     until_advised(&cluster, &[2], advice).await;
 

@@ -56,7 +56,7 @@ impl Survey {
         let surplus = self.view.surplus(&self.view.sound(&running)).filter(|_| commits);
 
         // Before the first start, members send no reports, but respond to probes.
-        let first_start = self.first_start.as_ref();
+        let first_start = self.first_start.as_ref().filter(|_| !commits);
         let blocked_start = first_start.and_then(FirstStart::problem);
         let is_waiting = |id| blocked_start.is_some() && first_start.is_some_and(|start| start.responds(id));
 

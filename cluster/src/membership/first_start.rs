@@ -19,19 +19,16 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    pub(super) fn of(answer: &ProbeAnswer) -> Self {
-        match answer.cluster {
-            Some(cluster) if answer.initialized => Self::Begun(cluster),
-            cluster => Self::without_log(cluster),
-        }
+    pub(super) fn new(cluster: Option<ClusterId>, has_log: bool) -> Self {
+        cluster.map_or(Self::Empty, if has_log { Self::Begun } else { Self::Enrolled })
     }
 
-    pub(super) fn without_log(cluster: Option<ClusterId>) -> Self {
-        cluster.map_or(Self::Empty, Self::Enrolled)
+    pub(super) fn of(answer: &ProbeAnswer) -> Self {
+        Self::new(answer.cluster, answer.initialized)
     }
 }
 
-/// What a member without a log has learned about all listed members.
+/// What a member has learned about all listed members.
 pub(super) struct FirstStart {
     pub(super) me: MemberId,
     /// This member was started with a restored backup.
@@ -47,8 +44,8 @@ impl FirstStart {
     pub(super) fn problem(&self) -> Option<Problem> {
         let (&MemberId(founder), stage) = self.stages.first_key_value()?;
         let (reason, remedy) = match *stage {
-            // Only the founder knows whether it has a backup.
-            Stage::Enrolled(new) if self.is_restored || self.stages.get(&self.me) == Some(&Stage::Empty) => {
+            // Without a backup, a founder that finds itself enrolled may only be rejoining its cluster.
+            Stage::Enrolled(new) if self.is_restored || self.stages.get(&self.me) != Some(stage) => {
                 if self.stages.values().any(|stage| *stage == Stage::Begun(new)) {
                     return None;
                 }
@@ -87,6 +84,7 @@ mod tests {
         for (me, is_restored, stages, expected) in [
             (1, true, [Enrolled(new), Empty, Silent], Some(reason::start_without_old_data(1_u64, "3"))),
             (2, false, [Enrolled(new), Empty, Begun(old)], Some(reason::start_without_old_data(1_u64, "3"))),
+            (3, false, [Enrolled(new), Empty, Begun(old)], Some(reason::start_without_old_data(1_u64, "3"))),
             (1, false, [Empty, Enrolled(old), Empty], Some(reason::repeat_first_start(1_u64, "2"))),
             (1, false, [Empty, Enrolled(old), Silent], Some(reason::start_with_data("3"))),
             (1, false, [Empty, Enrolled(old), Begun(old)], None),

@@ -23,7 +23,9 @@ use super::probe::probe;
 use crate::config::StaticMember;
 use crate::health::Monitor;
 use crate::leader::{LeadTerm, LeaderCall, LeadershipChanges, Proposer, Rounds, Standing};
-use crate::peer::{LocalIdentity, MemberReport, PeerAddress, Purpose, Request, Response, StateDifference};
+use crate::peer::{
+    LinkFault, LocalIdentity, MemberReport, PeerAddress, Purpose, Request, Response, StateDifference,
+};
 use crate::raft::StateHandle;
 use crate::raft_types::{MemberNode, Metrics};
 use crate::trust::{Authorities, TrustReport};
@@ -179,16 +181,19 @@ impl StatusReporter {
         Survey { faults: faults.collect(), leaderless_for, status, view, first_start }
     }
 
-    /// Asks the listed members how far they are, if this one waits for the first start.
+    /// Asks the listed members how far they are, if this one waits for the first start, or may have missed a restore.
     async fn first_start(&self) -> Option<FirstStart> {
-        if self.joins || !self.voters().is_empty() {
+        let me = self.identity.member();
+        let view = self.health.view();
+        let has_log = !view.members.is_empty();
+        let is_rejected = view.fault(me, self.members.first()?.id) == Some(LinkFault::Rejected);
+        if self.joins || (has_log && (!is_rejected || self.leader.observer.leadership().leader.is_some())) {
             return None;
         }
 
-        let me = self.identity.member();
         let stages = self.members.iter().map(|member| async move {
             if member.id == me {
-                return (me, Stage::without_log(self.identity.cluster()));
+                return (me, Stage::new(self.identity.cluster(), has_log));
             }
             let response = probe(&self.leader.peers, member.id, &member.peer, &self.members);
             let response = timeout(self.leader.timing.stall_limit(), response).await;
