@@ -2,11 +2,12 @@
 //! `deploy` starts versions as systemd units. The result is ordinary settings files, which the operator may edit.
 //!
 //! Modules use each other in one direction: [`terminal`], [`layout`], [`secret`] ← [`run`], [`systemd`], [`settings_file`], [`network`] ←
-//! [`nat`] ← [`firewall`], [`foreground`], [`inventory`] ← [`setup`] ← [`deploy`] ← [`init`], [`join`], [`invite`], [`retire`] ← [`restore`].
+//! [`nat`] ← [`firewall`], [`foreground`], [`inventory`] ← [`setup`], [`driver`] ← [`deploy`] ← [`init`], [`join`], [`invite`], [`retire`] ← [`restore`].
 //! [`compose`] has the services of the Compose files, and no other module uses it.
 
 pub(crate) mod compose;
 pub(crate) mod deploy;
+mod driver;
 mod firewall;
 mod foreground;
 pub(crate) mod init;

@@ -10,7 +10,7 @@ use kenger_types::{HealthPath, Invalid, NamespaceName, Port, ServiceVersion, par
 use kengerctl::shared::host_to_ascii;
 
 use super::container::LabelMap;
-use crate::machine::deploy;
+use crate::machine::driver;
 
 const NAMESPACE: &str = "kenger.ns";
 const PORT: &str = "kenger.port";
@@ -86,7 +86,7 @@ impl Labels {
             port: read(&values, PORT, port)?.ok_or_else(|| missing(PORT))?,
             routes: read(&values, ROUTE, routes)?.unwrap_or_default(),
             health: read(&values, HEALTH, health)?,
-            version: read(&values, VERSION, deploy::version)?,
+            version: read(&values, VERSION, driver::version)?,
             replay: read(&values, REPLAY, replay)?,
         }))
     }

@@ -3,9 +3,9 @@
 use kenger_types::{ServiceVersion, Share, text};
 use tokio::time::{Instant, sleep};
 
-use super::registry::Registry;
 use super::release::Release;
 use super::unit::{DRAIN_PATIENCE, STATE_INTERVAL, Unit};
+use crate::machine::driver::registry::Registry;
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result};
 

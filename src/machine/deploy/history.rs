@@ -4,9 +4,9 @@ use kenger_cluster::Env;
 use kenger_types::ServiceVersion;
 use kenger_types::rollout::{Rollout, RolloutState};
 
-use super::registry::Registry;
 use super::release::{Outcome, Release, Undo};
 use crate::machine::Result;
+use crate::machine::driver::registry::Registry;
 
 /// How long a repeated rollback undoes the first one, and how long a rollback refers to a deployment that has failed.
 const UNDO_WINDOW_MS: u64 = 600_000;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use kenger_types::NamespaceName;
 
 use super::definition::Definition;
-use super::registry::Registry;
 use super::release::Release;
 use super::{environment, legacy};
+use crate::machine::driver::registry::Registry;
 use crate::machine::{CommandError, Result};
 
 /// How long a command waits for the registry if it also works without it.

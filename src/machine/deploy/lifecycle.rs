@@ -8,7 +8,7 @@ use kenger_types::inventory::worker_name;
 use kenger_types::parse;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{CommandError, Result};
+use crate::machine::{CommandError, Result, driver};
 
 /// Unlike dash, it replaces itself with a simple command, which then gets the stop signal.
 pub(super) const SHELL: &str = "/bin/bash";
@@ -18,8 +18,6 @@ const HANG_SECONDS: u64 = 60;
 const DRAIN_SECONDS: u64 = 300;
 /// New requests wait during this drain.
 const STOP_FIRST_DRAIN_SECONDS: u64 = 30;
-/// How much longer requests are held if a command runs in the gap.
-const BEFORE_HOLD: Duration = Duration::from_secs(300);
 
 /// Stored as JSON. A timeout of `None` is the default.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -49,10 +47,8 @@ impl Lifecycle {
         Duration::from_secs(self.hang_seconds.unwrap_or(HANG_SECONDS))
     }
 
-    /// Returns the longest gap of a stop-first deployment: the new version fails, and the old one starts again.
     pub(super) fn hold_timeout(&self) -> Duration {
-        let before = if self.before.is_some() { BEFORE_HOLD } else { Duration::ZERO };
-        self.drain_timeout() + before + 2 * self.start_timeout()
+        driver::hold_timeout(self.drain_timeout(), self.before.is_some(), self.start_timeout())
     }
 
     /// Returns the names and values of the flags that differ from the defaults.

@@ -4,27 +4,24 @@
 //! itself once it serves and disables itself once it has lost. Wherever the outcome depends on this process, stop signals wait.
 //!
 //! Modules use each other in one direction: [`files`], [`lifecycle`], [`names`], [`resolve`] ← [`environment`], [`unit`](mod@unit) ←
-//! [`definition`], [`expansion`], [`recovery`] ← [`release`], [`registry`] ← [`history`], [`template`], [`verdict`] ← [`legacy`], [`turn`] ←
-//! [`cleanup`], [`installed`], [`machines`], [`startup`] ← [`one_off`], [`repair`], [`settings`] ← [`deployment`] ← [`follow`],
-//! [`rollback`] ← [`app`].
+//! [`definition`], [`expansion`], [`recovery`] ← [`account`], [`release`] ← [`history`], [`template`] ← [`legacy`], [`turn`] ←
+//! [`cleanup`], [`installed`], [`startup`] ← [`one_off`], [`repair`], [`settings`] ← [`units`] ← [`rollback`] ← [`app`].
+//! The [`driver`] has the sequence of a deployment, and [`units`] is its back end.
 
+mod account;
 pub(crate) mod app;
 mod cleanup;
 mod definition;
-mod deployment;
 mod environment;
 mod expansion;
 mod files;
-mod follow;
 mod history;
 mod installed;
 mod legacy;
 mod lifecycle;
-pub(super) mod machines;
 mod names;
 mod one_off;
 pub(super) mod recovery;
-pub(super) mod registry;
 mod release;
 pub(super) mod repair;
 mod resolve;
@@ -34,7 +31,7 @@ mod startup;
 mod template;
 mod turn;
 mod unit;
-pub(super) mod verdict;
+mod units;
 
 use std::fs::File;
 use std::process::ExitCode;
@@ -47,18 +44,19 @@ use kenger_types::{NamespaceName, ServiceVersion, parse};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use crate::machine::driver::registry::Registry;
+use crate::machine::driver::{self, Backend, Options};
 use crate::machine::terminal::remark;
 use crate::machine::{self, CommandError, Result, systemd};
 use crate::process::StopSignals;
 use definition::Definition;
-use deployment::{Deployment, Options};
 use files::Files;
 use history::History;
-use registry::Registry;
 use release::{Outcome, Release};
 use settings::Settings;
 use turn::lock;
 use unit::{Unit, UnitState};
+use units::Units;
 
 #[derive(Args)]
 #[command(
@@ -69,7 +67,7 @@ pub(crate) struct DeployCommand {
     /// The namespace of the application
     namespace: NamespaceName,
     /// A name for this version, such as v2 or a commit id
-    #[arg(long, required_unless_present = "rollback", value_parser = version)]
+    #[arg(long, required_unless_present = "rollback", value_parser = driver::version)]
     version: Option<ServiceVersion>,
     #[command(flatten)]
     settings: Settings,
@@ -81,7 +79,7 @@ pub(crate) struct DeployCommand {
     /// Roll back even if the files of the previous version have changed
     #[arg(long, requires = "rollback", conflicts_with = "program")]
     force: bool,
-    /// See [`Options::skips_before`].
+    /// See [`Options::skips_jobs`].
     #[arg(skip)]
     skips_before: bool,
 }
@@ -106,13 +104,6 @@ struct RolloutFlags {
     /// From now on, remember the GETs of visitors that match, as in '/posts/*', and let checks replay them; or all, or none
     #[arg(long, value_name = "PATTERN,…", value_parser = ReplayPattern::parse_list)]
     replay: Vec<ReplayList>,
-}
-
-pub(super) fn version(text: &str) -> Result<ServiceVersion, String> {
-    match parse::trim(text) {
-        "" | "*" | "(none)" => Err("must name one version".to_owned()),
-        text => Ok(text.parse()?),
-    }
 }
 
 pub(crate) fn run(command: &DeployCommand) -> ExitCode {
@@ -176,7 +167,7 @@ async fn start_and_follow(command: &DeployCommand, registry: &Registry, lock: Fi
     let mut stop = StopSignals::listen()?;
     let interrupt = listen_for_interrupt()?;
 
-    let deployment = match &command.version {
+    let mut deployment = match &command.version {
         Some(version) if !command.rollback => {
             let (definition, release, options) = tokio::select! {
                 biased;
@@ -186,7 +177,7 @@ async fn start_and_follow(command: &DeployCommand, registry: &Registry, lock: Fi
             if !command.rollout.replay.is_empty() {
                 registry.set_replay(&command.rollout.replay.concat()).await?;
             }
-            Deployment::begin(registry, &definition, release, options, &interrupt).await?
+            Units::deploy(registry, definition, release, options, &interrupt).await?
         }
         _ => match rollback::begin(command, registry, &interrupt).await? {
             Some(deployment) => deployment,
@@ -195,10 +186,10 @@ async fn start_and_follow(command: &DeployCommand, registry: &Registry, lock: Fi
     };
 
     let mut stage = None;
-    if deployment.needs_this_process() {
-        let established = deployment.establish(registry).await?;
+    if deployment.needs_this_process() || deployment.backend.has_new_workers() {
+        let established = deployment.establish().await?;
         if deployment.options.is_immediate {
-            return deployment.conclude(registry, established).await;
+            return deployment.conclude(established).await;
         }
         stage = Some(established);
     }
@@ -207,13 +198,13 @@ async fn start_and_follow(command: &DeployCommand, registry: &Registry, lock: Fi
     let follow = async {
         let stage = match stage {
             Some(stage) => stage,
-            None => deployment.establish(registry).await?,
+            None => deployment.establish().await?,
         };
-        deployment.conclude(registry, stage).await
+        deployment.conclude(stage).await
     };
     tokio::select! {
         outcome = follow => outcome,
-        () = stop.next() => Err(deployment.detached()),
+        () = stop.next() => Err(deployment.backend.detached()),
     }
 }
 
@@ -251,7 +242,7 @@ async fn prepare(
         || definition.lifecycle.stop_first
         || (previous.is_none() && registry.is_abandoned().await?);
     let options =
-        Options { is_immediate, is_rollback: false, skips_before: command.skips_before, again, replace };
+        Options { is_immediate, is_rollback: false, skips_jobs: command.skips_before, again, replace };
     if let Some(running) = previous.filter(|_| is_running) {
         check_unchanged(&definition, &running, registry).await?;
         return Ok((definition, running, options));

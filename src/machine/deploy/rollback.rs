@@ -9,20 +9,21 @@ use tokio_util::sync::CancellationToken;
 
 use super::DeployCommand;
 use super::cleanup::{stop_losers, warn_of_overwritten_files, withdraw_pending};
-use super::deployment::{Deployment, Options};
 use super::history::{History, Plan};
 use super::installed;
-use super::registry::Registry;
 use super::release::Release;
+use super::units::Units;
+use crate::machine::driver::registry::Registry;
+use crate::machine::driver::{Deployment, Options};
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result, inventory};
 
 /// Returns `None` if no version has to be started.
-pub(super) async fn begin(
+pub(super) async fn begin<'a>(
     command: &DeployCommand,
-    registry: &Registry,
+    registry: &'a Registry,
     interrupt: &CancellationToken,
-) -> Result<Option<Deployment>> {
+) -> Result<Option<Deployment<'a, Units<'a>>>> {
     let was_cut_off = withdraw_pending(registry).await?;
     let history = History::update(registry, History::settle).await?;
     let version = match &command.version {
@@ -80,9 +81,7 @@ pub(super) async fn begin(
     if let Some(latest) = history.releases.first() {
         show_difference(registry, &latest.version, &version);
     }
-    let options =
-        Options { is_immediate: true, is_rollback: true, skips_before: true, again: true, replace: true };
-    Deployment::begin(registry, &definition, release, options, interrupt).await.map(Some)
+    Units::deploy(registry, definition, release, Options::ROLLBACK, interrupt).await.map(Some)
 }
 
 /// A key that was replaced must not return unnoticed. A version that cannot be read does not prevent the rollback.

@@ -8,9 +8,9 @@ use kenger_types::rollout::Rollout;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::history::History;
-use super::registry::Registry;
 use super::release::{Outcome, Release};
 use super::unit::files_in;
+use crate::machine::driver::registry::Registry;
 use crate::machine::layout::{Layout, failed};
 use crate::machine::terminal::say;
 use crate::machine::{CommandError, Result, eventually};

@@ -11,7 +11,7 @@ use kenger_types::{NamespaceName, ServiceVersion};
 use super::view::View;
 use crate::machine::Result;
 use crate::machine::compose::context::Record;
-use crate::machine::deploy::registry::Registry;
+use crate::machine::driver::registry::Registry;
 
 /// With more versions than this, those without containers are forgotten.
 const VERSIONS_MAX: usize = 4_096;

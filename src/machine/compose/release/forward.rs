@@ -12,8 +12,8 @@ use super::service::{Service, are_alike, replicas_of};
 use crate::machine::compose::container::Container;
 use crate::machine::compose::context::Record;
 use crate::machine::compose::labels::Labels;
-use crate::machine::deploy::registry::RolloutChoice;
-use crate::machine::deploy::{machines, verdict};
+use crate::machine::driver::registry::RolloutChoice;
+use crate::machine::driver::{machines, verdict};
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result, eventually};
 

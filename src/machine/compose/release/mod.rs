@@ -21,9 +21,9 @@ use kenger_types::{ServiceVersion, parse};
 
 use super::context::Context;
 use super::metadata;
-use crate::machine::deploy::registry::Registry;
+use crate::machine::driver::registry::Registry;
 use crate::machine::terminal::warn;
-use crate::machine::{CommandError, Result, deploy, eventually};
+use crate::machine::{CommandError, Result, driver, eventually};
 use crate::process::StopSignals;
 use forward::RolloutFlags;
 use host::Host;
@@ -50,7 +50,7 @@ pub(crate) struct ReleaseCommand {
     #[arg(long, conflicts_with_all = ["now", "again", "replace"])]
     rollback: bool,
     /// Confirm the version to roll back to
-    #[arg(long, requires = "rollback", conflicts_with_all = ["now", "again", "replace"], value_parser = deploy::version)]
+    #[arg(long, requires = "rollback", conflicts_with_all = ["now", "again", "replace"], value_parser = driver::version)]
     version: Option<ServiceVersion>,
     /// Time for the new containers to become ready
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse::seconds)]

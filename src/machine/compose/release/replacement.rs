@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::service::Service;
 use crate::machine::compose::container::{Container, HealthStatus};
 use crate::machine::compose::metadata;
-use crate::machine::deploy::registry::Registry;
-use crate::machine::deploy::verdict::{self, PATIENCE, Watch};
+use crate::machine::driver::registry::Registry;
+use crate::machine::driver::verdict::{self, PATIENCE, Watch};
 use crate::machine::terminal::{remark, say, warn};
 use crate::machine::{CommandError, Result, eventually};
 

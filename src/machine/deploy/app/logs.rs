@@ -9,7 +9,8 @@ use clap::Args;
 use kenger_types::{NamespaceName, ServiceVersion, parse};
 
 use crate::machine::deploy::release::Release;
-use crate::machine::deploy::{installed, names, version};
+use crate::machine::deploy::{installed, names};
+use crate::machine::driver::version;
 use crate::machine::{CommandError, Result, systemd};
 
 const LINES_DEFAULT: u32 = 100;

@@ -12,8 +12,8 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use kenger_types::{NamespaceName, ServiceVersion};
 
-use super::registry::Registry;
 use super::{DeployCommand, installed, one_off, repair, resolve};
+use crate::machine::driver::registry::Registry;
 use crate::machine::{self, Result, systemd};
 
 #[derive(Subcommand)]
@@ -48,7 +48,7 @@ pub(crate) enum AppCommand {
         /// The namespace of the application
         namespace: NamespaceName,
         /// The version to return to [default: the previous one]
-        #[arg(long, value_parser = super::version)]
+        #[arg(long, value_parser = crate::machine::driver::version)]
         version: Option<ServiceVersion>,
         /// Roll back even if the files of that version have changed
         #[arg(long)]

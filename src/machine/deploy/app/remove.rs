@@ -11,9 +11,10 @@ use kenger_types::inventory::TokenClaim;
 use kenger_types::route::Route;
 
 use crate::machine::deploy::recovery::Recovery;
-use crate::machine::deploy::registry::Registry;
 use crate::machine::deploy::release::Release;
-use crate::machine::deploy::{installed, lock, machines, names};
+use crate::machine::deploy::{installed, lock, names};
+use crate::machine::driver::machines;
+use crate::machine::driver::registry::Registry;
 use crate::machine::layout::{Layout, failed};
 use crate::machine::terminal::{confirm, say};
 use crate::machine::{Result, client_with, inventory, is_rejected, network, systemd};

@@ -8,12 +8,12 @@ use kenger_types::{NamespaceName, text};
 use crate::machine::deploy::definition::Definition;
 use crate::machine::deploy::history::History;
 use crate::machine::deploy::lifecycle::LifecycleFlags;
-use crate::machine::deploy::registry::Registry;
 use crate::machine::deploy::release::Release;
 use crate::machine::deploy::unit::{STATE_INTERVAL, UnitState};
-use crate::machine::deploy::{cleanup, deployment, installed, lock, startup};
+use crate::machine::deploy::{account, cleanup, installed, lock, startup};
+use crate::machine::driver::registry::Registry;
 use crate::machine::terminal::{say, warn};
-use crate::machine::{CommandError, Result, inventory, systemd, unix_seconds};
+use crate::machine::{CommandError, Result, driver, inventory, systemd, unix_seconds};
 use crate::process::StopSignals;
 
 #[derive(Args)]
@@ -40,7 +40,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     if let Some(changes) = release.files.changes() {
         warn(&format!("the files of {version} have changed since its deployment: {changes}"));
     }
-    registry.prepare().await?;
+    account::prepare(&registry).await?;
 
     let _deferred = StopSignals::listen()?;
     let since = unix_seconds();
@@ -68,7 +68,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
         ));
     }
     if release.lifecycle.stop_first {
-        deployment::hold_requests(&registry, &release).await;
+        driver::hold_requests(&registry, release.lifecycle.hold_timeout()).await;
         unit.suspend_within(limit).await?;
         unit.start().await?;
     } else {

@@ -5,11 +5,12 @@ use kenger_types::rollout::Rollout;
 use kenger_types::{NamespaceName, ServiceVersion};
 
 use crate::machine::deploy::lifecycle::LifecycleFlags;
-use crate::machine::deploy::registry::Registry;
 use crate::machine::deploy::release::Release;
 use crate::machine::deploy::settings::{Settings, VariableFlags};
 use crate::machine::deploy::unit::Unit;
-use crate::machine::deploy::{DeployCommand, RolloutFlags, deploy, installed, turn, version};
+use crate::machine::deploy::{DeployCommand, RolloutFlags, deploy, installed, turn};
+use crate::machine::driver::registry::Registry;
+use crate::machine::driver::version;
 use crate::machine::terminal::{remark, warn};
 use crate::machine::{CommandError, Result};
 

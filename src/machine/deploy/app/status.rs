@@ -8,10 +8,11 @@ use tokio::time::timeout;
 
 use crate::machine::deploy::history::{History, Plan};
 use crate::machine::deploy::installed::{self, LOOKUP_TIMEOUT};
-use crate::machine::deploy::registry::Registry;
 use crate::machine::deploy::release::{Outcome, Release};
 use crate::machine::deploy::unit::{Unit, UnitState};
-use crate::machine::deploy::{machines, names, rollback};
+use crate::machine::deploy::{names, rollback};
+use crate::machine::driver::machines;
+use crate::machine::driver::registry::Registry;
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result, systemd, unix_seconds};
 

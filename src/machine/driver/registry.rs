@@ -11,18 +11,16 @@ use kenger_types::reason::{Reason, code};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::route::{Route, RouteKey};
 use kenger_types::split::OTHER_VERSIONS;
-use kenger_types::token::Rights;
 use kenger_types::{
     HealthPath, Host, Namespace, NamespaceName, Node, NodeStatus, Revision, ServiceVersion, Share, Shares,
     Wait,
 };
 use kengerctl::shared::retry_on_conflict;
 
-use super::names;
-use crate::machine::layout::{Access, Layout, failed, share_with_group};
+use crate::machine::layout::Layout;
 use crate::machine::run::standing::{defeat, serves_assets};
 use crate::machine::terminal::warn;
-use crate::machine::{CommandError, Result, TokenFile, systemd};
+use crate::machine::{CommandError, Result};
 use crate::settings::AUTO_PORTS;
 
 /// How long gateways get to check a new node, and to apply a change.
@@ -48,7 +46,7 @@ fn lacks_gateway(reason: &Reason) -> bool {
 }
 
 impl Registry {
-    pub(super) fn new(namespace: &NamespaceName) -> Result<Self> {
+    pub(crate) fn new(namespace: &NamespaceName) -> Result<Self> {
         Ok(Self::with_client(Layout::System.admin()?, namespace.clone()))
     }
 
@@ -90,7 +88,7 @@ impl Registry {
         Ok(last.is_some_and(|entry| entry.reason.as_deref() == Some(reason)))
     }
 
-    pub(super) fn endpoints(&self) -> Vec<String> {
+    pub(crate) fn endpoints(&self) -> Vec<String> {
         let endpoints = self.client.endpoints().iter();
         endpoints
             .map(
@@ -115,7 +113,7 @@ impl Registry {
         }
     }
 
-    pub(super) async fn online_nodes(&self) -> Result<Vec<Node>> {
+    pub(crate) async fn online_nodes(&self) -> Result<Vec<Node>> {
         let query = NodeQuery {
             ns: Some(self.namespace.clone()),
             status: Some(NodeStatus::Online),
@@ -125,7 +123,7 @@ impl Registry {
     }
 
     /// Returns true if only the split is left of an application, as after `kenger app remove`.
-    pub(super) async fn is_abandoned(&self) -> Result<bool> {
+    pub(crate) async fn is_abandoned(&self) -> Result<bool> {
         Ok(self.stable_version().await?.is_some()
             && self.active_rollout().await?.is_none()
             && self.nodes().await?.is_empty())
@@ -135,7 +133,7 @@ impl Registry {
         Ok(self.online_nodes().await?.iter().any(|node| node.metadata.version() == Some(version.as_str())))
     }
 
-    pub(super) async fn serves_assets(&self, version: &ServiceVersion) -> Result<bool> {
+    pub(crate) async fn serves_assets(&self, version: &ServiceVersion) -> Result<bool> {
         Ok(serves_assets(&self.client, &self.namespace, version.as_str()).await?)
     }
 
@@ -152,7 +150,7 @@ impl Registry {
             .collect())
     }
 
-    pub(super) async fn serving_hosts(&self) -> Result<BTreeSet<Host>> {
+    pub(crate) async fn serving_hosts(&self) -> Result<BTreeSet<Host>> {
         Ok(self.serving_nodes().await?.map(|node| node.host).collect())
     }
 
@@ -179,7 +177,7 @@ impl Registry {
     }
 
     /// Returns the worker whose crash has ended the last rollout of a version.
-    pub(super) async fn crashed_worker(&self, version: &ServiceVersion) -> Option<String> {
+    pub(crate) async fn crashed_worker(&self, version: &ServiceVersion) -> Option<String> {
         let rollout = self.rollouts().await.ok()?.into_iter().find(|rollout| rollout.to == *version)?;
         Some(self.reason(&rollout).await?.argument("worker")?.text().to_owned())
     }
@@ -191,7 +189,7 @@ impl Registry {
     }
 
     /// Few applications have the default path, and its 404 would let a broken one pass.
-    pub(super) async fn default_health_path(&self) -> Result<Option<HealthPath>> {
+    pub(crate) async fn default_health_path(&self) -> Result<Option<HealthPath>> {
         let is_default =
             self.read().await?.is_none_or(|namespace| namespace.health_path == HealthPath::default());
         Ok(is_default.then(|| "/".parse()).transpose()?)
@@ -203,26 +201,6 @@ impl Registry {
             self.client.add_namespace(&NamespaceAdd::new(self.namespace.clone())).await?;
         }
         retry_on_conflict(None, || self.enable_automatic_rollouts()).await
-    }
-
-    /// As [`Self::prepare_namespace`], and also creates the application's user and token.
-    pub(super) async fn prepare(&self) -> Result<bool> {
-        let is_automatic = self.prepare_namespace().await?;
-
-        let path = Layout::System.app_token(&self.namespace);
-        let token = TokenFile {
-            purpose: self.namespace.as_str(),
-            rights: Rights::of_application(self.namespace.clone()),
-            path: path.clone(),
-            access: Access::Unchanged,
-        };
-        token.ensure(&Layout::System, &self.client).await?;
-
-        // Not by `LoadCredential=`, which fails in containers and misses a new token.
-        let user = names::user(&self.namespace);
-        systemd::create_user(&user, "Kenger application").await?;
-        std::fs::File::open(&path).and_then(|file| share_with_group(&file, &user)).map_err(failed(&path))?;
-        Ok(is_automatic)
     }
 
     /// Keeps what an operator has set.
@@ -245,14 +223,14 @@ impl Registry {
     }
 
     /// Makes gateways hold requests while no node serves, for at least this long. `None` ends that.
-    pub(super) async fn set_hold(&self, timeout: Option<Duration>) -> Result<()> {
+    pub(crate) async fn set_hold(&self, timeout: Option<Duration>) -> Result<()> {
         let hold = timeout.map(|timeout| format!("{}s", timeout.as_secs()).parse()).transpose()?;
         self.edit_policy(&|policy| policy.timeouts.hold = hold.and(hold.max(policy.timeouts.hold))).await?;
         self.await_gateways().await
     }
 
     /// Keeps an operator's `--no-replay`, because a script may pass the patterns with each deployment.
-    pub(super) async fn set_replay(&self, patterns: &[ReplayPattern]) -> Result<()> {
+    pub(crate) async fn set_replay(&self, patterns: &[ReplayPattern]) -> Result<()> {
         self.prepare_namespace().await?;
         let policy = self.client.resource::<Policy>(self.namespace.as_str()).await?;
         if !patterns.is_empty() && policy.is_some_and(|policy| policy.spec.rollout.no_replay == Some(true)) {

@@ -1,27 +1,24 @@
 //! An application on several machines, which operators deploy on one after the other.
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use kenger_types::api::RolloutSelect;
 use kenger_types::rollout::RolloutState;
 use kenger_types::{Host, Revision, ServiceVersion, Share};
 
-use super::names;
 use super::registry::Registry;
-use super::release::Release;
 use crate::machine::Result;
 use crate::machine::layout::Layout;
 use crate::machine::run::standing::defeat;
-use crate::machine::terminal::{say, warn};
+use crate::machine::terminal::say;
 use crate::settings::read_host;
 
-pub(super) fn is_local(host: &Host) -> bool {
+pub(crate) fn is_local(host: &Host) -> bool {
     read_host(Layout::System.address()).is_ok_and(|own| own == *host)
 }
 
 /// Lists those of the hosts that are other machines, if there are any.
-pub(super) fn others<'a>(hosts: impl IntoIterator<Item = &'a Host>) -> Option<String> {
+pub(crate) fn others<'a>(hosts: impl IntoIterator<Item = &'a Host>) -> Option<String> {
     let others: BTreeSet<_> = hosts.into_iter().filter(|host| !is_local(host)).map(Host::as_str).collect();
     (!others.is_empty()).then(|| Vec::from_iter(others).join(", "))
 }
@@ -88,29 +85,4 @@ async fn missing(registry: &Registry, from: &ServiceVersion, to: &ServiceVersion
         own.map(|node| &node.host).collect()
     };
     Ok(others(&hosts(from) - &hosts(to)))
-}
-
-pub(super) fn warn_of_separate_data(release: &Release, serving: &BTreeSet<Host>) -> Result<()> {
-    let Some(others) = others(serving) else { return Ok(()) };
-    let namespace = &release.namespace;
-    let directory = names::state_directory(namespace);
-    let fact =
-        format!("{namespace} also runs on {others}, and each machine has a separate {}", directory.display());
-
-    // It is also the home directory, where libraries keep hidden caches.
-    let mut entries = fs::read_dir(&directory).into_iter().flatten().flatten();
-    if release.lifecycle.stop_first
-        || entries.any(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
-    {
-        warn(&format!(
-            "{fact}, so requests see different data. Use a database or storage that all machines share, or run `kenger app \
-             remove {namespace}` on all but one"
-        ));
-    } else if Release::all(namespace)?.len() == 1 {
-        // This machine cannot see the others' directories.
-        warn(&format!(
-            "{fact}. It is empty here: if it has uploads or a database there, this machine lacks them"
-        ));
-    }
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Takes a rollout to its verdict, whether its versions are units or containers.
+//! Takes a rollout to its verdict.
 
 use std::time::Duration;
 
@@ -10,8 +10,7 @@ use kengerctl::shared::RolloutProgress;
 use tokio::time::{Instant, sleep};
 
 use super::registry::{GATEWAY_TIMEOUT, Registry};
-use super::unit::STATE_INTERVAL;
-use crate::machine::{CommandError, Result, eventually};
+use crate::machine::{CommandError, POLL_INTERVAL, Result, eventually};
 
 /// How long the registry may be unavailable, or a rollout blocked, before the command gives up watching.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
@@ -114,7 +113,7 @@ async fn promote(registry: &Registry, id: Revision) -> Result<Rollout> {
         match rollout.state {
             state if !state.is_active() => return Ok(rollout),
             // The leader begins the first step when the gateways have checked the new node.
-            RolloutState::Waiting if Instant::now() < deadline => sleep(STATE_INTERVAL).await,
+            RolloutState::Waiting if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
             _ => {
                 registry
                     .client

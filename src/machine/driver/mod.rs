@@ -1,0 +1,30 @@
+//! The sequence of a deployment, which `kenger deploy` and `kenger-release` share:
+//!
+//! 1. Begin the rollout, and install the version.
+//! 2. If the versions cannot overlap, hold the requests and stop the old one.
+//! 3. Run the jobs, start the version, and wait until it is ready.
+//! 4. Switch to it, or watch its rollout.
+//! 5. Stop the loser. If that is the new version, bring back what it has displaced.
+//!
+//! A [`Backend`] performs the steps on this machine, with systemd units or with containers.
+//!
+//! Modules use each other in one direction: [`backend`], [`registry`] ← [`machines`], [`verdict`] ← [`deployment`] ← [`follow`].
+
+mod backend;
+mod deployment;
+mod follow;
+pub(super) mod machines;
+pub(super) mod registry;
+pub(super) mod verdict;
+
+use kenger_types::{ServiceVersion, parse};
+
+pub(super) use backend::{Backend, Options};
+pub(super) use deployment::{Deployment, hold_requests, hold_timeout};
+
+pub(super) fn version(text: &str) -> Result<ServiceVersion, String> {
+    match parse::trim(text) {
+        "" | "*" | "(none)" => Err("must name one version".to_owned()),
+        text => Ok(text.parse()?),
+    }
+}
