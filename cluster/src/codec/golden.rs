@@ -323,6 +323,7 @@ fn start_rollout(options: RolloutOptions) -> Command {
         replace: false,
         options,
         if_revision: None,
+        is_rollback: false,
     }
 }
 
@@ -431,8 +432,18 @@ fn stored() -> Vec<Sample> {
         ),
         snapshot_body(Schema::V6),
         snapshot_body(Schema::V7),
+        snapshot_body(Schema::V8),
+        Sample::new("entry_start_rollback", Kind::LogEntry, &entry(start_rollback())),
     ]);
     samples
+}
+
+fn start_rollback() -> Command {
+    let mut command = start_rollout(RolloutOptions::default());
+    if let Command::StartRollout { is_rollback, .. } = &mut command {
+        *is_rollback = true;
+    }
+    command
 }
 
 fn register_with_claim() -> Command {

@@ -16,7 +16,7 @@ use crate::leader::{FirstWrite, LeadTerm, Proposer};
 use crate::peer::MemberReport;
 
 /// The first release (major, minor) that understands a schema.
-const RELEASES: [(Schema, (u64, u64)); 7] = [
+const RELEASES: [(Schema, (u64, u64)); 8] = [
     (Schema::V1, (0, 1)),
     (Schema::V2, (0, 2)),
     (Schema::V3, (0, 3)),
@@ -24,6 +24,7 @@ const RELEASES: [(Schema, (u64, u64)); 7] = [
     (Schema::V5, (0, 5)),
     (Schema::V6, (0, 6)),
     (Schema::V7, (0, 7)),
+    (Schema::V8, (0, 8)),
 ];
 
 /// Interval between checks of the members' releases.
@@ -114,8 +115,9 @@ mod tests {
             ("0.4.0", Some(Schema::V4)),
             ("0.5.0", Some(Schema::V5)),
             ("0.6.0", Some(Schema::V6)),
-            ("0.10.0-rc.1", Some(Schema::V7)),
-            ("1.0.0", Some(Schema::V7)),
+            ("0.7.0", Some(Schema::V7)),
+            ("0.10.0-rc.1", Some(Schema::V8)),
+            ("1.0.0", Some(Schema::V8)),
             ("unknown", None),
         ] {
             assert_eq!(understood_by(release), schema, "{release}");

@@ -17,6 +17,7 @@ pub struct RolloutPlan<'a> {
     state: &'a State,
     request: RolloutRequest,
     services: Vec<Replacement>,
+    is_rollback: bool,
 }
 
 impl<'a> RolloutPlan<'a> {
@@ -33,7 +34,12 @@ impl<'a> RolloutPlan<'a> {
         for Replacement { ns, from, to } in &services {
             state.check_versions(ns, |check| check.rollout(from.as_ref(), to))?;
         }
-        Ok(Self { state, request, services })
+        Ok(Self { state, request, services, is_rollback: false })
+    }
+
+    /// Records that an operator returns to an earlier version, if all members can store that.
+    pub fn mark_as_rollback(&mut self) {
+        self.is_rollback = self.state.schema() >= Schema::V8;
     }
 
     /// Returns whether [`RolloutPlan::into_command`] looks at the gateways.
@@ -71,6 +77,7 @@ impl<'a> RolloutPlan<'a> {
             replace,
             if_revision,
             options,
+            is_rollback: self.is_rollback,
         })
     }
 
@@ -98,7 +105,7 @@ impl<'a> RolloutPlan<'a> {
 
     /// Returns whether the times of the rollout follow its traffic.
     fn may_hurry(&self) -> bool {
-        let Self { state, request, services } = self;
+        let Self { state, request, services, .. } = self;
         let has_times = request.step_seconds.is_some() || request.bake_seconds.is_some();
         let needs_traffic = request.options().checks.is_empty() && !request.settings().quiet_ok;
         !has_times && !needs_traffic && services.iter().all(|service| has_auto_rollouts(state, &service.ns))

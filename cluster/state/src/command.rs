@@ -146,6 +146,9 @@ pub enum Command {
         if_revision: Option<Revision>,
         #[serde(with = "crate::stored_options")]
         options: RolloutOptions,
+        /// An operator returns to an earlier version.
+        #[serde(with = "crate::since::v8")]
+        is_rollback: bool,
     },
     /// Changes the active rollout of a namespace, and the others of its release.
     SteerRollout {

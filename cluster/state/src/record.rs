@@ -46,6 +46,9 @@ pub struct NamespaceRecord {
     /// [`NamespaceRecord::rollout_reason`].
     #[serde(with = "crate::since::v5")]
     pub coded_reasons: BTreeMap<Revision, Arc<Reason>>,
+    /// With the last rollout, an operator returns to an earlier version.
+    #[serde(with = "crate::since::v8")]
+    pub rollout_is_rollback: bool,
 }
 
 impl NamespaceRecord {

@@ -26,11 +26,13 @@ pub enum Schema {
     V6,
     /// Release 0.7: members confirm the bytes that they receive, and tell each other which disks and links work.
     V7,
+    /// Release 0.8: a namespace records whether its last rollout is a rollback.
+    V8,
 }
 
 impl Schema {
     /// The newest schema that this release knows.
-    pub const NEWEST: Self = Self::V7;
+    pub const NEWEST: Self = Self::V8;
 
     /// Returns the number that stands for the schema in stores and messages.
     pub const fn number(self) -> u16 {
@@ -42,6 +44,7 @@ impl Schema {
             Schema::V5 => 5,
             Schema::V6 => 6,
             Schema::V7 => 7,
+            Schema::V8 => 8,
         }
     }
 
@@ -55,6 +58,7 @@ impl Schema {
             5 => Some(Schema::V5),
             6 => Some(Schema::V6),
             7 => Some(Schema::V7),
+            8 => Some(Schema::V8),
             _ => None,
         }
     }
@@ -70,6 +74,7 @@ impl fmt::Display for Schema {
             Schema::V5 => "v5",
             Schema::V6 => "v6",
             Schema::V7 => "v7",
+            Schema::V8 => "v8",
         })
     }
 }

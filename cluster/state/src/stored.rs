@@ -31,7 +31,7 @@ impl Serialize for State {
         since::needs(self.schema);
         match self.schema {
             Schema::V1 => Registered(self).serialize(serializer),
-            Schema::V2 | Schema::V3 | Schema::V4 | Schema::V5 | Schema::V6 | Schema::V7 => {
+            Schema::V2 | Schema::V3 | Schema::V4 | Schema::V5 | Schema::V6 | Schema::V7 | Schema::V8 => {
                 let mut fields = serializer.serialize_struct("StoredStateV2", 11)?;
                 fields.serialize_field("registered", &Registered(self))?;
                 fields.serialize_field("age_ms", &self.age.ms)?;
@@ -249,9 +249,13 @@ impl<'de> Deserialize<'de> for State {
         let mut reader = Reader::default();
         let read = match since::current_schema() {
             Schema::V1 => reader.read_v1(StoredStateV1::deserialize(deserializer)?),
-            schema @ (Schema::V2 | Schema::V3 | Schema::V4 | Schema::V5 | Schema::V6 | Schema::V7) => {
-                reader.read_v2(schema, StoredStateV2::deserialize(deserializer)?)
-            }
+            schema @ (Schema::V2
+            | Schema::V3
+            | Schema::V4
+            | Schema::V5
+            | Schema::V6
+            | Schema::V7
+            | Schema::V8) => reader.read_v2(schema, StoredStateV2::deserialize(deserializer)?),
         };
         read.map_err(D::Error::custom)?;
         Ok(reader.state)

@@ -26,9 +26,11 @@ pub(crate) mod paths {
     pub const INVENTORY_CLAIMS: &str = "/api/inventory/claims";
 }
 
-/// The audit reason of a pause that `kenger deploy` ends once all machines have the new version.
+/// The reason with which a deployment requests a pause until all machines have the new version. The rollout stores it as
+/// [`awaiting_machines`](crate::reason::awaiting_machines).
 pub const AWAIT_MACHINES: &str = "kenger-deploy/await-machines";
-/// The audit reason of the changes of `kenger deploy --rollback`.
+/// The reason of the requests of `--rollback`. A rollout that starts with it is stored as a
+/// [`rollback`](crate::api::RolloutDetails::rollback).
 pub const ROLLBACK: &str = "kenger-deploy/rollback";
 
 /// The commands of a namespace. Arguments may be secret, so only backups have them.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kenger_sdk::{Client, Consistency, HistoryQuery, NodeQuery};
-use kenger_types::api::{NamespaceAdd, RolloutRequest, RolloutSelect, SplitSet};
+use kenger_types::api::{NamespaceAdd, RolloutDetails, RolloutRequest, RolloutSelect, SplitSet};
 use kenger_types::inventory::{AWAIT_MACHINES, ROLLBACK};
 use kenger_types::policy::{Policy, ReplayPattern, RolloutPolicy};
 use kenger_types::reason::{Reason, code};
@@ -60,8 +60,18 @@ impl Registry {
         Ok(Self { client: self.client.with_reason(&ROLLBACK.parse()?), ..self })
     }
 
-    pub(crate) async fn is_rollback(&self, rollout: &Rollout) -> Result<bool> {
-        self.last_had_reason("rollout/start", Some(rollout.id), ROLLBACK).await
+    /// Returns true if the namespace's `last` rollout is an operator's return to an earlier version.
+    pub(crate) async fn is_rollback(&self, last: &Rollout) -> Result<bool> {
+        Ok(self.details().await?.rollback || self.is_logged_as_rollback(last).await?)
+    }
+
+    /// Only the audit log knows this of a rollout that started while a member ran a release before 0.8.
+    async fn is_logged_as_rollback(&self, rollout: &Rollout) -> Result<bool> {
+        let mut query = HistoryQuery::default();
+        query.ns = Some(self.namespace.clone());
+        query.revision = Some(rollout.id);
+        let entries = self.client.history(&query).await?.data.entries;
+        Ok(entries.iter().any(|entry| entry.reason.as_deref() == Some(ROLLBACK)))
     }
 
     /// Leaves an operator's pause as it is.
@@ -75,17 +85,7 @@ impl Registry {
 
     pub(super) async fn is_paused_for_machines(&self, active: &Rollout) -> Result<bool> {
         Ok(active.state == RolloutState::Paused
-            && self.last_had_reason("rollout/pause", None, AWAIT_MACHINES).await?)
-    }
-
-    /// Looks up the origin of an action in the audit log. One that is no longer listed counts as an operator's.
-    async fn last_had_reason(&self, action: &str, revision: Option<Revision>, reason: &str) -> Result<bool> {
-        let mut query = HistoryQuery::default();
-        query.ns = Some(self.namespace.clone());
-        query.revision = revision;
-        let last =
-            self.client.history(&query).await?.data.entries.into_iter().find(|entry| entry.action == action);
-        Ok(last.is_some_and(|entry| entry.reason.as_deref() == Some(reason)))
+            && self.details().await?.reason(active).is_some_and(|reason| reason.has(code::awaiting_machines)))
     }
 
     pub(crate) fn endpoints(&self) -> Vec<String> {
@@ -171,9 +171,13 @@ impl Registry {
     }
 
     async fn reason(&self, rollout: &Rollout) -> Option<Reason> {
-        let listed =
-            self.client.rollouts_with_details(Some(&self.namespace), Consistency::Linearizable).await;
-        listed.ok()?.data.pop()?.extension.reason(rollout)
+        self.details().await.ok()?.reason(rollout)
+    }
+
+    async fn details(&self) -> Result<RolloutDetails> {
+        let mut listed =
+            self.client.rollouts_with_details(Some(&self.namespace), Consistency::Linearizable).await?;
+        Ok(listed.data.pop().map(|listed| listed.extension).unwrap_or_default())
     }
 
     /// Returns the worker whose crash has ended the last rollout of a version.

@@ -20,8 +20,11 @@ pub(crate) async fn report(
     worker.as_deref().map(worker_name).transpose().map_err(|error| HttpError::invalid("worker", error))?;
     let state = current_state(api, caller).await?;
 
-    let active = state.namespace(&ns).and_then(|namespace| namespace.active_rollout());
-    if let Some(rollout) = active.filter(|rollout| rollout.to == version && !is_rollback(&state, rollout.id))
+    // Ending an operator's rollback would return the requests to the version that it leaves.
+    let namespace = state.namespace(&ns).filter(|namespace| !namespace.rollout_is_rollback);
+    let active = namespace.and_then(|namespace| namespace.active_rollout());
+    if let Some(rollout) =
+        active.filter(|rollout| rollout.to == version && !is_logged_as_rollback(&state, rollout.id))
         && let Some(worker) = &worker
     {
         let rollback = Command::SteerRollout {
@@ -41,8 +44,8 @@ pub(crate) async fn report(
     Ok(())
 }
 
-/// Ending an operator's rollback would return the requests to the version that it leaves.
-fn is_rollback(state: &State, rollout: Revision) -> bool {
+/// Only the audit log knows this of a rollout that started before schema V8.
+fn is_logged_as_rollback(state: &State, rollout: Revision) -> bool {
     let client = state.audit().at_revision(rollout).and_then(|record| record.actor.client());
     client.is_some_and(|client| client.reason.as_deref() == Some(ROLLBACK))
 }

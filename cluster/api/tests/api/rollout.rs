@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::gateways::report;
 use crate::support::events::Events;
-use crate::support::{Answer, Options, Server, cluster, one, until};
+use crate::support::{Answer, Options, Server, answer, cluster, one, until};
 
 async fn register(server: &Server, ns: &str, port: u16, version: &str, weight: u16) {
     let node = json!({"ns": ns, "host": "127.0.0.1", "port": port, "weight": weight, "metadata": {"version": version}});
@@ -157,4 +157,19 @@ async fn a_conditional_promotion_ends_its_step_once() {
         assert_eq!(promote(server, &id, step).await.data()["share"], share);
     }
     futures_util::future::join_all(servers.into_iter().map(Server::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_is_stored_until_the_next_rollout() {
+    let server = one(Options::default()).await;
+    register(&server, "web", 1, "v3", 100).await;
+    let listed = async || server.get("/api/upstream/rollout/list").await.data()[0]["rollback"].clone();
+
+    let body = json!({"ns": "web", "to": "v1", "manual": true});
+    let request = server.request(Method::POST, "/api/upstream/rollout/start").json(&body);
+    answer(request.header("x-kenger-reason", kenger_types::inventory::ROLLBACK)).await.data();
+    assert_eq!(listed().await, true);
+
+    restart(&server, json!({"manual": true})).await.data();
+    assert_eq!(listed().await, Value::Null);
 }

@@ -65,6 +65,7 @@ impl History {
 
     fn start_and_abort(&mut self, number: u16) {
         self.apply(Command::StartRollout {
+            is_rollback: false,
             services: RolloutRequest::new(web(), version(number)).services(),
             steps: "100".parse().unwrap(),
             settings: RolloutSettings::default(),

@@ -96,8 +96,26 @@ impl Transition<'_> {
             }
             Command::ClearSplit { key, if_revision } => self.clear_split(key, *if_revision),
             Command::HoldNewVersions { key, first } => self.hold_new_versions(key, first.as_ref()),
-            Command::StartRollout { services, steps, settings, by, again, replace, if_revision, options } => {
-                let plan = Plan { steps, settings, options, by, again: *again, replace: *replace };
+            Command::StartRollout {
+                services,
+                steps,
+                settings,
+                by,
+                again,
+                replace,
+                if_revision,
+                options,
+                is_rollback,
+            } => {
+                let plan = Plan {
+                    steps,
+                    settings,
+                    options,
+                    by,
+                    again: *again,
+                    replace: *replace,
+                    is_rollback: *is_rollback,
+                };
                 self.start_rollouts(services, &plan, *if_revision)
             }
             Command::SteerRollout { key, seen, action, reason, evidence } => {

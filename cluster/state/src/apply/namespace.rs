@@ -98,6 +98,7 @@ impl Transition<'_> {
             rollouts: Vec::new(),
             rollout_options: RolloutOptions::default(),
             coded_reasons: BTreeMap::new(),
+            rollout_is_rollback: false,
         })
     }
 

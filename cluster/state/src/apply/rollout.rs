@@ -32,6 +32,7 @@ pub(super) struct Plan<'a> {
     pub(super) by: &'a str,
     pub(super) again: bool,
     pub(super) replace: bool,
+    pub(super) is_rollback: bool,
 }
 
 fn reject(reason: String) -> Rejection {
@@ -90,6 +91,7 @@ impl Transition<'_> {
                 changed_at: now,
             }));
             after.rollout_options = plan.options.clone();
+            after.rollout_is_rollback = plan.is_rollback && self.state.schema >= Schema::V8;
             let excess = after.rollouts.len().saturating_sub(ROLLOUTS_MAX);
             for dropped in after.rollouts.drain(..excess) {
                 after.coded_reasons.remove(&dropped.id);

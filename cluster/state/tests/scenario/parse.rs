@@ -255,6 +255,7 @@ fn release_command(name: &str, from: &mut Arguments<'_>, if_revision: Option<Rev
             again: from.positional.contains(&"again"),
             replace: from.positional.contains(&"replace"),
             options: rollout_options(from),
+            is_rollback: from.positional.contains(&"rollback"),
             if_revision,
         },
         "steer-rollout" => {

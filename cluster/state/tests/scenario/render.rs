@@ -124,6 +124,7 @@ fn lease(effect: LeaseEffect) -> String {
 fn namespace_record(namespace: &NamespaceRecord) -> String {
     let mut words = vec![namespace_view(&namespace.view())];
     words.extend(namespace.rollout_options.flags());
+    words.extend(namespace.rollout_is_rollback.then(|| "rollback".to_owned()));
     words.join(" ")
 }
 

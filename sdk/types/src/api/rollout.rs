@@ -234,6 +234,9 @@ pub struct RolloutDetails {
     /// Names the most-read pages that no check covers, in the argument `command`. Since release 0.7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suggestion: Option<Reason>,
+    /// With the last rollout, an operator returns to an earlier version. Since release 0.8.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rollback: bool,
 }
 
 impl RolloutDetails {

@@ -55,6 +55,7 @@ fn view(
     };
 
     let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
+    extension.rollback = namespace.rollout_is_rollback;
     if let Some(verdict) = verdict {
         extension.set_verdict(verdict);
     }

@@ -3,6 +3,7 @@
 use kenger_cluster::state::{NamespaceRecord, Output, State as Registry};
 use kenger_cluster::{Committed, ProposeError, RolloutPlan};
 use kenger_types::api::{RolloutDetails, RolloutRequest};
+use kenger_types::inventory::ROLLBACK;
 use kenger_types::rollout::{AUTO_ROLLOUT_AUTHOR, Rollout};
 use kenger_types::{ErrorCode, Extended, Invalid, Revision};
 
@@ -96,7 +97,10 @@ async fn propose_start(
 ) -> Result<Result<Committed, ProposeError>> {
     // Never `NotReady`: the client would try the next member, and an old one only reports an unknown field.
     let conflict = |error: Invalid| HttpError::new(ErrorCode::Conflict, error.to_string());
-    let plan = RolloutPlan::new(state, request).map_err(conflict)?;
+    let mut plan = RolloutPlan::new(state, request).map_err(conflict)?;
+    if caller.has_reason(ROLLBACK) {
+        plan.mark_as_rollback();
+    }
 
     let mut gateways = Vec::new();
     if plan.needs_gateways() {
@@ -118,6 +122,7 @@ fn started(committed: &Committed) -> Result<Started> {
 }
 
 fn describe(revision: Revision, namespace: &NamespaceRecord) -> Result<Started> {
-    let extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
+    let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
+    extension.rollback = namespace.rollout_is_rollback;
     Ok(At::new(revision, Extended { inner: last_rollout(namespace)?, extension }))
 }
