@@ -9,6 +9,8 @@ import pytest
 from launcher import eventually
 from stack import APPS, PREFIX, SERVERS, docker, service
 
+OVERLAP = {"deploy": {"update_config": {"order": "start-first"}}}
+
 
 class Shop:
     """A service whose versions respond with their names."""
@@ -112,7 +114,7 @@ def test_a_rollback_restores_the_containers_and_no_volume_is_removed(shop, proje
     assert "no release" in shop.release("--rollback", code=66)
 
     with shop.without_failures():
-        shop.edit("v2")
+        shop.edit("v2", **OVERLAP)
         assert "do not get /anonymous" in shop.release("--now")
         shop.edit("bad", image=f"{PREFIX}-missing", pull_policy="never")
         shop.release(code=76)
@@ -169,8 +171,8 @@ def test_the_last_working_containers_are_never_removed(shop, kenger, project):
 def test_unsuitable_services_are_rejected_before_anything_changes(shop, project):
     ids = shop.start(labels={"kenger.version": "one"})
     for fields, code, message in [
-        ({"container_name": "shop"}, 64, "container_name"),
-        ({"ports": ["127.0.0.1:8000:8000"]}, 64, "fixed host port 8000"),
+        ({"container_name": "shop", **OVERLAP}, 64, "container_name"),
+        ({"ports": ["127.0.0.1:8000:8000"], **OVERLAP}, 64, "fixed host port 8000"),
         ({"labels": {"kenger.rout": "a.test"}}, 64, "kenger.rout"),
         ({"labels": {"kenger.ns": "other"}}, 73, "cannot move"),
         ({"labels": {"kenger.version": "one"}}, 73, "change the label kenger.version"),
@@ -258,6 +260,7 @@ def test_stopped_old_containers_are_not_started(shop, kenger, project):
     fields = {
         "command": ["sh", "-c", "echo $$NAME >> /data/starts; exec node /apps/server.js"],
         "volumes": [f"{APPS}:/apps:ro", "data:/data"],
+        **OVERLAP,
     }
     shop.start(**fields)
     project.compose("stop")
@@ -287,7 +290,7 @@ def test_a_rollback_does_not_pass_for_undoing_a_plain_up(shop, project):
     shop.start()
     shop.edit("v2")
     shop.release("--now")
-    shop.edit("bad", container_name="shop")
+    shop.edit("bad", container_name="shop", **OVERLAP)
     shop.release(code=64)
 
     shop.edit("v3")
@@ -296,18 +299,44 @@ def test_a_rollback_does_not_pass_for_undoing_a_plain_up(shop, project):
     assert "do not come from the last release" in shop.release("--rollback", code=73)
 
 
-def test_a_release_needs_its_dependencies_and_starts_none(shop, project):
+def test_a_release_starts_missing_dependencies_and_recreates_no_server(shop, project):
     other = {"image": SERVERS, "command": "sleep 600", "stop_signal": "SIGKILL"}
     needs = {name: {"condition": "service_started"} for name in ["db", "off"]}
     needs["migrate"] = {"condition": "service_completed_successfully"}
     web = service("node", shop.namespace, depends_on=needs)
-    project.write(web=web, db=other, migrate=other, off=other | {"scale": 0})
-    assert "run `docker compose up -d db` first" in shop.release(code=73)
-    assert project.ids() == set()
+    database = other | {"image": f"{PREFIX}-database"}
+    docker("tag", SERVERS, database["image"])
+    services = {"web": web, "migrate": other | {"command": "true"}, "off": other | {"scale": 0}}
+    project.write(db=database, **services)
+    assert "running db\nrunning migrate" in shop.release()
+    ids = project.ids()
+    assert len(ids) == 3
 
-    project.compose("up", "-d", "db")
-    assert "does not run migrate" in shop.release()
-    assert len(project.ids()) == 2
+    project.compose("stop", "db")
+    project.write(db=database | {"command": "sleep 601"}, **services)
+    assert "running db" in shop.release()
+    assert project.ids() == ids
+    docker("rmi", database["image"])
+
+
+def test_a_broken_version_does_not_replace_a_rollout(shop, kenger, project):
+    shop.start()
+    kenger.ctl("policy", "set", shop.namespace, "--step-time=1h")
+    shop.edit("v2")
+    with shop.interrupted("running"):
+        ids = project.ids()
+
+    shop.edit("bad", "crash")
+    assert "--replace" in shop.release(code=73)
+    shop.release("--replace", code=76)
+    assert project.ids() == ids
+    assert "aborted" not in kenger.ctl("rollout", "status", shop.namespace)
+
+    kenger.ctl("policy", "set", shop.namespace, "--step-time=2s")
+    shop.edit("v3")
+    with shop.without_failures():
+        shop.release("--replace")
+    shop.expect("v3")
 
 
 def test_a_release_says_what_it_has_not_achieved(shop, kenger):

@@ -1,6 +1,8 @@
 //! The parts of the Docker Engine API's `ContainerInspect` and `ImageInspect` that Kenger reads. `docker inspect` prints the same.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
@@ -33,6 +35,7 @@ pub(super) struct Container {
     #[serde(deserialize_with = "or_default")]
     pub(super) mounts: Vec<Mount>,
     pub(super) network_settings: NetworkSettings,
+    pub(super) host_config: HostConfig,
 }
 
 impl Container {
@@ -49,15 +52,62 @@ impl Container {
         self.state.status == "running"
     }
 
-    /// Returns true if it is stopped or paused.
+    /// Returns true if it runs, or waits for a restart.
+    pub(super) fn is_active(&self) -> bool {
+        self.is_running() || self.state.status == "restarting"
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.state.status != "created"
+    }
+
+    /// Returns true if it is not started, stopped or paused.
     pub(super) fn is_halted(&self) -> bool {
-        matches!(self.state.status.as_str(), "exited" | "paused")
+        matches!(self.state.status.as_str(), "created" | "exited" | "paused")
     }
 
     /// Returns one of the labels that Compose sets, such as `service`.
     pub(super) fn compose_label(&self, name: &str) -> Option<&str> {
         self.config.labels.get(&format!("com.docker.compose.{name}")).map(String::as_str)
     }
+
+    /// Returns its number among the replicas of its service.
+    pub(super) fn number(&self) -> usize {
+        self.compose_label("container-number").and_then(|number| number.parse().ok()).unwrap_or_default()
+    }
+
+    /// Returns true if it was created in the place of another container, instead of beside it.
+    pub(super) fn is_replacement(&self) -> bool {
+        self.compose_label("replace").is_some()
+    }
+
+    pub(super) fn is_in(&self, containers: &[Self]) -> bool {
+        containers.iter().any(|other| other.id == self.id)
+    }
+
+    /// Returns true if it uses the network of the host or of another container.
+    pub(super) fn borrows_network(&self) -> bool {
+        let mode = &self.host_config.network_mode;
+        mode == "host" || mode.starts_with("container:")
+    }
+
+    pub(super) fn mount_at(&self, destination: &str) -> Option<&Mount> {
+        self.mounts.iter().find(|mount| mount.destination == destination && mount.is_persistent())
+    }
+
+    pub(super) fn anonymous_volumes(&self) -> impl Iterator<Item = &Mount> {
+        self.mounts.iter().filter(|mount| mount.is_anonymous_volume())
+    }
+
+    pub(super) fn shares_anonymous_volume(&self, other: &Self) -> bool {
+        self.anonymous_volumes().any(|own| other.mounts.iter().any(|mount| mount.name == own.name))
+    }
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct HostConfig {
+    pub(super) network_mode: String,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -107,6 +157,38 @@ pub(super) struct Config {
     pub(super) stop_signal: String,
     /// In seconds. Negative: no timeout.
     pub(super) stop_timeout: Option<i64>,
+    #[serde(deserialize_with = "or_default")]
+    pub(super) healthcheck: Healthcheck,
+}
+
+/// Times are in nanoseconds. Zero stands for the engine's default.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Healthcheck {
+    #[serde(deserialize_with = "or_default")]
+    test: Vec<String>,
+    start_period: u64,
+    interval: u64,
+    timeout: u64,
+    retries: u64,
+}
+
+impl Healthcheck {
+    const DEFAULT_NANOS: u64 = 30_000_000_000;
+    const DEFAULT_RETRIES: u64 = 3;
+
+    /// Returns the longest time from a start until the engine calls the container healthy or unhealthy. Zero without a check.
+    pub(super) fn time_to_verdict(&self) -> Duration {
+        if self.test.first().is_none_or(|kind| kind == "NONE") {
+            return Duration::ZERO;
+        }
+
+        let or = |value: u64, default| if value == 0 { default } else { value };
+        let attempt =
+            or(self.interval, Self::DEFAULT_NANOS).saturating_add(or(self.timeout, Self::DEFAULT_NANOS));
+        let attempts = attempt.saturating_mul(or(self.retries, Self::DEFAULT_RETRIES));
+        Duration::from_nanos(self.start_period.saturating_add(attempts))
+    }
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -116,9 +198,21 @@ pub(super) struct Mount {
     pub(super) name: String,
     pub(super) source: String,
     pub(super) destination: String,
+    #[serde(rename = "Type")]
+    kind: String,
+    #[serde(rename = "RW")]
+    is_writable: bool,
 }
 
 impl Mount {
+    fn is_persistent(&self) -> bool {
+        self.kind != "tmpfs"
+    }
+
+    pub(super) fn is_writable_data(&self) -> bool {
+        self.is_writable && self.is_persistent()
+    }
+
     /// The engine names such a volume with 32 random bytes.
     pub(super) fn is_anonymous_volume(&self) -> bool {
         self.name.len() == 64 && self.name.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -145,6 +239,13 @@ pub(super) struct NetworkEndpoint {
     pub(super) ipv4: String,
     #[serde(rename = "GlobalIPv6Address")]
     pub(super) ipv6: String,
+}
+
+impl NetworkEndpoint {
+    /// Only a running container has one.
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.ipv4.parse().or_else(|_| self.ipv6.parse()).ok()
+    }
 }
 
 #[derive(Clone, Default, Hash, Deserialize)]

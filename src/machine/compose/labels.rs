@@ -45,6 +45,10 @@ pub(super) fn is_ours(key: &str) -> bool {
     key.starts_with("kenger.") || ALL.contains(&key.replace(['_', '-'], ".").as_str())
 }
 
+pub(super) fn has_any(labels: &LabelMap) -> bool {
+    labels.keys().any(|key| is_ours(key))
+}
+
 pub(super) fn normalize(key: &str) -> String {
     parse::trim(key).to_ascii_lowercase()
 }

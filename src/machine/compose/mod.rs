@@ -53,7 +53,7 @@ pub(crate) enum ComposeCommand {
     },
     /// Register the labelled containers of a Docker engine
     Agent(Box<agent::AgentCommand>),
-    /// Start a service's new containers beside the old ones, roll them out, and remove the losers
+    /// Replace a service's containers, with a canary if two versions can run concurrently
     Release(Box<release::ReleaseCommand>),
     /// Print an invitation for another machine. The first one removes this machine's members 2 and 3
     Invite(invite::InviteCommand),

@@ -25,7 +25,7 @@ pub(crate) fn others<'a>(hosts: impl IntoIterator<Item = &'a Host>) -> Option<St
 
 /// Starts and pauses a version's rollout before its first node registers, if other machines must follow. A later pause would race
 /// with the leader's steps.
-pub(crate) async fn start_paused(registry: &Registry, version: &ServiceVersion) -> Result<Option<Revision>> {
+pub(super) async fn start_paused(registry: &Registry, version: &ServiceVersion) -> Result<Option<Revision>> {
     let Some(stable) = registry.stable_version().await? else { return Ok(None) };
     if missing(registry, &stable, version).await?.is_none() {
         return Ok(None);
@@ -44,7 +44,7 @@ pub(crate) async fn start_paused(registry: &Registry, version: &ServiceVersion) 
 
 /// Keeps a rollout paused until each machine of the old version has the new one, so that its end takes no capacity away. Returns
 /// true while machines are missing. `is_new` is false for a repeated command, which leaves an operator's decision alone.
-pub(crate) async fn pause_for_others(registry: &Registry, id: Revision, is_new: bool) -> Result<bool> {
+pub(super) async fn pause_for_others(registry: &Registry, id: Revision, is_new: bool) -> Result<bool> {
     let active =
         async || registry.active_rollout().await.map(|active| active.filter(|active| active.id == id));
     let Some(rollout) = active().await? else { return Ok(false) };

@@ -34,11 +34,16 @@ pub(crate) struct Registry {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct RolloutChoice {
-    pub(crate) again: bool,
-    pub(crate) replace: bool,
+pub(super) struct RolloutChoice {
+    pub(super) again: bool,
+    pub(super) replace: bool,
     /// The leader starts the rollout of a new version when that registers.
-    pub(crate) is_automatic: bool,
+    pub(super) is_automatic: bool,
+}
+
+/// Recognizes the rollouts of [`Registry::begin_switch`].
+pub(crate) fn is_switch(rollout: &Rollout) -> bool {
+    rollout.settings.manual && rollout.steps.count() == 1 && rollout.with.is_empty()
 }
 
 fn lacks_gateway(reason: &Reason) -> bool {
@@ -246,15 +251,16 @@ impl Registry {
         self.edit_policy(&|policy| policy.rollout.replay = Some(patterns.to_vec())).await
     }
 
-    /// Does nothing if there is no policy.
     async fn edit_policy(&self, edit: &(dyn Fn(&mut Policy) + Sync)) -> Result<()> {
         let name = self.namespace.as_str();
         let write = || async {
-            let Some(stored) = self.client.resource::<Policy>(name).await? else { return Ok(()) };
-            let mut policy = stored.spec.clone();
+            let stored = self.client.resource::<Policy>(name).await?;
+            let (before, revision) =
+                stored.map(|stored| (stored.spec, stored.mod_revision)).unwrap_or_default();
+            let mut policy = before.clone();
             edit(&mut policy);
-            if policy != stored.spec {
-                self.client.put_resource(name, &policy, Some(stored.mod_revision)).await?;
+            if policy != before {
+                self.client.put_resource(name, &policy, Some(revision)).await?;
             }
             Ok(())
         };
@@ -299,7 +305,7 @@ impl Registry {
     }
 
     /// Prepares for the first node of a version. Returns its rollout, if that exists or must exist before the node does.
-    pub(crate) async fn begin_rollout(
+    pub(super) async fn begin_rollout(
         &self,
         version: &ServiceVersion,
         choice: RolloutChoice,
@@ -357,7 +363,7 @@ impl Registry {
 
     /// Prepares to give a version all requests without a comparison. Returns a manual rollout of one step, unless there is nothing to
     /// replace. Unlike a split, it tells the other versions' nodes that they have lost.
-    pub(crate) async fn begin_switch(&self, version: &ServiceVersion) -> Result<Option<Revision>> {
+    pub(super) async fn begin_switch(&self, version: &ServiceVersion) -> Result<Option<Revision>> {
         match self.active_rollout().await? {
             Some(active) if active.to == *version => return Ok(Some(active.id)),
             Some(_) => self.abort().await?,

@@ -15,19 +15,19 @@ use crate::machine::{CommandError, POLL_INTERVAL, Result, eventually};
 /// How long the registry may be unavailable, or a rollout blocked, before the command gives up watching.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-pub(crate) struct Watch {
+pub(super) struct Watch {
     progress: RolloutProgress,
     unblocked_at: Instant,
     rollback_command: String,
 }
 
 impl Watch {
-    pub(crate) fn new(id: Revision, rollback_command: String) -> Self {
+    pub(super) fn new(id: Revision, rollback_command: String) -> Self {
         Self { progress: RolloutProgress::new(Some(id)), unblocked_at: Instant::now(), rollback_command }
     }
 
     /// Reads the rollout, and prints what is new. Returns `None` if the output is closed.
-    pub(crate) async fn poll(&mut self, registry: &Registry) -> Result<Option<Rollout>> {
+    pub(super) async fn poll(&mut self, registry: &Registry) -> Result<Option<Rollout>> {
         let poll = async || match self.progress.poll(&registry.client, &registry.namespace).await {
             Err(CommandError::OutputClosed | CommandError::Io(_)) => Ok(None),
             polled => polled.map(Some),
@@ -36,7 +36,7 @@ impl Watch {
     }
 
     /// Fails once the rollout needs an operator.
-    pub(crate) async fn check_progress(&mut self, registry: &Registry, rollout: &Rollout) -> Result<()> {
+    pub(super) async fn check_progress(&mut self, registry: &Registry, rollout: &Rollout) -> Result<()> {
         if rollout.state != RolloutState::Blocked {
             self.unblocked_at = Instant::now();
             return Ok(());
@@ -68,14 +68,14 @@ pub(crate) async fn failure(registry: &Registry, rollout: &Rollout) -> String {
 }
 
 /// Gives a version all requests without a comparison. Returns the ended rollout, if it took one.
-pub(crate) async fn switch(
+pub(super) async fn switch(
     registry: &Registry,
     version: &ServiceVersion,
     rollout: Option<Revision>,
 ) -> Result<Option<Rollout>> {
     let rollout = if rollout.is_some() { rollout } else { registry.begin_switch(version).await? };
     if let Some(id) = rollout {
-        return promote(registry, id).await.map(Some);
+        return promote(registry, id, GATEWAY_TIMEOUT).await.map(Some);
     }
 
     if registry.share(version).await? < Share::ALL {
@@ -103,9 +103,9 @@ fn remedy(
         .then(|| format!("fix the cause, add --now to switch anyway, or run `{rollback_command}`"))
 }
 
-/// Takes a rollout to its end without waiting for evidence.
-async fn promote(registry: &Registry, id: Revision) -> Result<Rollout> {
-    let deadline = Instant::now() + GATEWAY_TIMEOUT;
+/// Takes a rollout to its end without waiting for evidence. The gateways get the time of `patience` to check the new nodes.
+pub(crate) async fn promote(registry: &Registry, id: Revision, patience: Duration) -> Result<Rollout> {
+    let deadline = Instant::now() + patience;
     loop {
         let rollout = registry.rollouts().await?.into_iter().find(|rollout| rollout.id == id);
         let rollout =

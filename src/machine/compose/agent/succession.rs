@@ -4,6 +4,7 @@
 //! containers from crashed ones. The agent can.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kenger_sdk::Client;
 use kenger_types::{NamespaceName, ServiceVersion};
@@ -11,7 +12,8 @@ use kenger_types::{NamespaceName, ServiceVersion};
 use super::view::View;
 use crate::machine::Result;
 use crate::machine::compose::context::Record;
-use crate::machine::driver::registry::Registry;
+use crate::machine::driver::registry::{Registry, is_switch};
+use crate::machine::driver::verdict;
 
 /// With more versions than this, those without containers are forgotten.
 const VERSIONS_MAX: usize = 4_096;
@@ -65,10 +67,17 @@ async fn succeed(
         return Ok(());
     }
 
-    if registry.active_rollout().await?.is_some() {
-        registry.abort().await?;
+    match registry.active_rollout().await? {
+        // It belongs to a stop-first release, which would take an abort for its failure.
+        Some(active) if active.to == *version && is_switch(&active) => {
+            verdict::promote(registry, active.id, Duration::ZERO).await?;
+        }
+        Some(_) => {
+            registry.abort().await?;
+            registry.switch_to(version).await?;
+        }
+        None => registry.switch_to(version).await?,
     }
-    registry.switch_to(version).await?;
     tracing::info!(namespace = %registry.namespace, %version, replaces = %stable, "a version is now stable");
     Ok(())
 }

@@ -1,80 +1,75 @@
 //! A service as `docker compose config --format json` prints it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
 use crate::machine::compose::container::LabelMap;
 
-#[derive(Deserialize)]
-pub(super) struct Project {
-    pub(super) name: String,
-    pub(super) services: BTreeMap<String, Definition>,
-    #[serde(default)]
-    configs: BTreeMap<String, FileSource>,
-    #[serde(default)]
-    secrets: BTreeMap<String, FileSource>,
+/// A variable without a value is unset.
+pub(super) type Environment = BTreeMap<String, Option<String>>;
+
+pub(super) fn assignments(environment: &Environment) -> Vec<String> {
+    environment.iter().filter_map(|(name, value)| Some(format!("{name}={}", value.as_ref()?))).collect()
 }
 
-#[derive(Deserialize)]
-struct FileSource {
-    /// Only a file is mounted. Compose copies a `content` or an `environment` into each container.
-    file: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct FileReference {
-    source: String,
-}
-
-impl Project {
-    pub(super) fn has_containers_for(&self, service: &str) -> bool {
-        self.services.get(service).is_some_and(|it| {
-            it.provider.is_none()
-                && it.scale.or(it.deploy.as_ref().and_then(|deploy| deploy.replicas)) != Some(0)
-        })
-    }
-
-    /// Names something that Compose adds to a service's containers, and of which the engine knows nothing.
-    pub(super) fn addition_to(&self, service: &Definition) -> Option<String> {
-        for (kind, references, sources) in
-            [("config", &service.configs, &self.configs), ("secret", &service.secrets, &self.secrets)]
-        {
-            let mut names = references.iter().map(|reference| &reference.source);
-            if let Some(name) =
-                names.find(|name| sources.get(*name).is_some_and(|source| source.file.is_none()))
-            {
-                return Some(format!("the {kind} {name}"));
-            }
-        }
-        (!service.post_start.is_empty()).then(|| "the post_start hook".to_owned())
-    }
-}
-
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Definition {
     pub(super) labels: LabelMap,
+    pub(super) image: Option<String>,
+    pub(super) build: Option<Build>,
+    pub(super) user: String,
+    pub(super) environment: Environment,
     container_name: Option<String>,
     network_mode: String,
+    pid: String,
+    ipc: String,
     mac_address: Option<String>,
     networks: BTreeMap<String, Option<Attachment>>,
     ports: Vec<PortMapping>,
     scale: Option<usize>,
     deploy: Option<Deploy>,
-    configs: Vec<FileReference>,
-    secrets: Vec<FileReference>,
-    post_start: Vec<IgnoredAny>,
+    pub(super) configs: Vec<FileReference>,
+    pub(super) secrets: Vec<FileReference>,
+    pub(super) pre_start: Vec<Hook>,
+    pub(super) post_start: Vec<Hook>,
     pub(super) depends_on: BTreeMap<String, Dependency>,
     provider: Option<IgnoredAny>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, PartialEq, Deserialize)]
+pub(super) struct Build {
+    context: Option<String>,
+    dockerfile: Option<String>,
+    dockerfile_inline: Option<String>,
+}
+
+#[derive(Clone, Deserialize)]
+pub(super) struct FileReference {
+    pub(super) source: String,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Hook {
+    pub(super) command: Option<Vec<String>>,
+    pub(super) image: Option<String>,
+    pub(super) user: String,
+    pub(super) privileged: bool,
+    pub(super) working_dir: String,
+    pub(super) environment: Environment,
+    pub(super) per_replica: bool,
+}
+
+#[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Dependency {
     condition: String,
-    pub(super) required: bool,
+    required: Option<bool>,
+    pub(super) restart: bool,
 }
 
 impl Dependency {
@@ -82,53 +77,120 @@ impl Dependency {
     pub(super) fn is_job(&self) -> bool {
         self.condition == "service_completed_successfully"
     }
+
+    pub(super) fn needs_health(&self) -> bool {
+        self.condition == "service_healthy"
+    }
+
+    pub(super) fn is_required(&self) -> bool {
+        self.required != Some(false)
+    }
+
+    /// Adds what another service demands of the same dependency.
+    pub(super) fn tighten(&mut self, other: &Self) {
+        self.required = Some(self.is_required() || other.is_required());
+        if other.is_job() || (other.needs_health() && !self.is_job()) {
+            self.condition.clone_from(&other.condition);
+        }
+    }
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 struct Attachment {
     ipv4_address: Option<String>,
     ipv6_address: Option<String>,
     mac_address: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 struct PortMapping {
-    target: u16,
     /// A number or a range.
     #[serde(default)]
     published: String,
 }
 
-#[derive(Deserialize)]
+impl PortMapping {
+    /// Returns the number of host ports from which the engine chooses.
+    fn choices(&self) -> usize {
+        let (first, last) = self.published.split_once('-').unwrap_or((&self.published, &self.published));
+        match (first.parse::<u16>(), last.parse()) {
+            (Ok(first @ 1..), Ok(last)) => (first..=last).len(),
+            _ => usize::MAX,
+        }
+    }
+}
+
+#[derive(Clone, Deserialize)]
 struct Deploy {
     replicas: Option<usize>,
+    update_config: Option<UpdateConfig>,
+}
+
+#[derive(Clone, Deserialize)]
+struct UpdateConfig {
+    order: Option<Order>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Order {
+    /// The versions overlap.
+    StartFirst,
+    StopFirst,
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::StartFirst => "start-first",
+            Self::StopFirst => "stop-first",
+        })
+    }
 }
 
 impl Definition {
-    pub(super) fn replicas(&self) -> usize {
-        self.scale.or_else(|| self.deploy.as_ref()?.replicas).unwrap_or(1).max(1)
+    fn scale(&self) -> usize {
+        self.scale.or_else(|| self.deploy.as_ref()?.replicas).unwrap_or(1)
     }
 
-    /// Returns why a second container cannot run beside the first, and the remedy.
+    pub(super) fn replicas(&self) -> usize {
+        self.scale().max(1)
+    }
+
+    pub(super) fn has_containers(&self) -> bool {
+        self.provider.is_none() && self.scale() > 0
+    }
+
+    pub(super) fn order(&self) -> Option<Order> {
+        self.deploy.as_ref()?.update_config.as_ref()?.order
+    }
+
+    /// Returns true if it lives in a kernel namespace of that service's container.
+    pub(super) fn joins_namespace_of(&self, service: &str) -> bool {
+        [&self.network_mode, &self.pid, &self.ipc]
+            .iter()
+            .any(|mode| mode.strip_prefix("service:") == Some(service))
+    }
+
+    /// Names what keeps a second set of containers from running beside the first.
     pub(super) fn obstacle(&self) -> Option<String> {
         if self.container_name.is_some() {
-            return Some("it has a container_name; remove that".to_owned());
+            return Some("a container_name".to_owned());
         }
-        let is_fixed = |port: &&PortMapping| port.published.parse::<u16>().is_ok_and(|number| number != 0);
-        if let Some(PortMapping { target, published }) = self.ports.iter().find(is_fixed) {
-            return Some(format!(
-                "it has the fixed host port {published}; remove that, or write only \"{target}\""
-            ));
+        if let Some(port) = self.ports.iter().find(|port| port.choices() < 2 * self.replicas()) {
+            return Some(format!("the fixed host port {}", port.published));
         }
         if self.network_mode == "host" || self.network_mode.contains(':') {
-            return Some(format!("it has the network_mode {}; remove that", self.network_mode));
+            return Some(format!("the network_mode {}", self.network_mode));
         }
+        self.fixed_addresses().next().map(|address| format!("the fixed address {address}"))
+    }
 
+    pub(super) fn fixed_addresses(&self) -> impl Iterator<Item = &String> {
         let attachments = self.networks.values().flatten();
         let addresses = attachments
             .flat_map(|network| [&network.ipv4_address, &network.ipv6_address, &network.mac_address]);
-        let address = addresses.chain([&self.mac_address]).flatten().next()?;
-        Some(format!("it has the fixed address {address}; remove that"))
+        addresses.chain([&self.mac_address]).flatten()
     }
 }
 
@@ -146,6 +208,7 @@ mod tests {
             (json!({"ports": [{"target": 80, "published": "8000-8009"}]}), false),
             (json!({"network_mode": "bridge"}), false),
             (json!({"ports": [{"target": 80}, {"target": 81, "published": "81"}]}), true),
+            (json!({"ports": [{"target": 80, "published": "8000-8002"}], "scale": 2}), true),
             (json!({"container_name": "shop"}), true),
             (json!({"network_mode": "host"}), true),
             (json!({"network_mode": "service:vpn"}), true),

@@ -1,28 +1,27 @@
 //! Releases the version that the Compose file names.
 
-use std::time::Duration;
-
 use clap::Args;
+use kenger_types::Share;
 use kenger_types::rollout::{Rollout, RolloutState};
-use kenger_types::{Revision, ServiceVersion, Share};
 
-use super::previous::{Previous, keep_image};
-use super::replacement::{Replacement, Site};
-use super::service::{Service, are_alike, replicas_of};
+use super::definition::Order;
+use super::jobs::Jobs;
+use super::plan::Plan;
+use super::records::Records;
+use super::replacement::{Replacement, carry_out};
+use super::service::{LOCAL_IMAGE, Service, are_alike, replicas_of};
+use super::site::Site;
+use super::{images, sample};
 use crate::machine::compose::container::Container;
-use crate::machine::compose::context::Record;
 use crate::machine::compose::labels::Labels;
-use crate::machine::driver::registry::RolloutChoice;
-use crate::machine::driver::{machines, verdict};
-use crate::machine::terminal::{say, warn};
-use crate::machine::{CommandError, Result, eventually};
-
-/// The agent creates a route just after it has registered the first node.
-const ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::machine::driver::registry::is_switch;
+use crate::machine::driver::{Deployment, Options, verdict};
+use crate::machine::terminal::{remark, say, warn};
+use crate::machine::{CommandError, Result};
 
 #[derive(Args)]
 pub(super) struct RolloutFlags {
-    /// Give the version all requests once it is ready, without a canary phase
+    /// Give the version all requests once it is ready, without a canary phase or checks
     #[arg(long)]
     now: bool,
     /// Release a version that was rolled back or replaced before
@@ -33,134 +32,115 @@ pub(super) struct RolloutFlags {
     replace: bool,
 }
 
-pub(super) async fn release(
-    site: &Site<'_>,
-    flags: &RolloutFlags,
-    record: &mut Record<Option<Previous>>,
-    failed: &mut Record<bool>,
-) -> Result<()> {
+pub(super) async fn release(site: &Site<'_>, flags: &RolloutFlags, records: &mut Records) -> Result<()> {
     let Site { service, registry, .. } = site;
-    failed.set(true)?;
-    if let Some(obstacle) = service.definition.obstacle() {
-        return Err(CommandError::Usage(format!(
-            "{} cannot run twice, because {obstacle}. `docker compose up -d` replaces it with a short outage",
-            service.name
-        )));
-    }
-
-    check_dependencies(service).await?;
+    records.failed.set(true)?;
     site.await_registry().await?;
-    let replacement = create(site).await?;
-    let Replacement { version, new, old, .. } = &replacement;
-    check(&replacement, flags).await?;
-    registry.prepare_namespace().await?;
-    let stable = registry.stable_version().await?;
-    let rollout = begin(&replacement, flags).await?;
+    let existing = service.remove_unstarted().await?;
+    records.forget_superseded(service, &existing).await?;
+    check_file(service, &existing).await?;
 
-    let is_new = !new.iter().all(Container::is_running);
-    let mut started = Ok(());
-    if is_new {
-        say(&format!("starting {} {version}", registry.namespace));
-        warn_of_anonymous_volumes(old);
-        started = service.start(new, old).await;
+    if let Some(first) = existing.first().filter(|_| records.unfinished.get().is_none()) {
+        // A pull or a build may be about to drop it. If one has already, the way back makes a new image.
+        let _ = images::tag(service, &first.image, images::CURRENT).await;
     }
-    replacement.until_ready(started).await?;
+    let mut plan = plan(site, existing, flags).await?;
+    check(site, &plan, flags).await?;
+    registry.prepare_namespace().await?;
+    let options = options(site, &plan, flags).await?;
 
-    // The old nodes may have returned meanwhile, together with their agent.
-    let rollout = if rollout.is_some() { rollout } else { begin(&replacement, flags).await? };
-    match rollout {
-        _ if flags.now => replacement.switch(rollout).await?,
-        Some(id) if machines::pause_for_others(registry, id, is_new).await? => {
-            say("Once the rollout has ended, run this command here again to remove the losing containers");
-            return Ok(());
-        }
-        Some(id) => replacement.watch(id).await?,
-        // No other version serves, so there is nothing to compare it with.
-        None if registry.share(version).await? == Share::NONE => replacement.switch(None).await?,
-        None if is_new && site.by_version(old).await?.contains_key(version) => {
+    // The file names the old version again, so that is no longer a way back.
+    let way_back = records.unfinished.get().as_ref().map(|unfinished| &unfinished.previous);
+    if way_back
+        .is_some_and(|previous| previous.version == plan.version && previous.replaced_by != plan.version)
+    {
+        records.unfinished.set(None)?;
+    }
+
+    if let Some(lost) = unwatched_defeat(site, &plan, flags).await? {
+        let mut deployment =
+            Deployment::new(registry, Replacement::new(site, records, plan), options).await?;
+        return Err(deployment.fail(&verdict::failure(registry, &lost).await).await);
+    }
+
+    if plan.needs_start() {
+        plan.jobs = Jobs::prepare(service).await?;
+        if !options.is_immediate && site.by_version(&plan.old).await?.contains_key(&plan.version) {
             say("the version is unchanged, so there is no rollout");
         }
-        None if !is_new && old.is_empty() => {
-            say(
-                "nothing has changed; for a new image under the same tag, run `docker compose build` or `docker compose pull` first",
-            );
-        }
-        None => {}
+    } else if plan.old.is_empty() && records.unfinished.get().is_none() {
+        run_only_jobs(service).await?;
     }
-
-    remember(&replacement, stable, record).await?;
-    failed.set(false)?;
-    if let Err(error) = eventually(ROUTE_TIMEOUT, async || check_routes(site).await).await {
-        warn(&error.describe().0);
-    }
-    replacement.succeed().await
+    carry_out(Deployment::new(registry, Replacement::new(site, records, plan), options).await?).await
 }
 
-async fn check_routes(Site { service, registry, .. }: &Site<'_>) -> Result<()> {
-    let routes = registry.routes().await?;
-    match service.labels.routes.iter().find(|route| !routes.contains(route)) {
-        Some(route) => Err(CommandError::Unavailable(format!(
-            "{} has not got the route {route}; see `kengerctl cluster status`",
-            registry.namespace
+/// Rejects a file for which Compose would fail, or disturb other services.
+async fn check_file(service: &Service<'_>, existing: &[Container]) -> Result<()> {
+    if service.definition.pre_start.iter().any(|hook| hook.per_replica) {
+        return Err(CommandError::Usage(
+            "a release runs each pre_start hook once; remove per_replica".to_owned(),
+        ));
+    }
+    match service.would_stop(existing.len()).await? {
+        Some(container) => Err(CommandError::Conflict(format!(
+            "Compose would stop {container} to recreate a network whose definition has changed; undo that edit, or apply it \
+             with `docker compose up -d` and a short outage"
         ))),
         None => Ok(()),
     }
 }
 
-/// A release touches no other service, because Compose might recreate a database.
-async fn check_dependencies(service: &Service<'_>) -> Result<()> {
-    for (name, dependency) in &service.definition.depends_on {
-        if dependency.is_job() {
-            warn(&format!(
-                "a release does not run {name}; if this version needs that, run `docker compose run --rm {name}` first"
-            ));
-        } else if service.containers_of(name).await?.is_empty() {
-            return Err(CommandError::Conflict(format!(
-                "{} depends on {name}, which has no container; run `docker compose up -d {name}` first",
-                service.name
-            )));
+/// Chooses the order. For an overlap, it also creates the new containers, and starts none.
+async fn plan(site: &Site<'_>, existing: Vec<Container>, flags: &RolloutFlags) -> Result<Plan> {
+    let service = &site.service;
+    let running = replicas_of(&existing).filter(|_| service.definition.obstacle().is_none());
+    let replicas = service.definition.replicas().max(running.unwrap_or_default());
+
+    let mut model = sample::take(service, &existing).await?;
+    let hazards = service.hazards(&model, &existing, replicas);
+    hazards.check(service.name)?;
+    say(&hazards.explain(service.name));
+
+    let (order, _) = hazards.decide();
+    let (new, old) = match order {
+        Order::StopFirst if are_up_to_date(site, &existing, &model).await? => (existing, Vec::new()),
+        Order::StopFirst => (Vec::new(), existing),
+        Order::StartFirst => {
+            model = create_beside(service, &existing, replicas).await?;
+            let (new, old): (_, Vec<_>) =
+                service.containers().await?.into_iter().partition(|one| are_alike(one, &model));
+            warn_of_anonymous_volumes(&old);
+            (new, old)
         }
-    }
-    Ok(())
+    };
+
+    let version = service.version_of(&model).await?;
+    let runs_checks = order == Order::StopFirst && !flags.now;
+    Ok(Plan { version, order, model, replicas, restored: None, new, old, jobs: Jobs::default(), runs_checks })
 }
 
-/// Creates the new containers that are missing, and starts none.
-async fn create<'a>(site: &'a Site<'a>) -> Result<Replacement<'a>> {
+/// One that has never started may still have the temporary name that Compose gives a replacement.
+async fn are_up_to_date(site: &Site<'_>, existing: &[Container], model: &Container) -> Result<bool> {
     let service = &site.service;
-    let existing = service.remove_unstarted().await?;
-    let replicas = service.definition.replicas().max(replicas_of(&existing).unwrap_or_default());
-    if let Some(container) = service.would_stop(existing.len()).await? {
-        return Err(CommandError::Conflict(format!(
-            "Compose would stop {container} to recreate a network whose definition has changed; undo that edit, or apply it \
-             with `docker compose up -d` and a short outage"
-        )));
-    }
+    let same = site.by_version(existing).await?.remove(&service.version_of(model).await?);
+    Ok(same.is_some_and(|same| same.len() == existing.len() && same.iter().all(Container::has_started))
+        && service.would_recreate(service.name, Some(existing.len())).await == Some(false))
+}
 
-    // Only a container shows for certain what Compose makes of the file.
-    let not_created = |cause: String| {
-        CommandError::RolloutFailed(format!("cannot create a container of {}: {cause}", service.name))
-    };
-    service.create_first(existing.len()).await.map_err(|error| not_created(error.describe().0))?;
-    let sample =
-        service.containers().await?.into_iter().find(|container| container.state.status == "created");
-    let sample = sample.ok_or_else(|| not_created("another command has started or removed it".to_owned()))?;
-    let version = service.version_of(&sample).await?;
-
-    match replicas.saturating_sub(existing.iter().filter(|container| are_alike(container, &sample)).count()) {
-        0 => service.apply("rm", std::slice::from_ref(&sample)).await?,
+/// Creates the new containers that are missing, and returns the description of one.
+async fn create_beside(service: &Service<'_>, existing: &[Container], replicas: usize) -> Result<Container> {
+    let first = service.create_one_more(existing, LOCAL_IMAGE).await?;
+    match replicas.saturating_sub(existing.iter().filter(|container| are_alike(container, &first)).count()) {
+        0 => service.apply("rm", std::slice::from_ref(&first)).await?,
         1 => {}
         missing => service.create(existing.len() + missing).await?,
     }
-    let (new, old) =
-        service.containers().await?.into_iter().partition(|container| are_alike(container, &sample));
-    Ok(Replacement { site, version, new, old })
+    Ok(first)
 }
 
 /// Rejects the releases that would take traffic from something without a comparison.
-async fn check(
-    Replacement { site, version, new, old }: &Replacement<'_>,
-    flags: &RolloutFlags,
-) -> Result<()> {
+async fn check(site: &Site<'_>, plan: &Plan, flags: &RolloutFlags) -> Result<()> {
+    let Plan { version, new, old, .. } = plan;
     let Site { service, registry, .. } = site;
     let namespace = &registry.namespace;
     let mut earlier =
@@ -171,7 +151,11 @@ async fn check(
             service.name, other.namespace
         )));
     }
-    if let Some(addition) = &service.addition
+    if plan.stops_first() {
+        return Ok(());
+    }
+
+    if let Some(addition) = service.addition()
         && !new.iter().all(Container::is_running)
         && let Some(halted) = old.iter().find(|container| container.is_halted())
     {
@@ -200,58 +184,66 @@ async fn check(
     Ok(())
 }
 
-/// Starts or joins the version's rollout, unless it needs none.
-async fn begin(replacement: &Replacement<'_>, flags: &RolloutFlags) -> Result<Option<Revision>> {
-    let Replacement { site: Site { registry, .. }, version, new, .. } = replacement;
-    if flags.now {
-        return registry.begin_switch(version).await;
-    }
-
+async fn options(Site { registry, .. }: &Site<'_>, plan: &Plan, flags: &RolloutFlags) -> Result<Options> {
+    let version = &plan.version;
     let rollouts = registry.rollouts().await?;
-    let last = rollouts.iter().find(|rollout| [&rollout.from, &rollout.to].contains(&version));
-    let failed = last.filter(|rollout| rollout.to == *version && has_failed(rollout));
-    if let Some(rollout) = failed
-        && !flags.again
-        && new.iter().any(|container| container.state.status != "created")
-        && registry.share(version).await? == Share::NONE
+    let rival = rollouts.iter().find(|rollout| rollout.state.is_active() && rollout.to != *version);
+    if let Some(rival) = rival
+        && !(flags.now || flags.replace || is_switch(rival))
+        && !registry.gives_way(rival).await?
+        && registry.has_online_node(&rival.to).await?
     {
-        // It has ended while no command was watching.
-        return replacement.fail(&verdict::failure(registry, rollout).await, None).await;
+        return Err(CommandError::Conflict(format!(
+            "the rollout of {} has not ended; wait for it, or abort it with --replace",
+            rival.to.label()
+        )));
     }
 
-    if let Some(active) = rollouts.iter().find(|rollout| rollout.state.is_active() && rollout.to != *version)
-    {
-        if !flags.replace
-            && !registry.gives_way(active).await?
-            && registry.has_online_node(&active.to).await?
-        {
-            return Err(CommandError::Conflict(format!(
-                "the rollout of {} has not ended; wait for it, or abort it with --replace",
-                active.to.label()
-            )));
-        }
-        registry.abort().await?;
-    }
-
+    // The nodes of running containers may return, together with their agent.
+    let is_alone = !plan.old.iter().any(Container::is_running) && registry.serving().await?.is_empty();
+    let returns_to_stable = rival.is_some_and(|rival| rival.from == *version);
     // A version that did not start has had no verdict. The cause may be gone, such as a database that was down.
-    let again = flags.again
-        || failed.is_some_and(|rollout| rollout.state == RolloutState::Aborted && rollout.step == 0);
-    let rollout =
-        registry.begin_rollout(version, RolloutChoice { again, replace: false, is_automatic: false }).await?;
-    if rollout.is_some() && !new.iter().any(Container::is_running) {
-        machines::start_paused(registry, version).await?;
+    let is_unjudged = last_defeat(&rollouts, plan)
+        .is_some_and(|lost| lost.state == RolloutState::Aborted && lost.step == 0);
+
+    Ok(Options {
+        is_immediate: flags.now || plan.stops_first() || is_alone || returns_to_stable,
+        is_rollback: false,
+        skips_jobs: false,
+        again: flags.again || is_unjudged,
+        replace: rival.is_some(),
+    })
+}
+
+/// Returns the rollout that the new containers have lost while no command was watching.
+async fn unwatched_defeat(
+    Site { registry, .. }: &Site<'_>,
+    plan: &Plan,
+    flags: &RolloutFlags,
+) -> Result<Option<Rollout>> {
+    let is_wanted = flags.now || flags.again || plan.stops_first();
+    if is_wanted
+        || !plan.new.iter().any(Container::has_started)
+        || registry.share(&plan.version).await? > Share::NONE
+    {
+        return Ok(None);
     }
-    Ok(rollout)
+    Ok(last_defeat(&registry.rollouts().await?, plan).cloned())
+}
+
+fn last_defeat<'a>(rollouts: &'a [Rollout], Plan { version, .. }: &Plan) -> Option<&'a Rollout> {
+    let last = rollouts.iter().find(|rollout| [&rollout.from, &rollout.to].contains(&version));
+    last.filter(|rollout| rollout.to == *version && has_failed(rollout))
 }
 
 pub(super) fn has_failed(rollout: &Rollout) -> bool {
     matches!(rollout.state, RolloutState::RolledBack | RolloutState::Aborted)
 }
 
-/// Unlike `docker compose up`, a release cannot hand these over, because both containers run.
+/// Unlike `docker compose up`, an overlap cannot hand these over, because both containers run.
 fn warn_of_anonymous_volumes(old: &[Container]) {
     for container in old {
-        for mount in container.mounts.iter().filter(|mount| mount.is_anonymous_volume()) {
+        for mount in container.anonymous_volumes() {
             warn(&format!(
                 "the new containers do not get {} of {}; its data stays in the volume {}",
                 mount.destination,
@@ -262,22 +254,18 @@ fn warn_of_anonymous_volumes(old: &[Container]) {
     }
 }
 
-/// Records what `--rollback` returns to. `stable` is the version that was stable when this command began.
-async fn remember(
-    Replacement { site, version, new, old }: &Replacement<'_>,
-    stable: Option<ServiceVersion>,
-    record: &mut Record<Option<Previous>>,
-) -> Result<()> {
-    let mut old = site.by_version(old).await?;
-    let rollouts = eventually(verdict::PATIENCE, async || site.registry.rollouts().await).await?;
-    let won = rollouts.into_iter().find(|rollout| rollout.to == *version);
-    let mut candidates = stable.into_iter().chain(won.map(|rollout| rollout.from));
-    if let Some((replaced, containers)) = candidates.find_map(|candidate| old.remove_entry(&candidate)) {
-        record.set(Some(Previous::read(&site.service, &containers[0], replaced, version.clone()).await?))?;
-        keep_image(&site.service, &containers[0], "previous").await;
+/// A migration may have changed although the service has not, so `docker compose up` runs the jobs each time.
+async fn run_only_jobs(service: &Service<'_>) -> Result<()> {
+    say(&format!(
+        "nothing has changed in {}; for a new image under the same tag, run `docker compose build` or `docker compose pull` first",
+        service.name
+    ));
+    let Some(failure) = Jobs::prepare(service).await?.run(service).await? else { return Ok(()) };
+    if let Some(container) = &failure.culprit {
+        remark(&service.last_log_lines(container).await);
     }
-    if let Some(container) = new.first() {
-        keep_image(&site.service, container, "current").await;
-    }
-    Ok(())
+    Err(CommandError::RolloutFailed(format!(
+        "{}. {} keeps running. Data may have changed",
+        failure.problem, service.name
+    )))
 }

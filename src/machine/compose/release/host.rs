@@ -5,26 +5,34 @@
 //! Its reply on standard input is the exit code and the output, each before a NUL.
 
 use std::io::{BufRead, Read, Write, stdin, stdout};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use crate::machine::terminal::warn;
 use crate::machine::{CommandError, Result};
 
 /// Messages cannot contain it, because their control characters are escaped.
 const SEPARATOR: &str = "\x1f";
 const REPLY_MAX_BYTES: u64 = 32 << 20;
+/// A look at containers runs `docker` twice.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const OLD_SCRIPT: &str = "the script kenger-release is older than Kenger's image; update it";
 
 pub(super) struct Host {
     replies: Mutex<mpsc::Receiver<String>>,
     /// The script has ended.
     pub(super) closed: CancellationToken,
+    /// That of release 0.7 lacks the modes `create`, `defer` and `snapshot`.
+    pub(super) is_old_script: bool,
+    is_deferring: AtomicBool,
 }
 
 impl Host {
-    pub(super) fn connect() -> Self {
+    pub(super) fn connect(script_version: u32) -> Self {
         let (sender, replies) = mpsc::channel(2);
         let closed = CancellationToken::new();
         let guard = closed.clone().drop_guard();
@@ -33,7 +41,41 @@ impl Host {
             while read_field().is_some_and(|field| sender.blocking_send(field).is_ok()) {}
             drop(guard);
         });
-        Self { replies: Mutex::new(replies), closed }
+        Self {
+            replies: Mutex::new(replies),
+            closed,
+            is_old_script: script_version < 2,
+            is_deferring: AtomicBool::new(false),
+        }
+    }
+
+    /// From now on, neither Ctrl-C nor a lost terminal ends the command.
+    pub(super) async fn defer_signals(&self) -> Result<()> {
+        match self.is_deferring.swap(true, Ordering::Relaxed) {
+            true => {}
+            false if self.is_old_script => warn(&format!("do not interrupt this command: {OLD_SCRIPT}")),
+            false => drop(self.request("defer", &[], "").await?),
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_deferring(&self) -> bool {
+        self.is_deferring.load(Ordering::Relaxed)
+    }
+
+    /// As [`Self::docker_unchecked`], but ends the command once the container exists.
+    pub(super) async fn docker_until_created(&self, container: &str, arguments: &[&str]) -> Result<String> {
+        Ok(self.exchange("create", &[&[container], arguments].concat(), "").await?.1)
+    }
+
+    /// Makes an image of a container's files, without its volumes. Returns the image's id.
+    pub(super) async fn snapshot(&self, container: &str) -> Result<String> {
+        if self.is_old_script {
+            return Err(CommandError::Other(OLD_SCRIPT.to_owned()));
+        }
+        let failed =
+            |_| CommandError::Other(format!("`docker export {container} | docker import -` has failed"));
+        self.request("snapshot", &[container], "").await.map_err(failed)
     }
 
     /// Returns the standard output. The user sees the standard error.
@@ -51,24 +93,7 @@ impl Host {
         Ok(self.exchange("capture", arguments, "").await?.1)
     }
 
-    /// Calls the engine's API. No command creates a container from another one's description.
-    pub(super) async fn post(&self, path: &str, body: &Value) -> Result<()> {
-        let body = body.to_string();
-        let head =
-            format!("Host: docker\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
-        let request = format!("POST {path} HTTP/1.0\r\n{head}\r\n\r\n{body}");
-        let response = self.request("pipe", &["system", "dial-stdio"], &request).await?;
-
-        match response.split(' ').nth(1) {
-            Some("200" | "201") => Ok(()),
-            _ => Err(CommandError::Other(format!(
-                "the engine rejects {path}: {}",
-                response.lines().last().unwrap_or_default()
-            ))),
-        }
-    }
-
-    async fn request(&self, mode: &str, arguments: &[&str], input: &str) -> Result<String> {
+    pub(super) async fn request(&self, mode: &str, arguments: &[&str], input: &str) -> Result<String> {
         let (code, output) = self.exchange(mode, arguments, input).await?;
         if code != "0" {
             return Err(CommandError::Other(format!(

@@ -1,18 +1,36 @@
 //! `kenger compose release`: the program behind the script `kenger-release`.
 //!
-//! The agent registers the containers, and the leader decides the rollout. This command only creates, starts and removes containers.
-//! It reads its progress from the engine and the registry, so an interrupted release continues when it is run again.
+//! [`forward`] and [`rollback`] make a [`plan`], and the [`driver`] carries it out with [`replacement`] as its back end. The agent
+//! registers the containers, and the leader decides the rollout. The command reads its progress from the engine, the registry and its
+//! [`records`], so an interrupted release continues when it is run again.
 //!
-//! Modules use each other in one direction: [`host`], [`definition`] ← [`service`] ← [`previous`], [`replacement`] ← [`forward`] ←
-//! [`rollback`].
+//! Modules use each other in one direction: [`definition`], [`drain`], [`flags`], [`host`] ← [`engine`], [`order`], [`project`] ←
+//! [`service`] ← [`hooks`], [`images`], [`jobs`], [`previous`], [`sample`], [`site`] ← [`checks`], [`plan`], [`readiness`] ←
+//! [`neighbors`], [`records`] ← [`way_back`] ← [`replacement`] ← [`forward`] ← [`rollback`].
 
+mod checks;
 mod definition;
+mod drain;
+mod engine;
+mod flags;
 mod forward;
+mod hooks;
 mod host;
+mod images;
+mod jobs;
+mod neighbors;
+mod order;
+mod plan;
 mod previous;
+mod project;
+mod readiness;
+mod records;
 mod replacement;
 mod rollback;
+mod sample;
 mod service;
+mod site;
+mod way_back;
 
 use std::time::Duration;
 
@@ -25,18 +43,23 @@ use crate::machine::driver::registry::Registry;
 use crate::machine::terminal::warn;
 use crate::machine::{CommandError, Result, driver, eventually};
 use crate::process::StopSignals;
+use flags::ComposeFlags;
 use forward::RolloutFlags;
 use host::Host;
-use replacement::{Site, interrupted};
-use service::{ComposeFlags, Service};
+use records::Records;
+use replacement::interrupted;
+use service::Service;
+use site::Site;
 
 /// An interrupted command takes a moment to end.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// After the script was killed, time to give the requests back to containers that it has not stopped.
+const UNDRAIN_TIME: Duration = Duration::from_secs(1);
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 the version serves, or its rollout waits for other machines · 76 it did not start,
-or was rolled back · 75 its rollout continues, but is blocked or no longer watched · 64 invalid
-command line or service · 73 not possible now
+or was rolled back · 75 undecided: interrupted, blocked, or late or failing on writable data ·
+64 invalid command line or service · 73 not possible now
 ";
 
 #[derive(Args)]
@@ -52,12 +75,14 @@ pub(crate) struct ReleaseCommand {
     /// Confirm the version to roll back to
     #[arg(long, requires = "rollback", conflicts_with_all = ["now", "again", "replace"], value_parser = driver::version)]
     version: Option<ServiceVersion>,
-    /// Time for the new containers to become ready
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse::seconds)]
-    start_timeout: u32,
-    /// Time for the losing containers to finish their requests
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse::seconds)]
-    drain_timeout: u32,
+    /// Time for the new containers to become ready [default: what their health check allows, at least 60s]
+    #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
+    start_timeout: Option<u32>,
+    /// Time for the losing containers to finish their requests [default: 5m; when stopping first, their stop_grace_period, at least 10s]
+    #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
+    drain_timeout: Option<u32>,
+    #[arg(long, env = "KENGER_SCRIPT_VERSION", default_value = "1", hide = true)]
+    script_version: u32,
     #[command(flatten)]
     compose: ComposeFlags,
     #[command(flatten)]
@@ -66,11 +91,24 @@ pub(crate) struct ReleaseCommand {
 
 pub(super) async fn run(command: &ReleaseCommand) -> Result<()> {
     let mut stop = StopSignals::listen()?;
-    let host = Host::connect();
+    let host = Host::connect(command.script_version);
+    let signalled = async {
+        stop.next().await;
+        if host.is_deferring() {
+            std::future::pending::<()>().await;
+        }
+    };
+    let abandoned = async {
+        host.closed.cancelled().await;
+        if host.is_deferring() {
+            tokio::time::sleep(UNDRAIN_TIME).await;
+        }
+    };
+
     tokio::select! {
         biased;
-        () = stop.next() => Err(interrupted()),
-        () = host.closed.cancelled() => Err(interrupted()),
+        () = signalled => Err(interrupted()),
+        () = abandoned => Err(interrupted()),
         result = Box::pin(release(command, &host)) => result,
     }
 }
@@ -81,10 +119,7 @@ async fn release(command: &ReleaseCommand, host: &Host) -> Result<()> {
     let namespace = service.labels.namespace.clone();
     let _lock =
         eventually(LOCK_TIMEOUT, async || context.layout().lock(&format!("release of {namespace}"))).await?;
-    let name = format!("{}.{}", service.project, service.name);
-    let mut record = context.record(&format!("previous.{name}"))?;
-    // `kenger-release shop || kenger-release shop --rollback` must not undo the last good release.
-    let mut failed = context.record(&format!("failed.{name}"))?;
+    let mut records = Records::open(context, &service)?;
 
     let mut registry = Registry::with_client(context.client()?, namespace);
     registry.names_machine =
@@ -92,15 +127,13 @@ async fn release(command: &ReleaseCommand, host: &Host) -> Result<()> {
     let site = Site {
         service,
         registry: if command.rollback { registry.for_rollback()? } else { registry },
-        start_timeout: Duration::from_secs(command.start_timeout.into()),
-        drain_timeout: Duration::from_secs(command.drain_timeout.into()),
+        start_timeout: command.start_timeout.map(u64::from).map(Duration::from_secs),
+        drain_timeout: command.drain_timeout.map(u64::from).map(Duration::from_secs),
     };
 
     let result = match command.rollback {
-        false => forward::release(&site, &command.rollout, &mut record, &mut failed).await,
-        true => {
-            rollback::roll_back(&site, command.version.as_ref(), record.get().as_ref(), &mut failed).await
-        }
+        false => forward::release(&site, &command.rollout, &mut records).await,
+        true => rollback::roll_back(&site, command.version.as_ref(), &mut records).await,
     };
     if result.is_err() {
         // The release's error is the one to report, and the next command tries this again.

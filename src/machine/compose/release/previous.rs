@@ -1,59 +1,160 @@
-//! Remembers the containers that a release has replaced, and creates them again.
+//! Remembers the containers that a release replaces, and creates them again.
 //!
-//! The Compose file no longer describes them by then, so the record is the engine's own description of one of them.
+//! The Compose file no longer describes them by then, so the record is the engine's own description. No stopped container is kept,
+//! because `docker compose start` would revive it.
+
+use std::iter;
 
 use kenger_types::ServiceVersion;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::definition::Order;
 use super::host::decode;
-use super::service::Service;
+use super::service::{Service, are_alike};
 use crate::machine::Result;
 use crate::machine::compose::container::Container;
 use crate::machine::compose::labels;
-use crate::machine::terminal::warn;
+
+const TEMPORARY_SUFFIX: &str = "-kenger-restoring";
+/// See [`Container::is_replacement`].
+const REPLACE_LABEL: &str = "com.docker.compose.replace";
 
 /// Has no `Debug`, because the container's variables may be secret.
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Previous {
     pub(super) version: ServiceVersion,
     pub(super) replaced_by: ServiceVersion,
+    /// The first replica.
     inspected: Value,
+    /// The other replicas, which have other anonymous volumes. Release 0.7 has recorded neither these nor the order.
+    #[serde(default)]
+    others: Vec<Value>,
+    /// How the containers were replaced.
+    pub(super) order: Option<Order>,
 }
 
 impl Previous {
+    /// `containers` must not be empty. They will be created from `image`.
     pub(super) async fn read(
         service: &Service<'_>,
-        container: &Container,
+        containers: &[Container],
+        image: &str,
         version: ServiceVersion,
-        replaced_by: ServiceVersion,
     ) -> Result<Self> {
-        let [inspected] = decode(&service.host.docker(&["container", "inspect", container.id()]).await?)?;
-        Ok(Self { version, replaced_by, inspected })
+        let mut others: Vec<Value> = service.host.inspect(containers.iter().map(Container::id)).await?;
+        for inspected in &mut others {
+            inspected["Image"] = json!(image);
+        }
+        Ok(Self { replaced_by: version.clone(), version, inspected: others.remove(0), others, order: None })
     }
 
-    pub(super) fn container(&self) -> Result<Container> {
+    pub(super) fn model(&self) -> Result<Container> {
         decode(&self.inspected.to_string())
     }
 
-    /// Creates a container that Compose takes for one of its own.
-    pub(super) async fn create(&self, service: &Service<'_>, number: usize) -> Result<()> {
-        let original = self.container()?;
-        let name = format!("{}-{}-{number}", service.project, service.name);
-        let mut body = self.config(&original, number);
+    /// Returns the containers as they were.
+    pub(super) fn containers(&self) -> Result<Vec<Container>> {
+        iter::once(&self.inspected).chain(&self.others).map(|replica| decode(&replica.to_string())).collect()
+    }
 
-        // Before API 1.44, a container is created with only one network.
-        let mut networks = Vec::from_iter(original.network_settings.networks.keys());
-        networks.sort_by_key(|network| body["HostConfig"]["NetworkMode"] != **network);
-        if let Some(first) = networks.first() {
-            body["NetworkingConfig"] = json!({"EndpointsConfig": {*first: self.endpoint(&original, first)}});
+    /// Returns true for the recorded containers, and for those that were created from the record.
+    pub(super) fn describes(&self, container: &Container) -> bool {
+        let recorded = self.containers().unwrap_or_default();
+        container.is_in(&recorded) || recorded.iter().any(|model| are_alike(container, model))
+    }
+
+    /// Creates `count` containers beside the `existing` ones, and starts none.
+    pub(super) async fn create_beside(
+        &self,
+        service: &Service<'_>,
+        existing: &[Container],
+        count: usize,
+    ) -> Result<()> {
+        let highest = existing.iter().map(Container::number).max().unwrap_or_default();
+        let mut recorded = self.containers()?;
+        recorded.retain(|original| !existing.iter().any(|other| other.shares_anonymous_volume(original)));
+
+        for index in 0..count {
+            let number = highest + 1 + index;
+            self.create(service, &service.replica_name(number), number, &Vec::from_iter(recorded.get(index)))
+                .await?;
         }
-        service.host.post(&format!("/containers/create?name={name}"), &body).await?;
+        Ok(())
+    }
 
-        for network in networks.iter().skip(1) {
-            let body = json!({"Container": name, "EndpointConfig": self.endpoint(&original, network)});
-            let network = percent_encoding::utf8_percent_encode(network, percent_encoding::NON_ALPHANUMERIC);
-            service.host.post(&format!("/networks/{network}/connect"), &body).await?;
+    /// Puts the recorded containers in the place of the service's other ones, and starts none.
+    ///
+    /// As Compose does, it creates them under temporary names before it removes anything. So each anonymous volume always belongs to
+    /// a container, from which the next command takes it over if this one is killed.
+    pub(super) async fn take_over(&self, service: &Service<'_>) -> Result<()> {
+        let recorded = self.containers()?;
+        let (present, replaced): (Vec<_>, Vec<_>) =
+            service.containers().await?.into_iter().partition(|container| self.describes(container));
+        // Stopping first keeps the numbers of the replicas. An overlap does not.
+        let keeps_numbers =
+            self.order == Some(Order::StopFirst) || (present.is_empty() && replaced.is_empty());
+        let slots = if keeps_numbers {
+            &recorded
+        } else if present.len() >= replaced.len() {
+            &present
+        } else {
+            &replaced
+        };
+        let find =
+            |containers: &[Container], number| containers.iter().find(|one| one.number() == number).cloned();
+        let name = |number| match find(&recorded, number) {
+            Some(original) => original.name().to_owned(),
+            None => service.replica_name(number),
+        };
+
+        for number in slots.iter().map(Container::number).filter(|number| find(&present, *number).is_none()) {
+            let donors = [find(&replaced, number), find(&recorded, number)];
+            let temporary = format!("{}{TEMPORARY_SUFFIX}", name(number));
+            self.create(service, &temporary, number, &Vec::from_iter(donors.iter().flatten())).await?;
+        }
+        service.apply("stop", &replaced).await?;
+        service.apply("rm", &replaced).await?;
+
+        for container in service.containers().await? {
+            if let Some(name) = container.name().strip_suffix(TEMPORARY_SUFFIX) {
+                // A killed command may not have connected it yet.
+                self.connect(service, &container).await?;
+                service.host.docker(&["rename", container.id(), name]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates a container that Compose takes for one of its own. It gets each anonymous volume from the first donor that has it.
+    async fn create(
+        &self,
+        service: &Service<'_>,
+        name: &str,
+        number: usize,
+        donors: &[&Container],
+    ) -> Result<()> {
+        let original = self.model()?;
+        let mut config = self.config(&original, number);
+        if let Some(replaced) = name.strip_suffix(TEMPORARY_SUFFIX) {
+            config["Labels"][REPLACE_LABEL] = json!(replaced);
+        }
+        hand_over_volumes(&mut config["HostConfig"], &original, donors);
+
+        let networks = original.network_settings.networks.keys();
+        let networks = networks.map(|network| (network.clone(), self.endpoint(service, &original, network)));
+        service.host.create(name, config, networks.collect()).await
+    }
+
+    async fn connect(&self, service: &Service<'_>, container: &Container) -> Result<()> {
+        let original = self.model()?;
+        for network in original.network_settings.networks.keys() {
+            if !container.network_settings.networks.contains_key(network) {
+                service
+                    .host
+                    .attach(container.id(), network, &self.endpoint(service, &original, network))
+                    .await?;
+            }
         }
         Ok(())
     }
@@ -65,31 +166,69 @@ impl Previous {
         if config["Hostname"] == original.id() {
             config["Hostname"] = Value::Null;
         }
+        // The engine has filled these in, but rejects them in a request.
+        if original.host_config.network_mode.starts_with("container:") {
+            config["Hostname"] = Value::Null;
+            config["ExposedPorts"] = Value::Null;
+        }
 
         // The tag may have moved. Without it, the agent would derive another version.
         config["Image"] = json!(original.image);
         let mut all = original.config.labels.clone();
-        all.retain(|key, _| labels::normalize(key) != labels::VERSION && key != "com.docker.compose.replace");
-        all.insert(labels::VERSION.to_owned(), self.version.to_string());
+        all.retain(|key, _| labels::normalize(key) != labels::VERSION && key != REPLACE_LABEL);
+        if labels::has_any(&all) {
+            all.insert(labels::VERSION.to_owned(), self.version.to_string());
+        }
         all.insert("com.docker.compose.container-number".to_owned(), number.to_string());
         config["Labels"] = json!(all);
         config
     }
 
-    /// Leaves out the original's addresses, id and name. Its id in particular must never lead to another container.
-    fn endpoint(&self, original: &Container, network: &str) -> Value {
+    /// Leaves out the original's dynamic addresses, id and name. Its id in particular must never lead to another container.
+    fn endpoint(&self, service: &Service<'_>, original: &Container, network: &str) -> Value {
         let endpoint = &self.inspected["NetworkSettings"]["Networks"][network];
         let aliases = endpoint["Aliases"].as_array().into_iter().flatten();
-        let aliases =
-            Vec::from_iter(aliases.filter(|alias| *alias != original.id() && *alias != original.name()));
-        json!({"Aliases": aliases, "Links": endpoint["Links"], "DriverOpts": endpoint["DriverOpts"], "GwPriority": endpoint["GwPriority"]})
+        let aliases = aliases
+            .filter(|alias| *alias == service.name || (*alias != original.id() && *alias != original.name()));
+        let is_fixed =
+            |mac: &&str| service.definition.fixed_addresses().any(|fixed| fixed.eq_ignore_ascii_case(mac));
+        json!({
+            "Aliases": Vec::from_iter(aliases),
+            "Links": endpoint["Links"],
+            "DriverOpts": endpoint["DriverOpts"],
+            "GwPriority": endpoint["GwPriority"],
+            "IPAMConfig": endpoint["IPAMConfig"],
+            "MacAddress": endpoint["MacAddress"].as_str().filter(is_fixed),
+        })
     }
 }
 
-/// Tags a container's image, so that it survives a rebuild of its own tag, and `docker image prune`.
-pub(super) async fn keep_image(service: &Service<'_>, container: &Container, role: &str) {
-    let tag = format!("localhost/kenger-{role}:{}.{}", service.project, service.name);
-    if service.host.docker(&["tag", &container.image, &tag]).await.is_err() {
-        warn(&format!("cannot keep the image of {} for --rollback", container.name()));
+/// Where the original has an anonymous volume, mounts that of a donor, or else a new one.
+fn hand_over_volumes(host_config: &mut Value, original: &Container, donors: &[&Container]) {
+    let mut mounts = host_config["Mounts"].as_array().cloned().unwrap_or_default();
+    for own in original.anonymous_volumes() {
+        let mut candidates = donors.iter().flat_map(|donor| donor.anonymous_volumes());
+        let source = candidates.find(|mount| mount.destination == own.destination).map(|mount| &mount.name);
+
+        mounts.retain(|mount| {
+            mount["Target"].as_str().unwrap_or_default().trim_end_matches('/') != own.destination
+        });
+        mounts.push(json!({"Type": "volume", "Source": source, "Target": own.destination, "ReadOnly": !own.is_writable_data()}));
+    }
+    host_config["Mounts"] = json!(mounts);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_of_release_0_7_is_read() {
+        let record =
+            r#"{"version": "v1", "replaced_by": "v2", "inspected": {"Id": "a", "Image": "sha256:1"}}"#;
+        let previous: Previous = decode(record).unwrap();
+        assert_eq!(previous.order, None);
+        assert!(previous.describes(&decode(r#"{"Id": "b", "Image": "sha256:1"}"#).unwrap()));
+        assert!(!previous.describes(&decode(r#"{"Id": "b", "Image": "sha256:2"}"#).unwrap()));
     }
 }

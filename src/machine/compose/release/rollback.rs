@@ -4,47 +4,61 @@
 
 use kenger_types::ServiceVersion;
 
+use super::definition::Order;
 use super::forward::has_failed;
+use super::jobs::{self, Jobs};
+use super::plan::Plan;
 use super::previous::Previous;
-use super::replacement::{Replacement, Site};
-use super::service::{are_alike, replicas_of};
+use super::records::Records;
+use super::replacement::{Replacement, carry_out};
+use super::service::replicas_of;
+use super::site::Site;
 use crate::machine::compose::container::Container;
-use crate::machine::compose::context::Record;
+use crate::machine::compose::labels;
+use crate::machine::driver::{Deployment, Options};
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result};
 
 pub(super) async fn roll_back(
     site: &Site<'_>,
     chosen: Option<&ServiceVersion>,
-    previous: Option<&Previous>,
-    failed: &mut Record<bool>,
+    records: &mut Records,
 ) -> Result<()> {
     let Site { service, registry, .. } = site;
     site.await_registry().await?;
+    jobs::await_running(service).await?;
     let existing = service.remove_unstarted().await?;
-    let Some(replacement) = plan(site, &existing, chosen, previous, *failed.get()).await? else {
-        return Ok(());
-    };
+    records.forget_superseded(service, &existing).await?;
 
-    if previous.is_some_and(|previous| previous.version == replacement.version) {
-        failed.set(false)?;
+    let unfinished = records.unfinished.get().clone().map(|unfinished| unfinished.previous);
+    let unfinished = unfinished.filter(|previous| chosen.is_none_or(|chosen| *chosen == previous.version));
+    // Its image has the files that Compose has copied in.
+    let has_additions = unfinished.as_ref().is_some_and(|previous| previous.order == Some(Order::StopFirst));
+    let previous = records.previous.get().as_ref();
+    let target = match unfinished {
+        None => find_target(site, &existing, chosen, previous, *records.failed.get()).await?,
+        unfinished => unfinished,
+    };
+    let Some(target) = target else { return Ok(()) };
+
+    let plan = plan(site, &existing, target, has_additions).await?;
+    if previous.is_some_and(|previous| previous.version == plan.version) {
+        records.failed.set(false)?;
     }
-    say(&format!("rolling back to {} {}", registry.namespace, replacement.version));
-    let rollout = registry.begin_switch(&replacement.version).await?;
-    replacement.until_ready(service.apply("start", &replacement.new).await).await?;
-    replacement.switch(rollout).await?;
-    replacement.succeed().await?;
+    say(&format!("rolling back to {} {}, {}", registry.namespace, plan.version, plan.order));
+    carry_out(Deployment::new(registry, Replacement::new(site, records, plan), Options::ROLLBACK).await?)
+        .await?;
     warn("the Compose file is unchanged; undo your edit, or the next `docker compose up` brings it back");
     Ok(())
 }
 
-async fn plan<'a>(
-    site: &'a Site<'a>,
+async fn find_target(
+    site: &Site<'_>,
     existing: &[Container],
     chosen: Option<&ServiceVersion>,
     previous: Option<&Previous>,
     follows_failure: bool,
-) -> Result<Option<Replacement<'a>>> {
+) -> Result<Option<Previous>> {
     let registry = &site.registry;
     let last = registry.rollouts().await?.into_iter().next();
     let mut target = last.as_ref().map(|last| &last.from);
@@ -56,15 +70,14 @@ async fn plan<'a>(
         is_rolled_back = previous.is_some_and(|previous| previous.version != last.to);
     }
 
-    // The old containers of an unfinished release still exist.
+    // A release of 0.7 or on another machine has left no record, but its old containers still exist.
     let mut versions = site.by_version(existing).await?;
     let is_unfinished = versions.len() > 1 || last.as_ref().is_some_and(|last| last.state.is_active());
     if is_unfinished
         && let Some((version, kept)) = chosen.or(target).and_then(|target| versions.remove_entry(target))
     {
         // An interrupted command may have removed some of them, or not yet created all.
-        let model = Previous::read(&site.service, &kept[0], version.clone(), version).await?;
-        return recreate(site, existing, &model).await.map(Some);
+        return Previous::read(&site.service, &kept, &kept[0].image, version).await.map(Some);
     }
 
     let Some(previous) = previous else {
@@ -88,35 +101,65 @@ async fn plan<'a>(
             ));
             Ok(None)
         }
-        _ => recreate(site, existing, previous).await.map(Some),
+        _ => Ok(Some(previous.clone())),
     }
 }
 
-/// Creates the containers that are missing, and starts none.
-async fn recreate<'a>(
-    site: &'a Site<'a>,
+/// For an overlap, it also creates the containers that are missing, and starts none.
+async fn plan(
+    site: &Site<'_>,
     existing: &[Container],
-    previous: &Previous,
-) -> Result<Replacement<'a>> {
+    target: Previous,
+    has_additions: bool,
+) -> Result<Plan> {
     let service = &site.service;
-    let model = previous.container()?;
-    let present = existing.iter().filter(|container| are_alike(container, &model)).count();
-    let missing = replicas_of(existing).unwrap_or(service.definition.replicas()).saturating_sub(present);
-    if let Some(addition) = service.addition.as_ref().filter(|_| missing > 0) {
-        return Err(CommandError::Conflict(format!(
-            "restored containers of {} would lack {addition}; name the old version in the file, and release it with --now",
-            service.name
-        )));
-    }
+    let model = target.model()?;
+    let present = Vec::from_iter(existing.iter().filter(|container| target.describes(container)));
+    let mut replicas = replicas_of(existing).unwrap_or(service.definition.replicas());
+    let order = if target.order == Some(Order::StopFirst) {
+        replicas = target.containers()?.len();
+        Order::StopFirst
+    } else if !labels::has_any(&model.config.labels) {
+        // No node would show that it can take over.
+        Order::StopFirst
+    } else if present.iter().any(|container| container.is_running()) {
+        Order::StartFirst
+    } else {
+        service.hazards(&model, existing, replicas).decide().0
+    };
 
-    let numbers =
-        existing.iter().filter_map(|container| container.compose_label("container-number")?.parse().ok());
-    let highest: usize = numbers.max().unwrap_or_default();
-    for number in highest + 1..=highest + missing {
-        previous.create(service, number).await?;
+    let missing = replicas.saturating_sub(present.len());
+    if missing > 0 {
+        let remedy = "name the old version in the file, and release it with --now";
+        if let Some(addition) = service.addition().filter(|_| !has_additions) {
+            return Err(CommandError::Conflict(format!(
+                "restored containers of {} would lack {addition}; {remedy}",
+                service.name
+            )));
+        }
+        if service.host.image(&model.image).await.is_err() {
+            return Err(CommandError::NotFound(format!(
+                "the image of {} no longer exists; {remedy}",
+                target.version
+            )));
+        }
+    }
+    if order == Order::StartFirst {
+        target.create_beside(service, existing, missing).await?;
     }
 
     let (new, old) =
-        service.containers().await?.into_iter().partition(|container| are_alike(container, &model));
-    Ok(Replacement { site, version: previous.version.clone(), new, old })
+        service.containers().await?.into_iter().partition(|container| target.describes(container));
+    let version = target.version.clone();
+    Ok(Plan {
+        version,
+        order,
+        model,
+        replicas,
+        restored: Some(target),
+        new,
+        old,
+        jobs: Jobs::default(),
+        runs_checks: false,
+    })
 }

@@ -1,71 +1,117 @@
 //! The containers of one Compose service, and the commands that change them. None of these removes a volume.
 
-use clap::Args;
 use kenger_types::ServiceVersion;
 
-use super::definition::{Definition, Project};
-use super::host::{Host, decode};
-use crate::machine::compose::container::{Container, Image};
+use super::definition::{Definition, Dependency};
+use super::flags::ComposeFlags;
+use super::host::Host;
+use super::order::Hazards;
+use super::project::Project;
+use crate::machine::compose::container::Container;
 use crate::machine::compose::labels::Labels;
 use crate::machine::compose::version;
 use crate::machine::{CommandError, Result};
 
 const LOG_LINES: &str = "20";
-
-#[derive(Args)]
-#[command(next_help_heading = "Options of docker compose")]
-pub(super) struct ComposeFlags {
-    /// A Compose file; can be repeated
-    #[arg(short, long, value_name = "FILE")]
-    file: Vec<String>,
-    /// The project's name
-    #[arg(short, long, value_name = "NAME")]
-    project_name: Option<String>,
-    /// The project's directory
-    #[arg(long, value_name = "DIR")]
-    project_directory: Option<String>,
-    /// A file to read instead of .env; can be repeated
-    #[arg(long, value_name = "FILE")]
-    env_file: Vec<String>,
-}
-
-impl ComposeFlags {
-    fn command<'a>(&'a self, arguments: &[&'a str]) -> Vec<&'a str> {
-        let mut words = vec!["compose"];
-        for (flag, values) in [
-            ("--file", self.file.as_slice()),
-            ("--project-name", self.project_name.as_slice()),
-            ("--project-directory", self.project_directory.as_slice()),
-            ("--env-file", self.env_file.as_slice()),
-        ] {
-            words.extend(values.iter().flat_map(|value| [flag, value]));
-        }
-        [&words, arguments].concat()
-    }
-}
+const DRY_RUN: &[&str] = &["--dry-run", "--progress=plain", "--ansi=never", "up", "--no-start", "--no-deps"];
+/// All containers get the image that was examined, whatever the `pull_policy` is.
+pub(super) const LOCAL_IMAGE: &[&str] = &["--no-build", "--pull=never"];
 
 pub(super) struct Service<'a> {
     pub(super) host: &'a Host,
-    flags: &'a ComposeFlags,
-    pub(super) project: String,
+    pub(super) flags: &'a ComposeFlags,
+    /// With the services that `docker compose up` would start, and those of other profiles that run.
+    pub(super) project: Project,
     pub(super) name: &'a str,
     pub(super) definition: Definition,
     pub(super) labels: Labels,
-    /// What a container lacks unless Compose creates and starts it.
-    pub(super) addition: Option<String>,
+    /// The containers of all services when this command began.
+    at_start: Vec<Container>,
+}
+
+pub(super) struct Failure {
+    /// Continues a sentence about the version.
+    pub(super) problem: String,
+    /// The container whose log has the details.
+    pub(super) culprit: Option<Container>,
+}
+
+impl Failure {
+    pub(super) fn new(problem: String) -> Self {
+        Self { problem, culprit: None }
+    }
+
+    pub(super) fn of(culprit: &Container, problem: String) -> Self {
+        Self { problem, culprit: Some(culprit.clone()) }
+    }
 }
 
 impl<'a> Service<'a> {
     pub(super) async fn read(host: &'a Host, flags: &'a ComposeFlags, name: &'a str) -> Result<Self> {
-        let json = host.docker(&flags.command(&["config", "--format", "json", name])).await;
-        let mut project: Project = decode(&json.map_err(|error| CommandError::Usage(error.describe().0))?)?;
-        let mut definition = project.services.remove(name).unwrap_or_default();
-        definition
-            .depends_on
-            .retain(|other, dependency| dependency.required && project.has_containers_for(other));
+        // Naming the service enables its profile, but leaves out its dependants.
+        let json = host.docker(&flags.command(&["config", "--format=json", name])).await;
+        let project = Project::parse(&json.map_err(|error| CommandError::Usage(error.describe().0))?)?;
+        let definition = project.services.get(name).cloned().unwrap_or_default();
         let labels = required(name, Labels::parse(&definition.labels, &[].into()))?;
-        let addition = project.addition_to(&definition);
-        Ok(Self { host, flags, project: project.name, name, definition, labels, addition })
+
+        let at_start =
+            host.containers(&[filter("project", &project.name), filter("oneoff", "False")]).await?;
+        let mut service = Self { host, flags, project, name, definition, labels, at_start };
+        service.read_other_services().await;
+        Ok(service)
+    }
+
+    /// A service that Compose cannot read, for example without its `env_file`, does not prevent this one's release.
+    async fn read_other_services(&mut self) {
+        let read = async |services: &[&str]| {
+            let command = self.flags.command(&[&["config", "--format=json"], services].concat());
+            let output = self.host.docker_quietly(&command).await.ok()?;
+            // Warnings precede it.
+            let start = output.find("{\n")?;
+            Project::parse(&output[start..]).ok().map(|project| project.services)
+        };
+
+        let mut others = read(&[]).await.unwrap_or_default();
+        let running = self.at_start.iter().filter(|container| container.is_active());
+        for name in running.filter_map(|container| container.compose_label("service")) {
+            if !others.contains_key(name) {
+                others.extend(read(&[name]).await.unwrap_or_default());
+            }
+        }
+        others.append(&mut self.project.services);
+        self.project.services = others;
+    }
+
+    /// Returns the services that depend on this one.
+    pub(super) fn dependants(&self) -> impl Iterator<Item = (&str, &Dependency)> {
+        let services = self.project.services.iter().filter(|(_, other)| other.has_containers());
+        services.filter_map(|(name, other)| Some((name.as_str(), other.depends_on.get(self.name)?)))
+    }
+
+    pub(super) fn hazards(&self, model: &Container, existing: &[Container], replicas: usize) -> Hazards {
+        let dependants = self.dependants().map(|(name, _)| name.to_owned()).collect();
+        // A file that adds replicas does not show that the running version can share its data.
+        let replicas = replicas_of(existing).unwrap_or(replicas).min(replicas);
+        Hazards::find(&self.definition, dependants, model, existing, replicas)
+    }
+
+    /// Names what a container lacks unless Compose creates and starts it.
+    pub(super) fn addition(&self) -> Option<String> {
+        let hook = (!self.definition.post_start.is_empty()).then(|| "the post_start hook".to_owned());
+        self.project.copied_file(&self.definition).or(hook)
+    }
+
+    pub(super) fn replica_name(&self, number: usize) -> String {
+        format!("{}-{}-{number}", self.project.name, self.name)
+    }
+
+    pub(super) fn had_containers(&self, service: &str) -> bool {
+        self.at_start.iter().any(|container| container.compose_label("service") == Some(service))
+    }
+
+    pub(super) fn running_at_start(&self, service: &str) -> Vec<Container> {
+        let running = self.at_start.iter().filter(|container| container.is_active());
+        running.filter(|container| container.compose_label("service") == Some(service)).cloned().collect()
     }
 
     /// Includes the stopped ones, but not those of `docker compose run`.
@@ -74,74 +120,109 @@ impl<'a> Service<'a> {
     }
 
     pub(super) async fn containers_of(&self, service: &str) -> Result<Vec<Container>> {
-        let filters = [("project", self.project.as_str()), ("service", service), ("oneoff", "False")];
-        let [project, service, oneoff] =
-            filters.map(|(key, value)| format!("--filter=label=com.docker.compose.{key}={value}"));
-        let ids = self.host.docker(&["ps", "--all", "--quiet", &project, &service, &oneoff]).await?;
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        decode(
-            &self
-                .host
-                .docker(&Vec::from_iter(["container", "inspect"].into_iter().chain(ids.lines())))
-                .await?,
-        )
+        self.list(service, filter("oneoff", "False")).await
     }
 
-    /// Removes the containers that have never started, and returns the others.
+    pub(super) async fn hook_containers(&self) -> Result<Vec<Container>> {
+        self.list(self.name, filter("hook", "pre_start")).await
+    }
+
+    async fn list(&self, service: &str, kind: String) -> Result<Vec<Container>> {
+        self.host.containers(&[filter("project", &self.project.name), filter("service", service), kind]).await
+    }
+
+    /// Returns the current state of those of the containers that still exist.
+    pub(super) async fn refresh(&self, containers: &[Container]) -> Result<Vec<Container>> {
+        let mut current = self.containers().await?;
+        current.retain(|container| container.is_in(containers));
+        Ok(current)
+    }
+
+    /// Removes the containers that have never started, and returns the others. One that has replaced its predecessor stays,
+    /// because nothing else leads to its anonymous volumes.
     pub(super) async fn remove_unstarted(&self) -> Result<Vec<Container>> {
-        let mut containers = self.containers().await?;
-        let unstarted =
-            Vec::from_iter(containers.extract_if(.., |container| container.state.status == "created"));
+        let all = self.containers().await?;
+        let is_kept = |container: &Container| {
+            let has_predecessor =
+                all.iter().any(|other| other.has_started() && other.number() == container.number());
+            container.has_started() || (container.is_replacement() && !has_predecessor)
+        };
+
+        let (kept, unstarted): (Vec<_>, Vec<_>) = all.iter().cloned().partition(is_kept);
         self.apply("rm", &unstarted).await?;
-        Ok(containers)
+        Ok(kept)
     }
 
     /// Returns a container that Compose would stop for a new one. Despite `--no-recreate`, it stops all those in a network whose
     /// definition has changed. The hash that decides this is internal to Compose, so only a dry run tells.
     pub(super) async fn would_stop(&self, existing: usize) -> Result<Option<String>> {
-        let scale = self.scale(existing + 1);
-        let command = ["--dry-run", "--progress=plain", "up", "--no-start"];
-        let plan = self.host.docker_unchecked(&self.beside(&command, &scale)).await?;
+        let mut services = vec![(self.name.to_owned(), existing)];
+        for (name, _) in self.project.dependencies_of(self.name) {
+            let containers = self.containers_of(&name).await?;
+            if !containers.iter().any(Container::is_active) {
+                services.push((name, containers.len()));
+            }
+        }
 
-        let words = Vec::from_iter(plan.split_whitespace());
-        let event = words.windows(3).find(|event| matches!(event, ["Container", _, "Stopping"]));
-        Ok(event.map(|event| event[1].to_owned()))
+        for (name, count) in &services {
+            let scale = scale(name, *count.max(&1));
+            let command = [DRY_RUN, &["--no-recreate", &scale, name]].concat();
+            let plan = self.host.docker_unchecked(&self.flags.command(&command)).await?;
+            if let Some(container) = find_event(&plan, "Stopping") {
+                return Ok(Some(container));
+            }
+        }
+        Ok(None)
     }
 
-    /// Creates one container beside the existing ones. This may pull or build the image, so it shows its progress.
-    pub(super) async fn create_first(&self, existing: usize) -> Result<()> {
-        self.up(&["up", "--no-start"], existing + 1).await
+    /// Returns whether `docker compose up` would replace a container of a service, or `None` if its dry run fails.
+    pub(super) async fn would_recreate(&self, service: &str, count: Option<usize>) -> Option<bool> {
+        let scale = count.map(|count| scale(service, count));
+        let command = [DRY_RUN, LOCAL_IMAGE, scale.as_deref().as_slice(), &[service]].concat();
+        let plan = self.host.docker_quietly(&self.flags.command(&command)).await.ok()?;
+        Some(find_event(&plan, "Recreate").is_some())
     }
 
-    /// Creates containers from the file until the service has `count`. They get the first one's image whatever the
-    /// `pull_policy` is, or they would count as old.
+    /// Creates a container beside the `existing` ones, and returns it. `flags` are those of `up`.
+    pub(super) async fn create_one_more(&self, existing: &[Container], flags: &[&str]) -> Result<Container> {
+        let not_created = |cause: &str| {
+            CommandError::RolloutFailed(format!("cannot create a container of {}: {cause}", self.name))
+        };
+        let scale = scale(self.name, existing.len() + 1);
+        let up = ["--progress=quiet", "up", "--no-start", "--no-deps", "--no-recreate", &scale, self.name];
+        self.compose(&[&up, flags].concat()).await.map_err(|error| not_created(&error.describe().0))?;
+
+        let created = self.containers().await?.into_iter().find(|container| !container.is_in(existing));
+        created.ok_or_else(|| not_created("another command has removed it"))
+    }
+
+    /// Creates containers from the file until the service has `count`, and leaves the existing ones alone.
     pub(super) async fn create(&self, count: usize) -> Result<()> {
-        self.up(&["--progress=quiet", "up", "--no-start", "--no-build", "--pull=never"], count).await
+        self.up(self.name, &["--no-start", "--no-recreate", &scale(self.name, count)]).await
     }
 
     /// Compose can only start all containers. An old one may have been stopped for a reason, such as a migration.
-    pub(super) async fn start(&self, new: &[Container], old: &[Container]) -> Result<()> {
-        if self.addition.is_none() && old.iter().any(Container::is_halted) {
+    pub(super) async fn start_beside(&self, new: &[Container], old: &[Container]) -> Result<()> {
+        if self.addition().is_none() && old.iter().any(Container::is_halted) {
             return self.apply("start", new).await;
         }
-
-        let count = new.len() + old.len();
-        self.up(&["--progress=quiet", "up", "--detach", "--no-build", "--pull=never"], count).await
+        self.up(self.name, &["--detach", "--no-recreate", &scale(self.name, new.len() + old.len())]).await
     }
 
-    async fn up(&self, command: &[&str], count: usize) -> Result<()> {
-        self.host.docker(&self.beside(command, &self.scale(count))).await.map(drop)
+    /// Lets Compose stop and replace the `old` containers, hand their anonymous volumes over, run the hooks, and start `count`.
+    pub(super) async fn replace(&self, old: &[Container], count: usize) -> Result<()> {
+        let recreate = if old.is_empty() { "--no-recreate" } else { "--force-recreate" };
+        self.up(self.name, &["--detach", recreate, &scale(self.name, count)]).await
     }
 
-    fn scale(&self, count: usize) -> String {
-        format!("--scale={}={count}", self.name)
+    /// Runs `docker compose up` for one service alone.
+    pub(super) async fn up(&self, service: &str, flags: &[&str]) -> Result<()> {
+        self.compose(&[&["--progress=quiet", "up", "--no-deps"], LOCAL_IMAGE, flags, &[service]].concat())
+            .await
     }
 
-    /// Completes an `up` command, so that it leaves the existing containers alone.
-    fn beside<'b>(&'b self, command: &[&'b str], scale: &'b str) -> Vec<&'b str> {
-        self.flags.command(&[command, &["--no-deps", "--no-recreate", scale, self.name]].concat())
+    pub(super) async fn compose(&self, arguments: &[&str]) -> Result<()> {
+        self.host.docker(&self.flags.command(arguments)).await.map(drop)
     }
 
     /// Runs a command such as `docker stop`.
@@ -155,8 +236,7 @@ impl<'a> Service<'a> {
 
     /// Returns the version that the agent gives a container.
     pub(super) async fn version_of(&self, container: &Container) -> Result<ServiceVersion> {
-        let [image]: [Image; 1] =
-            decode(&self.host.docker_quietly(&["image", "inspect", &container.image]).await?)?;
+        let image = self.host.image(&container.image).await?;
         let labels = required(self.name, Labels::parse(&container.config.labels, &image.config.labels))?;
         Ok(version::of(container, &labels, &image.root_fs.layers)?)
     }
@@ -171,6 +251,27 @@ impl<'a> Service<'a> {
             Err(_) => format!("the log of {name} cannot be read"),
         }
     }
+}
+
+fn filter(label: &str, value: &str) -> String {
+    format!("label=com.docker.compose.{label}={value}")
+}
+
+fn scale(service: &str, count: usize) -> String {
+    format!("--scale={service}={count}")
+}
+
+/// Returns the container of the first such event in the output of a dry run.
+fn find_event(plan: &str, event: &str) -> Option<String> {
+    let words = Vec::from_iter(plan.split_whitespace());
+    words
+        .windows(3)
+        .find(|words| words[0] == "Container" && words[2] == event)
+        .map(|words| words[1].to_owned())
+}
+
+pub(super) fn names(containers: &[Container]) -> String {
+    Vec::from_iter(containers.iter().map(Container::name)).join(", ")
 }
 
 fn required(service: &str, labels: Result<Option<Labels>, String>) -> Result<Labels> {
