@@ -2,7 +2,7 @@ import os
 from contextlib import closing
 
 import pytest
-from stack import IMAGE, SERVERS, Kenger, Project
+from stack import IMAGE, SERVERS, Kenger, Project, docker
 
 
 @pytest.fixture(scope="session")
@@ -12,6 +12,12 @@ def current_compose():
     if not (IMAGE and SERVERS and config):
         pytest.skip("needs an engine and images: cargo xtask test --step labelled-containers")
     os.environ["DOCKER_CONFIG"] = config
+
+
+@pytest.fixture(scope="session")
+def containerd_store(current_compose):
+    if "io.containerd.snapshotter" not in docker("info", "--format={{.DriverStatus}}"):
+        pytest.skip("needs the containerd image store: cargo xtask test --step stateful-containers")
 
 
 @pytest.fixture(scope="module")

@@ -145,8 +145,9 @@ class Kenger(Project):
     def expect(self, namespace, ids):
         eventually(lambda: set(self.nodes(namespace)), ids)
 
-    def request(self, namespace, method="GET", path="/"):
-        with closing(http.client.HTTPSConnection(self.host, HTTPS_PORT, timeout=60, context=self.tls)) as connection:
+    def request(self, namespace, method="GET", path="/", timeout=60):
+        connection = http.client.HTTPSConnection(self.host, HTTPS_PORT, timeout=timeout, context=self.tls)
+        with closing(connection):
             connection.request(method, path, "order" if method == "POST" else None, {"Host": f"{namespace}.test"})
             response = connection.getresponse()
             return response.status, response.read().decode()

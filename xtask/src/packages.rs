@@ -8,6 +8,25 @@ use crate::process;
 use crate::workspace::find_program;
 
 pub const INSTALL_LIMIT: Duration = Duration::from_secs(15 * 60);
+pub(crate) const MIRROR: &str = "http://deb.debian.org/debian";
+
+/// Gets a new directory, the mirror and the packages. It has separate lists, so the machine's apt never learns of unstable.
+const UNPACK: &str = r#"
+rm -rf "$0.part"
+mkdir -p "$0.part/lists/partial"
+cd "$0.part"
+echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $1 unstable main" > sources.list
+shift
+apt() {
+    apt-get --quiet -o "Dir::Etc::SourceList=$PWD/sources.list" -o Dir::Etc::SourceParts=/dev/null \
+        -o "Dir::State::Lists=$PWD/lists" -o "Dir::Cache=$PWD" "$@"
+}
+apt update
+apt download "$@"
+for package in *.deb; do dpkg --extract "$package" files; done
+mv files "$0"
+rm -r "$0.part"
+"#;
 
 /// Returns whether packages can be installed: this needs root and apt-get.
 pub fn can_install() -> bool {
@@ -24,6 +43,13 @@ pub fn install_from_conda_forge(prefix: &Path, packages: &[&str]) -> Result<(), 
     let mut command = Command::new("micromamba");
     command.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]).arg(prefix);
     process::run(command.args(packages), INSTALL_LIMIT).result
+}
+
+/// Unpacks packages of Debian unstable into a new directory, without their dependencies.
+pub(crate) fn unpack_from_unstable(directory: &Path, packages: &[&str]) -> Result<(), String> {
+    let mut command = Command::new("sh");
+    process::run(command.args(["-ec", UNPACK]).arg(directory).arg(MIRROR).args(packages), INSTALL_LIMIT)
+        .result
 }
 
 fn apt_get<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Result<(), String> {

@@ -7,10 +7,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::engine::Engine;
+use crate::packages::MIRROR;
 use crate::process;
 
 const SUITE: &str = "bookworm";
-const MIRROR: &str = "http://deb.debian.org/debian";
 const BOOTSTRAP_LIMIT: Duration = Duration::from_secs(30 * 60);
 const VENDOR_LIMIT: Duration = Duration::from_secs(10 * 60);
 /// Directory of the dependencies' sources in the builder image.
@@ -47,8 +47,17 @@ pub(super) fn with_celery(engine: &Engine, cache: &Path) -> Result<String, Strin
 
 /// Returns an image with unmodified servers, a proxy for the engine's socket, and an image registry.
 pub(super) fn with_servers(engine: &Engine, cache: &Path) -> Result<String, String> {
-    let packages = ["nginx-light", "php-cli", "nodejs", "redis-server", "haproxy", "docker-registry", "curl"];
-    debian(engine, cache, "servers", &packages)
+    let packages = [
+        "nginx-light",
+        "php-cli",
+        "php-sqlite3",
+        "nodejs",
+        "redis-server",
+        "haproxy",
+        "docker-registry",
+        "curl",
+    ];
+    debian(engine, cache, "servers-sqlite", &packages)
 }
 
 /// Returns an image that can be used as `rust:…-bookworm`.

@@ -3,17 +3,19 @@
 
 mod base;
 mod built;
+mod current_engine;
 mod engine;
 mod own_engine;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use current_engine::CurrentEngine;
 use engine::Engine;
 pub(crate) use engine::engine_answers;
 pub(crate) use own_engine::OwnEngine;
 
 /// The name of the image that the tests start.
-const IMAGE: &str = "kenger-test/kenger:latest";
+pub(crate) const IMAGE: &str = "kenger-test/kenger:latest";
 
 /// Builds the image from the repository's Dockerfile and returns its name. `takes_built` installs the program of the debug
 /// build, if it runs in the image.

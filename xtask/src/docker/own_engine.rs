@@ -21,21 +21,27 @@ pub(crate) struct OwnEngine(Child);
 
 impl OwnEngine {
     /// Starts the engine and waits until it responds. Its output goes to the file `log`.
-    #[expect(clippy::disallowed_methods, reason = "xtask has no runtime")]
     pub(crate) fn start(log: &Path) -> Result<Self, String> {
         let program = find_program("dockerd").ok_or("dockerd is not installed")?;
-        let child = File::create(log).and_then(|file| {
-            Command::new(program)
-                .args(FLAGS)
-                .stdin(Stdio::null())
-                .stdout(file.try_clone()?)
-                .stderr(file)
-                .spawn()
-        });
+        Self::spawn(Command::new(program).args(FLAGS), log, engine_answers)
+    }
+
+    pub(super) fn pid(&self) -> u32 {
+        self.0.id()
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "xtask has no runtime")]
+    pub(super) fn spawn(
+        dockerd: &mut Command,
+        log: &Path,
+        responds: impl Fn() -> bool,
+    ) -> Result<Self, String> {
+        let child = File::create(log)
+            .and_then(|file| dockerd.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn());
         let mut engine = Self(child.map_err(|error| format!("cannot start dockerd: {error}"))?);
 
         for _ in 0..START_POLLS_MAX {
-            if engine_answers() {
+            if responds() {
                 return Ok(engine);
             }
             if !matches!(engine.0.try_wait(), Ok(None)) {

@@ -2,7 +2,7 @@
 
 use super::rust_tests::{self, Test};
 use super::{Done, Options, Outcome, Schedule, Suite, lints, machine};
-use crate::docker::{self, OwnEngine};
+use crate::docker::{self, CurrentEngine, OwnEngine};
 use crate::{tools, upgrade};
 
 /// The image that the Docker test starts.
@@ -29,6 +29,7 @@ const TEST_DEB_NEXT: &str = "KENGER_TEST_DEB_NEXT";
 const YEAR: &str = "tests/machines/test_year.py";
 const REAL_APPLICATIONS: &str = "tests/machines/test_real_applications.py";
 const UPGRADE: &str = "tests/machines/test_upgrade.py";
+const STATEFUL: [&str; 2] = ["tests/compose/test_never_worse.py", "tests/compose/test_stop_first.py"];
 
 impl Suite {
     pub(super) fn packages_and_containers(&mut self, options: &Options, tests: &[Test]) {
@@ -101,8 +102,22 @@ impl Suite {
             docker::servers_image(&suite.target).map(|name| suite.export(SERVERS_IMAGE, name)).into()
         });
         if has_compose && has_image {
-            self.check("labelled containers", self.pytest(&["tests/compose", "--ignore", SCRIPTED_AGENT]));
+            let mut labelled = vec!["tests/compose", "--ignore", SCRIPTED_AGENT];
+            labelled.extend(STATEFUL.into_iter().flat_map(|file| ["--ignore", file]));
+            self.check("labelled containers", self.pytest(&labelled));
+            self.step("stateful containers", |suite| suite.stateful_containers().unwrap_or_else(Done::from));
         }
+    }
+
+    fn stateful_containers(&self) -> Result<Done, Outcome> {
+        machine::install_tools(machine::CURRENT_ENGINE)?;
+        let pytest = self.pytest(&[&["--numprocesses=2"], STATEFUL.as_slice()].concat())?;
+        let compose = lints::downloaded("Compose", || tools::docker_compose(&self.target))?;
+        let servers = docker::servers_image(&self.target).map_err(Outcome::Failed)?;
+
+        let engine = CurrentEngine::start(&self.target, &compose, &[docker::IMAGE, &servers])
+            .map_err(Outcome::Failed)?;
+        Ok(self.run(&mut engine.enter(&pytest)))
     }
 
     /// Makes sure that a Docker engine runs. Returns the engine if it had to be started.

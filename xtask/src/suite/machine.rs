@@ -86,6 +86,17 @@ pub(super) const DOCKER_TOOLS: &[Tool] = &[
 pub(super) const DOCKER_ENGINE: &[Tool] =
     &[Tool { probe: Probe::Program("dockerd"), package: "docker.io", needed_for: "containers" }];
 
+pub(super) const CURRENT_ENGINE: &[Tool] = &[
+    Tool { probe: Probe::Program("runc"), package: "runc", needed_for: "a current Docker engine" },
+    Tool { probe: Probe::Program("iptables"), package: "iptables", needed_for: "a current Docker engine" },
+    Tool { probe: Probe::Program("ip"), package: "iproute2", needed_for: "a current Docker engine" },
+    Tool {
+        probe: Probe::Runs(&["test", "-e", "/usr/share/keyrings/debian-archive-keyring.gpg"]),
+        package: "debian-archive-keyring",
+        needed_for: "a current Docker engine",
+    },
+];
+
 /// Installs the tools that are missing. Without root or apt-get, returns a skip that lists them.
 pub(super) fn install_tools(tools: &[Tool]) -> Result<(), Outcome> {
     let missing: Vec<&Tool> = tools.iter().filter(|tool| !is_there(&tool.probe)).collect();

@@ -83,6 +83,11 @@ const STEPS: &[Step] = &[
         All,
         &[SYSTEM, PYTHON, "docker image", "current compose", "docker image with servers"],
     ),
+    step(
+        "stateful containers",
+        All,
+        &[PYTHON, "docker image", "current compose", "docker image with servers"],
+    ),
     step("docker image with systemd", All, &["docker"]),
     step("docker image with Celery", All, &["docker image with systemd"]),
     step("docker machines", All, &[PYTHON, "next package", "docker image", "docker image with Celery"]),

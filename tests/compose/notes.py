@@ -1,0 +1,144 @@
+"""Projects around `apps/notes.js`, and visitors who remember which of their writes were acknowledged."""
+
+from __future__ import annotations
+
+import http.client
+import itertools
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from launcher import eventually
+from stack import APPS, SERVERS, Kenger, Project, service
+
+Fields = dict[str, Any]
+#: Takes the service `web`, and returns all services.
+Layout = Callable[[Fields], dict[str, Fields]]
+
+CODE = f"{APPS}:/apps:ro"
+SERVE = "node /apps/notes.js"
+MIGRATE = f"{SERVE} migrate"
+COMPLETED = {"condition": "service_completed_successfully"}
+DATABASE = {
+    "image": SERVERS,
+    "command": "redis-server --protected-mode no",
+    "healthcheck": {"test": "redis-cli ping", "interval": "2s"},
+}
+NUMBERS = itertools.count()
+
+
+def alone(mount: str | None = "data:/data", **fields: Any) -> Layout:
+    return lambda web: {"web": web | {"volumes": [CODE, *filter(None, [mount])]} | fields}
+
+
+def with_database(**fields: Any) -> Layout:
+    def layout(web: Fields) -> dict[str, Fields]:
+        web["environment"]["REDIS"] = "db"
+        return {"web": web | {"depends_on": {"db": {"condition": "service_healthy"}}} | fields, "db": DATABASE}
+
+    return layout
+
+
+def with_job(base: Layout, command: str = MIGRATE) -> Layout:
+    """Adds a migration, and a worker with the same variables."""
+
+    def layout(web: Fields) -> dict[str, Fields]:
+        services = base(web)
+        web = services["web"]
+        web["environment"]["NEEDS_SCHEMA"] = "yes"
+        common = {key: web[key] for key in ["image", "environment", "volumes", "depends_on"] if key in web}
+        web["depends_on"] = {"migrate": COMPLETED}
+        worker = common | {"command": "sleep 3600", "stop_signal": "SIGKILL"}
+        return services | {"migrate": common | {"command": command}, "worker": worker}
+
+    return layout
+
+
+def behind_nginx(base: Layout, *, restart: bool) -> Layout:
+    """Gives the route to an nginx."""
+
+    def layout(web: Fields) -> dict[str, Fields]:
+        namespace = web["labels"]["kenger.ns"]
+        front = service("nginx", f"{namespace}-front", {"kenger.route": web["labels"].pop("kenger.route")})
+        needs = {"web": {"condition": "service_started", "restart": restart}}
+        return base(web) | {"front": front | {"command": "nginx -c /apps/proxy.conf", "depends_on": needs}}
+
+    return layout
+
+
+class Notes(Project):
+    def __init__(self, kenger: Kenger, parent: Path, layout: Layout) -> None:
+        self.namespace = f"notes{next(NUMBERS)}"
+        super().__init__(parent, self.namespace)
+        self.kenger = kenger
+        self.layout = layout
+        self.acknowledged: set[str] = set()
+        self.failures: list[object] = []
+
+    def edit(self, name: str, fault: str = "", **variables: str) -> None:
+        environment = {"NAME": name, "FAULT": fault, **variables}
+        services = self.layout(service("node", self.namespace, command=SERVE, environment=environment))
+        is_built = "build" in services["web"]
+        if is_built:
+            del services["web"]["image"]
+        self.write(**services)
+
+        if is_built:
+            (self.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nVOLUME /data\nLABEL build={name}")
+            self.compose("build")
+
+    def start(self) -> None:
+        """Starts v1 without a release, and writes a note."""
+        self.edit("v1")
+        self.compose("up", "-d")
+        self.expect("v1")
+        self.kenger.ctl("policy", "set", self.namespace, "--steps=50,100", "--step-time=2s", "--bake-time=4s")
+        self.visit("POST")
+        assert self.acknowledged
+
+    def release(self, *flags: str, code: int = 0) -> str:
+        return self.kenger.release(self, *flags, code=code)
+
+    def expect(self, name: str) -> None:
+        eventually(lambda: self.kenger.request(self.namespace), (200, name), timeout_seconds=180)
+
+    def read(self, key: str) -> list[str]:
+        status, body = self.kenger.request(self.namespace, path=f"/{key}")
+        assert status == 200, body
+        return body.split()
+
+    def lost(self) -> set[str]:
+        return self.acknowledged - set(self.read("notes"))
+
+    def visit(self, method: str) -> None:
+        path = f"note{next(NUMBERS)}" if method == "POST" else "notes"
+        try:
+            status, _ = self.kenger.request(self.namespace, method, f"/{path}", timeout=180)
+        except (OSError, http.client.HTTPException) as error:
+            self.failures.append(error)
+            return
+
+        if status != 200:
+            self.failures.append(status)
+        elif method == "POST":
+            self.acknowledged.add(path)
+
+    @contextmanager
+    def visited(self) -> Iterator[None]:
+        stop = threading.Event()
+
+        def keep_visiting(method: str) -> None:
+            while not stop.wait(0.25):
+                self.visit(method)
+
+        threads = [threading.Thread(target=keep_visiting, args=[method]) for method in ["GET", "POST"]]
+        for thread in threads:
+            thread.start()
+        try:
+            yield
+        finally:
+            stop.set()
+            for thread in threads:
+                thread.join()
