@@ -15,6 +15,8 @@ const PROBE_PACKETS: u32 = 3;
 /// A working link may need several probes: a busy machine can lose packets.
 const PROBES_MAX: usize = 3;
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
+/// A member waits up to 2 seconds for the report of one that is busy.
+const SLOW_STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The members that a fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -187,10 +189,16 @@ pub(super) async fn wait_for_process_states(
 /// Returns the leader. During a fault members may disagree; then the report with the highest term counts.
 pub(super) async fn leader(testbed: &Testbed) -> Option<MemberId> {
     let running = testbed.cluster.running();
-    let apis: Vec<_> =
-        running.iter().map(|id| testbed.cluster.api(*id).with_timeout(STATUS_TIMEOUT)).collect();
-    let statuses = join_all(apis.iter().map(Api::status)).await.into_iter().flatten();
-    let leaders = statuses.filter_map(|status| Some((status.term, status.leader_id?.0)));
+    let ask_all = async |timeout| {
+        let apis: Vec<_> = running.iter().map(|id| testbed.cluster.api(*id).with_timeout(timeout)).collect();
+        Vec::from_iter(join_all(apis.iter().map(Api::status)).await.into_iter().flatten())
+    };
+    let mut statuses = ask_all(STATUS_TIMEOUT).await;
+    if statuses.is_empty() {
+        statuses = ask_all(SLOW_STATUS_TIMEOUT).await;
+    }
+
+    let leaders = statuses.iter().filter_map(|status| Some((status.term, status.leader_id?.0)));
     leaders.max().map(|(_, leader)| leader).filter(|leader| running.contains(leader))
 }
 
