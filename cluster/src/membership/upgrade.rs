@@ -74,11 +74,17 @@ impl Upgrade {
     /// release.
     async fn raise(&self, term: LeadTerm) -> String {
         let (mut common, mut obstacles) = (Schema::NEWEST, Vec::new());
-        let is_known = self.first_write.is_held() && self.reporter.leader.peers.support(Schema::NEWEST);
-        let reports = if is_known { Vec::new() } else { self.reporter.others().await };
-        for (member, report) in reports {
+        // The founders of a new cluster have shown this much before its start; see `Peers::learn_schema`.
+        let all_know_v7 = self.first_write.is_held() && self.reporter.leader.peers.support(Schema::V7);
+        for (member, report) in self.reporter.others().await {
             let Some(MemberReport { version: release, .. }) = report else {
-                return format!("member {member} does not respond");
+                let silence = format!("member {member} does not respond");
+                if !all_know_v7 {
+                    return silence;
+                }
+                obstacles.push(silence);
+                common = common.min(Schema::V7);
+                continue;
             };
             let understood = understood_by(&release).unwrap_or_default();
             if understood < Schema::NEWEST {
