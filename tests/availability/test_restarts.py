@@ -1,5 +1,7 @@
 """A node that is back gets its requests before the registry hears from it."""
 
+import json
+
 import pytest
 import registrars
 from deployment import Deployment, get
@@ -57,7 +59,7 @@ def test_a_service_that_has_restarted_without_a_quorum_keeps_serving_when_the_me
 
         deployment.start()
         for _ in range(10):
-            eventually(lambda: deployment.call("gateway/list"))
+            eventually(lambda: json.loads(deployment.ctl("gateway", "list", "-o", "json")))
             assert_served_by("shop", gateway)
 
 
