@@ -24,8 +24,9 @@ services:
 
   gateway:
     environment:
-      KENGER_GATEWAY_HTTP: 0.0.0.0:80
-      KENGER_GATEWAY_HTTPS: 0.0.0.0:443
+      KENGER_GATEWAY_HTTP: ":80"
+      KENGER_GATEWAY_HTTPS: ":443"
+      KENGER_GATEWAY_BEHIND_BRIDGE: "true"
       # Applications believe the whole of X-Forwarded-For, so no part of it may come from a client.
       KENGER_GATEWAY_FORWARDED: replace
       # With these three, the gateway follows the members to other machines without a restart.

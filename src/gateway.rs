@@ -117,13 +117,17 @@ async fn accepts(address: SocketAddr) -> bool {
 
 /// Runs the gateway of this process until it is stopped or replaced.
 async fn run_here(
-    GatewayConfig { gateway: config, dns, log_rotation }: GatewayConfig,
+    GatewayConfig { gateway: config, behind_bridge, dns, log_rotation }: GatewayConfig,
     store: &Arc<FdStore>,
     stop: &CancellationToken,
     replaced: CancellationToken,
 ) -> Result<Outcome, RunError> {
     // Only a trial: the start may take seconds, during which a bound socket would take queries from the running gateway.
     dns.as_ref().map(dns::bind).transpose()?;
+
+    if behind_bridge {
+        kenger_gateway::set_behind_bridge();
+    }
 
     // The supervisor listens only to the first process.
     let notifies = !config.is_successor;

@@ -4,6 +4,7 @@
 //!
 //! * [`config`], `error`, `cache_file`, `clock`, `counters`, `fault`, `grpc_health`, `head`, `open_files`, `tcp_keepalive`: the
 //!   settings, and small types and functions;
+//! * `bridge`: recognizes the address behind which a container engine hides clients;
 //! * `access_log`: formats and writes the access log;
 //! * `certificates`: fetches and caches the keys that HTTPS listeners serve;
 //! * `sockets`: binds listening sockets, or takes them over from a running gateway;
@@ -27,6 +28,7 @@
 
 mod access_log;
 mod admin;
+mod bridge;
 mod cache_file;
 mod certificates;
 mod clock;
@@ -53,6 +55,7 @@ mod tcp_keepalive;
 #[cfg(test)]
 mod testing;
 
+pub use bridge::set_behind_bridge;
 pub use config::Config;
 pub use error::RunError;
 pub use gateway::{Gateway, Outcome, run};

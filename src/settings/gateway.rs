@@ -38,6 +38,7 @@ pub(crate) struct Gateway;
 #[derive(Debug)]
 pub(crate) struct GatewayConfig {
     pub(crate) gateway: Config,
+    pub(crate) behind_bridge: bool,
     pub(crate) dns: Option<kenger_adapters::dns::Config>,
     /// The access log, and the size in bytes at which it is rotated.
     pub(crate) log_rotation: Option<(PathBuf, u64)>,
@@ -51,6 +52,10 @@ impl Program for Gateway {
         let mut config = Config::default();
         r.group("Addresses");
         listeners::read(r, &mut config);
+        let behind_bridge = r
+            .setting("behind_bridge")
+            .help("Set this in a container with published ports. The address of its bridge then passes only the allow lists that name it exactly")
+            .switch(false);
         config.admin =
             r.setting("admin")
                 .help("Address of the admin API")
@@ -105,7 +110,7 @@ impl Program for Gateway {
         config.proxy.upstream.header_bytes_max = client.header_bytes_max;
         config.proxy.upstream.header_lines_max = client.header_lines_max;
         http2(r, &mut client.http2);
-        GatewayConfig { gateway: config, dns, log_rotation }
+        GatewayConfig { gateway: config, behind_bridge, dns, log_rotation }
     }
 }
 

@@ -114,6 +114,7 @@ impl Known {
             diagnostics.regressions.clone_from(&last.diagnostics.regressions);
             diagnostics.failing_addresses.clone_from(&last.diagnostics.failing_addresses);
             diagnostics.failing_name_servers.clone_from(&last.diagnostics.failing_name_servers);
+            diagnostics.rejected_bridge = last.diagnostics.rejected_bridge;
             diagnostics.coded_problems.clone_from(&last.diagnostics.coded_problems);
         }
         diagnostics

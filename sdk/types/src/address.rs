@@ -169,13 +169,20 @@ impl Network {
     }
 }
 
+/// The network that has only this address.
+impl From<IpAddr> for Network {
+    fn from(address: IpAddr) -> Self {
+        Self(address.into())
+    }
+}
+
 impl FromStr for Network {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let invalid = || Invalid(format!("{text:?} is not a network such as 10.0.0.0/8 or fd00::/8"));
         let Some((address, prefix)) = text.split_once('/') else {
-            return text.parse::<IpAddr>().map(|address| Self(address.into())).map_err(|_| invalid());
+            return text.parse::<IpAddr>().map(Self::from).map_err(|_| invalid());
         };
 
         // `IpNet::from_str` would reject the prefixes `/008` and `/+8`, which released settings may have. It would also

@@ -369,6 +369,9 @@ pub struct Diagnostics {
     /// The gateway's name servers, while they fail to resolve the host name of a node. Since release 0.8.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_name_servers: Vec<IpAddr>,
+    /// The address of a container's bridge, if an allow list has rejected a client behind it in the last 5 minutes. Since release 0.8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejected_bridge: Option<IpAddr>,
 }
 
 impl Diagnostics {

@@ -55,6 +55,12 @@ pub(super) fn of_resolver(gateway: &WithDiagnostics<Gateway>) -> Option<Problem>
     Some(Problem::new(Subject::Gateway, &gateway.name, failing, reason::repair_resolver()))
 }
 
+pub(super) fn of_bridge(gateway: &WithDiagnostics<Gateway>) -> Option<Problem> {
+    let bridge = gateway.diagnostics.rejected_bridge?;
+    let hidden = reason::client_address_hidden(&gateway.name, bridge);
+    Some(Problem::new(Subject::Gateway, &gateway.name, hidden, reason::reveal_clients(bridge)))
+}
+
 /// A leader of release 0.4 does not say so, but has the version of a gateway that has reported.
 fn is_down(gateway: &WithDiagnostics<Gateway>) -> bool {
     gateway.diagnostics.down || (gateway.status == GatewayStatus::Silent && gateway.version.is_some())

@@ -16,7 +16,7 @@ use crate::config::ListenerKind;
 use crate::proxy::counters::HandshakeFailure;
 use crate::proxy::error::ProxyError;
 use crate::proxy::exchange::{ClientContext, WorkerContext};
-use crate::proxy::message::{BadProxyHeader, Forwarded, Peer, read_proxy_header};
+use crate::proxy::message::{BadProxyHeader, Peer, read_proxy_header};
 use crate::proxy::stream::Stream;
 
 const PLAIN_HTTP: ProxyError =
@@ -84,7 +84,7 @@ async fn accept_proxy_header(client: &mut Stream, context: &mut ClientContext) -
     match received {
         Ok(None) => true,
         Ok(Some(peer)) => {
-            context.forwarded = Forwarded::new(config, Peer { is_tls: peer.is_tls || proxy.is_tls, ..peer });
+            context.forwarded = context.forwarded.for_client(config, peer);
             true
         }
         Err(NO_BYTES) => false,

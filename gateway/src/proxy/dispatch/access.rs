@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::rate_limit::{Limit, RateLimiter};
+use crate::bridge;
 use crate::proxy::error::ProxyError;
 use crate::proxy::message::{LocalResponse, Request};
 use crate::routing::NamedRoute;
@@ -39,8 +40,7 @@ pub(super) fn specs<'t>(resolved: &Resolved<'t, '_>) -> impl Iterator<Item = &'t
 
 #[inline]
 pub(super) fn require_open(resolved: &Resolved<'_, '_>, request: &Request) -> Result<(), ProxyError> {
-    let lists_client =
-        |networks: &[Network]| networks.iter().any(|network| network.contains(request.origin.address));
+    let lists_client = |networks: &[Network]| is_allowed(request, networks);
     let admitting = resolved.admitting(|(_, route)| route.spec.allow_from.is_some());
     if !admitting.filter_map(|(_, route)| route.spec.allow_from.as_deref()).all(lists_client) {
         return Err(ProxyError::Forbidden);
@@ -50,6 +50,18 @@ pub(super) fn require_open(resolved: &Resolved<'_, '_>, request: &Request) -> Re
         route.maintenance && !route.maintenance_allow_from.as_deref().is_some_and(lists_client)
     };
     if specs(resolved).any(is_closed) { Err(ProxyError::Maintenance) } else { Ok(()) }
+}
+
+fn is_allowed(request: &Request, networks: &[Network]) -> bool {
+    let Some(bridge) = request.origin.bridge else {
+        return networks.iter().any(|network| network.contains(request.origin.address));
+    };
+
+    let is_named = networks.contains(&bridge.into());
+    if !is_named {
+        bridge::record_rejection(bridge);
+    }
+    is_named
 }
 
 /// Returns whether the route serves only some of the clients that may share a cache. Allowed networks may be those of the cache.

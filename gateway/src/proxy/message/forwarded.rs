@@ -9,6 +9,7 @@ use httparse::Header;
 use super::cdn_loop;
 use super::field::elements;
 use super::node_urls::Site;
+use crate::bridge::is_bridge;
 use crate::config::{ClientConfig, ForwardedTrust};
 use crate::head::{RequestHead, X_REAL_IP};
 
@@ -37,6 +38,8 @@ pub(crate) struct Peer {
 pub(crate) struct Origin {
     pub(crate) address: IpAddr,
     pub(crate) is_https: bool,
+    /// The [bridge](crate::bridge) that hides the client from allow lists.
+    pub(crate) bridge: Option<IpAddr>,
 }
 
 /// Writes the forwarding headers for the requests of one client connection.
@@ -44,6 +47,8 @@ pub(crate) struct Origin {
 pub(crate) struct Forwarded {
     pub(crate) peer: Peer,
     is_trusted: bool,
+    /// The bridge from which the connection comes.
+    bridge: Option<IpAddr>,
     /// `Keep` only for a trusted peer.
     mode: ForwardedTrust,
     peer_text: Box<str>,
@@ -83,7 +88,7 @@ impl Peer {
     }
 
     pub(crate) fn origin(self) -> Origin {
-        Origin { address: self.address, is_https: self.is_tls }
+        Origin { address: self.address, is_https: self.is_tls, bridge: None }
     }
 }
 
@@ -107,7 +112,28 @@ impl Forwarded {
             "{X_REAL_IP}: {peer_text}\r\n{X_FORWARDED_PROTO}: {}\r\nx-forwarded-port: ",
             peer.origin().scheme()
         );
-        Self { peer, is_trusted, mode, peer_text: peer_text.into(), direct_lines: direct_lines.into() }
+        let bridge = is_bridge(peer.address).then_some(peer.address);
+        Self {
+            peer,
+            is_trusted,
+            bridge,
+            mode,
+            peer_text: peer_text.into(),
+            direct_lines: direct_lines.into(),
+        }
+    }
+
+    /// Makes the client that a PROXY header names the peer.
+    pub(crate) fn for_client(&self, config: &ClientConfig, client: Peer) -> Self {
+        let peer = Peer { is_tls: client.is_tls || self.peer.is_tls, ..client };
+        Self { bridge: self.bridge_before(client.address, config), ..Self::new(config, peer) }
+    }
+
+    /// Returns the bridge that hides a client whom the peer names. Anybody may be behind a bridge, so allow lists believe it only if
+    /// it is trusted by its exact address.
+    fn bridge_before(&self, client: IpAddr, config: &ClientConfig) -> Option<IpAddr> {
+        let unlisted = self.bridge.filter(|bridge| !config.trusted_proxies.contains(&(*bridge).into()));
+        unlisted.or_else(|| is_bridge(client).then_some(client))
     }
 
     #[cfg(any(test, fuzzing))]
@@ -139,11 +165,14 @@ impl Forwarded {
         let origin = if keeps || (self.is_trusted && received.clone().next().is_some()) {
             // The listener's port is not the one that the client used. Applications would build wrong URLs from it.
             let address = self.write_address(head, received, config);
-            self.write_scheme(head, received, address)
+            Origin {
+                bridge: self.bridge_before(address, config),
+                ..self.write_scheme(head, received, address)
+            }
         } else {
             head.push(self.direct_lines.as_bytes());
             self.write_port(head, host);
-            self.peer.origin()
+            Origin { bridge: self.bridge, ..self.peer.origin() }
         };
 
         let has_host = keeps
@@ -219,7 +248,7 @@ impl Forwarded {
 
         let is_secure =
             |scheme: &[u8]| SECURE_SCHEMES.iter().any(|secure| scheme.eq_ignore_ascii_case(secure));
-        let origin = Origin { address, is_https: named.map_or(self.peer.is_tls, is_secure) };
+        let origin = Origin { address, is_https: named.map_or(self.peer.is_tls, is_secure), bridge: None };
         if !keeps || named.is_none() {
             head.push_line(X_FORWARDED_PROTO.as_bytes(), origin.scheme().as_bytes());
         }

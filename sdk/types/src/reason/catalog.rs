@@ -623,6 +623,15 @@ reasons! {
         "repair the name server, or correct /etc/resolv.conf of the gateway; until then, names keep their last addresses, \
          so do not restart the gateway",
         "请修复 DNS 服务器，或更正网关的 /etc/resolv.conf；在此之前主机名沿用上次的地址，因此请不要重启网关";
+    client_address_hidden(gateway: Text, bridge: Text)
+        "an allow list of gateway {gateway} has rejected a client whose address the container engine replaced with that of its \
+         bridge, {bridge}. That happens to IPv6 clients, and to those on the same machine",
+        "网关 {gateway} 的允许列表拒绝了一个客户端：容器引擎把它的地址替换成了网桥地址 {bridge}。IPv6 客户端和本机客户端会遇到这种情况";
+    reveal_clients(bridge: Text)
+        "for IPv6 clients, add docker-compose.ipv6.yml to COMPOSE_FILE. Once no outsider arrives through the bridge, you can add \
+         exactly {bridge} to the allow list, or for a proxy on this machine to `trusted_proxies`",
+        "对于 IPv6 客户端，请把 docker-compose.ipv6.yml 加入 COMPOSE_FILE。确认没有外部客户端经网桥进入后，可以把 {bridge} \
+         这个确切地址加入允许列表；如果是本机的代理，则加入 `trusted_proxies`";
     address_failing(ns: Text, problem: Reason)
         "a host name of {ns} has an address that fails: {problem}",
         "{ns} 的一个主机名下有地址出现故障：{problem}";
