@@ -80,6 +80,16 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Returns whether a trusted proxy may have the certificates. One that sends PROXY headers to `--https` passes TLS through.
+    pub(crate) fn may_be_behind_tls_proxy(&self) -> bool {
+        let client = &self.proxy.client;
+        let is_passthrough = self
+            .listeners
+            .iter()
+            .any(|listener| listener.kind == ListenerKind::Https && listener.proxy_protocol);
+        (client.forwarded == ForwardedTrust::Keep || !client.trusted_proxies.is_empty()) && !is_passthrough
+    }
+
     /// Returns whether a listener serves routes.
     pub fn has_routes(&self) -> bool {
         self.listeners.iter().any(|listener| listener.kind.is_routed())

@@ -66,6 +66,7 @@ pub(crate) fn ingress(config: &Config) -> Option<Ingress> {
     ingress.group = config.group.clone();
     ingress.http = has(ListenerKind::Http);
     ingress.https = has(ListenerKind::Https);
+    ingress.needs_certificates = ingress.https && !config.may_be_behind_tls_proxy();
     config.has_routes().then_some(ingress)
 }
 

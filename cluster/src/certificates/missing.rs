@@ -10,22 +10,45 @@ use kenger_types::route::{GroupName, Route, RouteKey};
 use super::inventory::Inventory;
 use super::record::AcmeConfig;
 
-const NOT_ENABLED: &str = "ACME is not enabled for its gateway group";
+/// The cause for a host that ACME could serve.
+pub const NOT_ENABLED: &str = "ACME is not enabled for its gateway group";
 
 /// Returns each such host with the cause. `https_groups` are the groups that have a gateway with `--https`.
+///
+/// Returns none without ACME and any certificate, because a load balancer may terminate TLS.
 pub fn missing(
     state: &State,
     https_groups: &BTreeSet<GroupName>,
     now: Timestamp,
+) -> BTreeMap<String, &'static str> {
+    find(state, https_groups, now, true)
+}
+
+/// As [`missing`], for groups whose gateways are known to terminate TLS.
+pub fn missing_without_proxy(
+    state: &State,
+    https_groups: &BTreeSet<GroupName>,
+    now: Timestamp,
+) -> BTreeMap<String, &'static str> {
+    find(state, https_groups, now, false)
+}
+
+fn find(
+    state: &State,
+    https_groups: &BTreeSet<GroupName>,
+    now: Timestamp,
+    may_have_proxy: bool,
 ) -> BTreeMap<String, &'static str> {
     let Inventory { config, hosts, uploads, .. } = Inventory::read(state, now);
     let uploaded = || uploads.iter().map(|upload| &upload.certificate);
     let certificates = uploaded().chain(hosts.values().filter_map(|host| host.certificate.as_ref()));
     let names: BTreeSet<&str> = certificates.flat_map(|it| &it.names).map(String::as_str).collect();
 
-    // Without ACME and any certificate, a load balancer may terminate TLS.
     let has_tls = !names.is_empty() || AcmeConfig::read(state).is_some_and(|stored| stored.value.enabled);
-    if !has_tls || uploaded().any(|certificate| certificate.default) {
+    if https_groups.is_empty()
+        || (may_have_proxy && !has_tls)
+        || uploaded().any(|certificate| certificate.default)
+    {
         return BTreeMap::new();
     }
 

@@ -16,5 +16,5 @@ mod status;
 mod tests;
 pub(crate) mod upload;
 
-pub use missing::missing;
+pub use missing::{NOT_ENABLED, missing, missing_without_proxy};
 pub use status::{acme_status, list, superseded_uploads};

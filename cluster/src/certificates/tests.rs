@@ -282,6 +282,9 @@ fn a_host_lacks_a_certificate_if_it_requires_https_and_nothing_provides_one() {
 
     registry.configure(|config| config.enabled = false);
     assert_eq!(registry.missing(), [""; 0], "TLS is not set up");
+    assert!(
+        super::missing_without_proxy(&registry.0, &[GroupName::default()].into(), day(0)).contains_key(HOST)
+    );
 
     registry.put("www", &ninety_days("www.example.org", Source::Uploaded));
     assert_eq!(registry.missing(), ["a_b.example.com", "db.internal", HOST]);

@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 use crate::access_log;
 use crate::admin::Sources;
 use crate::certificates::{self, CertificateStore};
-use crate::config::{Config, ForwardedTrust, ListenerConfig, ListenerKind};
+use crate::config::{Config, ListenerConfig, ListenerKind};
 use crate::dial::Dialer;
 use crate::discovery::{self, FeedStatus};
 use crate::error::RunError;
@@ -86,7 +86,7 @@ pub(super) fn workers(
 
     let proxy = Arc::new(config.proxy.clone());
     let https_port = https_port(config, &addresses);
-    let certificates = sources.certificates.clone().filter(|_| !may_be_behind_tls_proxy(config));
+    let certificates = sources.certificates.clone().filter(|_| !config.may_be_behind_tls_proxy());
     let routes = (sources.router.routes())
         .map(|current| Arc::new(SharedRoutes::new(Arc::clone(current), https_port, certificates)));
     let tls = sources.certificates.clone().map(certificates::server_config).transpose();
@@ -109,14 +109,6 @@ pub(super) fn workers(
         close: close.clone(),
     };
     Ok(by_worker.into_iter().zip(&*sources.workers).enumerate().map(setup).collect())
-}
-
-/// Returns whether a trusted proxy may have the certificates. One that sends PROXY headers to `--https` passes TLS through.
-fn may_be_behind_tls_proxy(config: &Config) -> bool {
-    let client = &config.proxy.client;
-    let is_passthrough =
-        config.listeners.iter().any(|it| it.kind == ListenerKind::Https && it.proxy_protocol);
-    (client.forwarded == ForwardedTrust::Keep || !client.trusted_proxies.is_empty()) && !is_passthrough
 }
 
 /// Returns the port of the first HTTPS listener.

@@ -401,6 +401,9 @@ pub struct Ingress {
     pub http: bool,
     /// It has an `--https` listener.
     pub https: bool,
+    /// It has an `--https` listener, and trusts no proxy that could have the certificates instead. Since release 0.8.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_certificates: bool,
     /// The number of certificates whose key it has.
     pub keys_held: u64,
     /// The number of certificates whose key it lacks.

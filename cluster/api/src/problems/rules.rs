@@ -173,13 +173,24 @@ pub(super) fn of_certificate(status: &CertificateStatus, now: Timestamp) -> Opti
 /// Checks the hosts that ACME does not try to get a certificate for.
 pub(super) fn of_hosts(state: &State, gateways: &Gateways, now: Timestamp) -> Vec<Problem> {
     let listeners = gateways.iter().filter_map(|gateway| gateway.diagnostics.ingress.as_ref());
-    let https_groups: BTreeSet<_> = listeners.filter(|it| it.https).map(|it| it.group.clone()).collect();
+    let groups = |needs_certificates: bool| {
+        let https = listeners
+            .clone()
+            .filter(|ingress| ingress.https && ingress.needs_certificates == needs_certificates);
+        https.map(|ingress| ingress.group.clone()).collect()
+    };
+    let mut missing = certificates::missing(state, &groups(false), now);
+    missing.extend(certificates::missing_without_proxy(state, &groups(true), now));
 
     let problem = |(host, cause): (String, &str)| {
-        let missing = reason::certificate_missing(&host, cause);
-        Problem::new(Subject::Certificate, host, missing, reason::provide_certificate())
+        let remedy = if cause == certificates::NOT_ENABLED {
+            reason::set_up_https()
+        } else {
+            reason::provide_certificate()
+        };
+        Problem::new(Subject::Certificate, &host, reason::certificate_missing(&host, cause), remedy)
     };
-    certificates::missing(state, &https_groups, now).into_iter().map(problem).collect()
+    missing.into_iter().map(problem).collect()
 }
 
 pub(super) fn of_api_certificate(report: &MemberTls, now: Timestamp) -> Option<Problem> {

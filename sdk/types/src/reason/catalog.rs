@@ -720,6 +720,11 @@ reasons! {
         "upload one with `kengerctl cert add`, or see `kengerctl acme status`; if the host needs none, give its routes \
          `--allow-http`",
         "请用 `kengerctl cert add` 上传证书，或查看 `kengerctl acme status`；如果该域名不需要证书，请为它的路由加上 `--allow-http`";
+    set_up_https()
+        "for a public host, turn on ACME with `kengerctl acme enable`; or upload a certificate with `kengerctl cert add`; or, to \
+         serve plain HTTP, give its routes `--allow-http`",
+        "公网域名请用 `kengerctl acme enable` 开启 ACME；或用 `kengerctl cert add` 上传证书；如果只需明文 HTTP，请为它的路由加上 \
+         `--allow-http`";
     token_expiring(name: Text, time: Text)
         "the token \"{name}\" expires at {time}",
         "令牌“{name}”将于 {time} 过期";
