@@ -259,3 +259,18 @@ def test_500_idle_containers_cost_little(machine, engine):
     # The code of a debug build alone exceeds the limit of 50 MB. That of a release takes up to 30 MB.
     resident, mapped_files = map(int, (process / "statm").read_text().split()[1:3])
     assert (resident - mapped_files) * os.sysconf("SC_PAGESIZE") < 20e6
+
+
+def test_a_change_of_health_reaches_the_node_and_ends_no_drain(machine, engine):
+    web = engine.run("web")
+    machine.expect("web")
+    node = machine.nodes()["web"]
+    machine.call("upstream/node/drain", {key: node[key] for key in ["ns", "host", "port"]})
+
+    for status, mark in [("unhealthy", "true"), ("healthy", None)]:
+        engine.containers[web]["State"]["Health"] = {"Status": status}
+        engine.emit(web, f"health_status: {status}")
+        eventually(lambda: machine.nodes()["web"]["metadata"].get("kenger.unhealthy"), mark)
+        assert machine.nodes()["web"]["weight"] == 0
+        machine.stop_agent()
+        machine.start_agent()

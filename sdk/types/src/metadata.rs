@@ -16,6 +16,10 @@ use crate::unique_keys::read_map;
 /// it.
 pub const VERSION_KEY: &str = "version";
 
+/// The metadata key that is `true` while a node fails its supervisor's health check, such as a container's `HEALTHCHECK`. Gateways
+/// send it no request while a healthy node can serve. Since release 0.8.
+pub const UNHEALTHY_KEY: &str = "kenger.unhealthy";
+
 /// Key-value pairs that describe a node: at most 32, with keys of 1 to 64 bytes and values of at most 512
 /// bytes, without control characters.
 ///

@@ -99,6 +99,8 @@ pub(crate) struct Candidate<'a> {
     /// When it registered and when it sent its last heartbeat, in milliseconds since 1970.
     pub(crate) lifetime: (u64, u64),
     pub(crate) health: Health,
+    /// Its own health check fails. Panic mode doubts only the gateway's checks, so it serves only if no node is healthy.
+    pub(crate) reports_failure: bool,
     /// Also true if it is unreachable only because requests got no response.
     pub(crate) accepts_connections: bool,
     /// It serves only if no other candidate can, because it is about to stop.
@@ -234,12 +236,16 @@ impl SelectionRule {
     /// worse than [`Health::Unhealthy`].
     fn by_health(self, candidates: &[Candidate<'_>], panic_percent: u16) -> Self {
         let mut weight_by_health = [0_u64; 4];
+        let mut reported = 0;
         for candidate in candidates.iter().filter(|candidate| self.is_present(candidate)) {
+            if candidate.reports_failure && candidate.health == Health::Unhealthy {
+                reported += u64::from(candidate.scaled_weight(100));
+            }
             weight_by_health[candidate.health as usize] += u64::from(candidate.scaled_weight(100));
         }
         let [healthy, unhealthy, starting, _] = weight_by_health;
         let (serving, worst) = if healthy > 0 {
-            let is_enough = healthy * 100 >= (healthy + unhealthy) * u64::from(panic_percent);
+            let is_enough = healthy * 100 >= (healthy + unhealthy - reported) * u64::from(panic_percent);
             if is_enough { (Serving::Normal, Health::Healthy) } else { (Serving::Panic, Health::Unhealthy) }
         } else if unhealthy > 0 {
             // If no node passes its check, the check itself is probably broken, also for new nodes.
@@ -264,6 +270,7 @@ impl SelectionRule {
     pub(in crate::routing) fn selects(&self, candidate: &Candidate<'_>) -> bool {
         candidate.weight > 0
             && candidate.health <= self.worst
+            && (!candidate.reports_failure || self.worst > Health::Unhealthy)
             && self.is_present(candidate)
             && (self.do_draining_nodes_serve || !candidate.is_draining)
     }

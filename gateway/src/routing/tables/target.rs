@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::gateway::{IneffectiveCheck, NodeUse};
+use kenger_types::metadata::UNHEALTHY_KEY;
 use kenger_types::reason::{self, Reason};
 use kenger_types::{HealthPath, Node, NodeStatus};
 use tokio::time::Instant;
@@ -68,6 +69,7 @@ pub(super) struct TableInput {
     has_ended: bool,
     is_forgotten: bool,
     health: Health,
+    reports_failure: bool,
     is_ejected: bool,
     version: VersionKey,
 }
@@ -103,6 +105,7 @@ pub(super) struct Target {
     /// if no other node can serve.
     weight: u16,
     is_draining: bool,
+    reports_failure: bool,
     version: VersionKey,
     identity: Identity,
     history: CheckHistory,
@@ -144,6 +147,7 @@ impl Target {
             outlier: OutlierState::default(),
             weight: weight(&known.node),
             is_draining: known.node.draining_weight.is_some(),
+            reports_failure: reports_failure(&known.node),
             version: VersionKey::new(&known.node, path),
             identity: Identity::Confirmed,
             history: CheckHistory::default(),
@@ -192,6 +196,7 @@ impl Target {
         self.node = Arc::clone(&known.node);
         (self.weight, self.version) = (weight(&self.node), VersionKey::new(&self.node, path));
         self.is_draining = self.node.draining_weight.is_some();
+        self.reports_failure = reports_failure(&self.node);
         true
     }
 
@@ -357,7 +362,7 @@ impl Target {
             Some(false) if self.is_trusted => Health::Unhealthy,
             None if !self.is_trusted => Health::Starting,
             Some(false) => Health::Starting,
-            _ if self.identity.has_failed_while_silent() => Health::Unhealthy,
+            _ if self.reports_failure || self.identity.has_failed_while_silent() => Health::Unhealthy,
             Some(true) | None => Health::Healthy,
         }
     }
@@ -372,6 +377,7 @@ impl Target {
             has_ended: self.identity.has_ended(),
             is_forgotten: self.identity.is_forgotten(),
             health: self.health(strict),
+            reports_failure: self.reports_failure,
             is_ejected: self.is_ejected(),
             version: self.version,
         }
@@ -399,6 +405,7 @@ impl Target {
             presence,
             lifetime: self.lifetime(),
             health,
+            reports_failure: self.reports_failure,
             is_draining,
             is_ejected,
             returns_errors: self.outlier.returns_errors(now),
@@ -523,6 +530,7 @@ impl Target {
             None | Some(CheckResult::Status(_) | CheckResult::Grpc(_)) if health == Health::Unreachable => {
                 reason::node_unreachable()
             }
+            _ if self.reports_failure && health == Health::Unhealthy => reason::own_check_fails(),
             None => reason::not_checked_yet(),
             Some(_) if self.identity.has_failed_while_silent() => reason::failed_while_silent(),
             Some(last) => last.describe(&self.path, self.endpoint.transport.protocol),
@@ -566,6 +574,10 @@ impl Target {
             self.is_ejected() || self.awaits_heartbeat() || (health != Health::Healthy && !is_unchecked);
         is_unhealthy != std::mem::replace(&mut self.is_logged_as_unhealthy, is_unhealthy)
     }
+}
+
+fn reports_failure(node: &Node) -> bool {
+    node.metadata.get(UNHEALTHY_KEY) == Some("true")
 }
 
 /// Returns the weight of a node, also of a draining one.

@@ -183,3 +183,30 @@ async fn a_local_stop_lasts_until_the_rollout_ends() {
     sim.apply(vec![rollout_in(RolloutState::RolledBack, 0)]);
     assert_eq!(sim.router.local_stops(), []);
 }
+
+fn report_failure(port: u16) -> Change {
+    let node = versioned(port);
+    let metadata = serde_json::json!({"version": node.metadata.version(), "kenger.unhealthy": "true"});
+    put(Node { metadata: serde_json::from_value(metadata).unwrap(), ..node })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_reports_a_failure_serves_only_while_none_is_healthy() {
+    let mut sim = Sim::decided(&[1, 2, 3, 4], report_failure(2)).await;
+    sim.apply(vec![report_failure(3)]);
+    sim.respond(&[4], BROKEN).await;
+    assert_eq!(sim.ports(), [1], "they cause no panic");
+    assert_eq!(sim.reason(2).as_deref(), Some("its own health check fails"));
+
+    sim.respond(&[1, 4], REFUSED).await;
+    assert_eq!(sim.ports(), [2, 3]);
+    sim.apply(vec![put(versioned(3))]);
+    assert_eq!(sim.ports(), [3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_that_reports_a_failure_yields_to_the_stable_version() {
+    let mut sim = Sim::decided(&[1, 10], rollout_in(RolloutState::Running, 50)).await;
+    sim.apply(vec![report_failure(10)]);
+    assert_eq!(sim.canary_percent(), 0);
+}

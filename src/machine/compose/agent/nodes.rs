@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kenger_sdk::{Client, Error, NodeQuery};
 use kenger_types::api::{
-    HeartbeatBatch, HeartbeatBatchItem, NodeAddress, NodeDeregister, NodeDrain, NodeRegister,
+    HeartbeatBatch, HeartbeatBatchItem, NodeAddress, NodeDeregister, NodeDrain, NodeRegister, NodeUpdate,
 };
 use kenger_types::limits::HEARTBEAT_BATCH_MAX_NODES;
-use kenger_types::metadata::VERSION_KEY;
+use kenger_types::metadata::{UNHEALTHY_KEY, VERSION_KEY};
 use kenger_types::policy::ReplayPattern;
-use kenger_types::{HealthPath, Invalid};
+use kenger_types::{HealthPath, Invalid, Metadata, Node, NodeId};
 use tokio::time::Instant;
 
 use super::placement;
@@ -33,6 +33,20 @@ struct Entry {
     run: Run,
     state: State,
     since: Instant,
+    /// `None` until the registry has confirmed the node.
+    stored: Option<Stored>,
+}
+
+#[derive(Clone, Copy)]
+struct Stored {
+    id: NodeId,
+    is_unhealthy: bool,
+}
+
+impl From<&Node> for Stored {
+    fn from(node: &Node) -> Self {
+        Self { id: node.id, is_unhealthy: node.metadata.get(UNHEALTHY_KEY).is_some() }
+    }
 }
 
 #[derive(PartialEq)]
@@ -45,6 +59,8 @@ enum State {
 
 enum Write<'a> {
     Register(&'a Labelled, Option<HealthPath>),
+    /// Unlike a registration, this does not end a drain.
+    UpdateHealth(&'a Labelled, NodeId),
     Drain,
     Deregister,
 }
@@ -66,10 +82,11 @@ impl Nodes {
             let value = |key| node.metadata.get(key).unwrap_or_default().to_owned();
             let run =
                 Run { container_id: value(metadata::CONTAINER_ID), started_at: value(metadata::STARTED_AT) };
+            let stored = Some(Stored::from(&node));
             ready.insert((run.clone(), placement::published(&node.host, node.port)), node.health_path);
 
             let address = NodeAddress { ns: node.ns, host: node.host, port: node.port };
-            entries.insert(address, Entry { run, state: State::Registered, since: Instant::now() });
+            entries.insert(address, Entry { run, state: State::Registered, since: Instant::now(), stored });
         }
 
         let nodes =
@@ -114,7 +131,15 @@ impl Nodes {
             let ns = container.labels.namespace.clone();
             let address = NodeAddress { ns, host: placement.host.clone(), port: placement.port };
 
-            match self.entries.get(&address).map(|entry| (&entry.state, entry.since.elapsed())) {
+            let entry = self.entries.get(&address);
+            if let Some(Entry { state: State::Registered, stored: Some(stored), .. }) = entry
+                && stored.is_unhealthy != container.is_unhealthy()
+                && !container.is_stopping()
+            {
+                writes.push((address.clone(), Write::UpdateHealth(container, stored.id)));
+            }
+
+            match entry.map(|entry| (&entry.state, entry.since.elapsed())) {
                 Some((State::Registered, _)) if container.is_stopping() => {
                     writes.push((address, Write::Drain));
                 }
@@ -134,29 +159,35 @@ impl Nodes {
         writes
     }
 
-    async fn send(&self, address: &NodeAddress, write: &Write<'_>) -> Result<(), Error> {
+    /// Returns the node if it was registered or updated.
+    async fn send(&self, address: &NodeAddress, write: &Write<'_>) -> Result<Option<Stored>, Error> {
         let NodeAddress { ns, host, port } = address.clone();
+        let invalid = |Invalid(why)| Error::Config(why);
         let result = match write {
             Write::Register(container, path) => {
-                let node = self.describe(NodeRegister::new(ns, host, port), container, path.clone());
-                return self
-                    .client
-                    .register(&node.map_err(|Invalid(why)| Error::Config(why))?)
-                    .await
-                    .map(drop);
+                let node = NodeRegister {
+                    health_path: path.clone(),
+                    metadata: self.describe(container).map_err(invalid)?,
+                    ttl_seconds: Some(TTL_SECONDS.try_into().map_err(invalid)?),
+                    ..NodeRegister::new(ns, host, port)
+                };
+                return Ok(Some(Stored::from(&self.client.register(&node).await?)));
+            }
+            Write::UpdateHealth(container, id) => {
+                let metadata = Some(self.describe(container).map_err(invalid)?);
+                let update = NodeUpdate { metadata, ..NodeUpdate::new(*id) };
+                return Ok(Some(Stored::from(&self.client.update_node(&update).await?)));
             }
             Write::Drain => self.client.drain(&NodeDrain::new(ns, host, port, None)).await.map(drop),
             Write::Deregister => self.client.deregister(&NodeDeregister::new(ns, host, port)).await,
         };
-        result.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
+        match result {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => Ok(None),
+        }
     }
 
-    fn describe(
-        &self,
-        node: NodeRegister,
-        container: &Labelled,
-        health_path: Option<HealthPath>,
-    ) -> Result<NodeRegister, Invalid> {
+    fn describe(&self, container: &Labelled) -> Result<Metadata, Invalid> {
         let pairs = [
             (VERSION_KEY, container.version.as_str()),
             (metadata::AGENT, &self.agent),
@@ -165,9 +196,9 @@ impl Nodes {
             (metadata::STARTED_AT, &container.run.started_at),
         ];
         let replay = container.labels.replay.as_deref().map(|list| (ReplayPattern::METADATA_KEY, list));
-        let pairs = pairs.into_iter().chain(replay).map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let metadata = BTreeMap::from_iter(pairs).try_into()?;
-        Ok(NodeRegister { health_path, metadata, ttl_seconds: Some(TTL_SECONDS.try_into()?), ..node })
+        let unhealthy = container.is_unhealthy().then_some((UNHEALTHY_KEY, "true"));
+        let pairs = pairs.into_iter().chain(replay).chain(unhealthy);
+        BTreeMap::from_iter(pairs.map(|(key, value)| (key.to_owned(), value.to_owned()))).try_into()
     }
 
     /// Returns the error if the write is to be retried. A node whose removal is rejected gets no more heartbeats, and expires.
@@ -175,24 +206,34 @@ impl Nodes {
         &mut self,
         address: NodeAddress,
         write: &Write<'_>,
-        result: Result<(), Error>,
+        result: Result<Option<Stored>, Error>,
     ) -> Result<(), Error> {
         let is_final = |error: &Error| {
             matches!(error, Error::Refused { .. } | Error::Config(_)) && !error.is_retryable()
         };
         let failure = result.clone().err().filter(|error| !is_final(error));
+        let stored = result.as_ref().ok().copied().flatten();
         match write {
             Write::Register(container, _) => {
                 let state = match result {
-                    Ok(()) => {
+                    Ok(_) => {
                         tracing::info!(node = %address, container = container.name, "registered");
                         State::Registered
                     }
                     Err(_) if failure.is_some() => State::Unconfirmed,
                     Err(error) => State::Rejected(error.to_string()),
                 };
-                self.entries
-                    .insert(address, Entry { run: container.run.clone(), state, since: Instant::now() });
+                self.entries.insert(
+                    address,
+                    Entry { run: container.run.clone(), state, since: Instant::now(), stored },
+                );
+            }
+            // After any error, it is unknown what the registry has. A registration replaces it.
+            Write::UpdateHealth(..) => {
+                self.entries.entry(address).and_modify(|entry| match stored {
+                    Some(_) => entry.stored = stored,
+                    None => entry.state = State::Unconfirmed,
+                });
             }
             _ if failure.is_some() => {}
             Write::Drain => {
@@ -200,7 +241,7 @@ impl Nodes {
             }
             Write::Deregister => {
                 match result {
-                    Ok(()) => tracing::info!(node = %address, "deregistered"),
+                    Ok(_) => tracing::info!(node = %address, "deregistered"),
                     Err(error) => tracing::warn!(node = %address, %error, "could not deregister"),
                 }
                 self.entries.remove(&address);

@@ -79,8 +79,18 @@ impl<'a> Problems<'a> {
                 }
                 Some(_) => {}
             }
-            if let Status::Failing(cause) = readiness.status(container) {
-                add(id, reason::container_not_ready(name, shorten(&cause)), reason::check_container());
+            match readiness.status(container) {
+                _ if container.is_unhealthy() => {
+                    add(
+                        id,
+                        reason::container_not_ready(name, "its HEALTHCHECK fails"),
+                        reason::check_container(),
+                    );
+                }
+                Status::Failing(cause) => {
+                    add(id, reason::container_not_ready(name, shorten(&cause)), reason::check_container());
+                }
+                Status::Starting | Status::Ready(_) => {}
             }
             if let Some(((key, ns), cause)) =
                 routes::claims(container).find_map(|claim| routes.rejected.get_key_value(&claim))

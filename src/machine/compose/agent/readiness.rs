@@ -69,9 +69,6 @@ impl Readiness {
         match (self.ready.get(&target(container)), self.probing.get(&container.run)) {
             (Some(path), _) => Status::Ready(path.clone()),
             (None, Some(probing)) => probing.status.borrow().clone(),
-            _ if container.health == HealthStatus::Unhealthy => {
-                Status::Failing("its HEALTHCHECK fails".to_owned())
-            }
             _ => Status::Starting,
         }
     }

@@ -122,6 +122,10 @@ impl Labelled {
         }
     }
 
+    pub(super) fn is_unhealthy(&self) -> bool {
+        self.health == HealthStatus::Unhealthy
+    }
+
     pub(super) fn is_stopping(&self) -> bool {
         self.stops_by.is_some_and(|deadline| Instant::now() < deadline)
     }

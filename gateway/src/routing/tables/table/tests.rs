@@ -33,6 +33,7 @@ fn table_with_draining(nodes: &[(u16, u16, Presence, Health)], draining: &[u16])
             health: *health,
             is_draining: draining.contains(&endpoint.port.get()),
             is_ejected: false,
+            reports_failure: false,
             returns_errors: false,
             share_percent: 100,
             version: "",
