@@ -168,6 +168,7 @@ pub(super) struct Healthcheck {
     #[serde(deserialize_with = "or_default")]
     test: Vec<String>,
     start_period: u64,
+    start_interval: u64,
     interval: u64,
     timeout: u64,
     retries: u64,
@@ -176,6 +177,12 @@ pub(super) struct Healthcheck {
 impl Healthcheck {
     const DEFAULT_NANOS: u64 = 30_000_000_000;
     const DEFAULT_RETRIES: u64 = 3;
+
+    /// Returns the interval at which a starting container is checked, unless it has a separate one for its start.
+    pub(super) fn interval_at_start(&self) -> Option<Duration> {
+        let nanos = if self.interval == 0 { Self::DEFAULT_NANOS } else { self.interval };
+        (self.start_period == 0 || self.start_interval == 0).then(|| Duration::from_nanos(nanos))
+    }
 
     /// Returns the longest time from a start until the engine calls the container healthy or unhealthy. Zero without a check.
     pub(super) fn time_to_verdict(&self) -> Duration {

@@ -681,6 +681,14 @@ reasons! {
     check_container()
         "read its log, and check the labels `kenger.port` and `kenger.health`, which is a path or `tcp`",
         "请查看它的日志，并检查标签 `kenger.port` 和 `kenger.health`（路径或 `tcp`）";
+    container_awaits_check(container: Text, seconds: Number)
+        "the container {container} accepts connections, but gets no requests until its HEALTHCHECK passes, whose interval is {seconds}s",
+        "容器 {container} 已接受连接，但要等 HEALTHCHECK 通过后才会收到请求，而检查间隔是 {seconds} 秒";
+    check_sooner()
+        "to shorten the wait, add `start_period: 1m` and `start_interval: 1s` to the service's `healthcheck`; before Docker Engine \
+         25, set `interval: 5s` instead",
+        "要缩短等待，请在该服务的 `healthcheck` 中加上 `start_period: 1m` 和 `start_interval: 1s`；Docker Engine 25 之前请改设 \
+         `interval: 5s`";
     container_not_registered(container: Text, cause: Text)
         "the agent cannot register the container {container}: {cause}",
         "agent 无法注册容器 {container}：{cause}";

@@ -134,7 +134,7 @@ impl<'a> Agent<'a> {
             sleep(PASS_INTERVAL_MIN).await;
             tokio::select! {
                 _ = views.changed() => {}
-                () = self.readiness.until_one_is_ready() => {}
+                () = self.readiness.until_a_probe_ends() => {}
                 () = sleep(wait) => {}
             }
         }

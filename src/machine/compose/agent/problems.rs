@@ -90,6 +90,9 @@ impl<'a> Problems<'a> {
                 Status::Failing(cause) => {
                     add(id, reason::container_not_ready(name, shorten(&cause)), reason::check_container());
                 }
+                Status::AwaitsCheck(interval) => {
+                    add(id, reason::container_awaits_check(name, interval.as_secs()), reason::check_sooner());
+                }
                 Status::Starting | Status::Ready(_) => {}
             }
             if let Some(((key, ns), cause)) =

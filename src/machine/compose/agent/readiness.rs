@@ -24,10 +24,16 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 /// A container that fails its probes for this long has a problem.
 const REPORT_AFTER: Duration = Duration::from_secs(15);
+/// A `HEALTHCHECK` with a longer interval keeps a ready server waiting noticeably.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// Within a `start_period`, engines from 27 on check every 5 seconds, whatever the interval is.
+const CHECK_OVERDUE_AFTER: Duration = Duration::from_secs(7);
 
 #[derive(Clone)]
 pub(super) enum Status {
     Starting,
+    /// It accepts connections, and waits for a `HEALTHCHECK` with this interval.
+    AwaitsCheck(Duration),
     Failing(String),
     /// With the node's health path, unless that is the namespace's.
     Ready(Option<HealthPath>),
@@ -40,8 +46,15 @@ fn target(container: &Labelled) -> Target {
     (container.run.clone(), container.placement.as_ref().and_then(Placement::published))
 }
 
+/// Returns the interval of the slow `HEALTHCHECK` that a container waits for.
+fn slow_check(container: &Labelled) -> Option<Duration> {
+    let is_waiting = container.health == HealthStatus::Starting;
+    container.check_interval.filter(|interval| is_waiting && *interval > CHECK_INTERVAL_MAX)
+}
+
 struct Probing {
     placement: Placement,
+    health: HealthStatus,
     status: watch::Receiver<Status>,
     _task: AbortOnDropHandle<()>,
 }
@@ -49,7 +62,7 @@ struct Probing {
 pub(super) struct Readiness {
     client: Client,
     permits: Arc<Semaphore>,
-    became_ready: Arc<Notify>,
+    probe_ended: Arc<Notify>,
     probing: BTreeMap<Run, Probing>,
     ready: BTreeMap<Target, Option<HealthPath>>,
 }
@@ -58,11 +71,11 @@ impl Readiness {
     /// `ready` has the runs that an earlier agent has registered.
     pub(super) fn new(client: Client, ready: BTreeMap<Target, Option<HealthPath>>) -> Self {
         let permits = Arc::new(Semaphore::new(PROBES_MAX));
-        Self { client, permits, became_ready: Arc::default(), probing: BTreeMap::new(), ready }
+        Self { client, permits, probe_ended: Arc::default(), probing: BTreeMap::new(), ready }
     }
 
-    pub(super) async fn until_one_is_ready(&self) {
-        self.became_ready.notified().await;
+    pub(super) async fn until_a_probe_ends(&self) {
+        self.probe_ended.notified().await;
     }
 
     pub(super) fn status(&self, container: &Labelled) -> Status {
@@ -85,10 +98,12 @@ impl Readiness {
 
         for (container, placement) in view.reachable() {
             let run = &container.run;
-            if !self.ready.contains_key(&target(container))
-                && matches!(container.health, HealthStatus::Healthy | HealthStatus::None)
+            let may_serve = matches!(container.health, HealthStatus::Healthy | HealthStatus::None);
+            if !self.ready.contains_key(&target(container)) && (may_serve || slow_check(container).is_some())
             {
-                let ongoing = before.remove(run).filter(|probing| probing.placement == *placement);
+                let is_current =
+                    |probing: &Probing| probing.placement == *placement && probing.health == container.health;
+                let ongoing = before.remove(run).filter(is_current);
                 let probing = ongoing.unwrap_or_else(|| self.start(container, placement));
                 self.probing.insert(run.clone(), probing);
             }
@@ -98,10 +113,20 @@ impl Readiness {
     fn start(&self, container: &Labelled, placement: &Placement) -> Probing {
         let mut check = Check::new(self.client.clone(), container, placement);
         let permits = Arc::clone(&self.permits);
-        let became_ready = Arc::clone(&self.became_ready);
+        let probe_ended = Arc::clone(&self.probe_ended);
         let (sender, status) = watch::channel(Status::Starting);
+        let slow_check = slow_check(container);
 
         let task = tokio::spawn(async move {
+            if let Some(interval) = slow_check {
+                while check.probe.connect().await.is_err() {
+                    sleep(RETRY_MAX).await;
+                }
+                sleep(CHECK_OVERDUE_AFTER).await;
+                sender.send_replace(Status::AwaitsCheck(interval));
+                return probe_ended.notify_one();
+            }
+
             let started = Instant::now();
             let mut wait = RETRY_MIN;
             loop {
@@ -110,7 +135,7 @@ impl Readiness {
                 match Box::pin(check.run()).await {
                     Ok(path) => {
                         sender.send_replace(Status::Ready(path));
-                        return became_ready.notify_one();
+                        return probe_ended.notify_one();
                     }
                     Err(cause) if started.elapsed() >= REPORT_AFTER => {
                         sender.send_replace(Status::Failing(cause));
@@ -122,7 +147,12 @@ impl Readiness {
                 wait = (wait * 2).min(RETRY_MAX);
             }
         });
-        Probing { placement: placement.clone(), status, _task: AbortOnDropHandle::new(task) }
+        Probing {
+            placement: placement.clone(),
+            health: container.health,
+            status,
+            _task: AbortOnDropHandle::new(task),
+        }
     }
 }
 

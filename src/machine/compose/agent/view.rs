@@ -74,6 +74,7 @@ pub(super) struct Labelled {
     pub(super) version: ServiceVersion,
     pub(super) is_running: bool,
     pub(super) health: HealthStatus,
+    pub(super) check_interval: Option<Duration>,
     pub(super) placement: Option<Placement>,
     /// A container that outlives this time has ignored a signal that was not from `docker stop`.
     pub(super) stops_by: Option<Instant>,
@@ -102,6 +103,7 @@ impl Labelled {
             version: version::of(container, &labels, &image.layers)?,
             is_running: container.is_running(),
             health: container.state.health.status,
+            check_interval: config.healthcheck.interval_at_start(),
             placement: topology.place(container, labels.port),
             stops_by: None,
             stop_signal: if config.stop_signal.is_empty() {

@@ -14,6 +14,7 @@ use super::site::{Site, is_node_of, stop_timeout};
 use crate::machine::compose::container::{Container, HealthStatus};
 use crate::machine::compose::{labels, metadata};
 use crate::machine::driver::verdict::PATIENCE;
+use crate::machine::terminal::say;
 use crate::machine::{Result, driver};
 
 /// For a container without a health check, and the minimum for one that has it.
@@ -53,6 +54,7 @@ impl Startup<'_> {
         let started = Instant::now();
         let mut ready_since = started;
         let mut responded_at = started;
+        let mut has_advised = false;
         loop {
             let current = self.site.service.refresh(self.containers).await?;
             if let Some(failure) = self.exits(&current).into_iter().next() {
@@ -79,7 +81,13 @@ impl Startup<'_> {
                     Diagnosis::Failed(cause) => {
                         return Ok(Some(Failure::of(late, format!("did not become ready: {cause}"))));
                     }
-                    Diagnosis::Starting => is_ready = false,
+                    Diagnosis::Starting(advice) => {
+                        is_ready = false;
+                        if let Some(advice) = advice.filter(|_| !has_advised) {
+                            has_advised = true;
+                            say(&advice);
+                        }
+                    }
                     Diagnosis::NeedsNoNode => {}
                 }
             }
@@ -157,7 +165,8 @@ impl Startup<'_> {
             _ => start_timeout(self.site, container),
         };
         if waited < timeout && !is_hopeless {
-            return Diagnosis::Starting;
+            let slow_check = problem.filter(|problem| problem.reason.has(code::container_awaits_check));
+            return Diagnosis::Starting(slow_check.map(ToString::to_string));
         }
 
         let within = format!("within {} (--start-timeout)", text::age(timeout.as_secs()));
@@ -174,7 +183,8 @@ impl Startup<'_> {
 }
 
 enum Diagnosis {
-    Starting,
+    /// With advice that would shorten the wait.
+    Starting(Option<String>),
     /// It is healthy, but predates the labels, or its `network_mode` keeps it out of the gateways' reach.
     NeedsNoNode,
     Failed(String),
