@@ -91,6 +91,16 @@ impl Container {
         mode == "host" || mode.starts_with("container:")
     }
 
+    /// Returns its variables, without those that Podman adds at the start. Docker lists only the configured ones.
+    pub(super) fn configured_variables(&self) -> impl Iterator<Item = &String> {
+        let is_podman = self.host_config.runtime == "oci";
+        self.config.env.iter().filter(move |variable| match variable.split_once('=') {
+            Some(("HOSTNAME", name)) => name != self.id() && !(is_podman && name == self.config.hostname),
+            Some(("HOME", _)) => !is_podman,
+            _ => true,
+        })
+    }
+
     pub(super) fn mount_at(&self, destination: &str) -> Option<&Mount> {
         self.mounts.iter().find(|mount| mount.destination == destination && mount.is_persistent())
     }
@@ -108,6 +118,7 @@ impl Container {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct HostConfig {
     pub(super) network_mode: String,
+    runtime: String,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -152,6 +163,7 @@ pub(super) struct Config {
     pub(super) entrypoint: Vec<String>,
     #[serde(deserialize_with = "or_default")]
     pub(super) cmd: Vec<String>,
+    hostname: String,
     pub(super) user: String,
     pub(super) working_dir: String,
     pub(super) stop_signal: String,

@@ -24,7 +24,7 @@ pub(super) fn of(
     }
 
     let config = &container.config;
-    let variables = BTreeSet::from_iter(&config.env);
+    let variables = BTreeSet::from_iter(container.configured_variables());
     let mounts = BTreeSet::from_iter(
         container.mounts.iter().map(|mount| (&mount.destination, source(container, mount))),
     );
@@ -79,6 +79,29 @@ mod tests {
         let container: Container = serde_json::from_str(json).unwrap();
         let labels = Labels::parse(&container.config.labels, &[].into()).unwrap().unwrap();
         of(&container, &labels, &[layer.to_owned()]).unwrap().to_string()
+    }
+
+    #[test]
+    fn only_the_variables_that_podman_adds_are_left_out() {
+        for (runtime, hostname, variable, is_same) in [
+            ("oci", "2d8122a04ac2", "HOSTNAME=2d8122a04ac2", true),
+            ("oci", "shop", "HOSTNAME=shop", true),
+            ("oci", "shop", "HOME=/root", true),
+            ("oci", "shop", "HOSTNAME=0.0.0.0", false),
+            ("runc", "shop", "HOSTNAME=shop", false),
+            ("runc", "shop", "HOME=/root", false),
+        ] {
+            let mut container: serde_json::Value = serde_json::from_str(CONTAINER).unwrap();
+            container["Id"] = json!("2d8122a04ac2ec51d3557fe0");
+            container["HostConfig"] = json!({"Runtime": runtime});
+            container["Config"]["Hostname"] = json!(hostname);
+            container["Config"]["Env"] = json!(["A=1", "B=2", variable]);
+            assert_eq!(
+                version(&container.to_string(), "a") == "1.4-c0da8a3a",
+                is_same,
+                "{runtime} {variable}"
+            );
+        }
     }
 
     #[test]
