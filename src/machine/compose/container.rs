@@ -127,6 +127,8 @@ pub(super) struct State {
     pub(super) status: String,
     pub(super) started_at: String,
     pub(super) exit_code: i64,
+    /// Why the engine could not start it.
+    pub(super) error: String,
     #[serde(deserialize_with = "or_default")]
     pub(super) health: Health,
 }

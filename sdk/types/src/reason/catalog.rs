@@ -675,6 +675,14 @@ reasons! {
     publish_port(port: Number)
         "add {port} to the service's `ports`, without a fixed host port",
         "请把 {port} 加入该服务的 `ports`，不要指定固定的主机端口";
+    container_lacks_address(container: Text)
+        "the container {container} did not start, because its machine did not have the address in its `ports`",
+        "容器 {container} 未能启动：所在机器当时没有其 `ports` 中的地址";
+    allow_nonlocal_bind()
+        "if a VPN adds that address after Docker has started, set the sysctl `net.ipv4.ip_nonlocal_bind=1`, or that of ipv6; then \
+         run `docker compose up -d --force-recreate SERVICE`",
+        "如果该地址由 VPN 在 Docker 启动之后添加，请设置 sysctl `net.ipv4.ip_nonlocal_bind=1`（IPv6 同理），然后运行 \
+         `docker compose up -d --force-recreate SERVICE`";
     container_not_ready(container: Text, cause: Text)
         "the container {container} is not ready: {cause}",
         "容器 {container} 尚未就绪：{cause}";

@@ -65,6 +65,13 @@ impl<'a> Problems<'a> {
                 ),
             }
         }
+        for (id, container) in view.containers.iter().filter(|(_, container)| container.lacks_address) {
+            add(
+                id,
+                reason::container_lacks_address(self.locate(&container.name)),
+                reason::allow_nonlocal_bind(),
+            );
+        }
 
         for (id, container) in view.containers.iter().filter(|(_, container)| container.is_running) {
             let name = &self.locate(&container.name);

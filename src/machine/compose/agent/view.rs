@@ -73,6 +73,8 @@ pub(super) struct Labelled {
     pub(super) labels: Labels,
     pub(super) version: ServiceVersion,
     pub(super) is_running: bool,
+    /// Its start has failed, because the machine did not have the address of a published port. The engine does not retry that.
+    pub(super) lacks_address: bool,
     pub(super) health: HealthStatus,
     pub(super) check_interval: Option<Duration>,
     pub(super) placement: Option<Placement>,
@@ -102,6 +104,8 @@ impl Labelled {
             },
             version: version::of(container, &labels, &image.layers)?,
             is_running: container.is_running(),
+            lacks_address: container.is_halted()
+                && container.state.error.contains("cannot assign requested address"),
             health: container.state.health.status,
             check_interval: config.healthcheck.interval_at_start(),
             placement: topology.place(container, labels.port),
