@@ -260,6 +260,11 @@ pub(super) struct NetworkEndpoint {
     pub(super) ipv4: String,
     #[serde(rename = "GlobalIPv6Address")]
     pub(super) ipv6: String,
+    /// Only an inspection has them.
+    #[serde(rename = "Aliases", deserialize_with = "or_default")]
+    pub(super) aliases: Vec<String>,
+    #[serde(rename = "GwPriority")]
+    pub(super) priority: i64,
 }
 
 impl NetworkEndpoint {

@@ -706,6 +706,15 @@ reasons! {
     container_route_rejected(container: Text, route: Text, cause: Text)
         "the container {container} does not get the route {route}: {cause}",
         "容器 {container} 未获得路由 {route}：{cause}";
+    container_name_clash(caller: Text, name: Text, own: Text, foreign: Text, network: Text)
+        "when {caller} calls \"{name}\", it can reach {foreign} of another project instead of {own}, because that has the same name \
+         in the network {network}",
+        "{caller} 访问“{name}”时，可能连到另一个项目的 {foreign} 而不是 {own}，因为前者在网络 {network} 中使用了相同的名称";
+    rename_service(name: Text)
+        "rename your service, for example to PROJECT-{name}, and update its callers. From Compose 2.33 and Engine 28, \
+         `gw_priority: 1` on the caller's `default` network also helps, but only while your service runs",
+        "请重命名你的服务（例如改为 项目名-{name}），并更新调用方。从 Compose 2.33 和 Engine 28 起，也可以在调用方的 `default` 网络上设置 \
+         `gw_priority: 1`，但只在你的服务运行时有效";
     set_route_or_change_label(route: Text, ns: Text)
         "change the label `kenger.route`, or confirm it with `kengerctl route set {route} {ns}`",
         "请修改标签 `kenger.route`，或用 `kengerctl route set {route} {ns}` 确认该路由";

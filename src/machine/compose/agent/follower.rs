@@ -10,6 +10,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::engine::{Engine, Event, Summary};
+use super::names::{Clash, Directory};
 use super::placement::Topology;
 use super::view::{Defect, ImageSummary, Labelled, Unusable, View};
 use crate::machine::compose::container::{Container, short_id};
@@ -27,8 +28,11 @@ const QUEUE_MAX: usize = 64;
 /// By image id. The containerd image store forgets the image of a running container when its tag is rebuilt.
 pub(super) type Images = BTreeMap<String, ImageSummary>;
 
+type List = Arc<[Summary]>;
+
 enum News {
-    List(Result<Vec<Summary>, String>),
+    List(Result<List, String>),
+    Clashes(Vec<Clash>),
     Subscription(Result<(), String>),
     Event(Event),
 }
@@ -73,9 +77,11 @@ impl<'a> Follower<'a> {
         let engine = self.engine;
         let (sender, news) = mpsc::channel(QUEUE_MAX);
         let subscribed = Notify::new();
+        let (list_sender, lists) = watch::channel(List::default());
         tokio::select! {
             error = read_events(engine, &sender, &subscribed) => error,
-            never = read_lists(engine, &sender, &subscribed) => match never {},
+            never = read_lists(engine, &sender, &subscribed, &list_sender) => match never {},
+            never = find_clashes(engine, self.topology, &sender, lists) => match never {},
             never = self.apply(news, views) => match never {},
         }
     }
@@ -92,6 +98,7 @@ impl<'a> Follower<'a> {
                         self.note_list(&list);
                     }
                     Some(News::List(Err(error))) => self.view.list_error = Some(error),
+                    Some(News::Clashes(clashes)) => self.view.clashes = clashes.into(),
                     Some(News::Subscription(result)) => self.view.events_error = result.err(),
                     Some(News::Event(event)) => self.note_event(&event),
                     None => std::future::pending().await,
@@ -261,9 +268,34 @@ async fn read_events(engine: &Engine, news: &mpsc::Sender<News>, subscribed: &No
 }
 
 /// Also lists after each subscription, for the events before it.
-async fn read_lists(engine: &Engine, news: &mpsc::Sender<News>, subscribed: &Notify) -> Infallible {
+async fn read_lists(
+    engine: &Engine,
+    news: &mpsc::Sender<News>,
+    subscribed: &Notify,
+    lists: &watch::Sender<List>,
+) -> Infallible {
     loop {
-        let _ = news.send(News::List(engine.containers().await)).await;
+        let list = engine.containers().await.map(List::from);
+        if let Ok(list) = &list {
+            lists.send_replace(Arc::clone(list));
+        }
+        let _ = news.send(News::List(list)).await;
         let _ = timeout(LIST_INTERVAL, subscribed.notified()).await;
     }
+}
+
+/// Runs apart from the lists, so that an unlabelled container that is stuck delays no node.
+async fn find_clashes(
+    engine: &Engine,
+    topology: &Topology,
+    news: &mpsc::Sender<News>,
+    mut lists: watch::Receiver<List>,
+) -> Infallible {
+    let mut directory = Directory::default();
+    while lists.changed().await.is_ok() {
+        let list = Arc::clone(&lists.borrow_and_update());
+        directory.update(engine, &list).await;
+        let _ = news.send(News::Clashes(directory.clashes(&topology.networks))).await;
+    }
+    std::future::pending().await
 }

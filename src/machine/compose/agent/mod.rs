@@ -1,12 +1,13 @@
 //! `kenger compose agent`: registers the labelled containers of one Docker engine.
 //!
-//! The [`follower`] reads the [`engine`], and publishes a [`view`] of the containers with their [`placement`]. A loop compares that
-//! view with the registry: [`admission`], [`readiness`], [`nodes`], [`routes`], [`succession`] and [`problems`]. The agent deregisters nothing
-//! when it stops or loses the engine, because the containers keep running.
+//! The [`follower`] reads the [`engine`], and publishes a [`view`] of the containers with their [`placement`] and
+//! [`names`]. A loop compares that view with the registry: [`admission`], [`readiness`], [`nodes`], [`routes`], [`succession`] and
+//! [`problems`]. The agent deregisters nothing when it stops or loses the engine, because the containers keep running.
 
 mod admission;
 mod engine;
 mod follower;
+mod names;
 mod nodes;
 mod placement;
 mod problems;

@@ -12,6 +12,7 @@ use kenger_types::text::shell_word;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::names::Clash;
 use super::nodes::Nodes;
 use super::placement::Topology;
 use super::readiness::{Readiness, Status};
@@ -114,6 +115,10 @@ impl<'a> Problems<'a> {
                 let reason = reason::container_not_registered(self.locate(&container.name), shorten(cause));
                 add(id, reason, reason::recreate_container());
             }
+        }
+        for Clash { name, network, caller, own, own_id, foreign } in view.clashes.iter() {
+            let clash = reason::container_name_clash(self.locate(caller), name, own, foreign, network);
+            add(own_id, clash, reason::rename_service(name));
         }
 
         if found != self.current {

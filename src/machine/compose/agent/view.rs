@@ -9,6 +9,7 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::names::Clash;
 use super::placement::{Placement, Topology};
 use crate::machine::compose::container::{Container, HealthStatus, Image, LabelMap};
 use crate::machine::compose::labels::{self, Labels};
@@ -28,6 +29,7 @@ pub(super) struct View {
     pub(super) containers: BTreeMap<String, Arc<Labelled>>,
     /// Those whose labels cannot be used. Nodes that they already have are left alone.
     pub(super) unusable: BTreeMap<String, Unusable>,
+    pub(super) clashes: Arc<[Clash]>,
     pub(super) list_error: Option<String>,
     pub(super) events_error: Option<String>,
 }

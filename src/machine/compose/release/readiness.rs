@@ -143,9 +143,10 @@ impl Startup<'_> {
     /// Looks at a container that has no node.
     async fn diagnose(&self, container: &Container, waited: Duration) -> Diagnosis {
         let problems = self.site.registry.client.cluster_problems().await.unwrap_or_default().problems;
-        let mut problem = problems.iter().find(|problem| {
-            problem.name == container.id() && !problem.reason.has(code::container_unpublished)
-        });
+        let unrelated = [code::container_unpublished, code::container_name_clash];
+        let mut problem = problems
+            .iter()
+            .find(|problem| problem.name == container.id() && !unrelated.contains(&problem.reason.code()));
         let health = container.state.health.status;
 
         let is_out_of_reach = container.borrows_network()
