@@ -274,3 +274,42 @@ def test_a_change_of_health_reaches_the_node_and_ends_no_drain(machine, engine):
         assert machine.nodes()["web"]["weight"] == 0
         machine.stop_agent()
         machine.start_agent()
+
+
+def route_remedy(machine, cause):
+    eventually(lambda: cause in machine.problems().get("container_route_rejected", {}).get("text", ""))
+    return machine.problems()["container_route_rejected"]["remedy"]["text"]
+
+
+@pytest.mark.parametrize("new", ["new.test", "old.test/api", "taken.test"])
+def test_the_suggested_command_keeps_all_restrictions(machine, engine, tmp_path, new):
+    users = tmp_path / "users.txt"
+    users.write_text("alice:a long enough password\n")
+    flags = "--allow-from=192.0.2.0/24,::1 --maintenance --maintenance-allow-from=::1"
+    limits = ["--rate=5/m", "--burst=7", "--body-max=1M"]
+    machine.ctl("route", "set", "old.test", "shop", *flags.split(), *limits, "--password-file", users)
+    machine.ctl("route", "set", "taken.test", "other")
+    engine.run("shop", route=new)
+
+    command = route_remedy(machine, new).split("`")[-2]
+    machine.ctl(*command.replace("- < USERS_FILE", str(users)).split()[1:])
+    routes = machine.routes()
+    assert routes[new].pop("passwords").keys() == routes["old.test"].pop("passwords").keys()
+    assert routes[new] == routes["old.test"]
+
+
+def test_a_new_domain_stays_closed_if_no_single_command_restricts_it(machine, engine):
+    machine.ctl("route", "set", "old.test/admin", "shop", "--allow-from=192.0.2.0/24")
+    engine.run("shop", route="new.test")
+    assert "route set" not in route_remedy(machine, "old.test/admin")
+
+    machine.stop_agent()
+    machine.ctl("route", "delete", "old.test/admin")
+    machine.start_agent()
+    assert "route set" not in route_remedy(machine, "had restrictions")
+    assert machine.routes() == {}
+
+    # The operator has opened the site, so its labels count again.
+    machine.ctl("route", "set", "new.test", "shop")
+    engine.run("further", route="further.test")
+    eventually(lambda: "further.test" in machine.routes())

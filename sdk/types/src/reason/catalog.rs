@@ -718,6 +718,17 @@ reasons! {
     set_route_or_change_label(route: Text, ns: Text)
         "change the label `kenger.route`, or confirm it with `kengerctl route set {route} {ns}`",
         "请修改标签 `kenger.route`，或用 `kengerctl route set {route} {ns}` 确认该路由";
+    set_restricted_route(guards: Text, route: Text, ns: Text, flags: Text)
+        "change the label `kenger.route`, or give it the restrictions of {guards}: `kengerctl route set {route} {ns} {flags}`",
+        "请修改标签 `kenger.route`，或让它沿用 {guards} 的限制：`kengerctl route set {route} {ns} {flags}`";
+    copy_restrictions(guards: Text)
+        "change the label `kenger.route`, or create the routes yourself with the restrictions of {guards}, the longer paths first; \
+         `kengerctl route list` shows their options",
+        "请修改标签 `kenger.route`，或自行创建路由并沿用 {guards} 的限制，路径较长的先建；`kengerctl route list` 会显示它们的选项";
+    restore_restrictions()
+        "remove the label `kenger.route`, or create the route yourself, with any restrictions that the earlier one had; \
+         `kengerctl history` shows them",
+        "请移除标签 `kenger.route`，或自行创建该路由并加上原路由的限制；`kengerctl history` 会显示这些限制";
     engine_unavailable(agent: Text, cause: Text)
         "the agent {agent} cannot follow its Docker engine: {cause}",
         "agent {agent} 无法跟踪其 Docker 引擎：{cause}";

@@ -12,6 +12,7 @@ mod nodes;
 mod placement;
 mod problems;
 mod readiness;
+mod remedy;
 mod routes;
 mod succession;
 mod view;
@@ -108,7 +109,7 @@ impl<'a> Agent<'a> {
             admissions: context.record("admissions")?,
             readiness,
             nodes,
-            routes: Routes::new(client.clone(), context.record("routes")?),
+            routes: Routes::new(client.clone(), context.record("routes")?, context.record("guarded")?),
             succession: Succession { client: client.clone(), seen: context.record("versions")? },
             problems: Problems::new(client, id.get().parse()?, topology),
         })

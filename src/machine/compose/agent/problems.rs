@@ -8,7 +8,6 @@ use kenger_types::limits::RESOURCE_SPEC_MAX_BYTES;
 use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason::{self, Reason};
 use kenger_types::resource::ResourceName;
-use kenger_types::text::shell_word;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -103,11 +102,10 @@ impl<'a> Problems<'a> {
                 }
                 Status::Starting | Status::Ready(_) => {}
             }
-            if let Some(((key, ns), cause)) =
+            if let Some(((key, _), (cause, remedy))) =
                 routes::claims(container).find_map(|claim| routes.rejected.get_key_value(&claim))
             {
-                let remedy = reason::set_route_or_change_label(shell_word(&key.to_string()), ns);
-                add(id, reason::container_route_rejected(name, key, shorten(cause)), remedy);
+                add(id, reason::container_route_rejected(name, key, shorten(cause)), remedy.clone());
             }
         }
         for (run, cause) in nodes.rejections() {

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kenger_sdk::{Client, Error};
+use kenger_types::reason::{self, Reason};
 use kenger_types::route::{Route, RouteKey};
 use kenger_types::{NamespaceName, Revision};
 use tokio::time::Instant;
 
+use super::remedy;
 use super::view::{Labelled, View};
 use crate::machine::Result;
 use crate::machine::compose::context::Record;
@@ -16,6 +18,8 @@ use crate::machine::compose::context::Record;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// Routes that are created before the nodes have their turn again.
 const WRITES_MAX: usize = 16;
+/// With more guarded namespaces than this, those without containers are forgotten.
+const GUARDED_MAX: usize = 4_096;
 
 pub(super) type Claim = (RouteKey, NamespaceName);
 type Table = BTreeMap<RouteKey, Route>;
@@ -28,13 +32,20 @@ pub(super) struct Routes {
     client: Client,
     /// The labelled routes that have existed. One that an operator deletes must not return without its password.
     existed: Record<BTreeSet<String>>,
+    /// The labelled namespaces whose last routes had restrictions. Deleting the old domain must not open the new one.
+    guarded: Record<BTreeSet<NamespaceName>>,
     checked: Option<(BTreeSet<Claim>, Instant)>,
-    pub(super) rejected: BTreeMap<Claim, String>,
+    /// With the cause and the remedy.
+    pub(super) rejected: BTreeMap<Claim, (String, Reason)>,
 }
 
 impl Routes {
-    pub(super) fn new(client: Client, existed: Record<BTreeSet<String>>) -> Self {
-        Self { client, existed, checked: None, rejected: BTreeMap::new() }
+    pub(super) fn new(
+        client: Client,
+        existed: Record<BTreeSet<String>>,
+        guarded: Record<BTreeSet<NamespaceName>>,
+    ) -> Self {
+        Self { client, existed, guarded, checked: None, rejected: BTreeMap::new() }
     }
 
     /// Creates what `wanted` lacks. Returns true if more is left to do.
@@ -52,20 +63,32 @@ impl Routes {
             stored.filter_map(|route| Some((route.name.as_str().parse().ok()?, route.spec))).collect();
         let labelled = BTreeSet::from_iter(view.containers.values().flat_map(|container| claims(container)));
         let table_max = table.len() + WRITES_MAX;
+        self.remember_guards(&table, &labelled)?;
 
         let mut rejected = BTreeMap::new();
         for claim @ (key, namespace) in &wanted {
+            let was_deleted = !table.contains_key(key) && self.existed.get().contains(&key.to_string());
+            let has_lost_guard =
+                self.guarded.get().contains(namespace) && routes_to(namespace, &table).next().is_none();
             let objection = match table.get(key) {
                 Some(route) if route.namespace.as_ref() == Some(namespace) => None,
                 Some(_) => Some("it exists, and leads elsewhere".to_owned()),
-                None if self.existed.get().contains(&key.to_string()) => Some("it was deleted".to_owned()),
+                None if was_deleted => Some("it was deleted".to_owned()),
+                None if has_lost_guard => Some(format!("the last route to {namespace} had restrictions")),
                 None if table.len() >= table_max => None,
                 None => match objection(claim, &table, &labelled) {
                     None => self.create(claim, &mut table).await?,
                     objection => objection,
                 },
             };
-            rejected.extend(objection.map(|objection| (claim.clone(), objection)));
+
+            if let Some(objection) = objection {
+                let remedy = match was_deleted || has_lost_guard {
+                    true => reason::restore_restrictions(),
+                    false => remedy::for_route(key, namespace, &bypassed(claim, &table)),
+                };
+                rejected.insert(claim.clone(), (objection, remedy));
+            }
         }
         self.rejected = rejected;
         self.checked = (table.len() < table_max).then(|| (wanted, Instant::now()));
@@ -77,6 +100,21 @@ impl Routes {
         let existed = labelled.iter().filter(has_existed).map(|(key, _)| key.to_string()).collect();
         self.existed.set(existed)?;
         Ok(self.checked.is_none())
+    }
+
+    fn remember_guards(&mut self, table: &Table, labelled: &BTreeSet<Claim>) -> Result<()> {
+        let labelled = BTreeSet::from_iter(labelled.iter().map(|(_, namespace)| namespace));
+        let routed = BTreeSet::from_iter(table.values().filter_map(|route| route.namespace.as_ref()));
+        let before = self.guarded.get();
+        let is_relevant = |namespace: &&NamespaceName| {
+            labelled.contains(*namespace) || (before.contains(*namespace) && before.len() <= GUARDED_MAX)
+        };
+
+        let current =
+            table.values().filter(|route| route.is_guard()).filter_map(|route| route.namespace.as_ref());
+        let unrouted = before.iter().filter(|namespace| !routed.contains(namespace));
+        let guarded = current.chain(unrouted).filter(is_relevant).cloned().collect();
+        self.guarded.set(guarded)
     }
 
     /// Returns the registry's objection, if it has one.
@@ -94,11 +132,25 @@ impl Routes {
     }
 }
 
+fn routes_to<'a>(
+    namespace: &NamespaceName,
+    table: &'a Table,
+) -> impl Iterator<Item = (&'a RouteKey, &'a Route)> {
+    table.iter().filter(move |(_, route)| route.namespace.as_ref() == Some(namespace))
+}
+
+/// Returns the routes with restrictions or rate limits whose namespace or requests a claim would get.
+fn bypassed<'a>((key, namespace): &Claim, table: &'a Table) -> BTreeMap<&'a RouteKey, &'a Route> {
+    let other_ways = routes_to(namespace, table).filter(|(other, _)| !is_below(other, key));
+    let all = other_ways.chain(shadowed(key, table)).chain(table.get_key_value(key));
+    all.filter(|(_, route)| route.is_guard()).collect()
+}
+
 /// Returns why a new route would bypass an operator's.
 fn objection((key, namespace): &Claim, table: &Table, labelled: &BTreeSet<Claim>) -> Option<String> {
-    let is_guarded = |route: &Route| route.is_restricted() || route.rate.is_some();
-    let mut to_namespace = table.iter().filter(|(_, route)| route.namespace.as_ref() == Some(namespace));
-    if let Some((other, _)) = to_namespace.find(|(other, route)| is_guarded(route) && !is_below(other, key)) {
+    if let Some((other, _)) =
+        routes_to(namespace, table).find(|(other, route)| route.is_guard() && !is_below(other, key))
+    {
         return Some(format!("it would bypass the restrictions of the route {other}"));
     }
 
@@ -107,7 +159,7 @@ fn objection((key, namespace): &Claim, table: &Table, labelled: &BTreeSet<Claim>
         let is_from_label = route.namespace.clone().is_some_and(|target| {
             *route == Route::to_namespace(target.clone()) && labelled.contains(&(other.clone(), target))
         });
-        is_from_label || (is_fallback && !is_guarded(route))
+        is_from_label || (is_fallback && !route.is_guard())
     };
     let (other, _) = shadowed(key, table).into_iter().find(|(other, route)| !gives_way(other, route))?;
     Some(format!("it would take requests from the route {other}"))
