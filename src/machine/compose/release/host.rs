@@ -105,7 +105,12 @@ impl Host {
     }
 
     /// Returns the exit code and the output.
-    async fn exchange(&self, mode: &str, arguments: &[&str], input: &str) -> Result<(String, String)> {
+    pub(super) async fn exchange(
+        &self,
+        mode: &str,
+        arguments: &[&str],
+        input: &str,
+    ) -> Result<(String, String)> {
         if let Some(argument) = arguments.iter().find(|argument| argument.contains(char::is_control)) {
             return Err(CommandError::Usage(format!("{argument:?} must not contain control characters")));
         }

@@ -38,9 +38,8 @@ impl Jobs {
                 // A plain `depends_on: [migrate]` has no condition, but the service's own code.
                 let is_renewed = dependency.is_job()
                     || (!dependency.needs_health() && service.project.share_code(&name, service.name));
-                let mut create = vec!["--progress=quiet", "up", "--no-start", "--no-deps", &name];
-                create.extend((!is_renewed).then_some("--no-recreate"));
-                if let Err(error) = service.compose(&create).await
+                let keep = (!is_renewed).then_some("--no-recreate");
+                if let Err(error) = service.create_containers(&name, keep.as_slice()).await
                     && dependency.is_required()
                 {
                     let cause = error.describe().0;

@@ -4,13 +4,14 @@
 //! registers the containers, and the leader decides the rollout. The command reads its progress from the engine, the registry and its
 //! [`records`], so an interrupted release continues when it is run again.
 //!
-//! Modules use each other in one direction: [`definition`], [`drain`], [`flags`], [`host`] ← [`engine`], [`order`], [`project`] ←
-//! [`service`] ← [`hooks`], [`images`], [`jobs`], [`previous`], [`sample`], [`site`] ← [`checks`], [`plan`], [`readiness`] ←
-//! [`neighbors`], [`records`] ← [`way_back`] ← [`replacement`] ← [`forward`] ← [`rollback`].
+//! Modules use each other in one direction: [`definition`], [`drain`], [`flags`], [`host`] ← [`dry_run`], [`engine`], [`order`],
+//! [`project`] ← [`service`] ← [`hooks`], [`images`], [`jobs`], [`previous`], [`sample`], [`site`] ← [`checks`], [`plan`],
+//! [`readiness`] ← [`neighbors`], [`records`] ← [`way_back`] ← [`replacement`] ← [`forward`] ← [`rollback`].
 
 mod checks;
 mod definition;
 mod drain;
+mod dry_run;
 mod engine;
 mod flags;
 mod forward;

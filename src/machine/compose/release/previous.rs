@@ -126,7 +126,7 @@ impl Previous {
         Ok(())
     }
 
-    /// Creates a container that Compose takes for one of its own. It gets each anonymous volume from the first donor that has it.
+    /// Creates a container that Compose takes for a replica. It gets each anonymous volume from the first donor that has it.
     async fn create(
         &self,
         service: &Service<'_>,

@@ -3,6 +3,7 @@
 use kenger_types::ServiceVersion;
 
 use super::definition::{Definition, Dependency};
+use super::dry_run::DryRun;
 use super::flags::ComposeFlags;
 use super::host::Host;
 use super::order::Hazards;
@@ -13,7 +14,9 @@ use crate::machine::compose::version;
 use crate::machine::{CommandError, Result};
 
 const LOG_LINES: &str = "20";
-const DRY_RUN: &[&str] = &["--dry-run", "--progress=plain", "--ansi=never", "up", "--no-start", "--no-deps"];
+const NO_DEPS: &str = "--no-deps";
+/// Before this release of Compose, `--no-deps` changes a container's `config-hash`, so that the next plain `up` replaces it.
+const STABLE_HASH_SINCE: [u32; 3] = [2, 29, 3];
 /// All containers get the image that was examined, whatever the `pull_policy` is.
 pub(super) const LOCAL_IMAGE: &[&str] = &["--no-build", "--pull=never"];
 
@@ -27,6 +30,8 @@ pub(super) struct Service<'a> {
     pub(super) labels: Labels,
     /// The containers of all services when this command began.
     at_start: Vec<Container>,
+    /// See [`STABLE_HASH_SINCE`].
+    is_old_compose: bool,
 }
 
 pub(super) struct Failure {
@@ -56,7 +61,8 @@ impl<'a> Service<'a> {
 
         let at_start =
             host.containers(&[filter("project", &project.name), filter("oneoff", "False")]).await?;
-        let mut service = Self { host, flags, project, name, definition, labels, at_start };
+        let is_old_compose = is_old_compose(&host.docker(&["compose", "version", "--short"]).await?);
+        let mut service = Self { host, flags, project, name, definition, labels, at_start, is_old_compose };
         service.read_other_services().await;
         Ok(service)
     }
@@ -154,7 +160,7 @@ impl<'a> Service<'a> {
     }
 
     /// Returns a container that Compose would stop for a new one. Despite `--no-recreate`, it stops all those in a network whose
-    /// definition has changed. The hash that decides this is internal to Compose, so only a dry run tells.
+    /// definition has changed.
     pub(super) async fn would_stop(&self, existing: usize) -> Result<Option<String>> {
         let mut services = vec![(self.name.to_owned(), existing)];
         for (name, _) in self.project.dependencies_of(self.name) {
@@ -166,10 +172,9 @@ impl<'a> Service<'a> {
 
         for (name, count) in &services {
             let scale = scale(name, *count.max(&1));
-            let command = [DRY_RUN, &["--no-recreate", &scale, name]].concat();
-            let plan = self.host.docker_unchecked(&self.flags.command(&command)).await?;
-            if let Some(container) = find_event(&plan, "Stopping") {
-                return Ok(Some(container));
+            let plan = self.dry_run(name, &[NO_DEPS, "--no-recreate", &scale]).await?;
+            if let Some(container) = plan.containers(&["Stopping"]).next() {
+                return Ok(Some(container.to_owned()));
             }
         }
         Ok(None)
@@ -178,9 +183,42 @@ impl<'a> Service<'a> {
     /// Returns whether `docker compose up` would replace a container of a service, or `None` if its dry run fails.
     pub(super) async fn would_recreate(&self, service: &str, count: Option<usize>) -> Option<bool> {
         let scale = count.map(|count| scale(service, count));
-        let command = [DRY_RUN, LOCAL_IMAGE, scale.as_deref().as_slice(), &[service]].concat();
-        let plan = self.host.docker_quietly(&self.flags.command(&command)).await.ok()?;
-        Some(find_event(&plan, "Recreate").is_some())
+        let flags = [LOCAL_IMAGE, scale.as_deref().as_slice()].concat();
+        let alone = self.dry_run(service, &[&[NO_DEPS], flags.as_slice()].concat()).await.ok()?;
+        let is_outdated = alone.has_succeeded.then(|| alone.containers(&["Recreate"]).next().is_some())?;
+        if !is_outdated || !self.has_two_hashes(service) {
+            return Some(is_outdated);
+        }
+
+        let plain = self.dry_run(service, &flags).await.ok()?;
+        let is_own = |name| alone.containers(&["Recreate"]).any(|own| own == name);
+        plain.has_succeeded.then(|| plain.containers(&["Recreate"]).any(is_own))
+    }
+
+    async fn dry_run(&self, service: &str, flags: &[&str]) -> Result<DryRun> {
+        DryRun::of_up(self.host, self.flags, &[flags, &[service]].concat()).await
+    }
+
+    fn has_two_hashes(&self, service: &str) -> bool {
+        self.is_old_compose
+            && self.project.services.get(service).is_some_and(|own| !own.depends_on.is_empty())
+    }
+
+    /// Runs `docker compose up --no-start` for one service, and disturbs no other. An old Compose gets no `--no-deps` unless it would
+    /// then touch a dependency, such as an edited database.
+    pub(super) async fn create_containers(&self, service: &str, flags: &[&str]) -> Result<()> {
+        let mut command = [&["--progress=quiet", "up", "--no-start"], flags, &[service]].concat();
+        if !self.has_two_hashes(service) || self.would_disturb_others(service, flags).await? {
+            command.push(NO_DEPS);
+        }
+        self.compose(&command).await
+    }
+
+    async fn would_disturb_others(&self, service: &str, flags: &[&str]) -> Result<bool> {
+        let plan = self.dry_run(service, flags).await?;
+        let own = self.containers_of(service).await?;
+        let mut disturbed = plan.containers(&["Recreate", "Stopping", "Removing"]);
+        Ok(!plan.has_succeeded || disturbed.any(|name| own.iter().all(|container| container.name() != name)))
     }
 
     /// Creates a container beside the `existing` ones, and returns it. `flags` are those of `up`.
@@ -189,8 +227,8 @@ impl<'a> Service<'a> {
             CommandError::RolloutFailed(format!("cannot create a container of {}: {cause}", self.name))
         };
         let scale = scale(self.name, existing.len() + 1);
-        let up = ["--progress=quiet", "up", "--no-start", "--no-deps", "--no-recreate", &scale, self.name];
-        self.compose(&[&up, flags].concat()).await.map_err(|error| not_created(&error.describe().0))?;
+        let flags = [&["--no-recreate", &scale], flags].concat();
+        self.create_containers(self.name, &flags).await.map_err(|error| not_created(&error.describe().0))?;
 
         let created = self.containers().await?.into_iter().find(|container| !container.is_in(existing));
         created.ok_or_else(|| not_created("another command has removed it"))
@@ -198,7 +236,11 @@ impl<'a> Service<'a> {
 
     /// Creates containers from the file until the service has `count`, and leaves the existing ones alone.
     pub(super) async fn create(&self, count: usize) -> Result<()> {
-        self.up(self.name, &["--no-start", "--no-recreate", &scale(self.name, count)]).await
+        self.create_containers(
+            self.name,
+            &[LOCAL_IMAGE, &["--no-recreate", &scale(self.name, count)]].concat(),
+        )
+        .await
     }
 
     /// Compose can only start all containers. An old one may have been stopped for a reason, such as a migration.
@@ -211,14 +253,18 @@ impl<'a> Service<'a> {
 
     /// Lets Compose stop and replace the `old` containers, hand their anonymous volumes over, run the hooks, and start `count`.
     pub(super) async fn replace(&self, old: &[Container], count: usize) -> Result<()> {
-        let recreate = if old.is_empty() { "--no-recreate" } else { "--force-recreate" };
-        self.up(self.name, &["--detach", recreate, &scale(self.name, count)]).await
+        let scale = scale(self.name, count);
+        let mut recreate = if old.is_empty() { "--no-recreate" } else { "--force-recreate" };
+        if self.has_two_hashes(self.name) {
+            self.create_containers(self.name, &[LOCAL_IMAGE, &[recreate, &scale]].concat()).await?;
+            recreate = "--no-recreate";
+        }
+        self.up(self.name, &["--detach", recreate, &scale]).await
     }
 
     /// Runs `docker compose up` for one service alone.
     pub(super) async fn up(&self, service: &str, flags: &[&str]) -> Result<()> {
-        self.compose(&[&["--progress=quiet", "up", "--no-deps"], LOCAL_IMAGE, flags, &[service]].concat())
-            .await
+        self.compose(&[&["--progress=quiet", "up", NO_DEPS], LOCAL_IMAGE, flags, &[service]].concat()).await
     }
 
     pub(super) async fn compose(&self, arguments: &[&str]) -> Result<()> {
@@ -261,13 +307,11 @@ fn scale(service: &str, count: usize) -> String {
     format!("--scale={service}={count}")
 }
 
-/// Returns the container of the first such event in the output of a dry run.
-fn find_event(plan: &str, event: &str) -> Option<String> {
-    let words = Vec::from_iter(plan.split_whitespace());
-    words
-        .windows(3)
-        .find(|words| words[0] == "Container" && words[2] == event)
-        .map(|words| words[1].to_owned())
+/// Reads a version such as `v2.20.2` or `2.26.1-4`. A build without one counts as current.
+fn is_old_compose(version: &str) -> bool {
+    let numbers = version.trim_start_matches('v').split(|character: char| !character.is_ascii_digit());
+    let numbers: Vec<u32> = numbers.map_while(|number| number.parse().ok()).collect();
+    numbers.first_chunk::<3>().is_some_and(|numbers| *numbers < STABLE_HASH_SINCE)
 }
 
 pub(super) fn names(containers: &[Container]) -> String {
@@ -289,4 +333,19 @@ pub(super) fn are_alike(one: &Container, other: &Container) -> bool {
 pub(super) fn replicas_of(containers: &[Container]) -> Option<usize> {
     let running = || containers.iter().filter(|container| container.is_running());
     running().map(|one| running().filter(|other| are_alike(one, other)).count()).max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_versions_of_distributions_are_read() {
+        assert!(
+            ["v2.20.2", "2.26.1-4", "2.24.6+ds1-0ubuntu2", "2.29.2-desktop.2"]
+                .into_iter()
+                .all(is_old_compose)
+        );
+        assert!(!["2.29.3", "5.0.0", "dev", ""].into_iter().any(is_old_compose));
+    }
 }
