@@ -54,7 +54,7 @@ ENV KENGER_LISTEN_API=0.0.0.0:5000 \
 # API, peers, gateway, gateway admin.
 EXPOSE 5000 5001 18080 8081
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=5s --timeout=3s --start-period=30s --retries=3 \
+HEALTHCHECK --interval=30s --timeout=3s --start-period=1m --retries=2 \
     CMD ["kenger", "healthcheck", "--url", "http://127.0.0.1:5000/readyz"]
 ENTRYPOINT ["kenger"]
 CMD ["serve"]

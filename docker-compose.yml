@@ -30,7 +30,9 @@ x-member: &member
     GIVEN_TOKEN: ${KENGER_TOKEN:-}
     GIVEN_PEER_SECRET: ${KENGER_PEER_SECRET:-}
   depends_on: { secrets: { condition: service_completed_successfully } }
-  healthcheck: &health { interval: 2s, timeout: 3s, retries: 5, start_period: 30s }
+  # A check costs the engine far more than an idle member does. From Engine 27, a starting container is checked every 5 seconds.
+  # `start_interval` would be an error before Engine 25.
+  healthcheck: &health { interval: 30s, timeout: 3s, retries: 2, start_period: 1m }
 
 x-client: &client
   <<: *kenger

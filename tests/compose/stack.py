@@ -41,11 +41,8 @@ def docker(*arguments, **options):
 
 
 def copy_files(directory):
-    for file in ["docker-compose.server.yml", "docker-compose.machines.yml", "kenger-release"]:
-        shutil.copy(ROOT / file, directory)
-    # Starting a debug build for each health check would take most of a small machine.
-    main = (ROOT / "docker-compose.yml").read_text().replace("interval: 2s", "interval: 1h")
-    (directory / "docker-compose.yml").write_text(main)
+    for file in [*ROOT.glob("docker-compose*.yml"), ROOT / "kenger-release"]:
+        shutil.copy(file, directory)
 
 
 def key_and_certificate(host):
