@@ -23,6 +23,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Replicas of a broken version do not exit at the same moment.
 const REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the engine to remove and create containers twice, also on a busy machine.
+const ENGINE_TIME: Duration = Duration::from_secs(60);
 /// The maximum of a policy.
 const HOLD_MAX: Duration = Duration::from_secs(24 * 3_600);
 
@@ -33,7 +35,10 @@ fn start_timeout(site: &Site<'_>, container: &Container) -> Duration {
 
 /// Returns how long requests may wait while containers like `model` replace the `old` ones.
 pub(super) fn gap(site: &Site<'_>, old: &[Container], model: &Container, has_jobs: bool) -> Duration {
-    let stop = site.gap_drain_timeout(old) + stop_timeout(old);
+    let stop = site.gap_drain_timeout(old)
+        + stop_timeout(old)
+        + stop_timeout(std::slice::from_ref(model))
+        + ENGINE_TIME;
     let start =
         old.iter().map(|old| start_timeout(site, old)).fold(start_timeout(site, model), Duration::max);
     driver::hold_timeout(stop, has_jobs, start).min(HOLD_MAX)
