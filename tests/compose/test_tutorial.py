@@ -26,6 +26,7 @@ def test_the_commands_of_the_tutorial_work(current_compose, tmp_path):
     for written, used in [
         ("~/shop", f"~/{NAME}-shop"),
         ("name: kenger", f"name: {NAME}"),
+        ("kenger-probe", f"{NAME}-probe"),
         ("kenger_member", f"{NAME}_member"),
         ("image: nginx", f"image: {NAME}-nginx"),
         ("php:8-cli", SERVERS),

@@ -17,6 +17,9 @@ docker() {
 
 git() { [ "$*" = pull ]; }
 
+# `test_server.py` runs these commands in a separate network namespace.
+sudo() { cat > /dev/null; }
+
 # The other machines start no agent, because it would see this machine's containers.
 ssh() {
   (
