@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import pytest
 from launcher import eventually
 from stack import COMMAND_SECONDS, IMAGE, PREFIX, SERVERS, copy_files, run, service
 
@@ -23,6 +25,12 @@ def inside(namespace: str) -> list[str]:
 
 
 class Cloud(ExitStack):
+    def __init__(self) -> None:
+        if not (shutil.which("dockerd") and shutil.which("iptables")):
+            pytest.skip("needs dockerd and iptables")
+        super().__init__()
+        self.add_namespace(ROUTER)
+
     def add_namespace(self, name: str) -> None:
         run("ip", "netns", "add", name)
         self.callback(run, "ip", "netns", "delete", name)
@@ -72,6 +80,9 @@ class Machine:
             "containerd-namespace": self.namespace,
             "live-restore": live_restore,
             "log-level": "fatal",
+            "dns": ["127.0.0.1"],
+            "cgroup-parent": "/",
+            "exec-opts": ["native.cgroupdriver=cgroupfs"],
         }
         file = self.directory / "daemon.json"
         file.write_text(json.dumps(settings))
@@ -97,6 +108,7 @@ class Machine:
     def sh(self, script: str, code: int = 0) -> str:
         """Runs in Kenger's directory. Returns the standard output, or the standard error of an expected failure."""
         environment = os.environ | {"DOCKER_HOST": f"unix://{self.socket}", "no_proxy": "*"}
+        environment["HOME"] = str(self.directory)
         result = run(*inside(self.namespace), "sh", "-ec", script, code=code, cwd=self.clone, input="", env=environment)
         return str(result.stderr if code else result.stdout).strip()
 

@@ -20,6 +20,18 @@ def containerd_store(current_compose):
         pytest.skip("needs the containerd image store: cargo xtask test --step stateful-containers")
 
 
+@pytest.fixture
+def old_compose(current_compose, tmp_path, monkeypatch):
+    """Makes `docker compose` the release of Debian 13."""
+    program = os.environ.get("KENGER_TEST_OLD_COMPOSE")
+    if not program:
+        pytest.skip("needs Compose 2.26: cargo xtask test --step docker-servers")
+    (tmp_path / "cli-plugins").mkdir()
+    (tmp_path / "cli-plugins/docker-compose").symlink_to(program)
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    assert "2.26" in docker("compose", "version")
+
+
 @pytest.fixture(scope="module")
 def kenger(current_compose, tmp_path_factory):
     with closing(Kenger(tmp_path_factory.mktemp("kenger"))) as kenger:

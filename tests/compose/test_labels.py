@@ -62,6 +62,37 @@ def test_a_container_is_a_node_from_when_it_is_ready_until_it_stops(kenger, proj
     assert "static.test" in kenger.ctl("route", "list")
 
 
+def test_an_unhealthy_replica_serves_only_while_no_healthy_one_can(kenger, project):
+    command = ["sh", "-c", "NAME=$$HOSTNAME exec node /apps/server.js"]
+    check = {"test": "test ! -e /sick", "interval": "2s", "retries": 1}
+    project.up(web=service("node", "sick", command=command, healthcheck=check, scale=3))
+    kenger.expect("sick", project.ids())
+    first, second, third = project.ids()
+
+    def expect_responses_of(*ids):
+        eventually(lambda: {kenger.request("sick") for _ in range(40)}, {(200, id) for id in ids})
+
+    for id in [first, second]:
+        docker("exec", id, "touch", "/sick")
+    expect_responses_of(third)
+    eventually(lambda: "HEALTHCHECK fails" in kenger.ctl("cluster", "status"))
+
+    docker("kill", third)
+    expect_responses_of(first, second)
+    docker("exec", first, "rm", "/sick")
+    expect_responses_of(first)
+
+
+def test_the_wait_for_a_default_healthcheck_comes_with_its_remedy(kenger, project):
+    project.write(web=service("node", "waiting", healthcheck={"test": "true"}))
+    assert kenger.release(project).count("`start_interval: 1s`") == 1
+    project.compose("restart")
+    eventually(lambda: "`start_interval: 1s`" in kenger.ctl("cluster", "status"))
+
+    project.write(web=service("node", "waiting", healthcheck={"test": "true", "interval": "5s"}))
+    assert "HEALTHCHECK" not in kenger.release(project, "--now")
+
+
 def test_the_labels_of_an_image_claim_nothing(kenger, project):
     image = f"{PREFIX}-labelled"
     dockerfile = f"FROM {SERVERS}\nLABEL kenger.ns=bank kenger.port=8000 kenger.route=bank.test"

@@ -1,10 +1,9 @@
 """What needs a dedicated engine: its restart, and several machines with an agent each."""
 
-import shutil
 import time
 
 import pytest
-from cloud import ROUTER, Cloud
+from cloud import Cloud
 from launcher import eventually
 from stack import key_and_certificate
 
@@ -14,10 +13,7 @@ ENGINE_OUTAGE_SECONDS = 40
 
 @pytest.fixture
 def cloud(current_compose):
-    if not (shutil.which("dockerd") and shutil.which("iptables")):
-        pytest.skip("needs dockerd and iptables")
     with Cloud() as cloud:
-        cloud.add_namespace(ROUTER)
         yield cloud
 
 

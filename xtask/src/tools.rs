@@ -30,6 +30,11 @@ pub(crate) fn docker_compose(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "docker-compose", version: "5.5.1", target }.download()
 }
 
+/// The release of Debian 13, whose `--no-deps` changes a container's hash.
+pub(crate) fn old_docker_compose(target: &Path) -> Result<PathBuf, String> {
+    Tool { name: "docker-compose", version: "2.26.1", target }.download()
+}
+
 /// Debian's is too old for the clients of Nacos and Consul.
 pub(crate) fn go(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "go", version: "1.26", target }.download()

@@ -4,7 +4,7 @@
 //! It has a separate network namespace without a route out, so it leaves the machine's bridges and firewall alone.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ exec dockerd --config-file "$1/daemon.json"
 /// It stops, and its data is removed, when this value is dropped.
 pub(crate) struct CurrentEngine {
     engine: OwnEngine,
+    programs: PathBuf,
     /// Not in the target directory, because the path of a socket must be short.
     directory: TempDir,
 }
@@ -52,16 +53,18 @@ impl CurrentEngine {
         let mut copy = Command::new("sh");
         copy.args(["-c", r#"docker save "$@" | docker --host "$0" load"#, &host]).args(images);
         process::run(&mut copy, COPY_LIMIT).result?;
-        Ok(Self { engine, directory })
+        Ok(Self { engine, programs, directory })
     }
 
-    /// Returns the same command in the engine's network namespace, with a `docker` that uses this engine.
+    /// Returns the same command in the engine's namespaces, with its `dockerd`, and a `docker` that uses this engine.
     pub(crate) fn enter(&self, command: &Command) -> Command {
         let mut inside = Command::new("nsenter");
-        inside.arg(format!("--net=/proc/{}/ns/net", self.engine.pid()));
+        inside.args(["--net", "--mount", "--wd=.", &format!("--target={}", self.engine.pid())]);
         // `env` overrides the variables that the suite gives each step.
         inside.arg("env").arg(format!("DOCKER_HOST={}", host(self.directory.path())));
         inside.arg(format!("KENGER_TEST_DOCKER_CONFIG={}", self.directory.path().display()));
+        let path = std::env::var("PATH").unwrap_or_default();
+        inside.arg(format!("PATH={0}/usr/sbin:{0}/usr/bin:{path}", self.programs.display()));
         inside.arg(command.get_program()).args(command.get_args());
         inside.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
         inside

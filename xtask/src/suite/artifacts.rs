@@ -1,5 +1,7 @@
 //! The steps that build images and packages, and that install them in containers.
 
+use std::process::Command;
+
 use super::rust_tests::{self, Test};
 use super::{Done, Options, Outcome, Schedule, Suite, lints, machine};
 use crate::docker::{self, CurrentEngine, OwnEngine};
@@ -11,6 +13,8 @@ const TEST_IMAGE: &str = "KENGER_TEST_IMAGE";
 const SERVERS_IMAGE: &str = "KENGER_TEST_SERVERS_IMAGE";
 /// A `DOCKER_CONFIG` with a current Compose.
 const DOCKER_CONFIG: &str = "KENGER_TEST_DOCKER_CONFIG";
+/// The program of an older Compose.
+const OLD_COMPOSE: &str = "KENGER_TEST_OLD_COMPOSE";
 /// The one file of `tests/compose` that needs no engine.
 pub(super) const SCRIPTED_AGENT: &str = "tests/compose/test_agent.py";
 /// The image with systemd, in which the package is installed.
@@ -30,6 +34,8 @@ const YEAR: &str = "tests/machines/test_year.py";
 const REAL_APPLICATIONS: &str = "tests/machines/test_real_applications.py";
 const UPGRADE: &str = "tests/machines/test_upgrade.py";
 const STATEFUL: [&str; 2] = ["tests/compose/test_never_worse.py", "tests/compose/test_stop_first.py"];
+const SERVERS: [&str; 3] =
+    ["tests/compose/test_older_tools.py", "tests/compose/test_podman.py", "tests/compose/test_server.py"];
 
 impl Suite {
     pub(super) fn packages_and_containers(&mut self, options: &Options, tests: &[Test]) {
@@ -103,21 +109,31 @@ impl Suite {
         });
         if has_compose && has_image {
             let mut labelled = vec!["tests/compose", "--ignore", SCRIPTED_AGENT];
-            labelled.extend(STATEFUL.into_iter().flat_map(|file| ["--ignore", file]));
+            labelled.extend(STATEFUL.into_iter().chain(SERVERS).flat_map(|file| ["--ignore", file]));
             self.check("labelled containers", self.pytest(&labelled));
             self.step("stateful containers", |suite| suite.stateful_containers().unwrap_or_else(Done::from));
+            self.step("docker servers", |suite| suite.docker_servers().unwrap_or_else(Done::from));
         }
     }
 
     fn stateful_containers(&self) -> Result<Done, Outcome> {
+        self.with_current_engine(&self.pytest(&[&["--numprocesses=2"], STATEFUL.as_slice()].concat())?)
+    }
+
+    fn docker_servers(&self) -> Result<Done, Outcome> {
+        machine::install_tools(machine::SERVER_TOOLS)?;
+        let compose = lints::downloaded("Compose", || tools::old_docker_compose(&self.target))?;
+        self.with_current_engine(self.pytest(&SERVERS)?.env(OLD_COMPOSE, compose))
+    }
+
+    fn with_current_engine(&self, pytest: &Command) -> Result<Done, Outcome> {
         machine::install_tools(machine::CURRENT_ENGINE)?;
-        let pytest = self.pytest(&[&["--numprocesses=2"], STATEFUL.as_slice()].concat())?;
         let compose = lints::downloaded("Compose", || tools::docker_compose(&self.target))?;
         let servers = docker::servers_image(&self.target).map_err(Outcome::Failed)?;
 
         let engine = CurrentEngine::start(&self.target, &compose, &[docker::IMAGE, &servers])
             .map_err(Outcome::Failed)?;
-        Ok(self.run(&mut engine.enter(&pytest)))
+        Ok(self.run(&mut engine.enter(pytest)))
     }
 
     /// Makes sure that a Docker engine runs. Returns the engine if it had to be started.

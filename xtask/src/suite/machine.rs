@@ -97,6 +97,12 @@ pub(super) const CURRENT_ENGINE: &[Tool] = &[
     },
 ];
 
+pub(super) const SERVER_TOOLS: &[Tool] = &[
+    Tool { probe: Probe::Program("lego"), package: "lego", needed_for: "the recipe for DNS-01" },
+    Tool { probe: Probe::Program("podman"), package: "podman", needed_for: "the agent under Podman" },
+    Tool { probe: Probe::Program("sysctl"), package: "procps", needed_for: "the addresses of a VPN" },
+];
+
 /// Installs the tools that are missing. Without root or apt-get, returns a skip that lists them.
 pub(super) fn install_tools(tools: &[Tool]) -> Result<(), Outcome> {
     let missing: Vec<&Tool> = tools.iter().filter(|tool| !is_there(&tool.probe)).collect();

@@ -88,6 +88,11 @@ const STEPS: &[Step] = &[
         All,
         &[PYTHON, "docker image", "current compose", "docker image with servers"],
     ),
+    step(
+        "docker servers",
+        All,
+        &[SYSTEM, PYTHON, "docker image", "current compose", "docker image with servers"],
+    ),
     step("docker image with systemd", All, &["docker"]),
     step("docker image with Celery", All, &["docker image with systemd"]),
     step("docker machines", All, &[PYTHON, "next package", "docker image", "docker image with Celery"]),

@@ -1,0 +1,47 @@
+"""`kenger-release` with the Compose of Debian 13, and with the script of release 0.7."""
+
+from contextlib import closing
+
+import pytest
+from launcher import ROOT
+from notes import DATABASE, Notes, alone, with_database, with_job
+from stack import docker, run
+
+
+def runs(notes, *services):
+    return sorted(docker("inspect", "--format={{.Id}} {{.State.StartedAt}}", *notes.ids(*services)).splitlines())
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_an_unchanged_up_of_an_old_compose_replaces_nothing(kenger, old_compose, tmp_path, order):
+    layout = with_job(with_database(deploy={"update_config": {"order": order}}))
+    with closing(Notes(kenger, tmp_path, layout)) as notes:
+        notes.start()
+        database = runs(notes, "db")
+        notes.edit("v2")
+        with notes.visited():
+            assert notes.release("--now").count("is outdated") == 1
+            assert notes.read("schema") == ["v1", "v2"]
+            released = runs(notes, "web")
+            notes.compose("up", "-d")
+            assert "is outdated" not in notes.release()
+            assert runs(notes, "web") == released
+
+            notes.layout = lambda web: layout(web) | {"db": DATABASE | {"environment": {"EDITED": "yes"}}}
+            notes.edit("v3")
+            assert "db is outdated" in notes.release("--now")
+        assert runs(notes, "db") == database
+        assert (notes.lost(), notes.failures) == (set(), [])
+
+
+def test_the_script_of_0_7_releases_and_rolls_back(kenger, tmp_path):
+    script = kenger.directory / "released-script"
+    script.write_text(run("git", "show", "635748f5:kenger-release", cwd=ROOT).stdout)
+    with closing(Notes(kenger, tmp_path, alone("/data"))) as notes:
+        notes.start()
+        notes.edit("v2")
+        with notes.visited():
+            for flags, name in [([], "v2"), (["--rollback"], "v1")]:
+                run("sh", script, "web", *flags, cwd=notes.directory)
+                notes.expect(name)
+        assert (notes.lost(), notes.failures) == (set(), [])
