@@ -63,9 +63,10 @@ impl PopularPages {
             self.0.retain(|page| page.url().is_none_or(|url| url.as_str() != target));
         }
 
-        // Many sites give each visitor a cookie, whereas an API that gets credentials needs them.
+        // Many sites give each visitor a cookie, whereas an API that gets one needs it.
         let is_page = |content| content == Content::Html || (is_anonymous && content != Content::File);
         if !visit.checkable_content().is_some_and(is_page)
+            || visit.request.values("authorization").next().is_some()
             || visit.duration > SLOW_RESPONSE
             || words::may_act(target)
             || may_have_secret(target)
@@ -79,8 +80,10 @@ impl PopularPages {
         page.reads += 1;
         page.has_anonymous_reads |= is_anonymous;
         vote(&mut page.reader, &mut page.votes, Reader::of(visit));
+        // What users search for or open after a login is private, however many of them do.
         if page.pattern != target
-            && (names.learn_url(visit) || (is_anonymous && has_only_numbers(target, &page.pattern)))
+            && (names.learn_url(visit) || has_only_numbers(target, &page.pattern))
+            && is_anonymous
         {
             page.example = target.parse().ok().or(page.example);
         }
@@ -111,6 +114,7 @@ impl PopularPages {
         let checked = Vec::from_iter(checked.iter().map(|target| (pattern_path(target), target)));
         let mut pages = Vec::from_iter(self.0.iter().filter(|page| {
             page.reads >= READS_MIN
+                && (page.has_anonymous_reads || words::are_all_common(&page.pattern))
                 && !checked.iter().any(|(pattern, target)| page.is_for(pattern, target))
                 && names.conceal(&page.pattern, &[].into()) == page.pattern
         }));
@@ -137,6 +141,7 @@ mod tests {
     /// Each of this many visitors sends the request twice.
     fn read(sample: &mut Sample, visitors: u8, request: &str, response: &str) {
         for visitor in (0..visitors).chain(0..visitors) {
+            let request = request.replace("VISITOR", &visitor.to_string());
             example(&format!("{request}|x-real-ip: 127.0.0.{visitor}"), response, 0, |visit| {
                 sample.names.learn(visit);
                 sample.learn_from_stable(visit, false);
@@ -157,6 +162,11 @@ mod tests {
             (1, "GET /search?q=ann", HTML, false),
             (1, "GET /wiki/ann", HTML, false),
             (1, "GET /orders/7|Cookie: a=1", HTML, false),
+            (3, "GET /search?name=ann", HTML, true),
+            (3, "GET /search?name=ann|Cookie: a=VISITOR", HTML, false),
+            (3, "GET /orders/7|Cookie: a=VISITOR", HTML, false),
+            (3, "GET /wiki/ann|Cookie: a=VISITOR", HTML, false),
+            (3, "GET /about|Authorization: VISITOR", HTML, false),
             (3, "GET /api/orders|Authorization: a", "200", false),
             (3, "GET /feed?token=a", "200", false),
             (3, "GET /vote/3", "200", false),
