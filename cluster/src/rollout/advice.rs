@@ -70,7 +70,9 @@ fn command<'a>(
 
     let paths = kept.iter().copied().chain(added.iter().map(|(_, path)| *path));
     let flags = Vec::from_iter(paths.map(|path| format!("--check {}", shell_word(path.as_str()))));
-    (!added.is_empty()).then(|| format!("kengerctl policy set {ns} {}", flags.join(" ")))
+    // Automatic rollouts check `/` anyway.
+    (!added.is_empty() && flags != ["--check /"])
+        .then(|| format!("kengerctl policy set {ns} {}", flags.join(" ")))
 }
 
 #[cfg(test)]
@@ -92,5 +94,8 @@ mod tests {
         );
         assert!(beside(7).unwrap().ends_with("--check /6 --check /posts/1"));
         assert_eq!(beside(8), None);
+
+        let root = [UncheckedPage::new("/".parse().unwrap(), 9)];
+        assert_eq!(command(&"shop".parse().unwrap(), &[].into(), root.iter()), None);
     }
 }
