@@ -13,7 +13,8 @@ const INTRODUCTION: &str = "\
 [`kenger`](#kenger) sets up machines and runs members, gateways and applications. [`kengerctl`](#kengerctl) manages a running cluster.
 `kenger` accepts those commands too, so `kenger cluster status` is the same as `kengerctl cluster status`.
 The same text is in `--help` and in the man pages. Durations, sizes and lists follow the common
-[value syntax](settings.md#value-syntax).";
+[value syntax](settings.md#value-syntax).
+[Labels](labels.md) describes `kenger-release`, `kenger compose invite` and `kenger compose retire`.";
 
 /// Returns the whole page. Its blocks are separated by blank lines.
 fn page() -> String {

@@ -1,6 +1,6 @@
 //! Finds out which members work, as opposed to which respond.
 //!
-//! There is one measure: how long work has waited without progress, for a disk, on a link, or for its commit. Members
+//! The main measure is how long work has waited without progress, for a disk, on a link, or for its commit. Members
 //! exchange it as their [`Vitals`](crate::peer::Vitals). Leadership, the status and the metrics all follow from the resulting
 //! [`View`]. A [`Rehearsal`] shows whether another member would really do better.
 //!

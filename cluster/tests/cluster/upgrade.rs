@@ -1,6 +1,6 @@
 //! Tests data directories that other releases have written.
 //!
-//! `tests/stores` has one for each engine and release. They were made by hand, and contain one member, a
+//! `tests/stores` has one of release 0.1 for each engine; later ones are in `tests/compatibility/releases`. They contain one member, a
 //! snapshot, later log entries, a namespace without nodes, an offline node, and weights set by an operator.
 
 use std::collections::BTreeMap;

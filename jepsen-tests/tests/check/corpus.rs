@@ -1,4 +1,4 @@
-//! Histories written by hand: `corpus/CHECKER.txt` has valid and invalid ones for each checker.
+//! Model-labelled histories: `corpus/CHECKER.txt` has valid and invalid ones for each checker.
 //!
 //! Each history starts with its expected verdict: `== RULE` if the checker must find that rule broken, `== unknown RULE`
 //! if it cannot decide, and `== good TITLE` if all checkers must pass. `#` starts a comment. `notation.rs` describes the

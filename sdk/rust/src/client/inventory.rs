@@ -32,7 +32,7 @@ impl Client {
         Ok(self.call(&Call::post(path::INVENTORY_DEPLOYMENT, body, Repeat::Idempotent)?).await?.data)
     }
 
-    /// Reports a crash. That of a canary's worker rolls the canary back. Never sent twice. Since release 0.6.
+    /// Reports a crash. If a canary's worker has crashed, the canary is rolled back. Never sent twice. Since release 0.6.
     ///
     /// # Errors
     /// See [`Error`].

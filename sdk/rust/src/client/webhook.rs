@@ -15,7 +15,7 @@ use crate::Error;
 const TEST_WAIT: Duration = Duration::from_secs(10);
 
 impl Client {
-    /// Returns the webhook without its secrets. That of the members' settings does not count.
+    /// Returns the webhook without its secrets. A webhook in the members' settings is not returned.
     ///
     /// # Errors
     /// See [`Error`].
