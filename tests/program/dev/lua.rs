@@ -2,8 +2,8 @@
 //! this registry.
 //!
 //! The module has no licence, so it is not in this repository. The test reads it from the specification of
-//! the original Kenger, `kenger-registry-v2.md`, and is skipped without this file. `KENGER_TEST_SEED` names
-//! its folder; by default, the test looks for `shared/seed` beside the repository.
+//! the original Kenger, `kenger-registry-v2.md`, and is skipped without this file. `KENGER_TEST_SPEC_DIR` names
+//! its folder.
 //!
 //! The module needs the library `resty.http`, which Debian does not package. If the system has none,
 //! `resty/http.lua` replaces it.
@@ -20,7 +20,7 @@ use super::client::{responses, set_split};
 use super::system::System;
 use crate::support::{PATIENCE, eventually, free_address, skip, wait_until};
 
-const SEED: &str = "KENGER_TEST_SEED";
+const SPECIFICATION: &str = "KENGER_TEST_SPEC_DIR";
 const DOCUMENT: &str = "kenger-registry-v2.md";
 const MODULE_BEGINS: &str = "```lua\n-- upstream_manager_v2.lua";
 const NGINX_MODULES: [&str; 2] = ["ndk_http_module.so", "ngx_http_lua_module.so"];
@@ -69,11 +69,11 @@ fn the_lua_module_syncs_in_plaintext_until_tls_is_required() {
 
 /// Returns the module and an nginx that can run it, or reports the test as skipped.
 fn module_and_nginx() -> Option<(String, (PathBuf, PathBuf))> {
-    match (seed_module(), nginx_with_lua()) {
+    match (original_module(), nginx_with_lua()) {
         (Some(module), Some(nginx)) => return Some((module, nginx)),
         (None, _) => skip(
             "original lua module",
-            "kenger-registry-v2.md was not found; KENGER_TEST_SEED names its directory",
+            "kenger-registry-v2.md was not found; KENGER_TEST_SPEC_DIR names its directory",
         ),
         (_, None) => skip("lua", "nginx, libnginx-mod-http-lua or lua-cjson is not installed"),
     }
@@ -81,13 +81,9 @@ fn module_and_nginx() -> Option<(String, (PathBuf, PathBuf))> {
 }
 
 /// Returns the text of the module.
-fn seed_module() -> Option<String> {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().skip(1).take(2);
-    let named = std::env::var_os(SEED).map(PathBuf::from);
-    let directories = named.into_iter().chain(beside.map(|parent| parent.join("shared/seed")));
-    let document = directories
-        .map(|directory| directory.join(DOCUMENT))
-        .find_map(|path| fs::read_to_string(path).ok())?;
+fn original_module() -> Option<String> {
+    let directory = PathBuf::from(std::env::var_os(SPECIFICATION)?);
+    let document = fs::read_to_string(directory.join(DOCUMENT)).ok()?;
     let begin = document.find(MODULE_BEGINS)? + "```lua\n".len();
     let length = document[begin..].find("\n```")?;
     Some(format!("{}\n", &document[begin..begin + length]))
