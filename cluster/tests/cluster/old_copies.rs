@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use kenger_cluster::{FatalError, Member, StoreKind};
+use kenger_types::cluster::MemberStatus;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::{Cluster, PATIENCE, barrier, copy, eventually, ports, register_until_committed};
@@ -122,7 +123,11 @@ async fn a_member_keeps_writes_that_the_cluster_has_lost() {
 async fn a_clone_of_a_running_member_ends_and_the_member_continues() {
     let mut cluster = Cluster::started(3, StoreKind::Redb).await;
     register_all(cluster.member(1), 8_000..8_010).await;
-    sleep(REPORTED).await;
+    cluster.agreed().await;
+    // Asking for the status connects member 3 to both others, which then remember its start.
+    let is_connected =
+        async || cluster.member(3).cluster_status().await.members.iter().all(MemberStatus::is_reachable);
+    timeout(PATIENCE, async { while !is_connected().await {} }).await.unwrap();
     // Log and vote are the same, because nothing is written after the copy.
     let directory = cluster.config(3).data_dir.clone();
     copy(&directory, &directory.with_extension("clone"));
@@ -130,9 +135,8 @@ async fn a_clone_of_a_running_member_ends_and_the_member_continues() {
     let reason = refused(&clone).await;
     assert!(reason.contains("another process runs as member 3"), "{reason}");
     clone.shutdown().await;
-    sleep(REPORTED).await;
     let three = cluster.member(3);
-    assert!(timeout(Duration::from_millis(10), three.failed()).await.is_err(), "the original ended");
+    assert!(timeout(REPORTED, three.failed()).await.is_err(), "the original ended");
     register_until_committed(three, 8_010).await;
 
     // A clone that is behind ends as well.

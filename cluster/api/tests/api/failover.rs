@@ -7,6 +7,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::json;
 use tokio::net::TcpSocket;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::support::events::Events;
@@ -129,8 +130,8 @@ async fn a_new_leader_does_not_report_the_registration_as_the_last_heartbeat() {
     }
 }
 
-/// Opens silent connections from several addresses without end.
-async fn keep_silent_connections(to: SocketAddr) {
+/// Opens silent connections from several addresses without end. Sets `is_full` once the member has closed one to make room.
+async fn keep_silent_connections(to: SocketAddr, is_full: watch::Sender<bool>) {
     // More than the peer port accepts at a time. Each is closed before the handshake times out.
     const OPEN_MAX: usize = 300;
     let mut open = VecDeque::new();
@@ -141,17 +142,23 @@ async fn keep_silent_connections(to: SocketAddr) {
         if open.len() > OPEN_MAX {
             open.pop_front();
         }
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        if *is_full.borrow() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        } else if let Some(Ok(oldest)) = open.front() {
+            is_full.send_replace(matches!(oldest.try_read(&mut [0]), Ok(0)));
+        }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_connections_to_peer_ports_do_not_delay_an_election() {
     let (leader, followers) = split(cluster(3, Options::default()).await);
-    let peers = followers.iter().map(|server| server.peer_address);
-    let silent: Vec<_> = peers.map(|to| tokio::spawn(keep_silent_connections(to))).collect();
-    // By now the connections have reached the limit.
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let mut silent = Vec::new();
+    for follower in &followers {
+        let (sender, is_full) = watch::channel(false);
+        silent.push(tokio::spawn(keep_silent_connections(follower.peer_address, sender)));
+        until("the connections have reached the limit", async || *is_full.borrow()).await;
+    }
     leader.stop().await;
     let node = json!({"ns": "a", "host": "h", "port": 1});
     until("a write is acknowledged", || async {

@@ -39,16 +39,20 @@ async fn unfinished_requests_are_served_and_idle_connections_closed() {
     let body = r#"{"ns":"a","host":"h","port":1}"#;
     let mut sending = TcpStream::connect(server.address).await.unwrap();
     let head = format!(
-        "POST /api/upstream/node/register HTTP/1.1\r\nHost: x\r\nX-API-Token: {ADMIN}\r\nContent-Length: {}\r\n\r\n",
+        "POST /api/upstream/node/register HTTP/1.1\r\nHost: x\r\nX-API-Token: {ADMIN}\r\nContent-Length: {}\r\n\
+         Expect: 100-continue\r\n\r\n",
         body.len()
     );
     sending.write_all(head.as_bytes()).await.unwrap();
+    // The interim response shows that the member has begun to read the body.
+    let mut interim = [0; 25];
+    sending.read_exact(&mut interim).await.unwrap();
+    assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
     sending.write_all(&body.as_bytes()[..10]).await.unwrap();
     let mut idle = TcpStream::connect(server.address).await.unwrap();
     idle.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     let mut begin = [0; 12];
     idle.read_exact(&mut begin).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(100)).await;
 
     let stopping = tokio::spawn(server.stop());
     let mut rest = Vec::new();
