@@ -1,5 +1,6 @@
 //! All rules. Each one reads the whole tree and reports the places that break it.
 
+mod invariants;
 mod layers;
 mod leftovers;
 mod manifests;
@@ -15,6 +16,7 @@ pub(super) type Rule = fn(&Tree, &mut Report);
 
 /// Every rule there is.
 pub(super) const ALL: &[Rule] = &[
+    invariants::named_tests_exist,
     layers::engines_are_hidden_in_storage,
     layers::statuses_are_chosen_in_one_file,
     leftovers::nothing_is_left_over,
