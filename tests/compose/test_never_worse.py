@@ -18,7 +18,7 @@ class Case:
     mode: str
     fault: str = "crash"
     variables: dict = field(default_factory=dict)
-    #: Gateways cannot hold the requests of a container that calls the service directly.
+    #: The requests for a container that calls the service directly wait only for some seconds.
     has_direct_caller: bool = False
 
 

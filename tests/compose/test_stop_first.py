@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 import pytest
 from launcher import eventually
 from notes import DATABASE, MIGRATE, Notes, alone, behind_nginx, with_database, with_job
-from stack import COMMAND_SECONDS, HTTPS_PORT, SERVERS, docker
+from stack import COMMAND_SECONDS, HTTPS_PORT, SERVERS, docker, service
 
 pytestmark = pytest.mark.usefixtures("containerd_store")
 
@@ -174,6 +174,26 @@ def test_a_dependant_is_restarted_or_named_when_the_address_changes(start, resta
     if not restart:
         notes.compose("restart", "--no-deps", "front")
     notes.expect("v2")
+
+
+def test_a_dependant_serves_again_during_a_long_start_and_after_a_kill(start, kenger):
+    notes = start(lambda web: alone()(web) | {"blog": service("php", "blog", depends_on=["web"])})
+    kenger.await_response("blog", "blog")
+
+    def weights():
+        return [node["weight"] for node in kenger.nodes("blog").values()]
+
+    with kenger.load("blog", ["GET"]) as responses:
+        for name, waits in [("v2", True), ("v3", False)]:
+            notes.edit(name, START_SECONDS="3600")
+            with spawn(notes, "starting", "--start-timeout=1h") as process:
+                assert weights() == [0]
+                if waits:
+                    eventually(weights, [100])
+                eventually(lambda name=name: f"serve {name}" in notes.compose("logs", "web"))
+                os.killpg(process.pid, signal.SIGKILL)
+            eventually(weights, [100])
+    assert set(responses) == {(200, "blog")}
 
 
 def test_a_sidecar_follows_into_the_new_network_namespace(start):

@@ -5,7 +5,7 @@
 //! [`records`], so an interrupted release continues when it is run again.
 //!
 //! Modules use each other in one direction: [`definition`], [`drain`], [`flags`], [`host`] ← [`dry_run`], [`engine`], [`order`],
-//! [`project`] ← [`service`] ← [`hooks`], [`images`], [`jobs`], [`previous`], [`sample`], [`site`] ← [`checks`], [`plan`],
+//! [`project`] ← [`service`] ← [`hooks`], [`images`], [`jobs`], [`previous`], [`sample`], [`site`] ← [`checks`], [`pause`], [`plan`],
 //! [`readiness`] ← [`neighbors`], [`records`] ← [`way_back`] ← [`replacement`] ← [`forward`] ← [`rollback`].
 
 mod checks;
@@ -21,6 +21,7 @@ mod images;
 mod jobs;
 mod neighbors;
 mod order;
+mod pause;
 mod plan;
 mod previous;
 mod project;

@@ -7,6 +7,7 @@ use kenger_types::{Host, Node, ServiceVersion};
 use tokio_util::sync::CancellationToken;
 
 use super::host::POLL_INTERVAL;
+use super::pause::Pause;
 use super::plan::Plan;
 use super::readiness::{self, Startup};
 use super::records::{Records, Unfinished};
@@ -33,20 +34,34 @@ pub(super) struct Replacement<'a> {
     way_back: Option<Unfinished>,
     /// A job, a hook or the version itself has had access to data.
     may_have_written: bool,
+    dependants: Option<Pause>,
 }
 
 /// Takes a deployment from its beginning to its end.
 pub(super) async fn carry_out(mut deployment: Deployment<'_, Replacement<'_>>) -> Result<()> {
-    // A release starts its rollout before its containers, so that it learns of an obstacle before anything runs.
-    deployment.begin(false, &deployment.backend.site.service.host.closed).await?;
-    let stage = deployment.establish().await?;
-    deployment.conclude(stage).await
+    let steps = async {
+        // A release starts its rollout before its containers, so that it learns of an obstacle before anything runs.
+        deployment.begin(false, &deployment.backend.site.service.host.closed).await?;
+        let stage = deployment.establish().await?;
+        deployment.conclude(stage).await
+    };
+    let result = steps.await;
+    deployment.backend.resume_dependants().await;
+    result
 }
 
 impl<'a> Replacement<'a> {
     pub(super) fn new(site: &'a Site<'a>, records: &'a mut Records, plan: Plan) -> Self {
         let way_back = records.unfinished.get().clone().filter(|_| plan.restored.is_none());
-        Self { site, records, is_new: plan.needs_start(), plan, way_back, may_have_written: false }
+        Self {
+            site,
+            records,
+            is_new: plan.needs_start(),
+            plan,
+            way_back,
+            may_have_written: false,
+            dependants: None,
+        }
     }
 
     fn is_rollback(&self) -> bool {
@@ -69,6 +84,18 @@ impl<'a> Replacement<'a> {
 
     fn startup(&self) -> Startup<'_> {
         Startup { site: self.site, containers: &self.plan.new, order: self.plan.order }
+    }
+
+    async fn pause_dependants(&mut self) {
+        if self.dependants.is_none() {
+            self.dependants = Some(Pause::begin(self.site).await);
+        }
+    }
+
+    async fn resume_dependants(&mut self) {
+        if let Some(pause) = self.dependants.take() {
+            pause.end().await;
+        }
     }
 
     async fn start_containers(&self) -> Result<()> {
@@ -203,6 +230,7 @@ impl Backend for Replacement<'_> {
 
         say(&format!("stopping {} first", names(&self.plan.old)));
         self.site.drain_before_gap(registry, &self.plan.old).await?;
+        self.pause_dependants().await;
         // Otherwise Compose stops them as it replaces them. That is the shortest gap for callers that bypass the gateways.
         if self.plan.jobs.has_work() || self.is_rollback() {
             service.apply("stop", &self.plan.old).await?;
@@ -259,6 +287,7 @@ impl Backend for Replacement<'_> {
             return Ok(failure);
         }
         neighbors::restart_dependants(self.site).await;
+        self.resume_dependants().await;
         self.judge().await
     }
 
@@ -352,6 +381,7 @@ impl Backend for Replacement<'_> {
         service.host.defer_signals().await?;
         let new = service.refresh(&self.plan.new).await?;
         let drained = self.site.drain_before_gap(registry, &new).await;
+        self.pause_dependants().await;
         service.apply("stop", &new).await.and(drained)
     }
 
