@@ -174,7 +174,11 @@ pub(super) async fn wait_for_process_states(
     let deadline = Instant::now() + SIGNAL_LIMIT;
     loop {
         let states = ids.iter().map(|id| testbed.cluster.process_state(*id).map(|state| (*id, state)));
-        let states: Vec<_> = states.collect::<Option<_>>()?;
+        // Another fault, such as a read-only disk, may have just ended a member. The checker `sanity` judges that exit.
+        let states = Vec::from_iter(states.flatten().filter(|(_, state)| *state != 'Z'));
+        if states.is_empty() && !ids.is_empty() {
+            return None;
+        }
         if states.iter().all(|(_, state)| is_wanted(*state)) {
             let lines = states.iter().map(|(id, state)| format!("member {id} has process state {state}"));
             return Some(lines.collect::<Vec<_>>().join("; "));
