@@ -90,9 +90,16 @@ def test_a_failed_check_goes_back_only_without_writable_data(start, kenger, layo
     # What the old version fails too is no regression.
     notes.release("--now")
     notes.edit("v3", "/cart")
-    notes.release()
+    assert "the old version fails these checks" in notes.release()
     notes.edit("v4")
     assert 'has the text "v4"' in notes.release(code=code)
+
+
+def test_a_service_behind_a_proxy_is_checked_with_the_host_of_its_visitors(start, kenger):
+    notes = start(behind_nginx(alone(), restart=False))
+    kenger.ctl("policy", "set", notes.namespace, "--check=/cart")
+    notes.edit("v2", "/cart")
+    assert "GET /cart responds with 500" in notes.release(code=75)
 
 
 def test_a_late_version_without_data_goes_back_with_all_that_the_old_one_had(start):

@@ -15,7 +15,9 @@ function append(key, word) {
   fs.writeFileSync(`/data/${key}`, (cache[key] = `${read(key)}${word} `));
 }
 
-function respond({ method, url }) {
+function respond({ method, url, headers }) {
+  // As Django does with ALLOWED_HOSTS.
+  if (url === "/cart" && !headers.host.endsWith(".test")) return [400, "unknown host"];
   if (url === "/") return [200, NAME];
   if (url === FAULT || (NEEDS_SCHEMA && !read("schema").includes(NAME))) return [500, "broken"];
   if (method === "POST") append("notes", url.slice(1));

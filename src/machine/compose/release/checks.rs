@@ -52,7 +52,21 @@ pub(super) async fn find_regression(
     Ok(regression)
 }
 
-pub(super) async fn run(site: &Site<'_>, container: &Container) -> Result<Findings> {
+/// Returns the checks that the old version fails, and says that they protect less.
+pub(super) async fn baseline(site: &Site<'_>, container: &Container) -> Result<Findings> {
+    let findings = run(site, container).await?;
+    if !findings.is_empty() {
+        warn(&format!(
+            "the old version fails these checks, so the new one may too: {}. To choose others: kengerctl policy set {} --check PATH \
+             --health-host HOST",
+            Vec::from_iter(findings.iter().map(String::as_str)).join(", "),
+            site.registry.namespace
+        ));
+    }
+    Ok(findings)
+}
+
+async fn run(site: &Site<'_>, container: &Container) -> Result<Findings> {
     let labels = Labels::parse(&container.config.labels, &BTreeMap::new()).ok().flatten();
     let Some(labels) = labels.filter(|labels| labels.health != Some(HealthLabel::Tcp)) else {
         return Ok(Findings::new());
@@ -88,14 +102,16 @@ struct Checks {
 
 impl Checks {
     /// Reads those that a rollout would get.
-    async fn read(Site { registry, .. }: &Site<'_>) -> Result<Self> {
+    async fn read(Site { service, registry, .. }: &Site<'_>) -> Result<Self> {
         let stored = registry.client.resource::<Policy>(registry.namespace.as_str()).await?;
         let policy = stored.map(|stored| stored.spec).unwrap_or_default();
         let mut request = RolloutRequest::new(registry.namespace.clone(), ServiceVersion::none());
         request.apply_defaults(|_| policy.rollout_defaults())?;
 
-        let routed =
-            registry.routes().await?.iter().find_map(|route| route.host.dns_name().map(str::to_owned));
+        // Visitors may reach it only through a proxy, which forwards their host.
+        let mut routes = Vec::from_iter(registry.routes().await?);
+        routes.extend(service.labelled_dependants().flat_map(|(_, labels)| labels.routes));
+        let routed = routes.iter().find_map(|route| route.host.dns_name().map(str::to_owned));
         let host = policy.health.host.map(|host| host.as_str().to_owned()).or(routed);
         Ok(Self { options: request.options(), host })
     }

@@ -2,7 +2,6 @@
 //!
 //! The file does not show which of those requests need the service, so the pause is short, however long the replacement takes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -14,7 +13,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::site::{Site, is_node_of};
-use crate::machine::compose::labels::Labels;
 use crate::machine::driver;
 use crate::machine::driver::registry::Registry;
 use crate::machine::terminal::{say, warn};
@@ -57,20 +55,11 @@ impl Pause {
     }
 }
 
-/// Makes the gateways hold the requests of all labelled dependants, also of indirect ones. Returns their nodes that do not drain.
+/// Makes the gateways hold the requests of all labelled dependants. Returns their nodes that do not drain.
 async fn prepare_dependants(Site { service, registry, .. }: &Site<'_>) -> Vec<Node> {
-    let project = &service.project;
-    let is_dependant =
-        |name: &&String| project.dependencies_of(name).iter().any(|(needed, _)| needed == service.name);
-
     let mut paused = Vec::new();
-    for name in project.services.keys().filter(is_dependant) {
+    for (name, labels) in service.labelled_dependants() {
         let containers = service.running_at_start(name);
-        let labels = containers
-            .first()
-            .and_then(|first| Labels::parse(&first.config.labels, &BTreeMap::new()).ok()?);
-        let Some(labels) = labels else { continue };
-
         say(&format!("requests for {name} wait too, for at most {PAUSE_MAX:?}"));
         let registry = Registry::with_client(registry.client.clone(), labels.namespace);
         driver::hold_requests(&registry, HOLD_TIMEOUT).await;

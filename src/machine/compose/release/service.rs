@@ -94,6 +94,16 @@ impl<'a> Service<'a> {
         services.filter_map(|(name, other)| Some((name.as_str(), other.depends_on.get(self.name)?)))
     }
 
+    /// Returns the running services with labels that depend on this one, also indirectly.
+    pub(super) fn labelled_dependants(&self) -> impl Iterator<Item = (&str, Labels)> {
+        let is_dependant =
+            |name: &&String| self.project.dependencies_of(name).iter().any(|(needed, _)| needed == self.name);
+        self.project.services.keys().filter(is_dependant).filter_map(|name| {
+            let container = self.running_at_start(name).pop()?;
+            Some((name.as_str(), Labels::parse(&container.config.labels, &[].into()).ok()??))
+        })
+    }
+
     pub(super) fn hazards(&self, model: &Container, existing: &[Container], replicas: usize) -> Hazards {
         let dependants = self.dependants().map(|(name, _)| name.to_owned()).collect();
         // A file that adds replicas does not show that the running version can share its data.

@@ -37,7 +37,7 @@ pub(super) async fn secure(
         None if containers.is_empty() => return Ok(None),
         None => match record(site, plan, &containers, version.or(stable)).await {
             Ok(previous) if plan.runs_checks && !nodes.is_empty() => {
-                (previous, Some(checks::run(site, &containers[0]).await?))
+                (previous, Some(checks::baseline(site, &containers[0]).await?))
             }
             Ok(previous) => (previous, None),
             Err(error) => {
