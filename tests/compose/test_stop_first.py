@@ -100,6 +100,7 @@ def test_a_service_behind_a_proxy_is_checked_with_the_host_of_its_visitors(start
     kenger.ctl("policy", "set", notes.namespace, "--check=/cart")
     notes.edit("v2", "/cart")
     assert "GET /cart responds with 500" in notes.release(code=75)
+    assert "route set" not in notes.release("--rollback")
 
 
 def test_a_late_version_without_data_goes_back_with_all_that_the_old_one_had(start):

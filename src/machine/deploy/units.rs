@@ -89,7 +89,7 @@ impl Backend for Units<'_> {
         !self.is_new()
     }
 
-    fn has_port(&self) -> bool {
+    fn expects_route(&self) -> bool {
         self.release.has_port()
     }
 

@@ -44,8 +44,8 @@ pub(crate) trait Backend {
     /// Returns true if an earlier command has finished this deployment, so that there is nothing to withdraw.
     fn was_complete(&self) -> bool;
 
-    /// Returns false if the version registers no node.
-    fn has_port(&self) -> bool;
+    /// Returns true if a namespace without a route is probably meant to get an open one.
+    fn expects_route(&self) -> bool;
 
     /// Returns how long requests may have to wait, or `None` if the versions overlap.
     fn gap(&self) -> Option<Duration>;

@@ -144,7 +144,7 @@ impl<B: Backend> Deployment<'_, B> {
         let routes = eventually(PATIENCE, async || registry.routes().await).await?;
         let routes: Vec<_> = routes.iter().map(ToString::to_string).collect();
         say(&match routes.is_empty() {
-            true if !self.backend.has_port() => format!("{namespace} {version} is running"),
+            true if !self.backend.expects_route() => format!("{namespace} {version} is running"),
             true => format!(
                 "{namespace} {version} is running; to publish it: kengerctl route set HOST {namespace}"
             ),

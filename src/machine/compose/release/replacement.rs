@@ -181,8 +181,9 @@ impl Backend for Replacement<'_> {
         !self.is_new && !self.replaces_containers()
     }
 
-    fn has_port(&self) -> bool {
-        true
+    /// Labels say that. A suggested route could bypass the password of a proxy, or of a route that the agent withholds.
+    fn expects_route(&self) -> bool {
+        false
     }
 
     fn gap(&self) -> Option<Duration> {
