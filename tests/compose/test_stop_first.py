@@ -125,6 +125,15 @@ def test_a_late_version_without_data_goes_back_with_all_that_the_old_one_had(sta
     assert "192.0.2.99" in inspect(notes, "json .NetworkSettings.Networks")
 
 
+def test_a_missing_network_is_found_before_the_stop(start):
+    notes = start(alone())
+    started = inspect(notes, ".State.StartedAt")
+    notes.layout = alone(networks=["default"])
+    notes.edit("v2")
+    assert "shares no network" in notes.release(code=76)
+    assert inspect(notes, ".State.StartedAt") == started
+
+
 def test_a_version_that_exits_once_gets_its_second_run(start):
     script = "mkdir /data/$$NAME && exit 1; exec node /apps/notes.js"
     notes = start(alone(command=["sh", "-c", script], restart="always"))

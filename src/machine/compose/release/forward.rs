@@ -152,7 +152,7 @@ async fn check(site: &Site<'_>, plan: &Plan, flags: &RolloutFlags) -> Result<()>
         )));
     }
     if plan.stops_first() {
-        return Ok(());
+        return check_network(service, &plan.model).await;
     }
 
     if let Some(addition) = service.addition()
@@ -182,6 +182,31 @@ async fn check(site: &Site<'_>, plan: &Plan, flags: &RolloutFlags) -> Result<()>
         )));
     }
     Ok(())
+}
+
+/// The agent would report this only after the old version has stopped.
+async fn check_network(service: &Service<'_>, model: &Container) -> Result<()> {
+    let mut agents = service.host.containers(&["label=com.docker.compose.service=agent".to_owned()]).await?;
+    agents.retain(|agent| agent.config.entrypoint == ["kenger"]);
+    let reaches = |agent: &Container| {
+        let uses_published_ports =
+            agent.config.env.iter().any(|variable| variable.starts_with("KENGER_ADDRESS="));
+        uses_published_ports
+            || model
+                .network_settings
+                .networks
+                .keys()
+                .any(|name| agent.network_settings.networks.contains_key(name))
+    };
+
+    if model.borrows_network() || agents.is_empty() || agents.iter().any(reaches) {
+        return Ok(());
+    }
+    Err(CommandError::RolloutFailed(format!(
+        "{} shares no network with the gateway, so nothing was changed; add Kenger's external network, as in \
+         `networks: [default, kenger]`",
+        service.name
+    )))
 }
 
 async fn options(Site { registry, .. }: &Site<'_>, plan: &Plan, flags: &RolloutFlags) -> Result<Options> {
