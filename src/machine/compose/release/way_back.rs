@@ -97,6 +97,7 @@ pub(super) async fn take(site: &Site<'_>, previous: &Previous) -> Result<()> {
 
     say(&format!("starting {} again", previous.version));
     resume(site, &site.service.containers().await?).await?;
+    say(&format!("{} serves again", previous.version));
     neighbors::warn_of_moved_addresses(&site.service, &before).await
 }
 
