@@ -95,7 +95,10 @@ impl Hazards {
         let effects = [
             ("both write to", list(&self.writable_mounts)),
             ("the new one leaves behind the data in", list(&self.anonymous_volumes)),
-            ("the address changes for", self.dependants.join(", ")),
+            (
+                "the address changes, which can break these unless their depends_on has `restart: true`:",
+                self.dependants.join(", "),
+            ),
         ];
         let present = effects.iter().filter(|(_, names)| !names.is_empty());
         Vec::from_iter(present.map(|(effect, names)| format!(", and {effect} {names}"))).concat()
