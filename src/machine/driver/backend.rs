@@ -44,6 +44,11 @@ pub(crate) trait Backend {
     /// Returns true if an earlier command has finished this deployment, so that there is nothing to withdraw.
     fn was_complete(&self) -> bool;
 
+    /// Returns false for a version from before its service used Kenger. Nothing in the registry can be switched to it.
+    fn uses_registry(&self) -> bool {
+        true
+    }
+
     /// Returns true if a namespace without a route is probably meant to get an open one.
     fn expects_route(&self) -> bool;
 

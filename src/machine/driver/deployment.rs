@@ -39,7 +39,9 @@ impl<'a, B: Backend> Deployment<'a, B> {
         let registry = self.registry;
         let version = self.backend.version();
         let Options { is_immediate, again, replace, .. } = self.options;
-        self.rollout = if (is_immediate || replace) && registry.can_start_beside_rollout(version).await? {
+        self.rollout = if !self.backend.uses_registry()
+            || ((is_immediate || replace) && registry.can_start_beside_rollout(version).await?)
+        {
             None
         } else if is_immediate {
             registry.begin_switch(version).await?

@@ -33,6 +33,9 @@ impl<B: Backend> Deployment<'_, B> {
         if let Some(failure) = self.backend.await_ready(&self.hosts_before).await? {
             return Err(self.fail_with(&failure).await);
         }
+        if !self.backend.uses_registry() {
+            return Ok(Stage::Decided(None));
+        }
 
         let registry = self.registry;
         let version = self.backend.version();

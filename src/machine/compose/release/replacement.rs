@@ -15,7 +15,7 @@ use super::service::{Failure, names};
 use super::site::{Site, is_node_of};
 use super::{checks, hooks, images, neighbors, way_back};
 use crate::machine::compose::container::{Container, Mount};
-use crate::machine::compose::metadata;
+use crate::machine::compose::{labels, metadata};
 use crate::machine::driver::{Backend, Deployment};
 use crate::machine::run::short_runs::RUN_MIN;
 use crate::machine::terminal::{remark, say, warn};
@@ -179,6 +179,10 @@ impl Backend for Replacement<'_> {
 
     fn was_complete(&self) -> bool {
         !self.is_new && !self.replaces_containers()
+    }
+
+    fn uses_registry(&self) -> bool {
+        labels::has_any(&self.plan.model.config.labels)
     }
 
     /// Labels say that. A suggested route could bypass the password of a proxy, or of a route that the agent withholds.
