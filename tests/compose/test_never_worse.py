@@ -46,7 +46,7 @@ CASES = {
     "database and hook": Case(with_database(pre_start=HOOK), "start-first", "migration"),
     "volume and hook": Case(alone("/data", pre_start=HOOK), ANONYMOUS, "migration"),
     "nginx": Case(behind_nginx(with_database(), restart=False), NEEDED, has_direct_caller=True),
-    "restarted nginx": Case(behind_nginx(alone(), restart=True), NEEDED, has_direct_caller=True),
+    "restarted nginx": Case(behind_nginx(alone(), restart=True), NEEDED, variables={"START_SECONDS": "10"}),
     "slow start": Case(with_database(healthcheck=PATIENT), "start-first", variables={"START_SECONDS": "75"}),
 }
 

@@ -187,29 +187,33 @@ def test_an_interrupted_job_runs_once_and_no_database_is_recreated(start):
 def test_a_dependant_is_restarted_or_named_when_the_address_changes(start, restart):
     notes = start(behind_nginx(with_database(deploy={"update_config": {"order": "start-first"}}), restart=restart))
     notes.edit("v2")
-    assert ("`docker compose restart --no-deps front`" in notes.release("--now")) != restart
-    if not restart:
+    with notes.visited():
+        assert ("`docker compose restart --no-deps front`" in notes.release("--now")) != restart
+    if restart:
+        assert notes.failures == []
+    else:
         notes.compose("restart", "--no-deps", "front")
     notes.expect("v2")
 
 
-def test_a_dependant_serves_again_during_a_long_start_and_after_a_kill(start, kenger):
-    notes = start(lambda web: alone()(web) | {"blog": service("php", "blog", depends_on=["web"])})
-    kenger.await_response("blog", "blog")
+def test_a_dependant_serves_again_during_a_long_start_or_after_a_kill(start, kenger):
+    def dependant(name, restart):
+        return {name: service("php", name, depends_on={"web": {"condition": "service_started", "restart": restart}})}
 
     def weights():
-        return [node["weight"] for node in kenger.nodes("blog").values()]
+        return [node["weight"] for name in ["blog", "wiki"] for node in kenger.nodes(name).values()]
 
-    with kenger.load("blog", ["GET"]) as responses:
-        for name, waits in [("v2", True), ("v3", False)]:
-            notes.edit(name, START_SECONDS="3600")
-            with spawn(notes, "starting", "--start-timeout=1h") as process:
-                assert weights() == [0]
-                if waits:
-                    eventually(weights, [100])
-                eventually(lambda name=name: f"serve {name}" in notes.compose("logs", "web"))
-                os.killpg(process.pid, signal.SIGKILL)
-            eventually(weights, [100])
+    notes = start(lambda web: alone()(web) | dependant("blog", False) | dependant("wiki", True))
+    eventually(weights, [100, 100])
+    kenger.await_response("blog", "blog")
+    [old] = notes.ids("web")
+    notes.edit("v2", START_SECONDS="3600")
+
+    with kenger.load("blog", ["GET"]) as responses, spawn(notes, "no longer wait", "--start-timeout=5m") as process:
+        eventually(weights, [100, 0])
+        eventually(lambda: docker("ps", "--quiet", f"--filter=name={notes.directory.name}-web") not in {"", old})
+        os.killpg(process.pid, signal.SIGKILL)
+    eventually(weights, [100, 100])
     assert set(responses) == {(200, "blog")}
 
 

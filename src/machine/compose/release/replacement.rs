@@ -88,7 +88,8 @@ impl<'a> Replacement<'a> {
 
     async fn pause_dependants(&mut self) {
         if self.dependants.is_none() {
-            self.dependants = Some(Pause::begin(self.site).await);
+            let gap = readiness::gap(self.site, &self.plan.old, &self.plan.model, self.has_jobs());
+            self.dependants = Some(Pause::begin(self.site, self.plan.order, gap).await);
         }
     }
 
@@ -321,13 +322,21 @@ impl Backend for Replacement<'_> {
     async fn clean_up(&mut self, _: &BTreeSet<Host>) -> Result<()> {
         let Plan { version, new, old, .. } = &self.plan;
         if !self.plan.stops_first() && self.replaces_containers() {
-            if !old.is_empty() && !self.site.retire(old, new).await? {
+            if !old.is_empty() && !self.site.drain_losers(old, new).await? {
                 return Err(CommandError::Unconfirmed(format!(
                     "no node of {version} gets requests, so the old containers stay; see `kengerctl node list {}`",
                     self.site.registry.namespace
                 )));
             }
+
+            // A dependant may use the old addresses until its restart.
+            if self.site.service.dependants().any(|(_, dependency)| dependency.restart) {
+                self.site.service.host.defer_signals().await?;
+                self.pause_dependants().await;
+            }
+            self.site.remove(&self.plan.old).await?;
             neighbors::restart_dependants(self.site).await;
+            self.resume_dependants().await;
         }
 
         self.records.unfinished.set(None)?;

@@ -62,6 +62,15 @@ impl Site<'_> {
 
     /// Drains, stops and removes the losers. Returns false and keeps them if no winner gets requests.
     pub(super) async fn retire(&self, losers: &[Container], winners: &[Container]) -> Result<bool> {
+        let are_drained = self.drain_losers(losers, winners).await?;
+        if are_drained {
+            self.remove(losers).await?;
+        }
+        Ok(are_drained)
+    }
+
+    /// The first half of [`Self::retire`].
+    pub(super) async fn drain_losers(&self, losers: &[Container], winners: &[Container]) -> Result<bool> {
         let (winning, _) = self.partition_nodes(winners).await?;
         if !winning
             .iter()
@@ -73,11 +82,13 @@ impl Site<'_> {
         say(&format!("draining and removing {}", names(losers)));
         let (nodes, _) = self.partition_nodes(losers).await?;
         drain::drain(&self.registry.client, &nodes, self.drain_timeout.unwrap_or(DRAIN_TIMEOUT)).await?;
+        Ok(true)
+    }
 
+    pub(super) async fn remove(&self, losers: &[Container]) -> Result<()> {
         let remaining = self.service.refresh(losers).await?;
         self.service.apply("stop", &remaining).await?;
-        self.service.apply("rm", &remaining).await?;
-        Ok(true)
+        self.service.apply("rm", &remaining).await
     }
 
     /// Drains containers that nothing replaces yet, so new requests wait. `registry` is that of their namespace.
