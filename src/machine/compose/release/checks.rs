@@ -46,10 +46,16 @@ pub(super) async fn find_regression(
         }
         regression = run(site, container).await?.difference(before).next().cloned();
         if regression.is_none() {
-            break;
+            return Ok(None);
         }
     }
-    Ok(regression)
+
+    // It may be the site's former domain.
+    let host = Checks::read(site)
+        .await?
+        .host
+        .map(|host| format!(" for the host {host} (--health-host of the policy)"));
+    Ok(regression.map(|finding| finding + &host.unwrap_or_default()))
 }
 
 /// Returns the checks that the old version fails, and says that they protect less.
