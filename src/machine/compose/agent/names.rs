@@ -1,4 +1,4 @@
-//! Finds names by which a container may reach another project's service instead of its own.
+//! Finds names by which a container may reach another project's service instead of the one in its project.
 //!
 //! Compose gives a service its name in each of its networks, and Docker looks a name up in one network of the caller after the other.
 //! So `backend` in the shared network hides the `backend` of the caller's project: always if the shared network comes first, and

@@ -331,7 +331,7 @@ pub(super) fn names(containers: &[Container]) -> String {
 fn required(service: &str, labels: Result<Option<Labels>, String>) -> Result<Labels> {
     let labels =
         labels.map_err(|error| CommandError::Usage(format!("{service} has a wrong label: {error}")))?;
-    labels.ok_or_else(|| CommandError::Usage(format!("{service} needs the labels kenger.ns and kenger.port, and the network kenger. Without kenger.route, it stays private")))
+    labels.ok_or_else(|| CommandError::Usage(format!("{service} needs the labels kenger.ns and kenger.port, and the network kenger. It needs no kenger.route")))
 }
 
 /// Returns true if `docker compose up` would take one container for the other.
