@@ -7,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use nix::sys::signal::Signal;
 
-use super::system::{Lines, kill};
+use super::system::{Lines, free_base_with, kill};
 use crate::support::{skip, wait_until};
 
 const ENGLISH: &str = include_str!("../../../README.md");
@@ -16,10 +16,18 @@ const CHINESE: &str = include_str!("../../../README.zh-CN.md");
 /// Replaces cargo, because a build takes minutes: starts the program that is built already.
 const CARGO: &str = r#"#!/bin/sh
 [ "$1" = dev ] || { echo "unexpected: cargo $*" >&2; exit 101; }
-mkdir -p target/debug && ln -f "$KENGER_TEST_PROGRAM" target/debug/kenger && exec target/debug/kenger "$@"
+mkdir -p target/debug && ln -f "$KENGER_TEST_PROGRAM" target/debug/kenger &&
+    exec target/debug/kenger "$@" --port-base 5000
 "#;
 
-/// Has no network in the test, which uses a Python that has the packages.
+/// The first port of `cargo dev`.
+const BASE: u16 = 5000;
+/// The other ports that the README uses of it.
+const SYSTEM_PORTS: [u16; 3] = [5100, 5200, 18080];
+/// The ports of the services that the reader starts.
+const SERVICE_PORTS: [u16; 2] = [7003, 8000];
+
+/// It needs a network, so the test uses a Python that has the packages.
 const INSTALLATION: &str =
     "python3 -m venv target/venv && target/venv/bin/pip install ./sdk/python flask\ntarget/venv/bin/python";
 
@@ -34,7 +42,25 @@ fn shell_blocks(text: &str) -> Vec<String> {
     blocks
 }
 
-/// Terminals in a network namespace of their own, because the README has fixed ports.
+/// Moves all ports in `text` by the same distance, because the reader's own `cargo dev` may still run.
+fn move_ports(text: &str, base: u16) -> String {
+    let is_port = |port: &u16| *port == BASE || SYSTEM_PORTS.contains(port) || SERVICE_PORTS.contains(port);
+    let parts = text.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
+    let moved = parts.map(|part| str::from_utf8(part).unwrap()).map(|part| {
+        let port = part.parse().ok().filter(is_port);
+        port.map_or_else(|| part.to_owned(), |port| (base + (port - BASE)).to_string())
+    });
+    moved.collect()
+}
+
+/// Returns a shell that runs `block` without the user's contexts and proxies.
+fn shell(clone: &Path, block: &str) -> Command {
+    let mut command = Command::new("bash");
+    command.args(["-e", "-o", "pipefail", "-O", "expand_aliases", "-c", block]).current_dir(clone);
+    command.env("HOME", clone).env_remove("XDG_CONFIG_HOME").env("no_proxy", "*");
+    command
+}
+
 struct Terminals<'a> {
     clone: &'a Path,
     first: Child,
@@ -43,23 +69,17 @@ struct Terminals<'a> {
 impl<'a> Terminals<'a> {
     /// Opens the first terminal and runs `block` there.
     fn open(clone: &'a Path, block: &str) -> (Self, Lines) {
-        let mut command = Command::new("unshare");
-        command.args(["--net", "sh", "-c", "ip link set lo up && exec bash -e -c \"$0\"", block]);
+        let mut command = shell(clone, block);
         let path = format!("{}:{}", clone.join("bin").display(), std::env::var("PATH").unwrap());
         command.env("PATH", path).env("KENGER_TEST_PROGRAM", env!("CARGO_BIN_EXE_kenger"));
-        let mut first = command.current_dir(clone).stdout(Stdio::piped()).spawn().unwrap();
+        let mut first = command.stdout(Stdio::piped()).spawn().unwrap();
         let lines = Lines::of(first.stdout.take().unwrap());
         (Self { clone, first }, lines)
     }
 
     /// Runs `block` in another terminal and waits for its end.
     fn run(&self, block: &str) -> Output {
-        let mut command = Command::new("nsenter");
-        command.args(["--net", "--target", &self.first.id().to_string()]);
-        command
-            .args(["bash", "-e", "-o", "pipefail", "-O", "expand_aliases", "-c", block])
-            .current_dir(self.clone);
-        command.output().unwrap()
+        shell(self.clone, block).output().unwrap()
     }
 }
 
@@ -82,31 +102,35 @@ fn the_quick_start_works_in_a_fresh_clone() {
     // `xtask/tests/docker` tests the containers.
     assert_eq!(containers, "docker compose up");
 
-    let probe = "ip link set lo up && command -v bash curl nsenter";
-    let probe = Command::new("unshare").args(["--net", "sh", "-c", probe]).output();
-    if !probe.is_ok_and(|probe| probe.status.success()) {
-        return skip("readme", "it takes bash, curl and the right to make a network namespace");
+    if kenger_testkit::run(Command::new("bash").args(["-c", "command -v curl"])).is_err() {
+        return skip("readme", "it needs bash and curl");
     }
     let python = match kenger_testkit::python() {
         Ok(python) => {
-            format!("PYTHONPATH={}/sdk/python/src {} -B", env!("CARGO_MANIFEST_DIR"), python.display())
+            format!("PYTHONPATH='{}/sdk/python/src' '{}' -B", env!("CARGO_MANIFEST_DIR"), python.display())
         }
         Err(reason) => return skip("readme", &reason),
     };
+
+    let help = kenger_testkit::run(Command::new(env!("CARGO_BIN_EXE_kenger")).args(["dev", "--help"]));
+    let help = help.unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(help.contains(&format!("[default: {BASE}]")), "{help}");
+    let base = free_base_with(&SERVICE_PORTS.map(|port| port - BASE));
 
     // On the file system of the program, so that a hard link to it is possible.
     let clone = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let cargo = clone.path().join("bin/cargo");
     fs::create_dir(cargo.parent().unwrap()).unwrap();
-    fs::write(&cargo, CARGO).unwrap();
+    fs::write(&cargo, move_ports(CARGO, base)).unwrap();
     fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755)).unwrap();
     let (service, _) = ENGLISH.split_once("```python\n").unwrap().1.split_once("```").unwrap();
-    fs::write(clone.path().join("hello.py"), service).unwrap();
+    fs::write(clone.path().join("hello.py"), move_ports(service, base)).unwrap();
 
     let (terminals, shown) = Terminals::open(clone.path(), start);
     wait_until("the system is up", || shown.text().contains("kill -9"));
     let kill_leader = shown.text().lines().find(|line| line.contains("kill -9")).unwrap().to_owned();
-    let script = tasks.join("\n").replace(INSTALLATION, &python).replace("kill -9 PID", &kill_leader);
+    let script = move_ports(&tasks.join("\n"), base);
+    let script = script.replace(INSTALLATION, &python).replace("kill -9 PID", &kill_leader);
     let output = terminals.run(&format!("trap 'kill $(jobs -p) || true; wait' EXIT\n{script}"));
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");

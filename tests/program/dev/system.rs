@@ -202,12 +202,18 @@ impl Drop for System {
 
 /// Returns a base port with which all ports are free.
 pub(crate) fn free_base() -> u16 {
+    free_base_with(&[])
+}
+
+/// As [`free_base`], with further free ports at these distances.
+pub(crate) fn free_base_with(offsets: &[u16]) -> u16 {
     let span = u32::from(BASES.end - BASES.start);
     let first = std::process::id().wrapping_mul(397) % span;
     let bases =
         (0..span).step_by(211).map(|step| BASES.start + u16::try_from((first + step) % span).unwrap());
-    let is_free =
-        |base: &u16| OFFSETS.iter().all(|offset| reserve(base + offset) && !is_listened_on(base + offset));
+    let is_free = |base: &u16| {
+        OFFSETS.iter().chain(offsets).all(|offset| reserve(base + offset) && !is_listened_on(base + offset))
+    };
     { bases }.find(is_free).expect("some ports are free")
 }
 
