@@ -42,6 +42,10 @@ pub enum Output {
 }
 
 impl Output {
+    pub(crate) fn print(&self, text: &str) {
+        self.write(text.as_bytes(), false);
+    }
+
     /// Ignores errors: if the terminal was closed, the program still runs to its end and its result counts.
     fn write(&self, line: &[u8], is_error: bool) {
         let _ = match self {

@@ -1,14 +1,14 @@
-//! Steps that run beside others. Their output is shown when they have ended.
+//! Steps that run beside others.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::{Done, Outcome, now};
-use crate::process::{self, Ended, Output};
+use super::log::Log;
+use super::{Done, now};
+use crate::process::{self, Ended};
 
 /// When a background step gets the CPU.
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ pub(super) enum Schedule<'a> {
 /// A program that runs in the background.
 pub(super) struct BackgroundStep {
     pub(super) name: String,
-    log: PathBuf,
+    log: Log,
     ended_at: Arc<OnceLock<Instant>>,
     thread: JoinHandle<(Ended, Duration)>,
 }
@@ -38,8 +38,8 @@ impl BackgroundStep {
         limit: Duration,
         log: &Path,
     ) -> Result<Self, String> {
-        let file = log.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create(log));
-        let output = Output::File(Arc::new(file.map_err(|error| format!("{}: {error}", log.display()))?));
+        let log = Log::create(log)?;
+        let output = log.output.clone();
         let (mut command, previous) = match schedule {
             Schedule::Normal => (command, None),
             Schedule::Low => (with_low_priority(&command), None),
@@ -55,22 +55,16 @@ impl BackgroundStep {
             let ended = process::run_into(&mut command, limit, &output);
             (ended, *announced.get_or_init(now) - began)
         });
-        Ok(Self { name: name.to_owned(), log: log.to_owned(), ended_at, thread })
+        Ok(Self { name: name.to_owned(), log, ended_at, thread })
     }
 
-    /// Waits until the program has ended and prints its output. Returns the outcome, the duration and the output.
+    /// Waits until the program has ended. Returns the outcome, the duration and the output.
     pub(super) fn join(self) -> (Done, Duration, String) {
-        if self.ended_at.get().is_none() {
-            println!("(still running, see {})", self.log.display());
-        }
-        let (ended, took) = match self.thread.join() {
+        let (ended, took) = match self.log.follow(|| self.thread.join()) {
             Ok(ended) => ended,
             Err(panic) => std::panic::resume_unwind(panic),
         };
-        let printed = fs::read_to_string(&self.log).unwrap_or_default();
-        print!("{printed}");
-        println!("(ended {} s ago)", self.ended_at.wait().elapsed().as_secs());
-        (Done { outcome: Outcome::from(ended.result), tally: ended.tally }, took, printed)
+        (ended.into(), took, self.log.text())
     }
 }
 
@@ -88,6 +82,7 @@ fn with_low_priority(command: &Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::suite::Outcome;
 
     const LIMIT: Duration = Duration::from_secs(60);
 

@@ -7,6 +7,7 @@
 mod artifacts;
 mod background;
 mod lints;
+mod log;
 mod machine;
 mod plan;
 mod python;
@@ -21,10 +22,11 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use background::{BackgroundStep, Schedule};
+use log::Log;
 use steps::{Selection, Step};
 use summary::{Outcome, Summary};
 
-use crate::process;
+use crate::process::{self, Ended, Output};
 use crate::tally::Tally;
 use crate::workspace::target;
 
@@ -94,6 +96,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     }
 
     let mut suite = Suite::new(root, options.selection());
+    suite.is_verbose = !options.steps.is_empty() || !options.filters.is_empty();
     machine::facts().iter().for_each(|fact| println!("{fact}"));
     let before = suite.changed_files();
 
@@ -135,6 +138,10 @@ struct Suite {
     target: PathBuf,
     environment: Environment,
     selection: Selection,
+    /// Whether to print all output. Otherwise it goes to logs, and only that of failures is printed.
+    is_verbose: bool,
+    /// The name of the step in the foreground.
+    current_step: String,
     summary: Summary,
     started: Instant,
 }
@@ -148,6 +155,8 @@ impl Suite {
             target,
             environment,
             selection,
+            is_verbose: true,
+            current_step: String::new(),
             summary: Summary::default(),
             started: now(),
         }
@@ -170,6 +179,10 @@ impl Suite {
         command
     }
 
+    fn log_path(&self, step: &str) -> PathBuf {
+        self.target.join("suite").join(format!("{}.log", steps::argument(step)))
+    }
+
     /// Starts a background step if it is selected, unless `command` says that this machine cannot run it.
     fn background(
         &mut self,
@@ -181,7 +194,7 @@ impl Suite {
             return None;
         }
 
-        let log = self.target.join("suite").join(format!("{}.log", name.replace(' ', "-")));
+        let log = self.log_path(name);
         let started = command.and_then(|mut command| {
             command.current_dir(&self.root).envs(&self.environment);
             BackgroundStep::start(name, command, schedule, STEP_TIMEOUT, &log).map_err(Outcome::Failed)
@@ -193,9 +206,12 @@ impl Suite {
     fn join(&mut self, background: Option<BackgroundStep>) -> Option<String> {
         let background = background?;
         let name = background.name.clone();
-        println!("\n── {name}");
+        println!("── {name}");
 
         let (Done { outcome, tally }, took, printed) = background.join();
+        if self.is_verbose || outcome != Outcome::Passed {
+            print!("{printed}");
+        }
         let last =
             (outcome == Outcome::Passed).then(|| printed.lines().last().unwrap_or_default().to_owned());
         self.summary.add(&name, outcome, tally, took);
@@ -223,7 +239,8 @@ impl Suite {
 
     /// Runs something and adds its outcome to the summary. Returns false if it failed.
     fn record(&mut self, name: &str, run: impl FnOnce(&mut Self) -> Done) -> bool {
-        println!("\n── {name}");
+        println!("── {name}");
+        name.clone_into(&mut self.current_step);
         let started = now();
         let Done { outcome, tally } = run(self);
         let failed = matches!(outcome, Outcome::Failed(_));
@@ -235,8 +252,28 @@ impl Suite {
         if command.get_current_dir().is_none() {
             command.current_dir(&self.root);
         }
-        let ended = process::run(command.envs(&self.environment), STEP_TIMEOUT);
-        Done { outcome: Outcome::from(ended.result), tally: ended.tally }
+        command.envs(&self.environment);
+        self.with_output(|output| process::run_into(command, STEP_TIMEOUT, output).into())
+    }
+
+    /// Gives `work` the destination for the output of the current step.
+    fn with_output(&self, work: impl FnOnce(&Output) -> Done) -> Done {
+        if self.is_verbose {
+            return work(&Output::Terminal);
+        }
+        let log = match Log::create(&self.log_path(&self.current_step)) {
+            Ok(log) => log,
+            Err(why) => return Outcome::Failed(why).into(),
+        };
+
+        let done = log.follow(|| work(&log.output));
+        if done.outcome != Outcome::Passed {
+            log.text()
+                .lines()
+                .filter(|line| !line.starts_with(rust_tests::PASSED))
+                .for_each(|line| println!("{line}"));
+        }
+        done
     }
 
     fn no_unexpected_skips(&self, options: &Options) -> Done {
@@ -280,6 +317,12 @@ fn cargo(arguments: &[&str]) -> Command {
 struct Done {
     outcome: Outcome,
     tally: Tally,
+}
+
+impl From<Ended> for Done {
+    fn from(ended: Ended) -> Self {
+        Self { outcome: ended.result.into(), tally: ended.tally }
+    }
 }
 
 impl From<Outcome> for Done {

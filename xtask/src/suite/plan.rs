@@ -137,7 +137,7 @@ impl Suite {
     }
 
     pub(super) fn run_tests<'a>(&self, tests: impl Iterator<Item = &'a Test>) -> Done {
-        rust_tests::run(tests.collect(), &self.environment)
+        self.with_output(|output| rust_tests::run(tests.collect(), &self.environment, output))
     }
 
     /// Tests what other programs rely on. Each of these steps runs one test at a time, so they run concurrently.

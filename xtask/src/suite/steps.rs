@@ -158,7 +158,7 @@ pub(super) fn parse(name: &str) -> Result<&'static Step, String> {
 }
 
 /// Returns a name that needs no quotes in a shell.
-fn argument(name: &str) -> String {
+pub(super) fn argument(name: &str) -> String {
     name.trim().to_lowercase().replace(':', "").replace(' ', "-")
 }
 

@@ -9,7 +9,7 @@ mod pool;
 mod programs;
 mod tiers;
 
-pub(super) use pool::run;
+pub(super) use pool::{PASSED, run};
 pub(super) use programs::{Test, build_command, list, packages};
 pub(super) use tiers::{CONTAINERS, MIXED_RELEASES, PLAINTEXT_MEMBERS, UPGRADE};
 

@@ -18,6 +18,9 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// The longest tests of `--all` compute for minutes.
 const SLOW_TEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
+/// The start of the line about a test that has passed.
+pub(in crate::suite) const PASSED: &str = "pass ";
+
 struct Finished<'a> {
     test: &'a Test,
     took: Duration,
@@ -27,13 +30,14 @@ struct Finished<'a> {
     output: String,
 }
 
-pub(in crate::suite) fn run(mut tests: Vec<&Test>, environment: &Environment) -> Done {
+pub(in crate::suite) fn run(mut tests: Vec<&Test>, environment: &Environment, output: &Output) -> Done {
     if tests.is_empty() {
         return Outcome::Failed("no test was selected".to_owned()).into();
     }
 
     // The slow tiers start first, so that the run does not end with one long test alone.
     tests.sort_by_key(|test| Reverse(tiers::tier(test)));
+    let total = tests.len();
     let queue = Mutex::new(tests.into_iter());
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
 
@@ -45,7 +49,7 @@ pub(in crate::suite) fn run(mut tests: Vec<&Test>, environment: &Environment) ->
                 std::iter::from_fn(next).try_for_each(|test| sender.send(run_one(test, environment)).ok())
             });
         }
-        results.into_iter().for_each(|finished| report(finished, &mut tally));
+        results.into_iter().for_each(|finished| output.print(&report(finished, total, &mut tally)));
     });
 
     let result = if tally.failed == 0 { Ok(()) } else { Err("their output is above".to_owned()) };
@@ -70,18 +74,20 @@ fn run_one<'a>(test: &'a Test, environment: &Environment) -> Finished<'a> {
     Finished { test, took: started.elapsed(), result, skips: ended.tally.skips, output }
 }
 
-fn report(finished: Finished<'_>, tally: &mut Tally) {
+/// Counts one of `total` tests, and returns the lines about it.
+fn report(finished: Finished<'_>, total: usize, tally: &mut Tally) -> String {
     let Finished { test, took, result, skips, output } = finished;
     let (verdict, count) = match result {
-        Err(_) => ("FAIL", &mut tally.failed),
-        Ok(()) if skips.is_empty() => ("pass", &mut tally.passed),
-        Ok(()) => ("skip", &mut tally.skipped),
+        Err(_) => ("FAIL ", &mut tally.failed),
+        Ok(()) if skips.is_empty() => (PASSED, &mut tally.passed),
+        Ok(()) => ("skip ", &mut tally.skipped),
     };
     *count += 1;
-    println!("{verdict} {:>7.2} s  {}", took.as_secs_f64(), test.id);
+    let number = tally.passed + tally.failed + tally.skipped;
+    let mut text = format!("{verdict}{number:>4}/{total} {:>6.2} s  {}\n", took.as_secs_f64(), test.id);
 
     if let Err(why) = result {
-        output.lines().chain([why.as_str()]).for_each(|line| println!("    {line}"));
+        text.extend(output.lines().chain([why.as_str()]).map(|line| format!("    {line}\n")));
         tally.note_failure(&test.id);
         // The place of the first panic, and its message.
         let panic = output.lines().skip_while(|line| !line.contains("panicked at"));
@@ -89,6 +95,7 @@ fn report(finished: Finished<'_>, tally: &mut Tally) {
     }
     tally.skips.extend(skips);
     tally.durations.push((took, test.id.clone()));
+    text
 }
 
 #[cfg(test)]
@@ -113,7 +120,11 @@ mod tests {
             is_quick: true,
         };
         let tests: Vec<Test> = scripts.iter().map(test).collect();
-        run(tests.iter().collect(), &Environment::from([("GIVEN", "yes".into())]))
+        run(
+            tests.iter().collect(),
+            &Environment::from([("GIVEN", "yes".into())]),
+            &Output::Memory(Arc::default()),
+        )
     }
 
     #[test]
