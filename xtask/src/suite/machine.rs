@@ -144,6 +144,13 @@ pub(super) fn python(target: &Path) -> Result<PathBuf, String> {
     kenger_testkit::install_python(target, |command| process::run(command, INSTALL_LIMIT).result)
 }
 
+/// Returns the number of concurrent tests: two for each available core, because many tests wait.
+pub(super) fn workers() -> usize {
+    /// A test may start five members, and each has threads for all cores.
+    const MAX: usize = 32;
+    (2 * std::thread::available_parallelism().map_or(1, usize::from)).min(MAX)
+}
+
 /// Returns versions and the number of processors, for the log of a CI run.
 pub(super) fn facts() -> Vec<String> {
     let first_line = |words: &[&str]| {

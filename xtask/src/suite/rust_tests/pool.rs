@@ -8,11 +8,9 @@ use std::time::Duration;
 use super::programs::Test;
 use super::tiers;
 use crate::process::{self, Output};
-use crate::suite::{Done, Environment, Outcome, Tier, now};
+use crate::suite::{Done, Environment, Outcome, Tier, machine, now};
 use crate::tally::Tally;
 
-/// Twice the number of cores on a small machine, because many tests wait.
-const WORKERS: usize = 4;
 /// Ends a test that hangs. On a busy machine, a test that computes may get only a tenth of a core.
 const TEST_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// The longest tests of `--all` compute for minutes.
@@ -44,7 +42,7 @@ pub(in crate::suite) fn run(mut tests: Vec<&Test>, environment: &Environment, ou
     let mut tally = Tally::default();
     std::thread::scope(|scope| {
         let (sender, results) = mpsc::channel();
-        for sender in std::iter::repeat_n(sender, WORKERS) {
+        for sender in std::iter::repeat_n(sender, machine::workers()) {
             scope.spawn(move || {
                 std::iter::from_fn(next).try_for_each(|test| sender.send(run_one(test, environment)).ok())
             });
