@@ -30,7 +30,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Run lints and tests, and install the packages that they need.
+    /// Run the tests.
     Test(suite::Options),
     /// Check formatting, house rules and clippy.
     Lint,

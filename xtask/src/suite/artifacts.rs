@@ -121,13 +121,13 @@ impl Suite {
     }
 
     fn docker_servers(&self) -> Result<Done, Outcome> {
-        machine::install_tools(machine::SERVER_TOOLS)?;
+        self.require(machine::SERVER_TOOLS)?;
         let compose = lints::downloaded("Compose", || tools::old_docker_compose(&self.target))?;
         self.with_current_engine(self.pytest(&SERVERS)?.env(OLD_COMPOSE, compose))
     }
 
     fn with_current_engine(&self, pytest: &Command) -> Result<Done, Outcome> {
-        machine::install_tools(machine::CURRENT_ENGINE)?;
+        self.require(machine::CURRENT_ENGINE)?;
         let compose = lints::downloaded("Compose", || tools::docker_compose(&self.target))?;
         let servers = docker::servers_image(&self.target).map_err(Outcome::Failed)?;
 
@@ -145,11 +145,11 @@ impl Suite {
             return Err(Outcome::Skipped("base images are made by debootstrap, which needs root".to_owned()));
         }
 
-        machine::install_tools(machine::DOCKER_TOOLS)?;
+        self.require(machine::DOCKER_TOOLS)?;
         if docker::engine_answers() {
             return Ok(None);
         }
-        machine::install_tools(machine::DOCKER_ENGINE)?;
+        self.require(machine::DOCKER_ENGINE)?;
         OwnEngine::start(&self.target.join("suite/dockerd.log")).map(Some).map_err(Outcome::Failed)
     }
 }

@@ -1,9 +1,9 @@
-//! Installs the system and Python packages that tests need.
+//! Finds the programs of this machine that tests need, and installs them on request.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::Outcome;
+use super::{Outcome, Suite};
 use crate::packages::{self, INSTALL_LIMIT};
 use crate::process;
 use crate::workspace::find_program;
@@ -30,6 +30,12 @@ pub(super) const PYTHON: &[Tool] = &[
     Tool { probe: Probe::Program("python3"), package: "python3", needed_for: "Python clients" },
     Tool { probe: Probe::Runs(HAS_VENV), package: "python3-venv", needed_for: "Python clients" },
 ];
+
+const HAS_HEADERS: &[&str] =
+    &["python3", "-c", "import os, sysconfig; os.stat(sysconfig.get_path('include') + '/Python.h')"];
+
+pub(super) const PYTHON_HEADERS: &[Tool] =
+    &[Tool { probe: Probe::Runs(HAS_HEADERS), package: "python3-dev", needed_for: "uWSGI" }];
 
 pub(super) const TOOLS: &[Tool] = &[
     Tool {
@@ -103,24 +109,31 @@ pub(super) const SERVER_TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("sysctl"), package: "procps", needed_for: "the addresses of a VPN" },
 ];
 
-/// Installs the tools that are missing. Without root or apt-get, returns a skip that lists them.
-pub(super) fn install_tools(tools: &[Tool]) -> Result<(), Outcome> {
-    let missing: Vec<&Tool> = tools.iter().filter(|tool| !is_there(&tool.probe)).collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
+impl Suite {
+    /// Installs the missing tools if that is allowed, and otherwise returns a skip that lists them.
+    pub(super) fn require(&self, tools: &[Tool]) -> Result<(), Outcome> {
+        let missing: Vec<&Tool> = tools.iter().filter(|tool| !is_there(&tool.probe)).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
 
-    let names: Vec<String> =
-        missing.iter().map(|tool| format!("{} (for {})", tool.package, tool.needed_for)).collect();
-    if !packages::can_install() {
-        return Err(Outcome::Skipped(format!("install by hand (needs root): {}", names.join(", "))));
-    }
+        let names = missing.iter().map(|tool| format!("{} (for {})", tool.package, tool.needed_for));
+        let names = names.collect::<Vec<_>>().join(", ");
+        if !self.may_install {
+            return Err(Outcome::Skipped(format!("install {names}; as root on Debian, --install does that")));
+        }
+        if !packages::can_install() {
+            return Err(Outcome::Failed(format!("--install needs root and apt-get to install {names}")));
+        }
 
-    println!("installing {}", names.join(", "));
-    packages::install(missing.iter().map(|tool| tool.package)).map_err(Outcome::Failed)?;
-    match missing.iter().find(|tool| !is_there(&tool.probe)) {
-        Some(tool) => Err(Outcome::Failed(format!("{} was installed and is still missing", tool.package))),
-        None => Ok(()),
+        println!("installing {names}");
+        packages::install(missing.iter().map(|tool| tool.package)).map_err(Outcome::Failed)?;
+        match missing.iter().find(|tool| !is_there(&tool.probe)) {
+            Some(tool) => {
+                Err(Outcome::Failed(format!("{} was installed and is still missing", tool.package)))
+            }
+            None => Ok(()),
+        }
     }
 }
 
@@ -167,4 +180,20 @@ pub(super) fn facts() -> Vec<String> {
         &["nproc", "--all"],
     ];
     commands.iter().filter_map(|words| Some(format!("{}: {}", words.join(" "), first_line(words)?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::suite::Selection;
+
+    #[test]
+    fn a_missing_package_is_named_and_not_installed() {
+        let suite = Suite::new(&std::env::temp_dir(), Selection::with_prerequisites(&[]));
+        let tool = |name| Tool { probe: Probe::Program(name), package: name, needed_for: "this test" };
+        assert_eq!(suite.require(&[tool("sh")]), Ok(()));
+
+        let advice = "install no-such-tool (for this test); as root on Debian, --install does that";
+        assert_eq!(suite.require(&[tool("sh"), tool("no-such-tool")]), Err(Outcome::Skipped(advice.into())));
+    }
 }

@@ -26,6 +26,7 @@ use log::Log;
 use steps::{Selection, Step};
 use summary::{Outcome, Summary};
 
+use crate::packages;
 use crate::process::{self, Ended, Output};
 use crate::tally::Tally;
 use crate::workspace::target;
@@ -52,6 +53,9 @@ pub(crate) struct Options {
     #[arg(long = "step", value_name = "NAME,…", value_delimiter = ',', value_parser = steps::parse)]
     #[arg(conflicts_with_all = ["unit", "filters"])]
     steps: Vec<&'static Step>,
+    /// Install missing system packages with apt-get, which needs root. Otherwise their tests are skipped.
+    #[arg(long)]
+    install: bool,
     /// Leave out the tests with containers.
     #[arg(long)]
     no_docker: bool,
@@ -97,13 +101,14 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
 
     let mut suite = Suite::new(root, options.selection());
     suite.is_verbose = !options.steps.is_empty() || !options.filters.is_empty();
+    suite.may_install = options.install || (is_ci() && packages::can_install());
     machine::facts().iter().for_each(|fact| println!("{fact}"));
     let before = suite.changed_files();
 
     suite.run_steps(options);
 
     // While a developer edits files, a difference says nothing about the tests.
-    if std::env::var_os("CI").is_some() {
+    if is_ci() {
         suite.record("the work tree is as it was", |suite| suite.nothing_changed(before));
         suite.record("no unexpected skips", |suite| suite.no_unexpected_skips(options));
     }
@@ -138,6 +143,8 @@ struct Suite {
     target: PathBuf,
     environment: Environment,
     selection: Selection,
+    /// Whether system packages may be installed.
+    may_install: bool,
     /// Whether to print all output. Otherwise it goes to logs, and only that of failures is printed.
     is_verbose: bool,
     /// The name of the step in the foreground.
@@ -155,6 +162,7 @@ impl Suite {
             target,
             environment,
             selection,
+            may_install: false,
             is_verbose: true,
             current_step: String::new(),
             summary: Summary::default(),
@@ -305,6 +313,10 @@ impl Suite {
             _ => Outcome::Skipped("this is no git clone".to_owned()).into(),
         }
     }
+}
+
+fn is_ci() -> bool {
+    std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()))
 }
 
 fn cargo(arguments: &[&str]) -> Command {

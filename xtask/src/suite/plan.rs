@@ -47,8 +47,8 @@ impl Suite {
         let build = Ok(rust_tests::build_command(tier));
         let build = self.background("build", Schedule::Normal, build);
         self.text_checks();
-        self.step("system packages", |_| machine::install_tools(machine::TOOLS).into());
-        self.step("java", |_| machine::install_tools(machine::JAVA).into());
+        self.step("system packages", |suite| suite.require(machine::TOOLS).into());
+        self.step("java", |suite| suite.require(machine::JAVA).into());
         self.step("python packages", Self::python_packages);
         self.prepare_and_check("licenses and bans", |suite| lints::licenses_and_bans(&suite.target));
         self.prepare_and_check("workflows", |suite| lints::workflows(&suite.root, &suite.target));

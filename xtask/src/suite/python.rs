@@ -6,12 +6,11 @@ use std::process::Command;
 use kenger_testkit::{TEST_PYTHON, run};
 
 use super::{Done, Outcome, Suite, machine};
-use crate::packages::{self, INSTALL_LIMIT};
+use crate::packages::INSTALL_LIMIT;
 use crate::process;
 
 const SDK: &str = "sdk/python";
 const SERVER_REQUIREMENTS: &str = "xtask/python-requirements-servers.txt";
-const HAS_HEADERS: &str = "import os, sysconfig; os.stat(sysconfig.get_path('include') + '/Python.h')";
 /// The summary repeats short tracebacks, the reasons of skipped tests, and durations.
 const PYTEST: &[&str] = &["pytest", "-p", "no:cacheprovider", "--tb=short", "-rfEs", "--durations=10"];
 
@@ -40,7 +39,7 @@ const LINTS: &[(&str, &str, &[&str])] = &[
 
 impl Suite {
     pub(super) fn python_packages(&mut self) -> Done {
-        if let Err(outcome) = machine::install_tools(machine::PYTHON) {
+        if let Err(outcome) = self.require(machine::PYTHON) {
             return outcome.into();
         }
         machine::python(&self.target).map(|python| self.export(TEST_PYTHON, python)).into()
@@ -93,14 +92,7 @@ impl Suite {
 
     fn install_servers(&self, directory: &Path) -> Result<(), Outcome> {
         let python = self.python()?;
-        if run(Command::new(&python).args(["-c", HAS_HEADERS])).is_err() {
-            if !packages::can_install() {
-                return Err(Outcome::Skipped(
-                    "install by hand (needs root): python3-dev (for uWSGI)".to_owned(),
-                ));
-            }
-            packages::install(std::iter::once("python3-dev")).map_err(Outcome::Failed)?;
-        }
+        self.require(machine::PYTHON_HEADERS)?;
 
         let pip = ["pip", "install", "--upgrade", "--no-compile", "--quiet", "--disable-pip-version-check"];
         let mut command = module(&python, &self.root, &pip);
