@@ -1,4 +1,4 @@
-# Runs the README's test command for each change, and all tests and the security advisories nightly. See CONTRIBUTING.md, "Tests".
+# Runs .ci/run for each change, and all tests and the security advisories nightly. See CONTRIBUTING.md, "Tests".
 name: test
 
 on:

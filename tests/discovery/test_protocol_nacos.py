@@ -1,4 +1,4 @@
-"""What Java, Go and Node clients depend on, as plain requests. These tests are quick, and in the standard tier."""
+"""What Java, Go and Node clients depend on, as plain requests. These tests are quick, and run for each push."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""A proxy's address lends no rights to its clients. These tests are quick, and in the standard tier."""
+"""A proxy's address lends no rights to its clients. These tests are quick, and run for each push."""
 
 import shutil
 

@@ -33,7 +33,7 @@ pub(super) fn main(args: &DeploysArgs) -> u8 {
     }
     let programs = if args.only.is_empty() { Program::ALL.to_vec() } else { args.only.clone() };
     if let Some((program, why)) = programs.iter().find_map(|program| Some((program, program.missing()?))) {
-        let advice = "`cargo xtask test` installs what its tests need; --only selects other programs";
+        let advice = "`cargo xtask test --ci --install` installs them; --only selects other programs";
         return error(UNAVAILABLE, &format!("{program} cannot run on this machine: {why}; {advice}"));
     }
     if args.nginx && std::process::Command::new("nginx").arg("-v").output().is_err() {

@@ -15,8 +15,6 @@ const SERVERS_IMAGE: &str = "KENGER_TEST_SERVERS_IMAGE";
 const DOCKER_CONFIG: &str = "KENGER_TEST_DOCKER_CONFIG";
 /// The program of an older Compose.
 const OLD_COMPOSE: &str = "KENGER_TEST_OLD_COMPOSE";
-/// The one file of `tests/compose` that needs no engine.
-pub(super) const SCRIPTED_AGENT: &str = "tests/compose/test_agent.py";
 /// The image with systemd, in which the package is installed.
 const MACHINE_IMAGE: &str = "KENGER_TEST_MACHINE_IMAGE";
 /// The same with PostgreSQL.
@@ -29,20 +27,12 @@ const TEST_DEB: &str = "KENGER_TEST_DEB";
 /// The same with a higher revision, to upgrade to.
 const TEST_DEB_NEXT: &str = "KENGER_TEST_DEB_NEXT";
 
-// These tests are separate steps.
-const YEAR: &str = "tests/machines/test_year.py";
-const REAL_APPLICATIONS: &str = "tests/machines/test_real_applications.py";
-const UPGRADE: &str = "tests/machines/test_upgrade.py";
-const STATEFUL: [&str; 2] = ["tests/compose/test_never_worse.py", "tests/compose/test_stop_first.py"];
-const SERVERS: [&str; 3] =
-    ["tests/compose/test_older_tools.py", "tests/compose/test_podman.py", "tests/compose/test_server.py"];
-
 impl Suite {
     pub(super) fn packages_and_containers(&mut self, options: &Options, tests: &[Test]) {
         let has_packages = self.build_artifact("package", TEST_DEB, &["dist", "--built", "--revision", "1"])
             && self.build_artifact("next package", TEST_DEB_NEXT, &["dist", "--built", "--revision", "2"]);
         if has_packages {
-            self.check("package contents", self.pytest(&["tests/package"]));
+            self.check_pytest("package contents", &[]);
         }
 
         // An engine that the step starts runs until this function returns.
@@ -65,14 +55,13 @@ impl Suite {
             docker::celery_image(&suite.target).map(|name| suite.export(CELERY_IMAGE, name)).into()
         });
         if has_image && has_packages {
-            let mut machines = vec!["--numprocesses=2", "tests/machines"];
-            machines
-                .extend([YEAR, REAL_APPLICATIONS, UPGRADE].into_iter().flat_map(|file| ["--ignore", file]));
-            self.check("docker machines", self.pytest(&machines));
-            self.check("accelerated year", self.pytest(&[YEAR]));
+            self.check_pytest("docker machines", &["--numprocesses=2"]);
+            self.check_pytest("accelerated year", &[]);
             self.real_applications();
             self.with_release("applications of the latest release", upgrade::LATEST_RELEASE, |suite| {
-                suite.pytest(&[UPGRADE]).map_or_else(Done::from, |mut command| suite.run(&mut command))
+                suite
+                    .pytest(&suite.current_step, &[])
+                    .map_or_else(Done::from, |mut command| suite.run(&mut command))
             });
         }
     }
@@ -86,7 +75,7 @@ impl Suite {
             docker::postgresql_image(&suite.target).map(|name| suite.export(POSTGRESQL_IMAGE, name)).into()
         });
         if has_image {
-            self.check("real applications", self.pytest(&["--numprocesses=3", REAL_APPLICATIONS]));
+            self.check_pytest("real applications", &["--numprocesses=3"]);
         }
     }
 
@@ -108,22 +97,20 @@ impl Suite {
             docker::servers_image(&suite.target).map(|name| suite.export(SERVERS_IMAGE, name)).into()
         });
         if has_compose && has_image {
-            let mut labelled = vec!["tests/compose", "--ignore", SCRIPTED_AGENT];
-            labelled.extend(STATEFUL.into_iter().chain(SERVERS).flat_map(|file| ["--ignore", file]));
-            self.check("labelled containers", self.pytest(&labelled));
+            self.check_pytest("labelled containers", &[]);
             self.step("stateful containers", |suite| suite.stateful_containers().unwrap_or_else(Done::from));
             self.step("docker servers", |suite| suite.docker_servers().unwrap_or_else(Done::from));
         }
     }
 
     fn stateful_containers(&self) -> Result<Done, Outcome> {
-        self.with_current_engine(&self.pytest(&[&["--numprocesses=2"], STATEFUL.as_slice()].concat())?)
+        self.with_current_engine(&self.pytest("stateful containers", &["--numprocesses=2"])?)
     }
 
     fn docker_servers(&self) -> Result<Done, Outcome> {
         self.require(machine::SERVER_TOOLS)?;
         let compose = lints::downloaded("Compose", || tools::old_docker_compose(&self.target))?;
-        self.with_current_engine(self.pytest(&SERVERS)?.env(OLD_COMPOSE, compose))
+        self.with_current_engine(self.pytest("docker servers", &[])?.env(OLD_COMPOSE, compose))
     }
 
     fn with_current_engine(&self, pytest: &Command) -> Result<Done, Outcome> {

@@ -14,7 +14,7 @@ pub(super) fn formatting() -> Result<Command, Outcome> {
 
 pub(super) fn clippy(tier: Tier) -> Result<Command, Outcome> {
     let arguments = ["--all-targets", "--keep-going", "--", "--deny", "warnings"];
-    component("clippy", "clippy", &[packages(tier), &arguments].concat())
+    component("clippy", "clippy", &[&packages(tier)[..], &arguments].concat())
 }
 
 /// Returns the command of a toolchain component, or a skip if it is not installed.
@@ -37,7 +37,7 @@ pub(super) fn rustdoc() -> Command {
 }
 
 pub(super) fn doc_tests() -> Command {
-    cargo(&[&["test", "--doc"], packages(Tier::Standard)].concat())
+    cargo(&[&["test", "--doc"], &packages(Tier::Ci)[..]].concat())
 }
 
 /// The nightly workflow checks advisories. They need a network, and would fail a commit that has not changed.

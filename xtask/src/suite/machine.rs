@@ -1,11 +1,9 @@
 //! Finds the programs of this machine that tests need, and installs them on request.
 
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::{Outcome, Suite};
-use crate::packages::{self, INSTALL_LIMIT};
-use crate::process;
+use crate::packages;
 use crate::workspace::find_program;
 
 /// A program or module of the system that tests use.
@@ -26,9 +24,11 @@ enum Probe {
 
 const HAS_VENV: &[&str] = &["python3", "-c", "import ensurepip, venv"];
 
+/// What the Python tests need.
 pub(super) const PYTHON: &[Tool] = &[
     Tool { probe: Probe::Program("python3"), package: "python3", needed_for: "Python clients" },
     Tool { probe: Probe::Runs(HAS_VENV), package: "python3-venv", needed_for: "Python clients" },
+    OPENSSL,
 ];
 
 const HAS_HEADERS: &[&str] =
@@ -37,7 +37,17 @@ const HAS_HEADERS: &[&str] =
 pub(super) const PYTHON_HEADERS: &[Tool] =
     &[Tool { probe: Probe::Runs(HAS_HEADERS), package: "python3-dev", needed_for: "uWSGI" }];
 
-pub(super) const TOOLS: &[Tool] = &[
+const OPENSSL: Tool =
+    Tool { probe: Probe::Program("openssl"), package: "openssl", needed_for: "certificates" };
+const CURL: Tool =
+    Tool { probe: Probe::Program("curl"), package: "curl", needed_for: "the README's commands" };
+
+/// The README names these, and Python.
+pub(super) const DEFAULT_TOOLS: &[Tool] = &[CURL, OPENSSL];
+
+pub(super) const CI_TOOLS: &[Tool] = &[
+    CURL,
+    OPENSSL,
     Tool {
         probe: Probe::Runs(&["test", "-e", "/usr/lib/nginx/modules/ngx_http_lua_module.so"]),
         package: "libnginx-mod-http-lua",
@@ -57,8 +67,6 @@ pub(super) const TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("chromedriver"), package: "chromium-driver", needed_for: "the web page" },
     Tool { probe: Probe::Program("node"), package: "nodejs", needed_for: "Node applications" },
     Tool { probe: Probe::Program("npm"), package: "npm", needed_for: "Node applications" },
-    Tool { probe: Probe::Program("openssl"), package: "openssl", needed_for: "TLS clients" },
-    Tool { probe: Probe::Program("curl"), package: "curl", needed_for: "the README's commands" },
     Tool { probe: Probe::Program("pebble"), package: "pebble", needed_for: "ACME" },
     Tool { probe: Probe::Program("h2load"), package: "nghttp2-client", needed_for: "HTTP/2 clients" },
     // It depends on dnsutils, without which it does not start.
@@ -152,11 +160,6 @@ pub(super) fn succeeds(words: &[&str]) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
-/// Returns a Python with the pinned packages, in a virtual environment that later runs use again.
-pub(super) fn python(target: &Path) -> Result<PathBuf, String> {
-    kenger_testkit::install_python(target, |command| process::run(command, INSTALL_LIMIT).result)
-}
-
 /// Returns the number of concurrent tests: two for each available core, because many tests wait.
 pub(super) fn workers() -> usize {
     /// A test may start five members, and each has threads for all cores.
@@ -185,11 +188,11 @@ pub(super) fn facts() -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::suite::Selection;
+    use crate::suite::{Selection, Tier};
 
     #[test]
     fn a_missing_package_is_named_and_not_installed() {
-        let suite = Suite::new(&std::env::temp_dir(), Selection::with_prerequisites(&[]));
+        let suite = Suite::new(&std::env::temp_dir(), Selection::of_tier(Tier::Default));
         let tool = |name| Tool { probe: Probe::Program(name), package: name, needed_for: "this test" };
         assert_eq!(suite.require(&[tool("sh")]), Ok(()));
 

@@ -9,8 +9,10 @@ mod background;
 mod lints;
 mod log;
 mod machine;
+mod options;
 mod plan;
 mod python;
+mod python_tests;
 mod rust_tests;
 mod steps;
 mod summary;
@@ -23,7 +25,8 @@ use std::time::{Duration, Instant};
 
 use background::{BackgroundStep, Schedule};
 use log::Log;
-use steps::{Selection, Step};
+pub(crate) use options::Options;
+use steps::{Selection, Tier};
 use summary::{Outcome, Summary};
 
 use crate::packages;
@@ -37,61 +40,6 @@ const BIN_DIR: &str = "KENGER_BIN_DIR";
 /// Ends a step that hangs. Background steps have a low priority, so their duration depends on the other steps.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
-/// Selects the tests.
-#[derive(Debug, Default, clap::Args)]
-pub(crate) struct Options {
-    /// Run only the tests that need no root, network or system packages.
-    #[arg(long, alias = "quick", conflicts_with = "all")]
-    unit: bool,
-    /// Also run the slow tests: all faults and mutants, packages, containers, upgrades and other registries' clients.
-    #[arg(long, alias = "upgrade")]
-    all: bool,
-    /// Print all steps, or those that `--step` would run.
-    #[arg(long, conflicts_with_all = ["unit", "filters"])]
-    list: bool,
-    /// Run only these steps of any tier, and those that they need. With `--all`, run their long form.
-    #[arg(long = "step", value_name = "NAME,…", value_delimiter = ',', value_parser = steps::parse)]
-    #[arg(conflicts_with_all = ["unit", "filters"])]
-    steps: Vec<&'static Step>,
-    /// Install missing system packages with apt-get, which needs root. Otherwise their tests are skipped.
-    #[arg(long)]
-    install: bool,
-    /// Leave out the tests with containers.
-    #[arg(long)]
-    no_docker: bool,
-    /// With `CI` set, accept skipped tests and steps whose name starts with this. Can be repeated.
-    #[arg(long, value_name = "NAME")]
-    allow_skip: Vec<String>,
-    /// Run only the tier's Rust tests whose name contains one of these texts.
-    #[arg(value_name = "FILTER")]
-    filters: Vec<String>,
-}
-
-/// Each tier includes the ones before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Tier {
-    Unit,
-    Standard,
-    All,
-}
-
-impl Options {
-    fn selection(&self) -> Selection {
-        if !self.steps.is_empty() {
-            return Selection::with_prerequisites(&self.steps);
-        }
-        Selection::of_tier(if self.list { Tier::All } else { self.tier() })
-    }
-
-    fn tier(&self) -> Tier {
-        match (self.unit, self.all) {
-            (true, _) => Tier::Unit,
-            (_, true) => Tier::All,
-            _ => Tier::Standard,
-        }
-    }
-}
-
 /// Runs the tests of the repository at `root`.
 pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     if options.list {
@@ -100,7 +48,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     }
 
     let mut suite = Suite::new(root, options.selection());
-    suite.is_verbose = !options.steps.is_empty() || !options.filters.is_empty();
+    suite.is_verbose = options.has_names();
     suite.may_install = options.install || (is_ci() && packages::can_install());
     machine::facts().iter().for_each(|fact| println!("{fact}"));
     let before = suite.changed_files();
@@ -111,6 +59,9 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     if is_ci() {
         suite.record("the work tree is as it was", |suite| suite.nothing_changed(before));
         suite.record("no unexpected skips", |suite| suite.no_unexpected_skips(options));
+    }
+    if !options.has_names() {
+        suite.summary.left_out = suite.selection.tier.left_out();
     }
     suite.finish()
 }
@@ -156,7 +107,10 @@ struct Suite {
 impl Suite {
     fn new(root: &Path, selection: Selection) -> Self {
         let target = target(root);
-        let environment = Environment::from([(BIN_DIR, target.join("debug").into())]);
+        let environment = Environment::from([
+            (BIN_DIR, target.join("debug").into()),
+            ("PYTHONPYCACHEPREFIX", target.join("pycache").into()),
+        ]);
         Self {
             root: root.to_path_buf(),
             target,
@@ -224,6 +178,13 @@ impl Suite {
             (outcome == Outcome::Passed).then(|| printed.lines().last().unwrap_or_default().to_owned());
         self.summary.add(&name, outcome, tally, took);
         last
+    }
+
+    /// Runs steps at the same time, and waits for all of them.
+    fn check_concurrently<const N: usize>(&mut self, steps: [(&str, Result<Command, Outcome>); N]) {
+        for step in steps.map(|(name, command)| self.background(name, Schedule::Normal, command)) {
+            self.join(step);
+        }
     }
 
     /// Runs a program as a step, unless `command` says that this machine cannot run it. Returns false if it failed.

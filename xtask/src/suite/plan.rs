@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::background::{BackgroundStep, Schedule};
 use super::rust_tests::{self, Test};
-use super::{Done, Options, Outcome, Suite, Tier, lints, machine};
+use super::{Done, Options, Outcome, Suite, Tier, lints, machine, python};
 use crate::tools;
 use crate::upgrade::{self, OLD_BIN};
 use crate::workspace::find_program;
@@ -17,11 +17,6 @@ const TEST_TRAEFIK: &str = "KENGER_TEST_TRAEFIK";
 const TEST_CONSUL: &str = "KENGER_TEST_CONSUL";
 /// The compiler of the Go applications.
 const TEST_GO: &str = "KENGER_TEST_GO";
-/// The files in `tests/discovery` that have their own steps.
-const PROTOCOL_TESTS: &str = "test_protocol_";
-const APPLICATION_TESTS: &str = "test_apps_";
-/// Its schedule takes minutes, and has deadlines.
-const NGINX_CONTROL: &str = "tests/availability/test_beside_nginx.py";
 
 /// The earlier releases that upgrades start from, with the names of the steps that build them.
 const RELEASES: [(&str, &str); 3] = [
@@ -35,54 +30,51 @@ const CLUSTERS: &str = "3";
 
 impl Suite {
     pub(super) fn run_steps(&mut self, options: &Options) {
-        let tier = options.tier();
-        if tier == Tier::Unit || !options.filters.is_empty() {
-            let build = Ok(rust_tests::build_command(tier));
-            if self.check("build", build) {
+        let tier = self.selection.tier;
+        if !options.filters.is_empty() {
+            if self.check("programs", Ok(rust_tests::build_programs(tier)))
+                && self.check("build", Ok(rust_tests::build_tests(tier)))
+            {
                 self.step("tests", |suite| suite.filtered_tests(options));
             }
             return;
         }
 
-        let build = Ok(rust_tests::build_command(tier));
-        let build = self.background("build", Schedule::Normal, build);
+        let programs = self.background("programs", Schedule::Normal, Ok(rust_tests::build_programs(tier)));
         self.text_checks();
-        self.step("system packages", |suite| suite.require(machine::TOOLS).into());
+        let tools = if tier > Tier::Default { machine::CI_TOOLS } else { machine::DEFAULT_TOOLS };
+        self.step("system packages", |suite| suite.require(tools).into());
         self.step("java", |suite| suite.require(machine::JAVA).into());
         self.step("python packages", Self::python_packages);
         self.prepare_and_check("licenses and bans", |suite| lints::licenses_and_bans(&suite.target));
         self.prepare_and_check("workflows", |suite| lints::workflows(&suite.root, &suite.target));
         self.python_lints();
-
-        let mut tests = Vec::new();
-        if self.selection.has("build") {
-            if self.join(build).is_none() {
-                return;
-            }
-            // It needs cargo's lock, which the background steps hold.
-            tests = rust_tests::list(&self.root, tier).unwrap_or_else(|why| {
-                self.record("list of tests", |_| Outcome::Failed(why).into());
-                Vec::new()
-            });
+        if self.selection.has("programs") && self.join(programs).is_none() {
+            return;
         }
 
-        let computing = self.start_computing_steps(tier);
-        self.step("tests", |suite| suite.run_tests(rust_tests::of_tier(&tests, tier)));
+        let build = self.background("build", Schedule::Low, Ok(rust_tests::build_tests(tier)));
+        let simulation = self.background("simulation", Schedule::Low, Ok(self.simulation(tier)));
         self.python_sdk();
         self.interfaces();
+        self.fault_run_and_mutant();
+        let Some(tests) = self.built_tests(build) else {
+            self.join(simulation);
+            return;
+        };
+
+        let builds = self.start_further_builds(tier);
+        self.step("tests", |suite| suite.run_tests(rust_tests::selected(&tests, &suite.selection)));
         self.faults(tier);
         self.discovery();
-        self.check("restrictions before real servers", self.pytest(&["tests/access"]));
-        for step in computing {
+        self.check_pytest("restrictions before real servers", &[]);
+        for step in builds.into_iter().chain([simulation]) {
             self.join(step);
         }
 
         // Rollouts compare latencies, so nothing compiles beside them.
-        self.check(
-            "releases of real sites",
-            self.pytest(&["--numprocesses=4", "--dist=worksteal", "tests/releases"]),
-        );
-        self.check("availability beside nginx", self.pytest(&[NGINX_CONTROL]));
+        self.check_pytest("releases of real sites", &["--numprocesses=4", "--dist=worksteal"]);
+        self.check_pytest("availability beside nginx", &[]);
         self.python_servers();
         self.discovery_applications();
         self.upgrades(&tests);
@@ -94,9 +86,19 @@ impl Suite {
         self.step("tidy", |suite| super::tidy_step(&suite.root).into());
     }
 
-    fn start_computing_steps(&mut self, tier: Tier) -> Vec<Option<BackgroundStep>> {
-        let simulation = self.background("simulation", Schedule::Low, Ok(self.simulation(tier)));
+    /// Waits for the build of the Rust tests, and lists them. Returns `None` if that fails.
+    fn built_tests(&mut self, build: Option<BackgroundStep>) -> Option<Vec<Test>> {
+        if !self.selection.has("build") {
+            return Some(Vec::new());
+        }
+        self.join(build)?;
 
+        // It needs cargo's lock, so it must precede further builds.
+        let tests = rust_tests::list(&self.root, self.selection.tier);
+        tests.map_err(|why| self.record("list of tests", |_| Outcome::Failed(why).into())).ok()
+    }
+
+    fn start_further_builds(&mut self, tier: Tier) -> Vec<Option<BackgroundStep>> {
         let mut builds = vec![
             ("clippy", lints::clippy(tier)),
             ("doc tests", Ok(lints::doc_tests())),
@@ -112,7 +114,6 @@ impl Suite {
             let previous = steps.iter().flatten().last();
             steps.push(self.background(name, Schedule::LowAfter(previous), command));
         }
-        steps.push(simulation);
         steps
     }
 
@@ -125,7 +126,7 @@ impl Suite {
     }
 
     fn filtered_tests(&self, options: &Options) -> Done {
-        let tests = match rust_tests::list(&self.root, options.tier()) {
+        let tests = match rust_tests::list(&self.root, self.selection.tier) {
             Ok(tests) => tests,
             Err(why) => return Outcome::Failed(why).into(),
         };
@@ -133,25 +134,36 @@ impl Suite {
         let filters = &options.filters;
         let is_wanted =
             |test: &&Test| filters.is_empty() || filters.iter().any(|text| test.id.contains(text));
-        self.run_tests(rust_tests::of_tier(&tests, options.tier()).filter(is_wanted))
+        self.run_tests(rust_tests::selected(&tests, &self.selection).filter(is_wanted))
     }
 
     pub(super) fn run_tests<'a>(&self, tests: impl Iterator<Item = &'a Test>) -> Done {
         self.with_output(|output| rust_tests::run(tests.collect(), &self.environment, output))
     }
 
-    /// Tests what other programs rely on. Each of these steps runs one test at a time, so they run concurrently.
+    /// Tests what other programs rely on.
     fn interfaces(&mut self) {
-        let commands = [
-            ("compatibility", self.pytest(&["tests/compatibility"])),
-            ("openapi", self.pytest(&["tests/openapi"])),
-            ("discovery protocols", self.pytest(&["tests/discovery", "-k", PROTOCOL_TESTS])),
-            ("label agent", self.pytest(&[super::artifacts::SCRIPTED_AGENT])),
-            ("availability", self.pytest(&["tests/availability", "--ignore", NGINX_CONTROL])),
-        ];
-        for step in commands.map(|(name, command)| self.background(name, Schedule::Normal, command)) {
-            self.join(step);
-        }
+        // In the default tier, the first step is alone.
+        let workers = python::on_all_cores();
+        let options: &[&str] = if self.selection.tier == Tier::Default { &[&workers] } else { &[] };
+        let steps = ["compatibility", "openapi", "discovery protocols", "label agent", "availability"];
+        self.check_concurrently(steps.map(|step| (step, self.pytest(step, options))));
+    }
+
+    /// Kills and cuts off leaders, and shows that the checkers notice a broken rule. Proxies make the partitions without root.
+    fn fault_run_and_mutant(&mut self) {
+        let mut run =
+            self.built("jepsen-tests", &["run", "--nodes", "3", "--time-limit", "16", "--seed", "1"]);
+        run.args([
+            "--workload",
+            "register,feed",
+            "--nemesis",
+            "kill-leader,partition-leader",
+            "--backend",
+            "proxy",
+        ]);
+        let mutant = self.built("jepsen-tests", &["mutants", "--seed", "1", "--only", "apply-twice"]);
+        self.check_concurrently([("fault run", Ok(run)), ("mutant", Ok(mutant))]);
     }
 
     /// Runs clusters under faults. Mutants break a rule on purpose, to show that the checkers notice.
@@ -179,8 +191,7 @@ impl Suite {
             program.map(|program| suite.export(TEST_CONSUL, program)).into()
         });
         // Its tests mostly wait for leases to end.
-        let others = format!("not {PROTOCOL_TESTS} and not {APPLICATION_TESTS}");
-        self.check("discovery", self.pytest(&["--numprocesses=5", "tests/discovery", "-k", &others]));
+        self.check_pytest("discovery", &["--numprocesses=5"]);
     }
 
     /// Runs Java, Go and Node applications. They have deadlines, so all are built first.
@@ -196,9 +207,7 @@ impl Suite {
             command
         });
         if has_go && self.check("build of discovery applications", build) {
-            let arguments =
-                ["--numprocesses=4", "--dist=worksteal", "tests/discovery", "-k", APPLICATION_TESTS];
-            self.check("discovery applications", self.pytest(&arguments));
+            self.check_pytest("discovery applications", &["--numprocesses=4", "--dist=worksteal"]);
         }
     }
 

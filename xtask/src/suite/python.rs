@@ -1,11 +1,12 @@
 //! The steps that run Python: lints, pytest, and the tests of the Python SDK.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kenger_testkit::{TEST_PYTHON, run};
+use kenger_testkit::{PythonPackages, TEST_PYTHON, run};
 
-use super::{Done, Outcome, Suite, machine};
+use super::{Done, Outcome, Suite, Tier, machine, python_tests};
 use crate::packages::INSTALL_LIMIT;
 use crate::process;
 
@@ -39,10 +40,20 @@ const LINTS: &[(&str, &str, &[&str])] = &[
 
 impl Suite {
     pub(super) fn python_packages(&mut self) -> Done {
+        // Unless the installation succeeds, the Rust tests must not try it again.
+        self.export(TEST_PYTHON, "");
         if let Err(outcome) = self.require(machine::PYTHON) {
             return outcome.into();
         }
-        machine::python(&self.target).map(|python| self.export(TEST_PYTHON, python)).into()
+        if !machine::succeeds(&["python3", "-c", "import sys; assert sys.version_info >= (3, 11)"]) {
+            return Outcome::Skipped("python3 is older than 3.11".to_owned()).into();
+        }
+
+        let packages =
+            if self.selection.tier > Tier::Default { PythonPackages::All } else { PythonPackages::Default };
+        let execute = |command: &mut Command| process::run(command, INSTALL_LIMIT).result;
+        let python = kenger_testkit::install_python(&self.target, packages, execute);
+        python.map(|python| self.export(TEST_PYTHON, python)).into()
     }
 
     pub(super) fn python_lints(&mut self) {
@@ -52,8 +63,27 @@ impl Suite {
         }
     }
 
-    pub(super) fn pytest(&self, arguments: &[&str]) -> Result<Command, Outcome> {
-        Ok(pytest(&self.python()?, &self.root, arguments))
+    pub(super) fn check_pytest(&mut self, step: &str, options: &[&str]) {
+        self.prepare_and_check(step, |suite| suite.pytest(step, options));
+    }
+
+    /// Returns the command that runs the selected Python tests of a step.
+    pub(super) fn pytest(&self, step: &str, options: &[&str]) -> Result<Command, Outcome> {
+        let mut command = pytest(&self.python()?, &self.root, options);
+        command.args(self.test_arguments(step)?);
+        Ok(command)
+    }
+
+    fn test_arguments(&self, step: &str) -> Result<Vec<OsString>, Outcome> {
+        let mut files = python_tests::list(&self.root).map_err(Outcome::Failed)?;
+        // `--step` runs a step of `--all` also without that flag.
+        files.retain(|file| {
+            file.step == step && (file.tier == Tier::All || self.selection.has_tests_of(file.tier))
+        });
+        if files.is_empty() {
+            return Err(Outcome::Failed("no test was selected".to_owned()));
+        }
+        Ok(files.iter().map(|file| self.root.join(&file.path).into()).collect())
     }
 
     /// Tests the SDK as users install it. The original package must pass the same tests of behaviour.
@@ -63,6 +93,7 @@ impl Suite {
             let environment = suite.target.join("suite/python-sdk");
             let python = install_sdk(&suite.python()?, &sdk, &environment).map_err(Outcome::Failed)?;
             let mut command = pytest(&python, &sdk, &[&on_all_cores(), "--dist=loadgroup"]);
+            command.args(suite.test_arguments("python sdk")?);
             command.env("KENGER_BIN", suite.target.join("debug/kenger"));
             Ok(command)
         });
@@ -79,13 +110,13 @@ impl Suite {
         }
 
         let sdk = self.root.join(SDK);
-        let command = self.python().map(|python| {
-            let mut command =
-                pytest(&python, &sdk, &["--numprocesses=4", "--dist=worksteal", "tests/matrix"]);
+        let command = self.python().and_then(|python| {
+            let mut command = pytest(&python, &sdk, &["--numprocesses=4", "--dist=worksteal"]);
+            command.args(self.test_arguments("python sdk under real servers")?);
             command.env("PYTHONPATH", format!("{}:{}", sdk.join("src").display(), servers.display()));
             command.env("KENGER_TEST_UWSGI", servers.join("bin/uwsgi"));
             command.env("KENGER_BIN", self.target.join("debug/kenger"));
-            command
+            Ok(command)
         });
         self.check("python sdk under real servers", command);
     }
@@ -102,7 +133,7 @@ impl Suite {
 
     /// Returns the Python with the pinned packages.
     pub(super) fn python(&self) -> Result<PathBuf, Outcome> {
-        let python = self.environment.get(TEST_PYTHON).map(PathBuf::from);
+        let python = self.environment.get(TEST_PYTHON).filter(|path| !path.is_empty()).map(PathBuf::from);
         python.ok_or_else(|| Outcome::Skipped("the Python packages are not installed".to_owned()))
     }
 }

@@ -2,13 +2,39 @@
 
 use std::collections::BTreeSet;
 
-use super::Tier::{self, All, Standard, Unit};
+use Tier::{All, Ci, Default, Unit};
+
+/// Each tier includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tier {
+    /// Needs only Rust.
+    Unit,
+    /// Shows a newcomer that Kenger works. Needs no root, and only the programs that the README names.
+    Default,
+    /// Runs for each push.
+    Ci,
+    /// Runs nightly.
+    All,
+}
+
+impl Tier {
+    /// Returns what the later tiers add.
+    pub(super) fn left_out(self) -> &'static [&'static str] {
+        const LINES: &[&str] = &[
+            "cargo xtask test         real clusters, the data of all releases, the README, the Python SDK, a fault run",
+            "cargo xtask test --ci    lints, most integration tests, disk faults, simulations, real applications",
+            "cargo xtask test --all   all faults and mutants, upgrades, containers, other registries' clients",
+            "Some need root, and system packages that --install adds. CONTRIBUTING.md has the details.",
+        ];
+        if self == All { &[] } else { &LINES[self as usize..] }
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Step {
     name: &'static str,
     /// The first tier that has it.
-    tier: Tier,
+    pub(super) tier: Tier,
     /// Earlier steps whose results it uses.
     needs: &'static [&'static str],
 }
@@ -17,65 +43,73 @@ const fn step(name: &'static str, tier: Tier, needs: &'static [&'static str]) ->
     Step { name, tier, needs }
 }
 
+const PROGRAMS: &str = "programs";
+/// Builds the Rust tests.
 const BUILD: &str = "build";
 const SYSTEM: &str = "system packages";
 const PYTHON: &str = "python packages";
 
+/// The steps of earlier tiers that have further tests in that of CI.
+const LONGER_IN_CI: [&str; 3] = ["tests", "python sdk", "compatibility"];
+
 /// In the order in which they start.
 const STEPS: &[Step] = &[
-    step("build", Unit, &[]),
-    step("formatting", Standard, &[]),
-    step("tidy", Standard, &[]),
-    step("system packages", Standard, &[]),
+    step("programs", Default, &[]),
+    step("formatting", Ci, &[]),
+    step("tidy", Ci, &[]),
+    step("system packages", Default, &[]),
     step("java", All, &[]),
-    step("python packages", Standard, &[]),
-    step("licenses and bans", Standard, &[]),
-    step("workflows", Standard, &[]),
-    step("ruff format", Standard, &[PYTHON]),
-    step("ruff", Standard, &[PYTHON]),
-    step("mypy", Standard, &[PYTHON]),
-    step("python sdk: ruff format", Standard, &[PYTHON]),
-    step("python sdk: ruff", Standard, &[PYTHON]),
-    step("python sdk: mypy", Standard, &[PYTHON]),
-    step("simulation", Standard, &[BUILD]),
-    step("clippy", Standard, &[]),
-    step("doc tests", Standard, &[]),
+    step("python packages", Default, &[]),
+    step("licenses and bans", Ci, &[]),
+    step("workflows", Ci, &[]),
+    step("ruff format", Ci, &[PYTHON]),
+    step("ruff", Ci, &[PYTHON]),
+    step("mypy", Ci, &[PYTHON]),
+    step("python sdk: ruff format", Ci, &[PYTHON]),
+    step("python sdk: ruff", Ci, &[PYTHON]),
+    step("python sdk: mypy", Ci, &[PYTHON]),
+    step("build", Unit, &[PROGRAMS]),
+    step("simulation", Ci, &[PROGRAMS]),
+    step("python sdk", Default, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("original python package", Ci, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("compatibility", Default, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("openapi", Ci, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("discovery protocols", Ci, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("label agent", Ci, &[PROGRAMS, PYTHON]),
+    step("availability", Ci, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("fault run", Default, &[PROGRAMS]),
+    step("mutant", Default, &[PROGRAMS]),
+    step("clippy", Ci, &[]),
+    step("doc tests", Ci, &[]),
     step("rustdoc", All, &[]),
     step("build of the latest release", All, &[]),
     step("build of 0.3", All, &[]),
     step("build of 0.1", All, &[]),
     step("tests", Unit, &[BUILD, SYSTEM, PYTHON]),
-    step("python sdk", Standard, &[BUILD, SYSTEM, PYTHON]),
-    step("original python package", Standard, &[BUILD, SYSTEM, PYTHON]),
-    step("compatibility", Standard, &[BUILD, SYSTEM, PYTHON]),
-    step("openapi", Standard, &[BUILD, SYSTEM, PYTHON]),
-    step("discovery protocols", Standard, &[BUILD, SYSTEM, PYTHON]),
-    step("label agent", Standard, &[BUILD, PYTHON]),
-    step("availability", Standard, &[BUILD, SYSTEM, PYTHON]),
-    step("clusters under faults", Standard, &[BUILD, SYSTEM, PYTHON]),
-    step("mutants", Standard, &[BUILD, SYSTEM, PYTHON]),
+    step("clusters under faults", Ci, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("mutants", All, &[PROGRAMS, SYSTEM, PYTHON]),
     step("traefik", All, &[]),
     step("consul", All, &[]),
-    step("discovery", All, &[BUILD, SYSTEM, PYTHON, "java", "traefik", "consul"]),
-    step("restrictions before real servers", All, &[BUILD, SYSTEM, PYTHON, "java"]),
-    step("releases of real sites", All, &[BUILD, SYSTEM, PYTHON]),
-    step("availability beside nginx", All, &[BUILD, SYSTEM, PYTHON]),
+    step("discovery", All, &[PROGRAMS, SYSTEM, PYTHON, "java", "traefik", "consul"]),
+    step("restrictions before real servers", All, &[PROGRAMS, SYSTEM, PYTHON, "java"]),
+    step("releases of real sites", All, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("availability beside nginx", All, &[PROGRAMS, SYSTEM, PYTHON]),
     step("python servers", All, &[PYTHON]),
-    step("python sdk under real servers", All, &[BUILD, SYSTEM, "python servers"]),
+    step("python sdk under real servers", All, &[PROGRAMS, SYSTEM, "python servers"]),
     step("go", All, &[]),
     step("build of discovery applications", All, &[SYSTEM, PYTHON, "java", "go"]),
-    step("discovery applications", All, &[BUILD, "consul", "build of discovery applications"]),
-    step("upgrade under load", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
-    step("upgrade under faults", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
+    step("discovery applications", All, &[PROGRAMS, "consul", "build of discovery applications"]),
+    step("upgrade under load", All, &[PROGRAMS, SYSTEM, PYTHON, "build of the latest release"]),
+    step("upgrade under faults", All, &[PROGRAMS, SYSTEM, PYTHON, "build of the latest release"]),
     step("rollouts with the latest release", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
     step("rollouts and upgrade with 0.3", All, &[BUILD, SYSTEM, PYTHON, "build of 0.3"]),
     step("upgrade from 0.1", All, &[BUILD, SYSTEM, PYTHON, "build of 0.1"]),
-    step("package", All, &[BUILD, SYSTEM]),
+    step("package", All, &[PROGRAMS, SYSTEM]),
     step("next package", All, &["package"]),
     step("package contents", All, &[PYTHON, "next package"]),
     step("docker", All, &[]),
-    step("docker image", All, &[BUILD, "docker"]),
-    step("containers", All, &[SYSTEM, PYTHON, "docker image"]),
+    step("docker image", All, &[PROGRAMS, "docker"]),
+    step("containers", All, &[BUILD, SYSTEM, PYTHON, "docker image"]),
     step("current compose", All, &["docker"]),
     step("docker image with servers", All, &["docker"]),
     step(
@@ -108,26 +142,43 @@ const STEPS: &[Step] = &[
 ];
 
 /// The steps of one run.
-pub(super) struct Selection(BTreeSet<&'static str>);
+pub(super) struct Selection {
+    names: BTreeSet<&'static str>,
+    /// Selects the form of the steps that have more tests in a later tier.
+    pub(super) tier: Tier,
+    /// The tests of earlier tiers are left out.
+    first_tier: Tier,
+}
 
 impl Selection {
     pub(super) fn of_tier(tier: Tier) -> Self {
-        Self(STEPS.iter().filter(|step| step.tier <= tier).map(|step| step.name).collect())
+        let names = STEPS.iter().filter(|step| step.tier <= tier).map(|step| step.name).collect();
+        Self { names, tier, first_tier: Unit }
     }
 
-    pub(super) fn with_prerequisites(steps: &[&Step]) -> Self {
+    /// Selects what the tier of CI adds to the default one.
+    pub(super) fn after_default() -> Self {
+        let steps = STEPS.iter().filter(|step| step.tier == Ci || LONGER_IN_CI.contains(&step.name));
+        Self { first_tier: Ci, ..Self::with_prerequisites(&steps.collect::<Vec<_>>(), Ci) }
+    }
+
+    pub(super) fn with_prerequisites(steps: &[&Step], tier: Tier) -> Self {
         let mut names: BTreeSet<_> = steps.iter().map(|step| step.name).collect();
         for step in STEPS.iter().rev() {
             if names.contains(step.name) {
                 names.extend(step.needs);
             }
         }
-        Self(names)
+        Self { names, tier, first_tier: Unit }
+    }
+
+    pub(super) fn has_tests_of(&self, tier: Tier) -> bool {
+        (self.first_tier..=self.tier).contains(&tier)
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
         assert!(STEPS.iter().any(|step| step.name == name), "add the step {name:?} to STEPS");
-        self.0.contains(name)
+        self.names.contains(name)
     }
 
     /// Returns the table of `--list`.
@@ -141,7 +192,8 @@ impl Selection {
         for step in STEPS.iter().filter(|step| self.has(step.name)) {
             let tier = match step.tier {
                 Unit => "--unit",
-                Standard => "default",
+                Default => "default",
+                Ci => "--ci",
                 All => "--all",
             };
             let needs: Vec<_> = step.needs.iter().copied().map(argument).collect();
@@ -177,8 +229,21 @@ mod tests {
 
     #[test]
     fn a_step_brings_the_prerequisites_of_its_prerequisites() {
-        let selection = Selection::with_prerequisites(&[parse("next-package").unwrap()]);
-        assert_eq!(selection.0, [BUILD, SYSTEM, "package", "next package"].into());
+        let selection = Selection::with_prerequisites(&[parse("next-package").unwrap()], Ci);
+        assert_eq!(selection.names, [PROGRAMS, SYSTEM, "package", "next package"].into());
+    }
+
+    #[test]
+    fn the_two_commands_of_ci_run_each_check_once() {
+        let first = Selection::of_tier(Default);
+        let second = Selection::after_default();
+        assert_eq!(&first.names | &second.names, Selection::of_tier(Ci).names);
+
+        let preparations = [PROGRAMS, BUILD, SYSTEM, PYTHON];
+        assert_eq!(&first.names & &second.names, preparations.into_iter().chain(LONGER_IN_CI).collect());
+        for tier in [Unit, Default, Ci] {
+            assert_ne!(first.has_tests_of(tier), second.has_tests_of(tier), "{tier:?}");
+        }
     }
 
     #[test]
@@ -191,7 +256,7 @@ mod tests {
     #[test]
     fn nothing_runs_unless_it_is_selected() {
         let root = tempfile::tempdir().unwrap();
-        let mut suite = super::super::Suite::new(root.path(), Selection::with_prerequisites(&[]));
+        let mut suite = super::super::Suite::new(root.path(), Selection::with_prerequisites(&[], Ci));
         suite.run_steps(&super::super::Options::default());
         assert!(suite.summary.text(std::time::Duration::ZERO).ends_with("\n0 passed, 0 failed, 0 skipped\n"));
     }

@@ -35,6 +35,8 @@ struct Line {
 #[derive(Debug, Default)]
 pub(crate) struct Summary {
     lines: Vec<Line>,
+    /// The commands that run further tests.
+    pub(super) left_out: &'static [&'static str],
 }
 
 impl Summary {
@@ -98,6 +100,10 @@ impl Summary {
         }
         text.extend(self.skips().iter().map(|skip| format!("{:18}{skip}", "SKIPPED")));
         text.push(format!("{:>14} s  in total", took.as_secs()));
+
+        if !self.left_out.is_empty() {
+            text.push(format!("\n── left out\n{}", self.left_out.join("\n")));
+        }
 
         let Totals { passed, failed, skipped } = self.totals();
         text.push(format!("\n{passed} passed, {failed} failed, {skipped} skipped\n"));
@@ -179,6 +185,17 @@ mod tests {
             text.lines().filter_map(|line| line.split_once(" s  test")?.1.parse::<u64>().ok()).collect();
         assert_eq!(shown, (2..12).rev().collect::<Vec<_>>());
         assert!(text.ends_with("\n12 passed, 0 failed, 0 skipped\n"), "{text}");
+    }
+
+    #[test]
+    fn the_commands_for_further_tests_precede_the_last_line() {
+        let summary = Summary { left_out: crate::suite::Tier::Default.left_out(), ..Summary::default() };
+        let text = summary.text(Duration::ZERO);
+        assert!(
+            text.contains("── left out\ncargo xtask test --ci ") && text.contains("test --all "),
+            "{text}"
+        );
+        assert!(text.ends_with("\n0 passed, 0 failed, 0 skipped\n"), "{text}");
     }
 
     #[test]

@@ -7,5 +7,5 @@ mod python;
 mod skip;
 
 pub use poll::Poller;
-pub use python::{TEST_PYTHON, install_python, python, python_or_system, repository, run};
+pub use python::{PythonPackages, TEST_PYTHON, install_python, python, python_or_system, repository, run};
 pub use skip::skip;

@@ -10,14 +10,16 @@ mod programs;
 mod tiers;
 
 pub(super) use pool::{PASSED, run};
-pub(super) use programs::{Test, build_command, list, packages};
+pub(super) use programs::{Test, build_programs, build_tests, list, packages};
 pub(super) use tiers::{CONTAINERS, MIXED_RELEASES, PLAINTEXT_MEMBERS, UPGRADE};
 
-use super::Tier;
+use super::Selection;
 
-/// Returns the tests of a tier, except those that have a dedicated step.
-pub(super) fn of_tier(tests: &[Test], tier: Tier) -> impl Iterator<Item = &Test> {
-    tests.iter().filter(move |test| tiers::tier(test) <= tier && !tiers::has_own_step(&test.id))
+/// Returns the tests of the selected tiers, except those that have a dedicated step.
+pub(super) fn selected<'a>(tests: &'a [Test], selection: &Selection) -> impl Iterator<Item = &'a Test> {
+    tests
+        .iter()
+        .filter(move |test| selection.has_tests_of(tiers::tier(test)) && !tiers::has_own_step(&test.id))
 }
 
 /// Returns the tests whose id starts with `prefix`.

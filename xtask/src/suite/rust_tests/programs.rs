@@ -23,23 +23,41 @@ pub(in crate::suite) struct Test {
 }
 
 /// Returns cargo's arguments that select the packages of a tier.
-pub(in crate::suite) fn packages(tier: Tier) -> &'static [&'static str] {
-    const ARGUMENTS: &[&str] = &["--locked", "--workspace", "--exclude=kenger-bench"];
-    if tier == Tier::All { &ARGUMENTS[..2] } else { ARGUMENTS }
+pub(in crate::suite) fn packages(tier: Tier) -> Vec<&'static str> {
+    // `cargo dev` has built the program with this feature.
+    let mut arguments = vec!["--locked", "--workspace", "--features=kenger/shared-build"];
+    arguments.extend((tier < Tier::All).then_some("--exclude=kenger-bench"));
+    arguments.extend((tier < Tier::Ci).then_some("--exclude=kenger-sim"));
+    arguments
 }
 
-/// Returns the command that builds the tests of a tier, and the programs that they start.
-pub(in crate::suite) fn build_command(tier: Tier) -> Command {
-    // `--benches` selects the slow test programs: cargo cannot combine `--tests` with `--test NAME`.
-    let targets: &[&str] =
-        if tier == Tier::Unit { &["--tests"] } else { &["--bins", "--tests", "--benches"] };
-    cargo(&[&["build"], targets, packages(tier)].concat())
+/// Returns the command that builds the programs which tests start.
+pub(in crate::suite) fn build_programs(tier: Tier) -> Command {
+    let mut command = cargo(&["build", "--bins"]);
+    command.args(packages(tier));
+    if tier == Tier::Default {
+        // They are here because cargo cannot combine `--test NAME` with `--tests`.
+        command.args(tiers::default_programs().iter().map(|name| format!("--test={name}")));
+    }
+    command
 }
 
-/// Returns the tests of all programs that [`build_command`] has built.
+/// Returns the command that builds the tests of a tier.
+pub(in crate::suite) fn build_tests(tier: Tier) -> Command {
+    let mut command = cargo(&["build", "--tests"]);
+    // `--benches` selects all slow test programs.
+    command.args(packages(tier)).args((tier > Tier::Default).then_some("--benches"));
+    command
+}
+
+/// Returns the tests that were built for a tier.
 pub(in crate::suite) fn list(root: &Path, tier: Tier) -> Result<Vec<Test>, String> {
     let packages = workspace_packages(root)?;
-    let messages = run(build_command(tier).arg("--message-format=json").current_dir(root))?;
+    let messages_of = |mut build: Command| run(build.arg("--message-format=json").current_dir(root));
+    let mut messages = messages_of(build_tests(tier))?;
+    if tier == Tier::Default {
+        messages += &messages_of(build_programs(tier))?;
+    }
 
     let mut tests = Vec::new();
     for message in messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
@@ -57,7 +75,7 @@ pub(in crate::suite) fn list(root: &Path, tier: Tier) -> Result<Vec<Test>, Strin
     }
 
     tests.retain(|test| test.id != tiers::HELPER);
-    if tier > Tier::Unit {
+    if tier > Tier::Default {
         let slow = tests.iter().filter(|test| !test.is_quick);
         tiers::check_prefixes(&slow.map(|test| test.id.as_str()).collect::<Vec<_>>())?;
     }

@@ -1,5 +1,7 @@
-//! Assigns the Rust tests to tiers. The unit tier has those that `cargo test --workspace` runs. The others are in the standard
-//! tier, unless the start of their id is listed here.
+//! Assigns the Rust tests to tiers. The unit tier has those that `cargo test --workspace` runs. The others are in that of
+//! CI, unless the start of their id is listed here.
+
+use std::collections::BTreeSet;
 
 use super::Test;
 use crate::suite::Tier;
@@ -18,8 +20,30 @@ const OWN_STEP: &[&str] = &[CONTAINERS, UPGRADE, MIXED_RELEASES, PLAINTEXT_MEMBE
 /// No test, but a process that other tests start.
 pub(super) const HELPER: &str = "kenger-cluster storage::tests::child::child";
 
+/// Real clusters. These tests need no root, and no program that the README does not name.
+const DEFAULT: &[&str] = &[
+    // Failover.
+    "kenger-api::api failover::",
+    "kenger-cluster::cluster failover::",
+    "kenger::program kengerctl::registry::clients_continue_",
+    // Registrations, heartbeats and the feed.
+    "kenger-api::api heartbeat::a_batch_",
+    "kenger-api::api heartbeat::a_heartbeat_",
+    "kenger-api::api registry::",
+    "kenger-api::api watch::",
+    "kenger-cluster::cluster leases::nodes_stay_online_when_the_leader_is_cut_off",
+    // With a gateway.
+    "kenger::program dev::a_killed_leader_",
+    "kenger::program dev::a_system_",
+    "kenger::program dev::readme::",
+    "kenger::program gateway::a_gateway_follows_",
+    "kenger::program gateway::sighup_applies_",
+    // `cluster status`.
+    "kenger::program kengerctl::registry::the_status_",
+];
+
 const ALL: &[&str] = &[
-    // Further real applications, foreign clients and tools. The standard tier has Django, FastAPI and Node in `front_door`.
+    // Further real applications, foreign clients and tools. CI has Django, FastAPI and Node in `front_door`.
     "jepsen-tests::process deploys::",
     "jepsen-tests::process kengerkit::a_kengerkit_service_",
     "kenger-gateway::it https::programs::testssl_",
@@ -38,12 +62,12 @@ const ALL: &[&str] = &[
     "kenger-state::memory ",
     "kenger-state::properties later_commands_",
     "kenger::program kengerctl::registry::the_route_benchmark_",
-    // Disk faults with the optional engine. The standard tier has them with sled.
+    // Disk faults with the optional engine. CI has them with sled.
     "kenger-cluster storage::tests::disk_full::redb_",
     "kenger-cluster storage::tests::flipped_bits::redb_",
     "kenger-cluster storage::tests::kill::redb_",
     "kenger-cluster storage::tests::power_cut::redb_",
-    // The standard tier has the same check as a step.
+    // CI has the same check as a step.
     "xtask tidy::tests::the_repository_is_tidy",
     // Long scenarios whose parts have shorter tests.
     "jepsen-tests::process encryption::founding_",
@@ -68,7 +92,6 @@ const ALL: &[&str] = &[
     "kenger::program dev::page::each_action_",
     "kenger::program dev::page::every_section_",
     "kenger::program dev::page::the_page_shows_",
-    "kenger::program dev::readme::",
     "kenger::program hostile_clients::unfinished_heartbeats_",
     "kenger::program kengerctl::resources::changes_that_exceed_",
     "kenger::program run::readiness::after_a_minute_",
@@ -83,11 +106,18 @@ const ALL: &[&str] = &[
 pub(super) fn tier(test: &Test) -> Tier {
     if test.is_quick {
         Tier::Unit
+    } else if is_listed(DEFAULT, &test.id) {
+        Tier::Default
     } else if has_own_step(&test.id) || is_listed(ALL, &test.id) {
         Tier::All
     } else {
-        Tier::Standard
+        Tier::Ci
     }
+}
+
+/// Returns the names of the slow test programs that have tests of the default tier.
+pub(super) fn default_programs() -> BTreeSet<&'static str> {
+    DEFAULT.iter().filter_map(|prefix| Some(prefix.split_once(' ')?.0.split_once("::")?.1)).collect()
 }
 
 pub(super) fn has_own_step(id: &str) -> bool {
@@ -100,7 +130,7 @@ fn is_listed(prefixes: &[&str], id: &str) -> bool {
 
 /// Fails if an entry matches none of the slow tests `ids`, so that a renamed test does not change its tier unnoticed.
 pub(super) fn check_prefixes(ids: &[&str]) -> Result<(), String> {
-    let mut prefixes = [OWN_STEP, ALL].into_iter().flatten();
+    let mut prefixes = [OWN_STEP, DEFAULT, ALL].into_iter().flatten();
     match prefixes.find(|prefix| !ids.iter().any(|id| id.starts_with(**prefix))) {
         Some(prefix) => Err(format!("no slow test starts with {prefix:?}; correct the entry in {}", file!())),
         None => Ok(()),
@@ -112,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_test_is_in_the_standard_tier_unless_it_is_listed() {
+    fn a_slow_test_is_in_the_tier_of_ci_unless_it_is_listed() {
         let tier_of = |id: &str, is_quick| {
             tier(&Test {
                 id: id.into(),
@@ -123,13 +153,14 @@ mod tests {
             })
         };
         assert_eq!(tier_of("kenger settings::any", true), Tier::Unit);
-        assert_eq!(tier_of("jepsen-tests::process encryption::any", false), Tier::Standard);
+        assert_eq!(tier_of("kenger::program dev::readme::any", false), Tier::Default);
+        assert_eq!(tier_of("jepsen-tests::process encryption::any", false), Tier::Ci);
         assert_eq!(tier_of("jepsen-tests::process upgrade::any", false), Tier::All);
     }
 
     #[test]
     fn an_entry_without_a_test_is_an_error() {
-        let ids = [OWN_STEP, ALL].concat();
+        let ids = [OWN_STEP, DEFAULT, ALL].concat();
         assert_eq!(check_prefixes(&ids), Ok(()));
         assert!(check_prefixes(&ids[1..]).unwrap_err().contains(CONTAINERS));
     }

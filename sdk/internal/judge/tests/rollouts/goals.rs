@@ -1,6 +1,6 @@
 //! Error rates and durations with default settings, over traffic × clients × service × defect.
 //!
-//! By default a quick sample runs. `KENGER_ROLLOUTS=10000 cargo test --release -p kenger-judge goals -- --ignored --nocapture` simulates that many
+//! By default a quick sample runs. `KENGER_ROLLOUTS=10000 cargo test --release -p kenger-judge --test rollouts goals -- --ignored --nocapture` simulates that many
 //! bad releases and a fifth as many good ones, and prints the results in `docs/benchmarks.md`. `KENGER_ROLLOUTS_SEED` selects others.
 //! With `KENGER_ROLLOUTS_STRIDE=4`, all have the request rate of the first.
 
