@@ -6,6 +6,7 @@
 
 mod artifacts;
 mod background;
+mod filter;
 mod lints;
 mod log;
 mod machine;
@@ -24,6 +25,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use background::{BackgroundStep, Schedule};
+use filter::Matches;
 use log::Log;
 pub(crate) use options::Options;
 use steps::{Selection, Tier};
@@ -53,7 +55,9 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     machine::facts().iter().for_each(|fact| println!("{fact}"));
     let before = suite.changed_files();
 
-    suite.run_steps(options);
+    if options.filters.is_empty() || suite.record("search", |suite| suite.search(&options.filters)) {
+        suite.run_steps(options);
+    }
 
     // While a developer edits files, a difference says nothing about the tests.
     if is_ci() {
@@ -94,6 +98,8 @@ struct Suite {
     target: PathBuf,
     environment: Environment,
     selection: Selection,
+    /// Is `None` without filters.
+    matches: Option<Matches>,
     /// Whether system packages may be installed.
     may_install: bool,
     /// Whether to print all output. Otherwise it goes to logs, and only that of failures is printed.
@@ -116,6 +122,7 @@ impl Suite {
             target,
             environment,
             selection,
+            matches: None,
             may_install: false,
             is_verbose: true,
             current_step: String::new(),

@@ -33,7 +33,7 @@ pub(crate) struct Options {
     /// With `CI` set, accept skipped tests and steps whose name starts with this. Can be repeated.
     #[arg(long, value_name = "NAME")]
     pub(super) allow_skip: Vec<String>,
-    /// Run only the tier's Rust tests whose name contains one of these texts.
+    /// Run only these tests of any tier: Rust tests whose name contains a filter, and Python tests whose name (`test_…`) starts with one.
     #[arg(value_name = "FILTER")]
     pub(super) filters: Vec<String>,
 }

@@ -31,15 +31,6 @@ const CLUSTERS: &str = "3";
 impl Suite {
     pub(super) fn run_steps(&mut self, options: &Options) {
         let tier = self.selection.tier;
-        if !options.filters.is_empty() {
-            if self.check("programs", Ok(rust_tests::build_programs(tier)))
-                && self.check("build", Ok(rust_tests::build_tests(tier)))
-            {
-                self.step("tests", |suite| suite.filtered_tests(options));
-            }
-            return;
-        }
-
         let programs = self.background("programs", Schedule::Normal, Ok(rust_tests::build_programs(tier)));
         self.text_checks();
         let tools = if tier > Tier::Default { machine::CI_TOOLS } else { machine::DEFAULT_TOOLS };
@@ -125,19 +116,8 @@ impl Suite {
         command
     }
 
-    fn filtered_tests(&self, options: &Options) -> Done {
-        let tests = match rust_tests::list(&self.root, self.selection.tier) {
-            Ok(tests) => tests,
-            Err(why) => return Outcome::Failed(why).into(),
-        };
-
-        let filters = &options.filters;
-        let is_wanted =
-            |test: &&Test| filters.is_empty() || filters.iter().any(|text| test.id.contains(text));
-        self.run_tests(rust_tests::selected(&tests, &self.selection).filter(is_wanted))
-    }
-
     pub(super) fn run_tests<'a>(&self, tests: impl Iterator<Item = &'a Test>) -> Done {
+        let tests = tests.filter(|test| self.is_wanted(&test.id));
         self.with_output(|output| rust_tests::run(tests.collect(), &self.environment, output))
     }
 

@@ -80,10 +80,15 @@ impl Suite {
         files.retain(|file| {
             file.step == step && (file.tier == Tier::All || self.selection.has_tests_of(file.tier))
         });
+        files.retain(|file| self.is_wanted(&file.path));
         if files.is_empty() {
             return Err(Outcome::Failed("no test was selected".to_owned()));
         }
-        Ok(files.iter().map(|file| self.root.join(&file.path).into()).collect())
+
+        let paths = files.iter().map(|file| self.root.join(&file.path).into());
+        let names =
+            self.matches.iter().map(|matches| format!("-k{}", matches.python_filters.join(" or ")).into());
+        Ok(paths.chain(names).collect())
     }
 
     /// Tests the SDK as users install it. The original package must pass the same tests of behaviour.

@@ -11,15 +11,13 @@ mod tiers;
 
 pub(super) use pool::{PASSED, run};
 pub(super) use programs::{Test, build_programs, build_tests, list, packages};
-pub(super) use tiers::{CONTAINERS, MIXED_RELEASES, PLAINTEXT_MEMBERS, UPGRADE};
+pub(super) use tiers::{CONTAINERS, MIXED_RELEASES, PLAINTEXT_MEMBERS, UPGRADE, own_step, tier};
 
 use super::Selection;
 
 /// Returns the tests of the selected tiers, except those that have a dedicated step.
 pub(super) fn selected<'a>(tests: &'a [Test], selection: &Selection) -> impl Iterator<Item = &'a Test> {
-    tests
-        .iter()
-        .filter(move |test| selection.has_tests_of(tiers::tier(test)) && !tiers::has_own_step(&test.id))
+    tests.iter().filter(move |test| selection.has_tests_of(tier(test)) && own_step(&test.id).is_none())
 }
 
 /// Returns the tests whose id starts with `prefix`.

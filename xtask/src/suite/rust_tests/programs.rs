@@ -22,6 +22,13 @@ pub(in crate::suite) struct Test {
     pub(super) is_quick: bool,
 }
 
+#[cfg(test)]
+impl Test {
+    pub(in crate::suite) fn fake(id: &str, is_quick: bool) -> Self {
+        Self { id: id.into(), name: "any".into(), program: "".into(), directory: "".into(), is_quick }
+    }
+}
+
 /// Returns cargo's arguments that select the packages of a tier.
 pub(in crate::suite) fn packages(tier: Tier) -> Vec<&'static str> {
     // `cargo dev` has built the program with this feature.

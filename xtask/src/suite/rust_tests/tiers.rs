@@ -15,7 +15,13 @@ pub(in crate::suite) const MIXED_RELEASES: &str = "jepsen-tests::process mixed_r
 /// One of them needs a release whose members talk in plaintext.
 pub(in crate::suite) const PLAINTEXT_MEMBERS: &str =
     "jepsen-tests::process mixed_releases::the_upgrade_of_plaintext_members";
-const OWN_STEP: &[&str] = &[CONTAINERS, UPGRADE, MIXED_RELEASES, PLAINTEXT_MEMBERS];
+/// The first entry that matches names a step which runs the test.
+const OWN_STEP: [(&str, &str); 4] = [
+    (CONTAINERS, "containers"),
+    (UPGRADE, "upgrade from 0.1"),
+    (PLAINTEXT_MEMBERS, "rollouts and upgrade with 0.3"),
+    (MIXED_RELEASES, "rollouts with the latest release"),
+];
 
 /// No test, but a process that other tests start.
 pub(super) const HELPER: &str = "kenger-cluster storage::tests::child::child";
@@ -103,12 +109,15 @@ const ALL: &[&str] = &[
     "kenger::program webhook::problems::the_webhook_of_the_settings_",
 ];
 
-pub(super) fn tier(test: &Test) -> Tier {
-    if test.is_quick {
+pub(in crate::suite) fn tier(test: &Test) -> Tier {
+    // Only `--all` builds the benchmark.
+    if test.id.starts_with("kenger-bench ") {
+        Tier::All
+    } else if test.is_quick {
         Tier::Unit
     } else if is_listed(DEFAULT, &test.id) {
         Tier::Default
-    } else if has_own_step(&test.id) || is_listed(ALL, &test.id) {
+    } else if own_step(&test.id).is_some() || is_listed(ALL, &test.id) {
         Tier::All
     } else {
         Tier::Ci
@@ -120,8 +129,12 @@ pub(super) fn default_programs() -> BTreeSet<&'static str> {
     DEFAULT.iter().filter_map(|prefix| Some(prefix.split_once(' ')?.0.split_once("::")?.1)).collect()
 }
 
-pub(super) fn has_own_step(id: &str) -> bool {
-    is_listed(OWN_STEP, id)
+pub(in crate::suite) fn own_step(id: &str) -> Option<&'static str> {
+    OWN_STEP.iter().find(|(prefix, _)| id.starts_with(prefix)).map(|(_, step)| *step)
+}
+
+fn all_prefixes() -> Vec<&'static str> {
+    [&OWN_STEP.map(|(prefix, _)| prefix), DEFAULT, ALL].concat()
 }
 
 fn is_listed(prefixes: &[&str], id: &str) -> bool {
@@ -130,8 +143,7 @@ fn is_listed(prefixes: &[&str], id: &str) -> bool {
 
 /// Fails if an entry matches none of the slow tests `ids`, so that a renamed test does not change its tier unnoticed.
 pub(super) fn check_prefixes(ids: &[&str]) -> Result<(), String> {
-    let mut prefixes = [OWN_STEP, DEFAULT, ALL].into_iter().flatten();
-    match prefixes.find(|prefix| !ids.iter().any(|id| id.starts_with(**prefix))) {
+    match all_prefixes().iter().find(|prefix| !ids.iter().any(|id| id.starts_with(**prefix))) {
         Some(prefix) => Err(format!("no slow test starts with {prefix:?}; correct the entry in {}", file!())),
         None => Ok(()),
     }
@@ -143,15 +155,7 @@ mod tests {
 
     #[test]
     fn a_slow_test_is_in_the_tier_of_ci_unless_it_is_listed() {
-        let tier_of = |id: &str, is_quick| {
-            tier(&Test {
-                id: id.into(),
-                name: "any".into(),
-                program: "".into(),
-                directory: "".into(),
-                is_quick,
-            })
-        };
+        let tier_of = |id, is_quick| tier(&Test::fake(id, is_quick));
         assert_eq!(tier_of("kenger settings::any", true), Tier::Unit);
         assert_eq!(tier_of("kenger::program dev::readme::any", false), Tier::Default);
         assert_eq!(tier_of("jepsen-tests::process encryption::any", false), Tier::Ci);
@@ -160,7 +164,7 @@ mod tests {
 
     #[test]
     fn an_entry_without_a_test_is_an_error() {
-        let ids = [OWN_STEP, DEFAULT, ALL].concat();
+        let ids = all_prefixes();
         assert_eq!(check_prefixes(&ids), Ok(()));
         assert!(check_prefixes(&ids[1..]).unwrap_err().contains(CONTAINERS));
     }
