@@ -32,6 +32,11 @@ impl Suite {
     pub(super) fn run_steps(&mut self, options: &Options) {
         let tier = self.selection.tier;
         let programs = self.background("programs", Schedule::Normal, Ok(rust_tests::build_programs(tier)));
+        let build = self.background(
+            "build",
+            Schedule::LowAfter(programs.as_ref()),
+            Ok(rust_tests::build_tests(tier)),
+        );
         self.text_checks();
         let tools = if tier > Tier::Default { machine::CI_TOOLS } else { machine::DEFAULT_TOOLS };
         self.step("system packages", |suite| suite.require(tools).into());
@@ -41,10 +46,10 @@ impl Suite {
         self.prepare_and_check("workflows", |suite| lints::workflows(&suite.root, &suite.target));
         self.python_lints();
         if self.selection.has("programs") && self.join(programs).is_none() {
+            self.join(build);
             return;
         }
 
-        let build = self.background("build", Schedule::Low, Ok(rust_tests::build_tests(tier)));
         let simulation = self.background("simulation", Schedule::Low, Ok(self.simulation(tier)));
         self.python_sdk();
         self.interfaces();

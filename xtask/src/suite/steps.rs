@@ -55,6 +55,7 @@ const LONGER_IN_CI: [&str; 3] = ["tests", "python sdk", "compatibility"];
 /// In the order in which they start.
 const STEPS: &[Step] = &[
     step("programs", Default, &[]),
+    step("build", Unit, &[PROGRAMS]),
     step("formatting", Ci, &[]),
     step("tidy", Ci, &[]),
     step("system packages", Default, &[]),
@@ -68,7 +69,6 @@ const STEPS: &[Step] = &[
     step("python sdk: ruff format", Ci, &[PYTHON]),
     step("python sdk: ruff", Ci, &[PYTHON]),
     step("python sdk: mypy", Ci, &[PYTHON]),
-    step("build", Unit, &[PROGRAMS]),
     step("simulation", Ci, &[PROGRAMS]),
     step("python sdk", Default, &[PROGRAMS, SYSTEM, PYTHON]),
     step("original python package", Ci, &[PROGRAMS, SYSTEM, PYTHON]),
