@@ -12,8 +12,9 @@ use crate::process;
 
 const SDK: &str = "sdk/python";
 const SERVER_REQUIREMENTS: &str = "xtask/python-requirements-servers.txt";
-/// The summary repeats short tracebacks, the reasons of skipped tests, and durations.
-const PYTEST: &[&str] = &["pytest", "-p", "no:cacheprovider", "--tb=short", "-rfEs", "--durations=10"];
+/// A line for each test shows progress. The summary repeats short tracebacks, the reasons of skipped tests, and durations.
+const PYTEST: &[&str] =
+    &["pytest", "-p", "no:cacheprovider", "--verbose", "--tb=short", "-rfEs", "--durations=10"];
 
 const RUFF_FORMAT: &[&str] = &["ruff", "format", "--no-cache", "--check"];
 const RUFF: &[&str] = &["ruff", "check", "--no-cache"];
