@@ -116,6 +116,8 @@ impl Suite {
         let environment = Environment::from([
             (BIN_DIR, target.join("debug").into()),
             ("PYTHONPYCACHEPREFIX", target.join("pycache").into()),
+            // If the user has set it, each Python process would compile the standard library.
+            ("PYTHONDONTWRITEBYTECODE", OsString::new()),
         ]);
         Self {
             root: root.to_path_buf(),
