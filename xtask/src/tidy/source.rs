@@ -27,6 +27,8 @@ pub(crate) struct File {
     pub(crate) text: String,
     /// Present for `.rs` files.
     pub(crate) rust: Option<Rust>,
+    /// The offsets of the line breaks.
+    line_ends: Vec<usize>,
 }
 
 /// Code and comments of a Rust file.
@@ -83,7 +85,8 @@ impl Tree {
 impl File {
     pub(crate) fn new(path: &str, text: String) -> Self {
         let rust = path.ends_with(".rs").then(|| Rust::new(&text));
-        Self { path: path.to_owned(), text, rust }
+        let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
+        Self { path: path.to_owned(), text, rust, line_ends }
     }
 
     /// Returns whether the path is one of test code.
@@ -93,8 +96,7 @@ impl File {
 
     /// Returns the line number of a byte offset, starting at 1.
     pub(crate) fn line_of(&self, offset: usize) -> usize {
-        let before = &self.text.as_bytes()[..offset.min(self.text.len())];
-        1 + before.iter().filter(|&&byte| byte == b'\n').count()
+        1 + self.line_ends.partition_point(|&end| end < offset)
     }
 }
 
