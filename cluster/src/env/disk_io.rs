@@ -49,13 +49,17 @@ impl DiskIo {
         Self::new(Arc::new(NativeDisk), Workers::Threads)
     }
 
-    /// Runs `work`, which may block.
+    /// Runs `work`, which may block. Fails after [`Self::close`].
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Disk) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let disk = Arc::clone(&self.disk);
         let token = self.running.token();
+        if self.is_closed() {
+            return Err(io::Error::other("the member has stopped"));
+        }
+
         let tracked = move || {
             let _token = token;
             work(&*disk)
@@ -63,8 +67,13 @@ impl DiskIo {
         self.workers.run(tracked).await.unwrap_or_else(|error| Err(io::Error::other(error)))
     }
 
-    /// Waits until no work runs. A thread continues its work after the caller of [`Self::run`] was cancelled.
-    pub(crate) async fn idle(&self) {
+    pub(crate) fn is_closed(&self) -> bool {
+        self.running.is_closed()
+    }
+
+    /// Rejects further work, and waits until none runs. Cancelling the callers of [`Self::run`] does neither: a cancelled task
+    /// is polled once more, and a thread continues its work.
+    pub(crate) async fn close(&self) {
         self.running.close();
         self.running.wait().await;
     }
@@ -81,15 +90,22 @@ mod tests {
     #[tokio::test]
     async fn the_disk_is_not_idle_while_the_work_of_a_cancelled_caller_runs() {
         let disk_io = DiskIo::native();
-        assert!(disk_io.idle().now_or_never().is_some());
-
         let barrier = Arc::new(Barrier::new(2));
         let of_work = Arc::clone(&barrier);
         let cancelled = disk_io.run(move |_| Ok(of_work.wait())).now_or_never();
-        let was_idle = disk_io.idle().now_or_never().is_some();
+        let was_idle = disk_io.close().now_or_never().is_some();
         barrier.wait();
 
         assert!(cancelled.is_none() && !was_idle);
-        disk_io.idle().await;
+        disk_io.close().await;
+    }
+
+    #[tokio::test]
+    async fn no_work_starts_after_closing() {
+        let disk_io = DiskIo::native();
+        assert!(disk_io.run(|_| Ok(())).await.is_ok());
+
+        assert!(disk_io.close().now_or_never().is_some());
+        assert!(disk_io.clone().run(|_| Ok(())).await.is_err());
     }
 }

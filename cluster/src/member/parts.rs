@@ -217,7 +217,7 @@ impl Parts {
         self.stop.cancel();
         self.port_closed.cancelled().await;
         // Closing the store unlocks the data directory.
-        let _ = timeout(DISK_WORK_TIMEOUT, self.leader.env.disk_io().idle()).await;
+        let _ = timeout(DISK_WORK_TIMEOUT, self.leader.env.disk_io().close()).await;
         if timeout(CLOSE_TIMEOUT, store.log_store.close()).await.is_err() {
             tracing::warn!("the store did not close in time; no acknowledged write is lost");
         }

@@ -124,7 +124,7 @@ impl LocalIdentity {
     /// The member belongs to another cluster, or the file could not be written.
     pub(crate) async fn adopt(self: &Arc<Self>, cluster: ClusterId) -> Result<(), StartError> {
         let identity = Arc::clone(self);
-        let adopted = self.disk_io.workers.run(move || identity.adopt_and_wait(cluster)).await;
+        let adopted = self.disk_io.run(move |_| Ok(identity.adopt_and_wait(cluster))).await;
         adopted.map_err(|error| StartError::Identity(error.to_string()))?
     }
 

@@ -189,6 +189,10 @@ impl Snapshots {
     }
 
     fn report_error<T>(&self, outcome: io::Result<T>) -> io::Result<T> {
+        // A shutdown that interrupts a snapshot is no failure of the disk.
+        if self.inner.disk_io.is_closed() {
+            return outcome;
+        }
         outcome.inspect_err(|error| self.inner.fatal.report(&format!("writing a snapshot: {error}")))
     }
 }
