@@ -10,10 +10,8 @@ use super::{Done, Outcome, Selection, Suite, Tier, steps};
 /// The tests that filters have found.
 #[derive(Debug, Default)]
 pub(super) struct Matches {
-    /// The ids of Rust tests, and the paths of files with Python tests.
-    names: BTreeSet<String>,
-    /// The filters that have found Python tests.
-    pub(super) python_filters: Vec<String>,
+    /// The id of a Python test is `PATH::NAME`, as pytest takes it.
+    pub(super) ids: BTreeSet<String>,
     steps: BTreeSet<&'static str>,
     last_tier: Option<Tier>,
 }
@@ -27,11 +25,6 @@ impl Suite {
             Ok(())
         });
         found.into()
-    }
-
-    /// Returns whether a Rust test or a file with Python tests passes the filters, if there are any.
-    pub(super) fn is_wanted(&self, name: &str) -> bool {
-        self.matches.as_ref().is_none_or(|matches| matches.names.contains(name))
     }
 
     fn find(&self, filters: &[String]) -> Result<Matches, Outcome> {
@@ -53,9 +46,12 @@ impl Suite {
         tests.retain(|test| rust_tests::tier(test) <= tier);
         for filter in others {
             if !matches.add_rust(filter, &tests) {
-                let hint =
-                    if tier < Tier::All { "; without --unit and --ci, all tiers are searched" } else { "" };
-                return Err(Outcome::Failed(format!("no test matches {filter:?}{hint}")));
+                let hint = if tier < Tier::All {
+                    "without --unit and --ci, all tiers are searched"
+                } else {
+                    "a Python test starts with test_, and a step needs --step"
+                };
+                return Err(Outcome::Failed(format!("no test matches {filter:?}; {hint}")));
             }
         }
         Ok(matches)
@@ -63,24 +59,27 @@ impl Suite {
 }
 
 impl Matches {
-    /// Adds the files that have a test whose name starts with `filter`. Returns false if there is none.
+    /// Adds the tests for `test_START`, `FILE.py`, or `FILE.py::NAME[CASE]` as pytest prints it. Returns false if there is none.
     fn add_python(&mut self, filter: &str, root: &Path, files: &[TestFile]) -> bool {
-        if !filter.starts_with("test_") {
-            return false;
-        }
-
-        let definition = format!("def {filter}");
-        let has_test = |file: &&TestFile| {
-            std::fs::read_to_string(root.join(&file.path)).is_ok_and(|text| text.contains(&definition))
+        let (filter, case) = filter.split_at(filter.find('[').unwrap_or(filter.len()));
+        let (path, start) = match filter.split_once("::") {
+            Some((path, name)) if path.ends_with(".py") => (path, name),
+            None if filter.ends_with(".py") => (filter, ""),
+            None if filter.starts_with("test_") => ("", filter),
+            _ => return false,
         };
-        let found: Vec<_> = files.iter().filter(has_test).collect();
-        if found.is_empty() {
-            return false;
-        }
+        let is_wanted = |name: &&str| if case.is_empty() { name.starts_with(start) } else { *name == start };
 
-        found.iter().for_each(|file| self.add(&file.path, file.step, file.tier));
-        self.python_filters.push(filter.to_owned());
-        true
+        let mut has_found = false;
+        for file in files.iter().filter(|file| file.path.ends_with(path)) {
+            let text = std::fs::read_to_string(root.join(&file.path)).unwrap_or_default();
+            let functions = text.lines().filter_map(|line| line.strip_prefix("def ")?.split('(').next());
+            for name in functions.filter(|name| name.starts_with("test_")).filter(is_wanted) {
+                self.add(&format!("{}::{name}{case}", file.path), file.step, file.tier);
+                has_found = true;
+            }
+        }
+        has_found
     }
 
     /// Adds the tests whose id contains `filter`. Returns false if there is none.
@@ -99,8 +98,8 @@ impl Matches {
         !found.is_empty()
     }
 
-    fn add(&mut self, name: &str, step: &'static str, tier: Tier) {
-        self.names.insert(name.to_owned());
+    fn add(&mut self, id: &str, step: &'static str, tier: Tier) {
+        self.ids.insert(id.to_owned());
         self.steps.insert(step);
         self.last_tier = self.last_tier.max(Some(tier));
     }
@@ -141,19 +140,36 @@ mod tests {
     #[test]
     fn a_broad_filter_starts_no_containers() {
         let matches = find_rust("gateway").unwrap();
-        assert_eq!((matches.names.len(), matches.steps), (2, ["tests"].into()));
+        assert_eq!((matches.ids.len(), matches.steps), (2, ["tests"].into()));
+    }
+
+    fn find_python(filter: &str) -> Matches {
+        let root = tempfile::tempdir().unwrap();
+        let text = "def test_a(case):\ndef test_also():\ndef test_b():\ndef text():\n";
+        std::fs::write(root.path().join("test_a.py"), text).unwrap();
+        let file = TestFile { path: "test_a.py".into(), step: "compatibility", tier: Tier::Ci };
+
+        let mut matches = Matches::default();
+        assert_eq!(matches.add_python(filter, root.path(), &[file]), !matches.ids.is_empty());
+        matches
     }
 
     #[test]
-    fn a_python_test_is_found_by_the_start_of_its_name() {
-        let root = crate::workspace::root();
-        let files = python_tests::list(&root).unwrap();
-        let mut matches = Matches::default();
-        assert!(!matches.add_python("te", &root, &files));
-        assert!(matches.add_python("test_upgraded_machines_serve", &root, &files));
+    fn python_tests_are_found_by_their_start_their_file_or_their_printed_name() {
+        for (filter, names) in [
+            ("test_a", "test_a test_also"),
+            ("test_a.py", "test_a test_also test_b"),
+            ("test_a.py::test_b", "test_b"),
+            ("test_a[::1]", "test_a[::1]"),
+            ("test_other.py::test_b", ""),
+            ("te", ""),
+            ("routing::", ""),
+        ] {
+            let ids = names.split_whitespace().map(|name| format!("test_a.py::{name}")).collect();
+            assert_eq!(find_python(filter).ids, ids, "{filter}");
+        }
 
-        assert_eq!(matches.names, ["tests/compatibility/test_machines.py".to_owned()].into());
-        let selection = matches.selection().unwrap();
+        let selection = find_python("test_b").selection().unwrap();
         assert!(
             selection.has("compatibility") && selection.has_tests_of(Tier::Ci) && !selection.has("build")
         );

@@ -33,7 +33,7 @@ pub(crate) struct Options {
     /// With `CI` set, accept skipped tests and steps whose name starts with this. Can be repeated.
     #[arg(long, value_name = "NAME")]
     pub(super) allow_skip: Vec<String>,
-    /// Run only these tests of any tier: Rust tests whose name contains a filter, and Python tests whose name (`test_…`) starts with one.
+    /// Run only these tests of any tier: a part of the name of Rust tests, or the start (`test_…`) or file of Python tests.
     #[arg(value_name = "FILTER")]
     pub(super) filters: Vec<String>,
 }

@@ -122,7 +122,8 @@ impl Suite {
     }
 
     pub(super) fn run_tests<'a>(&self, tests: impl Iterator<Item = &'a Test>) -> Done {
-        let tests = tests.filter(|test| self.is_wanted(&test.id));
+        let tests =
+            tests.filter(|test| self.matches.as_ref().is_none_or(|matches| matches.ids.contains(&test.id)));
         self.with_output(|output| rust_tests::run(tests.collect(), &self.environment, output))
     }
 

@@ -1,6 +1,5 @@
 //! The steps that run Python: lints, pytest, and the tests of the Python SDK.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -75,21 +74,21 @@ impl Suite {
         Ok(command)
     }
 
-    fn test_arguments(&self, step: &str) -> Result<Vec<OsString>, Outcome> {
+    fn test_arguments(&self, step: &str) -> Result<Vec<PathBuf>, Outcome> {
         let mut files = python_tests::list(&self.root).map_err(Outcome::Failed)?;
         // `--step` runs a step of `--all` also without that flag.
         files.retain(|file| {
             file.step == step && (file.tier == Tier::All || self.selection.has_tests_of(file.tier))
         });
-        files.retain(|file| self.is_wanted(&file.path));
-        if files.is_empty() {
+
+        let mut ids: Vec<&String> = files.iter().map(|file| &file.path).collect();
+        if let Some(matches) = &self.matches {
+            ids = matches.ids.iter().filter(|id| ids.iter().any(|path| id.starts_with(*path))).collect();
+        }
+        if ids.is_empty() {
             return Err(Outcome::Failed("no test was selected".to_owned()));
         }
-
-        let paths = files.iter().map(|file| self.root.join(&file.path).into());
-        let names =
-            self.matches.iter().map(|matches| format!("-k{}", matches.python_filters.join(" or ")).into());
-        Ok(paths.chain(names).collect())
+        Ok(ids.into_iter().map(|id| self.root.join(id)).collect())
     }
 
     /// Tests the SDK as users install it. The original package must pass the same tests of behaviour.
