@@ -30,7 +30,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Run the tests.
+    /// Run the tests. By default: unit tests, real clusters, the data of all releases, the README, the Python SDK, a fault run.
     Test(suite::Options),
     /// Check formatting, house rules and clippy.
     Lint,

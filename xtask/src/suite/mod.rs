@@ -44,20 +44,21 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// Runs the tests of the repository at `root`.
 pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
+    let mut suite = Suite::new(root, options.selection());
+    if !options.filters.is_empty() && !suite.record("search", |suite| suite.search(&options.filters)) {
+        return suite.finish();
+    }
     if options.list {
-        print!("{}", options.selection().table());
+        print!("{}", suite.selection.table());
         return ExitCode::SUCCESS;
     }
 
-    let mut suite = Suite::new(root, options.selection());
     suite.is_verbose = options.has_names();
     suite.may_install = options.install || (is_ci() && packages::can_install());
     machine::facts().iter().for_each(|fact| println!("{fact}"));
     let before = suite.changed_files();
 
-    if options.filters.is_empty() || suite.record("search", |suite| suite.search(&options.filters)) {
-        suite.run_steps(options);
-    }
+    suite.run_steps(options);
 
     // While a developer edits files, a difference says nothing about the tests.
     if is_ci() {

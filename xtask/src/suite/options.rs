@@ -17,8 +17,8 @@ pub(crate) struct Options {
     /// With `--ci`, leave out the tests that run without it.
     #[arg(long, requires = "ci", conflicts_with_all = ["unit", "all", "steps", "filters"])]
     skip_default: bool,
-    /// Print all steps, or those that `--ci` or `--step` would run.
-    #[arg(long, conflicts_with_all = ["unit", "filters"])]
+    /// Print all steps, or those of the given tier, steps or filters.
+    #[arg(long)]
     pub(super) list: bool,
     /// Run only these steps of any tier, and those that they need. With `--all`, run their long form.
     #[arg(long = "step", value_name = "NAME,…", value_delimiter = ',', value_parser = steps::parse)]

@@ -196,7 +196,8 @@ impl Selection {
                 Ci => "--ci",
                 All => "--all",
             };
-            let needs: Vec<_> = step.needs.iter().copied().map(argument).collect();
+            let needs: Vec<_> =
+                step.needs.iter().copied().filter(|need| self.has(need)).map(argument).collect();
             table += &line(&argument(step.name), tier, &needs.join(", "));
         }
         table
