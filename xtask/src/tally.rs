@@ -49,7 +49,11 @@ impl Tally {
 fn failure(line: &str) -> Option<&str> {
     let libtest = || line.strip_prefix("test ")?.trim_end().strip_suffix(" ... FAILED");
     let run = || line.strip_prefix("- run ").map(str::trim_end);
-    let pytest = || line.strip_prefix("FAILED ")?.split_whitespace().next();
+    let pytest = || {
+        let rest = line.strip_prefix("FAILED ").or_else(|| line.strip_prefix("ERROR "))?;
+        // Captured log lines also start with `ERROR`, and then have more spaces.
+        rest.trim_end().split(" - ").next().filter(|name| name.contains(".py") && !name.starts_with(' '))
+    };
     libtest().or_else(pytest).or_else(run)
 }
 
@@ -193,6 +197,14 @@ mod tests {
         }
         let lines = ["tests/test_a.py:12: in test_b", "E   assert 502 == 200", "tests/test_a.py::test_b"];
         assert_eq!(tally.failures, lines);
+    }
+
+    #[test]
+    fn a_test_whose_fixture_fails_is_named_with_its_case() {
+        let mut tally = Tally::default();
+        tally.read_line("ERROR    kengerkit:client.py:3 no member responds\n");
+        tally.read_line("ERROR tests/test_a.py::test_b[with workers] - TimeoutError\n");
+        assert_eq!(tally.failures, ["tests/test_a.py::test_b[with workers]"]);
     }
 
     #[test]
