@@ -167,22 +167,21 @@ pub(super) fn workers() -> usize {
     (2 * std::thread::available_parallelism().map_or(1, usize::from)).min(MAX)
 }
 
-/// Returns versions and the number of processors, for the log of a CI run.
+/// Returns versions and the number of concurrent tests, for the log of a CI run.
 pub(super) fn facts() -> Vec<String> {
     let first_line = |words: &[&str]| {
         let [program, arguments @ ..] = words else { return None };
         let output = Command::new(program).args(arguments).stdin(Stdio::null()).output().ok()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        text.lines().next().map(str::to_owned)
+        text.lines().next().filter(|_| output.status.success()).map(str::to_owned)
     };
-    let commands: [&[&str]; 5] = [
+    let commands: [&[&str]; 4] = [
         &["uname", "-srm"],
         &["rustc", "--version"],
         &["python3", "--version"],
         &["docker", "version", "--format", "docker engine {{.Server.Version}}"],
-        &["nproc", "--all"],
     ];
-    commands.iter().filter_map(|words| Some(format!("{}: {}", words.join(" "), first_line(words)?))).collect()
+    commands.into_iter().filter_map(first_line).chain([format!("{} tests at a time", workers())]).collect()
 }
 
 #[cfg(test)]
