@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::background::{BackgroundStep, Schedule};
 use super::rust_tests::{self, Test};
-use super::{Done, Options, Outcome, Suite, Tier, lints, machine, python};
+use super::{Done, Options, Outcome, Suite, Tier, lints, machine};
 use crate::tools;
 use crate::upgrade::{self, OLD_BIN};
 use crate::workspace::find_program;
@@ -127,13 +127,11 @@ impl Suite {
         self.with_output(|output| rust_tests::run(tests.collect(), &self.environment, output))
     }
 
-    /// Tests what other programs rely on.
+    /// Tests what other programs rely on. The steps run concurrently, because each must run one test at a time: the recordings of
+    /// releases, for example, name fixed addresses.
     fn interfaces(&mut self) {
-        // In the default tier, the first step is alone.
-        let workers = python::on_all_cores();
-        let options: &[&str] = if self.selection.tier == Tier::Default { &[&workers] } else { &[] };
         let steps = ["compatibility", "openapi", "discovery protocols", "label agent", "availability"];
-        self.check_concurrently(steps.map(|step| (step, self.pytest(step, options))));
+        self.check_concurrently(steps.map(|step| (step, self.pytest(step, &[]))));
     }
 
     /// Kills and cuts off leaders, and shows that the checkers notice a broken rule. Proxies make the partitions without root.

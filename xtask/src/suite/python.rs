@@ -97,7 +97,8 @@ impl Suite {
         self.prepare_and_check("python sdk", |suite| {
             let environment = suite.target.join("suite/python-sdk");
             let python = install_sdk(&suite.python()?, &sdk, &environment).map_err(Outcome::Failed)?;
-            let mut command = pytest(&python, &sdk, &[&on_all_cores(), "--dist=loadgroup"]);
+            let workers = format!("--numprocesses={}", machine::workers());
+            let mut command = pytest(&python, &sdk, &[&workers, "--dist=loadgroup"]);
             command.args(suite.test_arguments("python sdk")?);
             command.env("KENGER_BIN", suite.target.join("debug/kenger"));
             Ok(command)
@@ -141,10 +142,6 @@ impl Suite {
         let python = self.environment.get(TEST_PYTHON).filter(|path| !path.is_empty()).map(PathBuf::from);
         python.ok_or_else(|| Outcome::Skipped("the Python packages are not installed".to_owned()))
     }
-}
-
-pub(super) fn on_all_cores() -> String {
-    format!("--numprocesses={}", machine::workers())
 }
 
 fn module(python: &Path, directory: &Path, arguments: &[&str]) -> Command {
