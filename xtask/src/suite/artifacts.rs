@@ -81,7 +81,7 @@ impl Suite {
 
     /// Runs a task of xtask, and exports the last line of its output as `variable`. Returns false if it failed.
     fn build_artifact(&mut self, name: &str, variable: &'static str, task: &[&str]) -> bool {
-        let step = self.background(name, Schedule::Normal, Ok(self.built("xtask", task)));
+        let step = self.background(name, Schedule::NORMAL, Ok(self.built("xtask", task)));
         self.join(step).map(|artifact| self.export(variable, artifact)).is_some() || !self.selection.has(name)
     }
 

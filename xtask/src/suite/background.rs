@@ -12,13 +12,21 @@ use crate::process::{self, Ended};
 
 /// When a background step gets the CPU.
 #[derive(Clone, Copy)]
-pub(super) enum Schedule<'a> {
+pub(super) struct Schedule<'a> {
+    has_low_priority: bool,
+    previous: Option<&'a BackgroundStep>,
+}
+
+impl<'a> Schedule<'a> {
     /// Like any other step.
-    Normal,
+    pub(super) const NORMAL: Self = Self { has_low_priority: false, previous: None };
     /// At a low priority, which does not disturb tests that measure time.
-    Low,
-    /// Also not before this step has ended, if there is one.
-    LowAfter(Option<&'a BackgroundStep>),
+    pub(super) const LOW: Self = Self { has_low_priority: true, previous: None };
+
+    /// Also waits until `previous` has ended, if there is such a step.
+    pub(super) fn after(self, previous: Option<&'a BackgroundStep>) -> Self {
+        Self { previous, ..self }
+    }
 }
 
 /// A program that runs in the background.
@@ -40,13 +48,8 @@ impl BackgroundStep {
     ) -> Result<Self, String> {
         let log = Log::create(log)?;
         let output = log.output.clone();
-        let (mut command, previous) = match schedule {
-            Schedule::Normal => (command, None),
-            Schedule::Low => (with_low_priority(&command), None),
-            Schedule::LowAfter(previous) => {
-                (with_low_priority(&command), previous.map(|step| Arc::clone(&step.ended_at)))
-            }
-        };
+        let mut command = if schedule.has_low_priority { with_low_priority(&command) } else { command };
+        let previous = schedule.previous.map(|step| Arc::clone(&step.ended_at));
 
         let ended_at = Arc::new(OnceLock::new());
         let announced = Arc::clone(&ended_at);
@@ -95,7 +98,7 @@ mod tests {
     #[test]
     fn a_background_step_returns_its_outcome_and_output() {
         let folder = tempfile::tempdir().unwrap();
-        let background = start("echo \"here: $X\"; pwd; exit 3", Schedule::Low, folder.path(), "logs/log");
+        let background = start("echo \"here: $X\"; pwd; exit 3", Schedule::LOW, folder.path(), "logs/log");
         let (done, _, printed) = background.join();
         assert!(matches!(done.outcome, Outcome::Failed(why) if why.contains("exit status: 3")));
         assert!(
@@ -107,8 +110,8 @@ mod tests {
     #[test]
     fn a_step_waits_for_the_previous_one_even_if_that_fails() {
         let folder = tempfile::tempdir().unwrap();
-        let first = start("sleep 0.2; touch done; exit 1", Schedule::Normal, folder.path(), "first");
-        let second = start("test -e done", Schedule::LowAfter(Some(&first)), folder.path(), "second");
+        let first = start("sleep 0.2; touch done; exit 1", Schedule::NORMAL, folder.path(), "first");
+        let second = start("test -e done", Schedule::LOW.after(Some(&first)), folder.path(), "second");
         assert_eq!(second.join().0.outcome, Outcome::Passed);
     }
 }

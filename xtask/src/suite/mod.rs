@@ -192,7 +192,7 @@ impl Suite {
 
     /// Runs steps at the same time, and waits for all of them.
     fn check_concurrently<const N: usize>(&mut self, steps: [(&str, Result<Command, Outcome>); N]) {
-        for step in steps.map(|(name, command)| self.background(name, Schedule::Normal, command)) {
+        for step in steps.map(|(name, command)| self.background(name, Schedule::NORMAL, command)) {
             self.join(step);
         }
     }

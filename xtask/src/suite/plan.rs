@@ -31,12 +31,11 @@ const CLUSTERS: &str = "3";
 impl Suite {
     pub(super) fn run_steps(&mut self, options: &Options) {
         let tier = self.selection.tier;
-        let programs = self.background("programs", Schedule::Normal, Ok(rust_tests::build_programs(tier)));
-        let build = self.background(
-            "build",
-            Schedule::LowAfter(programs.as_ref()),
-            Ok(rust_tests::build_tests(tier)),
-        );
+        let programs = self.background("programs", Schedule::NORMAL, Ok(rust_tests::build_programs(tier)));
+        // On a busy machine, a low priority would make it ten times slower. Only the later tiers have tests that it could disturb.
+        let priority = if tier > Tier::Default { Schedule::LOW } else { Schedule::NORMAL };
+        let build =
+            self.background("build", priority.after(programs.as_ref()), Ok(rust_tests::build_tests(tier)));
         self.text_checks();
         let tools = if tier > Tier::Default { machine::CI_TOOLS } else { machine::DEFAULT_TOOLS };
         self.step("system packages", |suite| suite.require(tools).into());
@@ -50,7 +49,7 @@ impl Suite {
             return;
         }
 
-        let simulation = self.background("simulation", Schedule::Low, Ok(self.simulation(tier)));
+        let simulation = self.background("simulation", Schedule::LOW, Ok(self.simulation(tier)));
         self.python_sdk();
         self.interfaces();
         self.fault_run_and_mutant();
@@ -108,7 +107,7 @@ impl Suite {
         let mut steps: Vec<Option<BackgroundStep>> = Vec::new();
         for (name, command) in builds {
             let previous = steps.iter().flatten().last();
-            steps.push(self.background(name, Schedule::LowAfter(previous), command));
+            steps.push(self.background(name, Schedule::LOW.after(previous), command));
         }
         steps
     }
