@@ -25,7 +25,7 @@ pub fn kenger() -> PathBuf {
     path
 }
 
-/// Returns the path in `KENGER_OLD_BIN`: the `kenger` of an earlier release, which `cargo xtask test` builds.
+/// Returns the path in `KENGER_OLD_BIN`: the `kenger` of an earlier release, which `cargo xtask test --all` builds.
 pub fn old_kenger() -> Option<PathBuf> {
     std::env::var_os("KENGER_OLD_BIN").map(PathBuf::from)
 }

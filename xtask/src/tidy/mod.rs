@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[ignore = "slow; see `cargo xtask test`"]
+    #[ignore = "slow; see `cargo xtask test NAME`"]
     fn the_repository_is_tidy() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let report = check(root).unwrap();

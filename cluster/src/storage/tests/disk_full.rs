@@ -43,19 +43,19 @@ async fn fill_disk(test: &str, kind: StoreKind) {
 }
 
 #[tokio::test]
-#[ignore = "needs root; see `cargo xtask test`"]
+#[ignore = "needs root; see `cargo xtask test NAME`"]
 async fn sled_keeps_acknowledged_writes_when_the_disk_is_full() {
     fill_disk("sled_keeps_acknowledged_writes_when_the_disk_is_full", StoreKind::Sled).await;
 }
 
 #[tokio::test]
-#[ignore = "needs root; see `cargo xtask test`"]
+#[ignore = "needs root; see `cargo xtask test NAME`"]
 async fn redb_keeps_acknowledged_writes_when_the_disk_is_full() {
     fill_disk("redb_keeps_acknowledged_writes_when_the_disk_is_full", StoreKind::Redb).await;
 }
 
 #[tokio::test]
-#[ignore = "needs root; see `cargo xtask test`"]
+#[ignore = "needs root; see `cargo xtask test NAME`"]
 async fn a_store_on_a_full_disk_can_be_opened_with_its_reserve() {
     let disk = match LoopDisk::mount_new(DISK_WITH_RESERVE_MEGABYTES) {
         Ok(disk) => disk,

@@ -109,13 +109,13 @@ async fn flip_bits(kind: StoreKind) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 async fn sled_opens_with_all_acknowledged_writes_or_not_at_all() {
     flip_bits(StoreKind::Sled).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 async fn redb_opens_with_all_acknowledged_writes_or_not_at_all() {
     flip_bits(StoreKind::Redb).await;
 }

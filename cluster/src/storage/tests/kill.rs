@@ -40,13 +40,13 @@ async fn kill_repeatedly(kind: StoreKind) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 async fn sled_keeps_acknowledged_writes_when_its_process_is_killed() {
     kill_repeatedly(StoreKind::Sled).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 async fn redb_keeps_acknowledged_writes_when_its_process_is_killed() {
     kill_repeatedly(StoreKind::Redb).await;
 }

@@ -82,26 +82,26 @@ async fn cut_power_without_syncs(test: &str, kind: StoreKind) {
 }
 
 #[tokio::test]
-#[ignore = "needs root; see `cargo xtask test`"]
+#[ignore = "needs root; see `cargo xtask test NAME`"]
 async fn sled_keeps_acknowledged_writes_when_the_power_is_cut() {
     cut_power_repeatedly("sled_keeps_acknowledged_writes_when_the_power_is_cut", StoreKind::Sled).await;
 }
 
 #[tokio::test]
-#[ignore = "needs root; see `cargo xtask test`"]
+#[ignore = "needs root; see `cargo xtask test NAME`"]
 async fn redb_keeps_acknowledged_writes_when_the_power_is_cut() {
     cut_power_repeatedly("redb_keeps_acknowledged_writes_when_the_power_is_cut", StoreKind::Redb).await;
 }
 
 #[tokio::test]
-#[ignore = "needs root; see `cargo xtask test`"]
+#[ignore = "needs root; see `cargo xtask test NAME`"]
 #[cfg_attr(not(debug_assertions), ignore = "a release build cannot skip syncs")]
 async fn sled_loses_writes_in_a_power_cut_without_syncs() {
     cut_power_without_syncs("sled_loses_writes_in_a_power_cut_without_syncs", StoreKind::Sled).await;
 }
 
 #[tokio::test]
-#[ignore = "needs root; see `cargo xtask test`"]
+#[ignore = "needs root; see `cargo xtask test NAME`"]
 #[cfg_attr(not(debug_assertions), ignore = "a release build cannot skip syncs")]
 async fn redb_loses_writes_in_a_power_cut_without_syncs() {
     cut_power_without_syncs("redb_loses_writes_in_a_power_cut_without_syncs", StoreKind::Redb).await;

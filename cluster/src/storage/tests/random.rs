@@ -258,19 +258,19 @@ async fn check_contents_repeatedly(engine: fn() -> Engine) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 async fn sled_has_the_expected_contents_after_random_operations_and_restarts() {
     check_contents_repeatedly(|| Engine::Disk(StoreKind::Sled)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 async fn redb_has_the_expected_contents_after_random_operations_and_restarts() {
     check_contents_repeatedly(|| Engine::Disk(StoreKind::Redb)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 async fn acknowledged_writes_survive_a_crash_between_any_two_operations() {
     for seed in 0..RUNS {
         let directory = temp_dir();

@@ -51,7 +51,7 @@ async fn until(apis: &[Api], leads: impl Fn(u64) -> bool) -> u64 {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_leader_with_a_slow_disk_transfers_leadership_to_a_faster_member() {
     let scenario = |cluster: super::Cluster| async move {
         let apis = [1, 2, 3].map(api);
@@ -65,7 +65,7 @@ fn a_leader_with_a_slow_disk_transfers_leadership_to_a_faster_member() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_power_cut_at_any_moment_of_a_recovery_keeps_the_state() {
     let scenario = |cluster: super::Cluster| async move {
         let (api, machine) = (api(1), cluster.machine(1).clone());

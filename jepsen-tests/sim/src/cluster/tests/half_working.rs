@@ -88,7 +88,7 @@ async fn status(id: u64) -> Value {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_leader_behind_a_new_firewall_fails_no_request_and_is_replaced() {
     simulate(&settings(3), async |cluster, leader, followers| {
         cluster.machine(leader).set_uplink(firewall());
@@ -101,7 +101,7 @@ fn a_leader_behind_a_new_firewall_fails_no_request_and_is_replaced() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn no_node_expires_while_the_followers_cannot_reconnect_to_the_leader() {
     let lease = LeaseTimes { ttl: 10 * SECOND, ..LeaseTimes::default() };
     simulate(&Settings { lease, ..settings(3) }, async |cluster, leader, followers| {
@@ -123,7 +123,7 @@ fn no_node_expires_while_the_followers_cannot_reconnect_to_the_leader() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_leader_whose_disk_hangs_is_replaced() {
     for (members, restarts) in [(3, false), (3, true), (5, true)] {
         simulate(&settings(members), async move |cluster, leader, followers| {
@@ -146,7 +146,7 @@ fn a_leader_whose_disk_hangs_is_replaced() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_leader_whose_links_drop_large_packets_is_replaced_and_follows_after_the_repair() {
     for (members, uplink, limit) in [
         (3, black_hole(), 4 * SECOND),
@@ -173,7 +173,7 @@ fn a_leader_whose_links_drop_large_packets_is_replaced_and_follows_after_the_rep
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_follower_that_half_works_sends_its_clients_away_and_does_not_get_elected() {
     for is_disk in [true, false] {
         simulate(&settings(5), async move |cluster, leader, followers| {
@@ -197,7 +197,7 @@ fn a_follower_that_half_works_sends_its_clients_away_and_does_not_get_elected() 
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_leader_whose_link_alone_is_too_slow_is_replaced() {
     simulate(&settings(3), async |cluster, leader, followers| {
         set_rtt(cluster, 2);
@@ -209,7 +209,7 @@ fn a_leader_whose_link_alone_is_too_slow_is_replaced() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_follower_catches_up_in_the_time_that_its_link_needs_and_keeps_the_leader_in_office() {
     let only_snapshots = Compaction { snapshot_after_entries: 1, keep_entries: 0, ..Compaction::default() };
     for (rtt_ms, compaction) in
@@ -242,7 +242,7 @@ fn a_follower_catches_up_in_the_time_that_its_link_needs_and_keeps_the_leader_in
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn leadership_stays_when_all_members_are_equally_slow() {
     for (members, fsync_ms, uplink, bytes) in [
         (3, 1_200..=1_200, Uplink::default(), 10),
@@ -316,7 +316,7 @@ fn no_survivor_of_a_lost_majority_reports_a_working_cluster_or_advises_a_write()
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn the_problem_list_finds_disks_that_began_to_hang_in_an_idle_cluster() {
     for members in [1, 3] {
         simulate(&settings(members), async |cluster, leader, _| {
@@ -332,7 +332,7 @@ fn the_problem_list_finds_disks_that_began_to_hang_in_an_idle_cluster() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn leadership_stays_when_the_leader_is_only_the_first_to_notice_a_followers_fault() {
     for uplink in [firewall(), Uplink { drops_large_received: false, ..black_hole() }] {
         simulate(&settings(3), async move |cluster, leader, followers| {
@@ -407,7 +407,7 @@ fn a_member_that_has_missed_its_removal_promises_no_election() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn lost_packets_put_no_member_down() {
     simulate(&settings(3), async |cluster, leader, followers| {
         set_rtt(cluster, 150);
@@ -425,7 +425,7 @@ fn lost_packets_put_no_member_down() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_slow_disk_moves_no_leadership_to_a_member_that_rehearses_worse() {
     simulate(&settings(3), async |cluster, leader, followers| {
         let before = leader_at(leader).await;

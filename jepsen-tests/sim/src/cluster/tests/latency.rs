@@ -132,31 +132,31 @@ async fn life_cycle(cluster: &Cluster, rtt_ms: u64, fsync_ms: u64) {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_cluster_works_at_200_ms_rtt() {
     simulate(3, async |cluster| life_cycle(cluster, 200, 2).await);
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_cluster_works_at_250_ms_per_fsync() {
     simulate(3, async |cluster| life_cycle(cluster, 10, 250).await);
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_cluster_works_at_1_s_per_fsync() {
     simulate(5, async |cluster| life_cycle(cluster, 10, 1_000).await);
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_cluster_works_with_slow_links_and_slow_disks_together() {
     simulate(3, async |cluster| life_cycle(cluster, 200, 500).await);
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn requests_succeed_although_the_lease_is_shorter_than_two_round_trips() {
     simulate(3, async |cluster| {
         set_rtt(cluster, 300);
@@ -169,7 +169,7 @@ fn requests_succeed_although_the_lease_is_shorter_than_two_round_trips() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn members_with_fast_disks_wait_for_the_vote_of_a_very_slow_one() {
     simulate(3, async |cluster| {
         let all = cluster.members();
@@ -182,7 +182,7 @@ fn members_with_fast_disks_wait_for_the_vote_of_a_very_slow_one() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn failover_on_fast_machines_takes_at_most_one_election_timeout() {
     simulate(3, async |cluster| {
         set_rtt(cluster, 2);
@@ -198,7 +198,7 @@ fn failover_on_fast_machines_takes_at_most_one_election_timeout() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn followers_whose_disks_hang_stop_counting_towards_the_quorum() {
     simulate(3, async |cluster| {
         assert_elected("first start", &cluster.members(), ELECTION_MAX).await;

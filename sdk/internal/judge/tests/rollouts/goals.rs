@@ -105,7 +105,7 @@ fn report(runs: &[Run], expected: RolloutState) {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_version_that_fails_ten_points_more_is_never_promoted() {
     let runs: Vec<_> = (0..bad_releases()).map(|number| Run::new(number, &DEFECTS)).collect();
     report(&runs, RolloutState::RolledBack);
@@ -115,7 +115,7 @@ fn a_version_that_fails_ten_points_more_is_never_promoted() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_good_version_finishes() {
     let runs: Vec<_> = (0..bad_releases() / 5).map(|number| Run::new(number, &[Defect::None])).collect();
     report(&runs, RolloutState::Done);
@@ -126,7 +126,7 @@ fn a_good_version_finishes() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_total_failure_is_rolled_back_as_fast_as_the_plan_says() {
     for (rate, goal) in [(0, 15), (1, 90), (10, 30), (100, 10), (1_000, 10)] {
         let new = |seed| World::new(rate, Clients::Random, Service::Fast, Defect::Always(500), seed);
@@ -145,7 +145,7 @@ fn a_total_failure_is_rolled_back_as_fast_as_the_plan_says() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_good_release_takes_as_long_as_the_plan_says() {
     for rate in [0, 1, 10] {
         let new = |seed| World::new(rate, Clients::Random, Service::Fast, Defect::None, seed);
@@ -162,7 +162,7 @@ fn a_good_release_takes_as_long_as_the_plan_says() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn users_with_very_different_habits_are_not_mistaken_for_a_defect_and_hide_none() {
     for (defect, expected) in
         [(Defect::None, RolloutState::Done), (Defect::Status(404), RolloutState::RolledBack)]

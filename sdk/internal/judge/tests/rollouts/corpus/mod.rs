@@ -139,7 +139,7 @@ fn one_seed_of_each_broken_release_ends_as_expected() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn good_releases_finish() {
     let runs = run_all("good", 5, SECONDS_MAX);
     assert!(100 * count(&runs, |run| run.state == RolledBack) <= runs.len());
@@ -147,7 +147,7 @@ fn good_releases_finish() {
 }
 
 #[test]
-#[ignore = "slow; see `cargo xtask test`"]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn no_broken_release_is_promoted() {
     assert_eq!(count(&run_all("broken", 5, SECONDS_MAX), |run| run.state == Done), 0);
 }
