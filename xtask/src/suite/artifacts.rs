@@ -98,6 +98,8 @@ impl Suite {
         });
         if has_compose && has_image {
             self.check_pytest("labelled containers", &[]);
+            self.check_pytest("releases of containers", &[]);
+            self.check_pytest("docker tutorials", &[]);
             self.step("stateful containers", |suite| suite.stateful_containers().unwrap_or_else(Done::from));
             self.step("docker servers", |suite| suite.docker_servers().unwrap_or_else(Done::from));
         }

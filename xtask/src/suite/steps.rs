@@ -48,6 +48,7 @@ const PROGRAMS: &str = "programs";
 const BUILD: &str = "build";
 const SYSTEM: &str = "system packages";
 const PYTHON: &str = "python packages";
+const COMPOSE: &[&str] = &[SYSTEM, PYTHON, "docker image", "current compose", "docker image with servers"];
 
 /// The steps of earlier tiers that have further tests in that of CI.
 const LONGER_IN_CI: [&str; 3] = ["tests", "python sdk", "compatibility"];
@@ -112,21 +113,11 @@ const STEPS: &[Step] = &[
     step("containers", All, &[BUILD, SYSTEM, PYTHON, "docker image"]),
     step("current compose", All, &["docker"]),
     step("docker image with servers", All, &["docker"]),
-    step(
-        "labelled containers",
-        All,
-        &[SYSTEM, PYTHON, "docker image", "current compose", "docker image with servers"],
-    ),
-    step(
-        "stateful containers",
-        All,
-        &[PYTHON, "docker image", "current compose", "docker image with servers"],
-    ),
-    step(
-        "docker servers",
-        All,
-        &[SYSTEM, PYTHON, "docker image", "current compose", "docker image with servers"],
-    ),
+    step("labelled containers", All, COMPOSE),
+    step("releases of containers", All, COMPOSE),
+    step("docker tutorials", All, COMPOSE),
+    step("stateful containers", All, COMPOSE),
+    step("docker servers", All, COMPOSE),
     step("docker image with systemd", All, &["docker"]),
     step("docker image with Celery", All, &["docker image with systemd"]),
     step("docker machines", All, &[PYTHON, "next package", "docker image", "docker image with Celery"]),
