@@ -1,11 +1,12 @@
 """`kenger-release` with the Compose of Debian 13, and with the script of release 0.7."""
 
+import json
 from contextlib import closing
 
 import pytest
 from launcher import ROOT
 from notes import DATABASE, Notes, alone, with_database, with_job
-from stack import docker, run
+from stack import PREFIX, docker, run
 
 
 def runs(notes, *services):
@@ -31,6 +32,25 @@ def test_an_unchanged_up_of_an_old_compose_replaces_nothing(kenger, old_compose,
             notes.edit("v3")
             assert "db is outdated" in notes.release("--now")
         assert runs(notes, "db") == database
+        assert (notes.lost(), notes.failures) == (set(), [])
+
+
+def test_an_old_compose_names_the_external_network_by_its_id(kenger, old_compose, tmp_path):
+    with closing(Notes(kenger, tmp_path, alone(networks=["kenger", "private"]))) as notes:
+        # Compose makes the first key the network mode, but the engine lists this name first.
+        notes.sections["networks"]["private"] = {"name": f"a-{PREFIX}"}
+        notes.start()
+        notes.edit("v2")
+        with notes.visited():
+            for flags, name in [([], "v2"), (["--rollback"], "v1")]:
+                notes.release(*flags)
+                notes.expect(name)
+
+            notes.layout = alone(networks=["private"])
+            notes.edit("v3")
+            assert "shares no network" in notes.release(code=76)
+        networks = docker("inspect", "--format={{json .NetworkSettings.Networks}}", *notes.ids("web"))
+        assert set(json.loads(networks)) == {PREFIX, f"a-{PREFIX}"}
         assert (notes.lost(), notes.failures) == (set(), [])
 
 

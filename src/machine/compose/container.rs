@@ -250,9 +250,20 @@ pub(super) struct NetworkSettings {
     pub(super) ports: BTreeMap<String, Option<Vec<PortBinding>>>,
 }
 
+impl NetworkSettings {
+    /// Returns true if it has the network of another container's `endpoint`. Until the first start, a key can be an id: an older
+    /// Compose passes external networks that way.
+    pub(super) fn has_network(&self, name: &str, endpoint: &NetworkEndpoint) -> bool {
+        self.networks.contains_key(name) || self.networks.contains_key(&endpoint.network_id)
+    }
+}
+
 #[derive(Clone, Default, Hash, Deserialize)]
 #[serde(default)]
 pub(super) struct NetworkEndpoint {
+    /// Empty until the first start.
+    #[serde(rename = "NetworkID")]
+    network_id: String,
     /// Changes with each start.
     #[serde(rename = "EndpointID")]
     id: String,

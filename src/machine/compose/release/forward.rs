@@ -191,12 +191,9 @@ async fn check_network(service: &Service<'_>, model: &Container) -> Result<()> {
     let reaches = |agent: &Container| {
         let uses_published_ports =
             agent.config.env.iter().any(|variable| variable.starts_with("KENGER_ADDRESS="));
+        let mut networks = agent.network_settings.networks.iter();
         uses_published_ports
-            || model
-                .network_settings
-                .networks
-                .keys()
-                .any(|name| agent.network_settings.networks.contains_key(name))
+            || networks.any(|(name, endpoint)| model.network_settings.has_network(name, endpoint))
     };
 
     if model.borrows_network() || agents.is_empty() || agents.iter().any(reaches) {
