@@ -91,7 +91,7 @@ fn entry(mutant: Mutant) -> Entry {
         Mutant::ForgetVote => (run(&["register"], &["kill-all"], 25), WRITES_LOST, 3),
         Mutant::AcknowledgeBeforeCommit => (run(&["register"], &["partition-leader"], 20), LINEARIZABLE, 2),
         Mutant::ReadWithoutIndex => (run(&["register"], &["partition-halves"], 14), LINEARIZABLE, 3),
-        Mutant::ReadBeforeApplied => (run(&["register"], &["pause-minority"], 20), LINEARIZABLE, 5),
+        Mutant::ReadBeforeApplied => (run(&["register"], &["hung-fsync-follower"], 18), LINEARIZABLE, 3),
         Mutant::ApplyTwice => (
             run(&["register"], &[], 6),
             &["linearizable/wrong_refusal", "linearizable/unexplained_change"],
