@@ -10,7 +10,7 @@ def current_compose():
     """Makes `docker compose` a current release."""
     config = os.environ.get("KENGER_TEST_DOCKER_CONFIG")
     if not (IMAGE and SERVERS and config):
-        pytest.skip("needs an engine and images: cargo xtask test --step labelled-containers")
+        pytest.skip("needs an engine and images: cargo xtask test NAME")
     os.environ["DOCKER_CONFIG"] = config
 
 
