@@ -118,14 +118,14 @@ fn entry(mutant: Mutant) -> Entry {
         }
         Mutant::CountReportsTwice => (run(&["rollout"], &[], 20), &["rollouts/miscounted"], 2),
         Mutant::NoCap => (run(&["rollout"], &[], 120), WRONGLY_ROLLED_BACK, 2),
-        Mutant::EqualTraffic => (run(&["rollout"], &[], 120), WRONGLY_ROLLED_BACK, 2),
+        Mutant::EqualTraffic => (run(&["rollout"], &[], 120), WRONGLY_ROLLED_BACK, 4),
         Mutant::AdvanceUnseen => (run(&["rollout"], &[], 120), &["rollouts/advanced_early"], 2),
         Mutant::NoWayBack => (run(&["rollout"], &[], 120), &["rollouts/no_way_back"], 2),
-        Mutant::StalledLeaderStays => (run(&["probes"], &["mtu-leader"], 18), &["majority/no_write"], 2),
+        Mutant::StalledLeaderStays => (run(&["probes"], &["mtu-leader"], 18), &["majority/no_write"], 4),
         Mutant::StatusWithoutCommit => (
             Schedule { members: 5, ..run(&["probes"], &["lose-majority"], 18) },
             &["status/false_success"],
-            2,
+            4,
         ),
         Mutant::DoneBeforeCommit => (
             run(&["probes"], &["add-without-quorum"], 20),
