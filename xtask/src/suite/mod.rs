@@ -49,6 +49,9 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
         return suite.finish();
     }
     if options.list {
+        if options.no_docker {
+            suite.selection.remove("docker");
+        }
         print!("{}", suite.selection.table());
         return ExitCode::SUCCESS;
     }

@@ -122,7 +122,7 @@ const STEPS: &[Step] = &[
     step("docker image with Celery", All, &["docker image with systemd"]),
     step("docker machines", All, &[PYTHON, "next package", "docker image", "docker image with Celery"]),
     step("accelerated year", All, &[PYTHON, "next package", "docker image with systemd"]),
-    step("gitea", All, &[]),
+    step("gitea", All, &["docker"]),
     step("docker image with PostgreSQL", All, &["docker image with systemd"]),
     step("real applications", All, &[PYTHON, "next package", "gitea", "docker image with PostgreSQL"]),
     step(
@@ -161,6 +161,14 @@ impl Selection {
             }
         }
         Self { names, tier, first_tier: Unit }
+    }
+
+    /// Removes a step, and those that need it.
+    pub(super) fn remove(&mut self, name: &str) {
+        self.names.remove(name);
+        for step in STEPS.iter().filter(|step| step.needs.contains(&name)) {
+            self.remove(step.name);
+        }
     }
 
     pub(super) fn has_tests_of(&self, tier: Tier) -> bool {
@@ -223,6 +231,13 @@ mod tests {
     fn a_step_brings_the_prerequisites_of_its_prerequisites() {
         let selection = Selection::with_prerequisites(&[parse("next-package").unwrap()], Ci);
         assert_eq!(selection.names, [PROGRAMS, SYSTEM, "package", "next package"].into());
+    }
+
+    #[test]
+    fn a_removed_step_takes_its_dependants_but_not_their_prerequisites() {
+        let mut selection = Selection::with_prerequisites(&[parse("containers").unwrap()], All);
+        selection.remove("docker");
+        assert_eq!(selection.names, [PROGRAMS, BUILD, SYSTEM, PYTHON].into());
     }
 
     #[test]
