@@ -22,7 +22,8 @@ env:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    # The maximum of a hosted runner. xtask ends a step that hangs.
+    timeout-minutes: 360
     # The tests install Debian's packages. Faults need network namespaces and loop devices, and the nightly run a Docker engine.
     container:
       image: rust:1.95-bookworm
