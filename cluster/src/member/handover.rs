@@ -29,7 +29,8 @@ const FASTER_DISK: u64 = 4;
 /// While writes commit, another member must stay better for this long.
 const PATIENCE: u32 = 2;
 /// The same if leadership has recently moved for a stall, so that hiccups which take turns do not move it each time.
-const PATIENCE_AFTER_YIELD: u32 = 10;
+/// A healthy member that cannot reach this leader serves nothing meanwhile. Including detection and rehearsal, that must end within 10 s.
+const PATIENCE_AFTER_YIELD: u32 = 5;
 /// The pause after a rehearsal doubles up to this, because it adds load to a cluster that is already slow.
 const PAUSE_MAX: u32 = 8;
 /// If the leader would be allowed longer than this, the others are slow too, and its rehearsal would only add load.

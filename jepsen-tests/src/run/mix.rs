@@ -57,6 +57,8 @@ const SHORT: &[Entry] = &[
     ("probes", "during-secret-rotation", 3, 14, Backend::Netns, Store::Sled),
     ("probes", "remove-needed-voter", 5, 17, Backend::Netns, Store::Sled),
     ("probes", "add-without-quorum", 3, 14, Backend::Netns, Store::Sled),
+    // The third fault cuts a restarted follower off from a leader whose predecessors have given way.
+    ("probes", "firewall-leader", 5, 60, Backend::Netns, Store::Sled),
 ];
 
 /// Returns the runs of the short mix, with their places in the list as seeds. The caller sets their
