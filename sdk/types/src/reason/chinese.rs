@@ -1,6 +1,6 @@
 //! Renders reasons in Chinese.
 
-use super::catalog::ENTRIES;
+use super::catalog::entries;
 use super::value::{Argument, Reason, fill};
 
 impl Reason {
@@ -11,7 +11,7 @@ impl Reason {
             Argument::Reason(reason) => Some(reason.chinese()),
         };
 
-        let entry = ENTRIES.iter().find(|entry| entry.code == self.code());
+        let entry = entries().find(|entry| entry.code == self.code());
         entry.and_then(|entry| fill(entry.chinese, argument)).unwrap_or_else(|| self.text().to_owned())
     }
 }

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::catalog::{ENTRIES, Entry, Kind, code, verbatim};
+use super::catalog::{Entry, Kind, code, entries, verbatim};
 use super::value::{Argument, Reason};
 
 /// Part of the reason of a rollout that is blocked for capacity.
@@ -24,7 +24,7 @@ static PATTERNS: LazyLock<Vec<&Entry>> = LazyLock::new(|| {
         entry.english.split('{').map(|piece| piece.split_once('}').map_or(piece, |(_, it)| it).len()).sum()
     };
 
-    let mut patterns: Vec<_> = ENTRIES.iter().filter(|entry| entry.code != code::verbatim).collect();
+    let mut patterns: Vec<_> = entries().filter(|entry| entry.code != code::verbatim).collect();
     patterns.sort_by_key(|entry| Reverse(literal_bytes(entry)));
     patterns
 });

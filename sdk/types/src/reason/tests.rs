@@ -1,10 +1,11 @@
 //! Tests the catalog, the bounds of a reason, and the texts of earlier releases.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
 use serde_json::{Value, json};
 
-use super::catalog::ENTRIES;
+use super::catalog::entries;
 use super::*;
 
 fn read(json: Value) -> Reason {
@@ -67,8 +68,16 @@ fn socket_errors_keep_the_words_of_the_standard_library() {
 }
 
 #[test]
+fn no_two_files_of_the_catalog_declare_the_same_code() {
+    let mut codes = BTreeSet::new();
+    for entry in entries() {
+        assert!(codes.insert(entry.code), "{}", entry.code);
+    }
+}
+
+#[test]
 fn only_placeholders_have_braces() {
-    for entry in ENTRIES {
+    for entry in entries() {
         for template in [entry.english, entry.chinese] {
             let known = |name: &str| entry.parameters.iter().any(|(known, _)| *known == name).then_some("");
             assert!(value::fill(template, known).is_some_and(|text| !text.contains('}')), "{template}");

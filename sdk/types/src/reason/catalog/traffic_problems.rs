@@ -1,0 +1,93 @@
+//! Problems of gateways and of the services behind them, each followed by its remedies.
+
+reasons! {
+    gateway_down(gateway: Text) "gateway {gateway} has stopped reporting", "网关 {gateway} 已停止上报";
+    restart_gateway(gateway: Text)
+        "check its process and its connection to the members, because it may still route by outdated data; if it is gone \
+         for good, run `kengerctl gateway forget {gateway}`",
+        "请检查它的进程以及它到成员的连接，它可能仍按过时的数据转发请求；如果它已永久下线，请运行 \
+         `kengerctl gateway forget {gateway}`";
+    routes_unserved(group: Text)
+        "no gateway serves the routes of the group {group} any more",
+        "已没有网关为分组 {group} 的路由提供服务";
+    start_gateway()
+        "start a gateway for the group, or delete its routes; if one is running, see its log",
+        "请为该分组启动网关，或删除它的路由；如果网关已在运行，请查看它的日志";
+    gateway_cut_off(gateway: Text, cause: Reason)
+        "gateway {gateway} routes by outdated data, because the members reject it: {cause}",
+        "网关 {gateway} 正按过时的数据转发请求，因为成员拒绝了它：{cause}";
+    replace_credentials(gateway: Text)
+        "`node drain` and `--wait` fail until it has a valid token or is stopped; if it is not yours, revoke its token \
+         with `kengerctl token revoke`, and run `kengerctl gateway forget --force {gateway}`",
+        "在它换用有效的令牌或停止之前，`node drain` 和 `--wait` 都会失败；如果它不是你的网关，请用 `kengerctl token revoke` \
+         吊销其令牌，再运行 `kengerctl gateway forget --force {gateway}`";
+    gateway_foreign(gateway: Text, cluster: Text)
+        "gateway {gateway} follows cluster {cluster} and rejects all changes of this one",
+        "网关 {gateway} 跟随的是集群 {cluster}，不接受本集群的任何变更";
+    replace_cluster(cluster: Text)
+        "if this cluster replaces it, run `kengerctl cluster replaces {cluster}` after the services have registered; \
+         otherwise correct the gateway's `--registry`",
+        "如果本集群用于取代它，请在服务注册完成后运行 `kengerctl cluster replaces {cluster}`；否则请更正网关的 `--registry`";
+    gateway_lacks_keys(gateway: Text, count: Number, cause: Text)
+        "gateway {gateway} lacks the private keys of {count} of the certificates: {cause}",
+        "网关 {gateway} 缺少 {count} 个证书的私钥：{cause}";
+    grant_keys()
+        "see `kengerctl cert list`; a gateway needs a token from `kengerctl token create NAME --role gateway --keys`",
+        "见 `kengerctl cert list`；网关需要使用 `kengerctl token create NAME --role gateway --keys` 创建的令牌";
+    registry_unreachable(gateway: Text, cause: Text)
+        "gateway {gateway} cannot reach a working registry, and routes by its last data: {cause}",
+        "网关 {gateway} 无法连接可用的注册中心，正按最后的数据转发请求：{cause}";
+    check_registry()
+        "run `kengerctl cluster status`; check the members, their disks, the network and the gateway's token",
+        "请运行 `kengerctl cluster status`，并检查成员、它们的磁盘、网络以及网关的令牌";
+    namespace_unserved(ns: Text, cause: Reason)
+        "no node serves the requests for {ns}: {cause}",
+        "没有节点能处理 {ns} 的请求：{cause}";
+    no_weighted_node() "none is online with a weight above 0", "没有权重大于 0 的在线节点";
+    heartbeats_stopped(ns: Text, silent: Number, all: Number)
+        "{silent} of {all} nodes of {ns} have stopped their heartbeats; gateways still use those that respond",
+        "{ns} 的 {all} 个节点中有 {silent} 个停止了心跳；网关仍会使用有响应的节点";
+    only_rejected(ns: Text, version: Text)
+        "{version} is running, but it was rolled back and gets no writes until `kengerctl split set {ns} {version}`",
+        "{version} 正在运行，但它已被回滚，运行 `kengerctl split set {ns} {version}` 之前不会收到写请求";
+    resolver_failing(gateway: Text, servers: Text)
+        "gateway {gateway} cannot resolve the host names of nodes: the name server ({servers}) fails or does not respond",
+        "网关 {gateway} 无法解析节点的主机名：DNS 服务器（{servers}）出错或没有响应";
+    repair_resolver()
+        "repair the name server, or correct /etc/resolv.conf of the gateway; until then, names keep their last addresses, \
+         so do not restart the gateway",
+        "请修复 DNS 服务器，或更正网关的 /etc/resolv.conf；在此之前主机名沿用上次的地址，因此请不要重启网关";
+    client_address_hidden(gateway: Text, bridge: Text)
+        "an allow list of gateway {gateway} has rejected a client whose address the container engine replaced with that of its \
+         bridge, {bridge}. That happens to IPv6 clients, and to those on the same machine",
+        "网关 {gateway} 的允许列表拒绝了一个客户端：容器引擎把它的地址替换成了网桥地址 {bridge}。IPv6 客户端和本机客户端会遇到这种情况";
+    reveal_clients(bridge: Text)
+        "for IPv6 clients, add docker-compose.ipv6.yml to COMPOSE_FILE. Once no outsider arrives through the bridge, you can add \
+         exactly {bridge} to the allow list, or for a proxy on this machine to `trusted_proxies`",
+        "对于 IPv6 客户端，请把 docker-compose.ipv6.yml 加入 COMPOSE_FILE。确认没有外部客户端经网桥进入后，可以把 {bridge} \
+         这个确切地址加入允许列表；如果是本机的代理，则加入 `trusted_proxies`";
+    address_failing(ns: Text, problem: Reason)
+        "a host name of {ns} has an address that fails: {problem}",
+        "{ns} 的一个主机名下有地址出现故障：{problem}";
+    check_address()
+        "check the container or machine with that address, or remove the address from the name",
+        "请检查该地址对应的容器或机器，或从主机名中移除该地址";
+    check_heartbeats()
+        "check the connection between these nodes and the members, and their `KENGER_TOKEN`",
+        "请检查这些节点到成员的网络连接，以及它们的 `KENGER_TOKEN`";
+    version_lost(ns: Text, version: Text)
+        "version {version} of {ns} has lost its last node: no heartbeats",
+        "{ns} 的版本 {version} 失去了最后一个节点：没有心跳";
+    check_process() "check its process and its machine", "请检查它的进程和机器";
+    worker_crashed(worker: Text) "its worker {worker} crashed", "其 worker {worker} 崩溃";
+    server_crashed() "its server crashed", "其服务进程崩溃";
+    crash_loop(ns: Text, version: Text, cause: Reason)
+        "{ns} {version} is in a crash loop: {cause}",
+        "{ns} {version} 反复崩溃：{cause}";
+    read_application_log(ns: Text)
+        "read its log with `kenger app logs {ns}`, then fix it or roll it back",
+        "请用 `kenger app logs {ns}` 查看日志，然后修复或回滚";
+    start_service(ns: Text)
+        "start or repair the service, or delete its routes; see `kengerctl node list {ns}`",
+        "请启动或修复该服务，或删除它的路由；见 `kengerctl node list {ns}`";
+}
