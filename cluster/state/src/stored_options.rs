@@ -20,18 +20,11 @@ struct Stored {
 }
 
 pub(crate) fn serialize<S: Serializer>(options: &RolloutOptions, serializer: S) -> Result<S::Ok, S::Error> {
-    let RolloutOptions { checks, allow, no_retry, no_cookie, accepted, texts, queries, diverted, .. } =
-        options.clone();
-    Stored { v4: (checks, allow, no_retry, no_cookie), v5: (accepted, texts, queries), v6: diverted }
-        .serialize(serializer)
+    let (v4, v5, v6) = options.clone().into_stored_fields();
+    Stored { v4, v5, v6 }.serialize(serializer)
 }
 
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<RolloutOptions, D::Error> {
-    let stored = Stored::deserialize(deserializer)?;
-
-    let mut options = RolloutOptions::default();
-    (options.checks, options.allow, options.no_retry, options.no_cookie) = stored.v4;
-    (options.accepted, options.texts, options.queries) = stored.v5;
-    options.diverted = stored.v6;
-    Ok(options)
+    let Stored { v4, v5, v6 } = Stored::deserialize(deserializer)?;
+    Ok(RolloutOptions::from_stored_fields((v4, v5, v6)))
 }

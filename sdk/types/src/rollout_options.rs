@@ -40,7 +40,29 @@ pub struct RolloutOptions {
     /// Paths that hold the rollout. While the leader lists any, the canary's clients move to the stable version. Since release 0.6.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub diverted: BTreeSet<String>,
-    // A new field must also be added to `stored_options.rs` in kenger-state.
+}
+
+/// The fields of [`RolloutOptions`], grouped by the schemas V4, V5 and V6 that first stored them. No public interface: it
+/// changes with each new option.
+#[doc(hidden)]
+pub type StoredFields = (
+    (Vec<HealthPath>, BTreeSet<AllowedChange>, bool, bool),
+    (BTreeSet<String>, Vec<TextRule>, Vec<MetricQuery>),
+    BTreeSet<String>,
+);
+
+// Only this crate can name all fields, so that a new option does not compile until it is stored.
+#[doc(hidden)]
+impl RolloutOptions {
+    pub fn into_stored_fields(self) -> StoredFields {
+        let Self { checks, allow, no_retry, no_cookie, accepted, texts, queries, diverted } = self;
+        ((checks, allow, no_retry, no_cookie), (accepted, texts, queries), diverted)
+    }
+
+    pub fn from_stored_fields(fields: StoredFields) -> Self {
+        let ((checks, allow, no_retry, no_cookie), (accepted, texts, queries), diverted) = fields;
+        Self { checks, allow, no_retry, no_cookie, accepted, texts, queries, diverted }
+    }
 }
 
 impl RolloutOptions {
