@@ -87,6 +87,8 @@ def assert_registry_acts(member, recording):
 
     if is_since(recording, 0, 6):
         deployments.assert_settings_are_unsealed(member)
+    if is_since(recording, 0, 8):
+        deployments.assert_rollback_is_known(member)
 
 
 def assert_tokens_apply(member, tokens):

@@ -91,7 +91,7 @@ async fn an_old_gateway_does_not_serve_a_restricted_route() {
 async fn new_options_of_routes_wait_for_the_last_member() {
     let Some(old) = old_kenger() else { return skip("routes with earlier members", NO_OLD_BIN) };
     let version = command_of(&old).arg("--version").output().unwrap().stdout;
-    if version.starts_with(b"kenger 0.7") {
+    if version.as_slice() >= b"kenger 0.7".as_slice() {
         // It has these options. The test also runs with release 0.3.
         return;
     }

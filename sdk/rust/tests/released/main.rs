@@ -12,6 +12,8 @@ mod v0_5;
 mod v0_6;
 #[rustfmt::skip]
 mod v0_7;
+#[rustfmt::skip]
+mod v0_8;
 
 use std::any::TypeId;
 
