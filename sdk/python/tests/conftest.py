@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, Callable
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 import requests
@@ -77,7 +78,9 @@ class FakeRegistry:
         if name in self.answers:
             return self.answers[name]
         if "/node/list" in path:
-            return ok([{**node, "last_heartbeat": str(self.count("heartbeat"))} for node in self.nodes.values()])
+            wanted = parse_qs(urlsplit(path).query).get("ns")
+            nodes = [node for node in list(self.nodes.values()) if not wanted or node["ns"] in wanted]
+            return ok([{**node, "last_heartbeat": str(self.count("heartbeat"))} for node in nodes])
         address = (body.get("ns", ""), body.get("host", ""), body.get("port", 0))
         if name == "register":
             self.nodes[address] = body

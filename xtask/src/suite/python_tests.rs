@@ -34,8 +34,12 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/releases/", "releases of real sites"),
 ];
 
-/// Their steps are in the default tier, but they need network namespaces.
-const CI: [&str; 2] = ["sdk/python/tests/test_address.py", "tests/compatibility/test_machines.py"];
+/// Their steps are in the default tier, but they need network namespaces or nginx.
+const CI: [&str; 3] = [
+    "sdk/python/tests/test_address.py",
+    "sdk/python/tests/test_port_guard.py",
+    "tests/compatibility/test_machines.py",
+];
 
 #[derive(Debug)]
 pub(super) struct TestFile {

@@ -18,6 +18,7 @@ import requests
 from . import _signals
 from ._node import Node, is_temporary
 from ._ownership import Ownership
+from ._port_guard import LOOK_INTERVAL, PortGuard
 from ._processes import Processes, State
 from ._servers import is_gunicorn_worker, is_worker
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError
@@ -81,6 +82,7 @@ class KeepAlive:
         self.hook_error: Optional[Exception] = None
         self._node = node
         self._ownership = Ownership(node, address)
+        self._guard = PortGuard(node, self._ownership, address)
         self._may_be_bystander = not (node.is_registered or is_gunicorn_worker())
         self._address = address
         self._interval = interval
@@ -123,6 +125,9 @@ class KeepAlive:
         """As `begin`, but makes one attempt without the thread, unless the service is already running."""
         try:
             if not self._processes.others():
+                self._guard.look()
+                if self._awaits_port():
+                    return
                 self._call(self.hooks.register)
             self._node.is_registered = True
         except Exception as error:
@@ -131,7 +136,8 @@ class KeepAlive:
 
     def admits_worker(self) -> bool:
         """Called in a fork. A worker that cannot see its master's thread in the table would compete with it."""
-        return self._thread.ident is None or self._processes.has_joined()
+        # A master that waits for its port has not joined yet. It does so after its first worker, if at all.
+        return self._thread.ident is None or self._guard.objects or self._processes.has_joined()
 
     def stop(self, exits: bool) -> None:
         """Ends the registration and waits for that. `exits` says that this process does not serve any more."""
@@ -151,16 +157,19 @@ class KeepAlive:
     def _run(self) -> None:
         pid = os.getpid()
         exits = None
-        wait = self._step()
+        self._guard.look()
+        next_step = self._step() + time.monotonic()
         self._first_result.put(self._last_error)
         while exits is None:
+            wait = max(next_step - time.monotonic(), 0)
             try:
-                exits = self._stops.get(timeout=wait)
+                exits = self._stops.get(timeout=min(wait, LOOK_INTERVAL) if self._guard.is_watching else wait)
             except queue.Empty:
                 # A greenlet survives a fork.
                 if os.getpid() != pid:
                     return
-                wait = self._step()
+                if self._guard.look() or time.monotonic() >= next_step:
+                    next_step = self._step() + time.monotonic()
         self._is_ending = True
         # If the members hang, the program still gets its signal before `docker stop` kills it.
         limit = threading.Timer(self._drain_timeout + END_MARGIN, self._release)
@@ -193,6 +202,8 @@ class KeepAlive:
                 # Sends nothing, but an override may decide to register again.
                 self._context.run(self.hooks.heartbeat)
                 return self._wait_max
+            if self._awaits_port():
+                return self._wait_max
             was_first, self._is_first = self._is_first, not self._is_bystander() and self._processes.is_first()
             if not self._is_first:
                 self._node.is_registered = True
@@ -216,6 +227,20 @@ class KeepAlive:
         if ttl := self._node.ttl:
             self._wait_max = max(min(self._interval, ttl / HEARTBEATS_PER_TTL), WAIT_MIN)
         return self._wait_max * random.uniform(1 - JITTER, 1)
+
+    def _awaits_port(self) -> bool:
+        """Returns whether the port may be another service's. Even a heartbeat would then send requests there."""
+        self._guard.ask_registry()
+        if not self._guard.objects:
+            return False
+
+        if self._is_first:
+            # The port was free when this process registered it, but the other service has loaded faster.
+            self._node.deregister()
+            self._ownership.close()
+            self._processes.change(State.LEFT)
+        self._is_first = self._node.is_registered = False
+        return True
 
     def _is_bystander(self) -> bool:
         if self._ownership.is_bystander:
@@ -254,6 +279,8 @@ class KeepAlive:
         """Ends the registration, unless another process serves the address."""
         # A process that could not look for an owner yet has sent no registration.
         if not self._deregisters or (self._may_be_bystander and not self._node.is_registered):
+            return
+        if self._guard.objects and not self._is_first:
             return
         if self._ownership.is_bystander and self._ownership.has_other_owner():
             self._node.is_registered = False

@@ -3,6 +3,7 @@
 import contextlib
 import logging
 import time
+from http import HTTPStatus
 from typing import Any, Callable, Optional
 
 import requests
@@ -20,6 +21,8 @@ DRAIN_STEP = 1.0
 DRAIN_RETRY = 0.2
 #: Errors that mean that there is nothing to drain. Other 404 are from registries that cannot drain nodes.
 NOT_REGISTERED = ("node_not_found", "namespace_not_found")
+#: A namespace that no token names, so that only a token for all namespaces may read it.
+UNNAMED_NAMESPACE = "kengerkit-any-namespace"
 
 
 class Node:
@@ -33,6 +36,8 @@ class Node:
         self._describe = describe
         #: Whether this process or another one on this machine has registered the node.
         self.is_registered = False
+        #: Whether the user has called `register`, which applies whoever listens on the port.
+        self.is_requested = False
         #: Whether the user has deregistered the node, which then stays away until it is registered again.
         self.is_withdrawn = False
         #: The TTL in seconds, from the last heartbeat response.
@@ -62,21 +67,26 @@ class Node:
     def find_online(self) -> Optional[dict[str, Any]]:
         """Returns the registry's record of the node, if it is online."""
         address = self.address()
-        query = {"ns": address["ns"], "status": "online"}
-        try:
-            response = self._http.get("/api/upstream/node/list", query, timeout=ANSWER_TIMEOUT)
-        except KengerKitError as error:
-            if is_temporary(error):
-                raise
-            # A new namespace, or an error that the registration will report.
-            return None
-
-        nodes = response.get("data")
         wanted = (address["host"].strip("[]").lower(), int(address["port"]))
-        for node in nodes if isinstance(nodes, list) else ():
+        for node in self._list({"ns": address["ns"], "status": "online"}):
             if (node["host"].strip("[]"), node["port"]) == wanted:
                 return dict(node)
         return None
+
+    def list_on_port(self) -> list[dict[str, Any]]:
+        """Returns the nodes with this node's port, in all namespaces that the token may read."""
+        port = int(self.address()["port"])
+        return [node for node in self._list({}) if node["port"] == port]
+
+    def has_limited_token(self) -> bool:
+        """Returns whether there may be namespaces that the token cannot read."""
+        try:
+            self._http.get("/api/upstream/node/list", {"ns": UNNAMED_NAMESPACE}, timeout=ANSWER_TIMEOUT)
+        except KengerKitError as error:
+            if is_temporary(error):
+                raise
+            return error.code == HTTPStatus.FORBIDDEN
+        return False
 
     def drain(self, seconds: float) -> bool:
         """Keeps new requests away from the node, and waits until gateways have none under way to it.
@@ -105,6 +115,16 @@ class Node:
     def address(self) -> dict[str, Any]:
         described = self._describe()
         return {name: described[name] for name in ("ns", "host", "port")}
+
+    def _list(self, query: dict[str, Any]) -> list[dict[str, Any]]:
+        try:
+            nodes = self._http.get("/api/upstream/node/list", query, timeout=ANSWER_TIMEOUT).get("data")
+        except KengerKitError as error:
+            if is_temporary(error):
+                raise
+            # A new namespace, or an error that the registration will report.
+            return []
+        return nodes if isinstance(nodes, list) else []
 
     def _post(self, path: str, body: dict[str, Any], timeout: float = ANSWER_TIMEOUT) -> dict[str, Any]:
         return self._http.post(f"/api/upstream/{path}", json=body, repeatable=True, timeout=timeout)

@@ -8,6 +8,7 @@ import contextlib
 import hashlib
 import logging
 import os
+import re
 import socket
 import time
 import weakref
@@ -27,6 +28,9 @@ SILENCE_MAX = 0.6
 #: A bystander reads the node this often per TTL.
 LOOKUPS_PER_TTL = 10
 
+#: A marker in /proc/net/unix: the hash of a node's address, a process and the port, which older releases omit.
+MARKER = re.compile(r"@kengerkit/([0-9a-f]{32})/([0-9]+)(?:/([0-9]+))?")
+
 _markers: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
 
 
@@ -44,7 +48,7 @@ class Ownership:
         self._next_lookup = 0.0
         self._last_heartbeat: Optional[str] = None
         self._last_heartbeat_seen = 0.0
-        self._marker_prefix = f"kengerkit/{hashlib.sha256(address.encode()).hexdigest()[:32]}/"
+        self._hash = hashlib.sha256(address.encode()).hexdigest()[:32]
         self._marker: Optional[socket.socket] = None
 
     def look_for_owner(self) -> None:
@@ -82,17 +86,30 @@ class Ownership:
                 self._marker = socket.socket(socket.AF_UNIX)
                 _markers.add(self._marker)
                 # An abstract name needs no directory and disappears with the process.
-                self._marker.bind(f"\0{self._marker_prefix}{os.getpid()}")
+                self._marker.bind(f"\0kengerkit/{self._hash}/{os.getpid()}/{self._node.address()['port']}")
 
     def close(self) -> None:
         if self._marker is not None:
             self._marker.close()
+            self._marker = None
+
+    def is_announced_by_another(self) -> bool:
+        """Returns whether another process sends the heartbeats of this node."""
+        return any(hashed == self._hash and int(pid) != os.getpid() for hashed, pid, _ in _read_markers())
+
+    def find_other_service(self, sockets: set[str]) -> Optional[int]:
+        """Returns a process that has one of these sockets, and sends the heartbeats of another node with this port."""
+        own_port = str(self._node.address()["port"])
+        for hashed, pid, port in _read_markers():
+            if hashed != self._hash and port == own_port and holds(pid, sockets):
+                return int(pid)
+        return None
 
     def has_other_owner(self) -> bool:
         """Returns whether the registration must outlive this process. The service may have started after it."""
         if self.is_bystander:
             return not self._listens_here()
-        return self._is_announced_by_another() and not self._listens_here() and self._accepts_connections()
+        return self.is_announced_by_another() and not self._listens_here() and self._accepts_connections()
 
     def _has_heartbeats(self) -> bool:
         node = self._node.find_online()
@@ -102,14 +119,6 @@ class Ownership:
             self._last_heartbeat = node.get("last_heartbeat")
             self._last_heartbeat_seen = time.monotonic()
         return time.monotonic() - self._last_heartbeat_seen < self._ttl * SILENCE_MAX
-
-    def _is_announced_by_another(self) -> bool:
-        try:
-            words = Path("/proc/net/unix").read_text(errors="replace").split()
-        except OSError:
-            return False
-        prefix = f"@{self._marker_prefix}"
-        return any(word.startswith(prefix) and word != f"{prefix}{os.getpid()}" for word in words)
 
     def _accepts_connections(self) -> bool:
         address = self._node.address()
@@ -121,6 +130,13 @@ class Ownership:
 
     def _listens_here(self) -> bool:
         return listens_here(int(self._node.address()["port"]))
+
+
+def _read_markers() -> list[tuple[str, str, str]]:
+    try:
+        return MARKER.findall(Path("/proc/net/unix").read_text(errors="replace"))
+    except OSError:
+        return []
 
 
 def _close_markers() -> None:

@@ -13,6 +13,7 @@ import multiprocessing
 import os
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Callable, Optional, TypeVar
 
@@ -177,11 +178,22 @@ def _start_time(pid: int) -> Optional[int]:
     return None if state in "ZX" else int(fields[18])
 
 
+def process_tree() -> Iterator[int]:
+    """Yields this process, and then its descendants."""
+    pending = [os.getpid()]
+    while pending:
+        pid = pending.pop()
+        yield pid
+        pending.extend(_children(pid))
+
+
 def _children(pid: int) -> "set[int]":
     children: set[int] = set()
-    for thread in Path(f"/proc/{pid}/task").glob("*/children"):
-        with contextlib.suppress(OSError):
-            children.update(map(int, thread.read_text().split()))
+    # The process may end at any moment, and so may each of its threads.
+    with contextlib.suppress(OSError):
+        for thread in Path(f"/proc/{pid}/task").glob("*/children"):
+            with contextlib.suppress(OSError):
+                children.update(map(int, thread.read_text().split()))
     return children
 
 

@@ -110,6 +110,8 @@ class ServiceRegistry:
 
         Call it in the main thread: only there, SIGTERM and SIGINT can wait until gateways send no more requests.
 
+        If another service listens on the port, the registration waits until this process listens. `register` does not.
+
         Does nothing in a child process that merely imports the application, such as the worker of a pool.
         """
         self._is_left_to_parent = self._keepalive is None and self._is_helper()
@@ -176,6 +178,8 @@ class ServiceRegistry:
     def register(self) -> bool:
         """Registers the service once, and returns whether that succeeded."""
         self._node.is_withdrawn = False
+        if not self._calling_keepalive():
+            self._node.is_requested = True
         return self._succeeds("registered", self._node.register)
 
     def deregister(self) -> bool:

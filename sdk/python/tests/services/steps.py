@@ -1,0 +1,67 @@
+"""Performs the steps on standard input, and prints a line after each. The arguments are members and a token."""
+
+import socket
+import subprocess
+import sys
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from kengerkit import KengerClient, ServiceRegistry
+
+client = KengerClient(sys.argv[1].split(","), sys.argv[2])
+kept = []
+
+
+def start(namespace, host, port):
+    ServiceRegistry(client, namespace, int(port), host).start()
+
+
+def register_and_start(namespace, host, port):
+    registry = ServiceRegistry(client, namespace, int(port), host)
+    registry.register()
+    registry.start()
+
+
+def serve(name, host, port):
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(name.encode())
+
+        def log_message(self, *_):
+            pass
+
+    server = ThreadingHTTPServer((host, int(port)), Handler)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+
+
+def listen_unix(path):
+    kept.append(socket.create_server(path, family=socket.AF_UNIX))
+
+
+def spawn_server(host, port):
+    kept.append(subprocess.Popen([sys.executable, __file__, *sys.argv[1:]], stdin=-1, stdout=-1, text=True))
+    print("serve child", host, port, file=kept[-1].stdin, flush=True)
+    kept[-1].stdout.readline()
+
+
+def limits(idle_timeout, delay_max):
+    from kengerkit import _port_guard
+
+    _port_guard.IDLE_TIMEOUT = float(idle_timeout)
+    _port_guard.BUSY_CPU_TIME = float(idle_timeout) / 100
+    _port_guard.DELAY_MAX = float(delay_max)
+
+
+def compute(seconds):
+    end = time.monotonic() + float(seconds)
+    while time.monotonic() < end:
+        pass
+
+
+for line in sys.stdin:
+    step, *arguments = line.split()
+    globals()[step](*arguments)
+    print("done", flush=True)

@@ -1,0 +1,233 @@
+"""A service whose port belongs to another service gets no requests, and all who share a port on purpose do."""
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+
+import pytest
+import requests
+from conftest import LIMIT, SERVICES, TOKEN, free_port
+from launcher import PROXY_PORT, Processes, eventually, new_host
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+
+HOST = "127.0.0.1"
+#: Seconds in which the SDK looks at its port several times.
+LOADING = 1
+
+
+class Program:
+    """A process of `services/steps.py`."""
+
+    def __init__(self, processes, registry, token=TOKEN):
+        name = f"program-{time.monotonic_ns()}"
+        self._log = processes.directory / f"{name}.log"
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        self.process = processes.spawn(
+            name, sys.executable, SERVICES / "steps.py", registry, token, env=None, text=True, **pipes
+        )
+
+    def do(self, *steps):
+        for step in steps:
+            print(step, file=self.process.stdin, flush=True)
+            assert self.process.stdout.readline() == "done\n", self.log()
+        return self
+
+    def fail(self, step):
+        self.process.communicate(f"{step}\n", LIMIT)
+        assert "Address already in use" in self.log()
+
+    def log(self):
+        return self._log.read_text()
+
+
+@pytest.fixture
+def processes(tmp_path):
+    with Processes(tmp_path) as processes:
+        yield processes
+
+
+@pytest.fixture
+def program(processes, registry):
+    return lambda *steps: Program(processes, registry.url).do(*steps)
+
+
+@pytest.fixture
+def port():
+    return free_port()
+
+
+def add_node(registry, namespace, host, port):
+    registry.nodes[namespace, host, port] = {"ns": namespace, "host": host, "port": port}
+
+
+def namespaces(registry):
+    return {namespace for namespace, _, _ in list(registry.nodes)}
+
+
+def sent_about(registry, namespace):
+    return [path for path, body, _ in registry.requests if body.get("ns") == namespace]
+
+
+def get(address):
+    return requests.get(f"http://{address}/", timeout=LIMIT).text
+
+
+@pytest.mark.xdist_group("port guard")
+@pytest.mark.parametrize(("owner", "token"), [("sdk", "admin"), ("static", "admin"), ("static", "limited")])
+def test_a_service_that_restarts_on_a_taken_port_gets_no_requests(cluster, processes, port, owner, token):
+    private, public = f"private-{port}", f"public-{port}"
+    urls = ",".join(cluster.urls)
+    site = Program(processes, urls).do(f"serve secret {HOST} {port}")
+    if owner == "sdk":
+        site.do(f"start {private} {HOST} {port}")
+    else:
+        cluster.call("upstream/node/register-static", {"ns": private, "host": HOST, "port": port})
+    cluster.call("upstream/namespace/add", {"name": public})
+    secret = TOKEN if token == "admin" else cluster.token(public, "register", "--ns", public)
+    gateway = f"{cluster.gateway(public)[0]}:{PROXY_PORT}"
+
+    for _ in range(2):
+        service = Program(processes, urls, secret).do(f"start {public} {HOST} {port}")
+        for _ in range(10):
+            time.sleep(LOADING / 10)
+            assert get(gateway) != "secret"
+        service.fail(f"serve public {HOST} {port}")
+        why = {"sdk": f"process {site.process.pid}", "static": private}[owner] if token == "admin" else "token"
+        assert f"{public}/{HOST}:{port} is not registered yet" in service.log()
+        assert why in service.log()
+
+    site.process.kill()
+    site.process.wait()
+    Program(processes, urls, secret).do(f"start {public} {HOST} {port}", f"serve public {HOST} {port}")
+    eventually(lambda: get(gateway), "public")
+
+
+@pytest.mark.parametrize(
+    ("listens", "registered", "own"),
+    [("0.0.0.0", "127.0.0.2", HOST), (HOST, "localhost", HOST), (HOST, HOST, "localhost")],
+)
+def test_the_owner_may_spell_its_address_differently(registry, program, port, listens, registered, own):
+    program(f"serve secret {listens} {port}")
+    add_node(registry, "private", registered, port)
+    program(f"start public {own} {port}").fail(f"serve public {own} {port}")
+    assert sent_about(registry, "public") == []
+
+
+def test_the_node_of_a_killed_predecessor_gets_no_heartbeat(registry, program, port):
+    add_node(registry, "public", HOST, port)
+    program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
+    program(f"start public {HOST} {port}").fail(f"serve public {HOST} {port}")
+    assert sent_about(registry, "public") == []
+
+
+def test_a_port_for_metrics_does_not_end_the_wait(registry, program, port):
+    program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
+    program(f"serve metrics {HOST} 0", f"start public {HOST} {port}").fail(f"serve public {HOST} {port}")
+    assert sent_about(registry, "public") == []
+
+
+def test_a_master_that_preloads_the_application_waits_too(registry, program, processes, port):
+    program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
+    variables = {"REGISTRY": registry.url, "STARTED": str(processes.directory), "HOME": str(processes.directory)}
+    variables |= {f"KENGER_REGISTRY_{name}": value for name, value in [("NAMESPACE", "public"), ("HOST", HOST)]}
+    variables["KENGER_REGISTRY_PORT"] = str(port)
+    command = [sys.executable, "-m", "gunicorn", "wsgi:app", "--preload", f"--bind={HOST}:{port}"]
+    processes.spawn("gunicorn", *command, cwd=SERVICES, env=os.environ | variables)
+    eventually(lambda: "Connection in use" in processes.log_tail("gunicorn"))
+    assert sent_about(registry, "public") == []
+
+
+def test_a_service_that_loses_the_race_for_its_port_deregisters(registry, program, port):
+    service = program(f"start public {HOST} {port}")
+    program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
+    eventually(lambda: namespaces(registry), {"private"}, LIMIT)
+    assert "is not registered yet" in service.log()
+
+
+def test_a_waiting_service_registers_only_once_it_has_the_port(registry, program, port):
+    owner = program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
+    service = program(f"start public {HOST} {port}")
+    owner.process.kill()
+    time.sleep(LOADING)
+    assert sent_about(registry, "public") == [], "the owner may only be restarting"
+
+    service.do(f"serve public {HOST} {port}")
+    eventually(lambda: "public" in namespaces(registry))
+
+
+def test_a_busy_service_waits_for_longer_than_an_idle_script(registry, program, port):
+    program(f"serve secret {HOST} {port}")
+    add_node(registry, "private", HOST, port)
+    program("limits 2 600", f"start public {HOST} {port}", "compute 3")
+    assert sent_about(registry, "public") == []
+    eventually(lambda: "public" in namespaces(registry))
+
+
+@pytest.mark.parametrize("listens", ["first", "last", "in between"])
+def test_one_server_registers_in_several_namespaces(registry, program, port, listens):
+    steps = [f"start shop {HOST} {port}", f"start blog {HOST} {port}"]
+    steps.insert({"first": 0, "in between": 1, "last": 2}[listens], f"serve both {HOST} {port}")
+    server = program(*steps)
+    time.sleep(LOADING)
+    assert (namespaces(registry), server.log()) == ({"shop", "blog"}, "")
+
+    command = program(f"start shop {HOST} {port}", f"start blog {HOST} {port}")
+    command.process.communicate(timeout=LIMIT)
+    assert (namespaces(registry), command.log()) == ({"shop", "blog"}, ""), "as for `flask routes`"
+
+
+def test_several_applications_register_the_port_of_one_nginx(registry, program, processes):
+    nginx = shutil.which("nginx") or pytest.skip("needs nginx")
+    host = new_host()
+    settings = processes.directory / "nginx.conf"
+    server = f"server {{ listen {host}:8000; return 200 nginx; }}"
+    settings.write_text(f"daemon off; pid nginx.pid; error_log stderr; events {{}} http {{ access_log off; {server} }}")
+    processes.spawn("nginx", nginx, "-p", processes.directory, "-c", settings)
+    eventually(lambda: get(f"{host}:8000"), "nginx")
+
+    # No timeout helps them.
+    unix = f"listen_unix {processes.directory}/wiki.sock"
+    program("limits 600 600", f"start shop {host} 8000", f"serve shop {host} 8001")
+    program("limits 600 600", f"start blog {host} 8000", f"serve blog {host} 8002")
+    program("limits 600 600", f"start wiki {host} 8000", unix)
+    eventually(lambda: namespaces(registry), {"shop", "blog", "wiki"})
+
+    assert program(f"serve bank {host} 8003", f"start bank {host} 8000").log() == ""
+    assert "bank" in namespaces(registry), "it listened before start()"
+
+
+@pytest.mark.parametrize("mapped_from", ["192.0.2.1", "127.0.0.2"])
+def test_a_mapped_port_is_unrelated_to_the_same_port_here(registry, program, port, mapped_from):
+    program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
+    assert program(f"start public {mapped_from} {port}").log() == ""
+    assert "public" in namespaces(registry)
+
+
+@pytest.mark.parametrize("then", [[], [f"serve shop {HOST} 0"]], ids=["script", "tunnel or forwarded port"])
+def test_a_port_that_no_other_namespace_has_is_registered_immediately(registry, program, port, then):
+    program(f"serve other {HOST} {port}")
+    add_node(registry, "private", "127.0.0.2", port)
+    script = program(f"start shop {HOST} {port}", f"start blog {HOST} {port}")
+    assert namespaces(registry) == {"private", "shop", "blog"}
+
+    script.do(*then)
+    time.sleep(LOADING)
+    assert (namespaces(registry), script.log()) == ({"private", "shop", "blog"}, "")
+
+
+def test_a_script_registers_the_program_of_another_namespace(registry, program, port):
+    program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
+    assert program(f"register_and_start alias {HOST} {port}").log() == ""
+    eventually(lambda: "heartbeat" in sent_about(registry, "alias"))
+
+    program("limits 600 1", f"start late {HOST} {port}")
+    eventually(lambda: "late" in namespaces(registry))
+
+
+def test_a_script_registers_the_program_that_it_has_started(registry, program, port):
+    add_node(registry, "private", HOST, port)
+    assert program(f"spawn_server {HOST} {port}", f"start shop {HOST} {port}").log() == ""
+    assert "shop" in namespaces(registry)
