@@ -108,6 +108,35 @@ async fn the_address_of_a_killed_node_gets_nothing_once_it_is_claimed_or_the_nod
 }
 
 #[tokio::test]
+async fn a_program_without_the_health_path_gets_no_request_of_a_killed_node() {
+    let Some(site) = Site::start(Cluster::start(1).await).await else { return };
+    let address = free_address();
+    let mut server = serve("shop", address).await;
+    site.register("shop", &address.ip().to_string(), json!({"ttl_seconds": 600})).await.kill().await;
+
+    for _ in 0..3 {
+        eventually("it passes its check", async || {
+            site.health("shop", address).await.is_some_and(|entry| entry["check_status"] == 200)
+        })
+        .await;
+        site.until_served_by("shop", "shop").await;
+        server.kill().await;
+        site.until_missed("shop", address).await;
+
+        let unrelated = serve("unrelated", address).await;
+        for _ in 0..40 {
+            assert_eq!(site.get("shop").await, None);
+        }
+        let health = site.health("shop", address).await.unwrap();
+        assert_eq!(health["healthy"], false);
+        assert!(health["reason"].to_string().contains("another program"), "{health}");
+
+        unrelated.kill().await;
+        server = serve("shop", address).await;
+    }
+}
+
+#[tokio::test]
 async fn services_that_share_an_address_serve_as_soon_as_its_port_is_open_again() {
     let Some(site) = Site::start(Cluster::start(1).await).await else { return };
     let address = free_address();

@@ -146,7 +146,8 @@ impl Task {
     }
 }
 
-/// Starts a server that passes its health checks. If its name is `broken`, it responds to everything else with 500.
+/// Starts a server that passes its health checks. If its name is `broken`, it responds to everything else with 500. If its name is
+/// `unrelated`, it has no health path.
 pub(super) async fn serve(name: &'static str, address: SocketAddr) -> Task {
     let listener = TcpListener::bind(address).await.unwrap();
     Task(tokio::spawn(async move {
@@ -155,8 +156,11 @@ pub(super) async fn serve(name: &'static str, address: SocketAddr) -> Task {
             connections.spawn(async move {
                 let mut request = [0; 4096];
                 while matches!(stream.read(&mut request).await, Ok(1..)) {
-                    let status =
-                        if name == "broken" && !request.starts_with(b"GET /api/") { 500 } else { 200 };
+                    let status = match (name, request.starts_with(b"GET /api/")) {
+                        ("broken", false) => 500,
+                        ("unrelated", true) => 404,
+                        _ => 200,
+                    };
                     let response =
                         format!("HTTP/1.1 {status} -\r\nX-Server: {name}\r\nContent-Length: 0\r\n\r\n");
                     let _ = stream.write_all(response.as_bytes()).await;

@@ -21,7 +21,18 @@ pub(super) async fn connect(
     timeout: Duration,
 ) -> Result<Stream, ProxyError> {
     let endpoint = &usage.endpoint;
-    let tcp = endpoint.connect(dialer, timeout).await.map_err(|error| connect_error(usage, &error))?;
+    let mut may_wait = true;
+    let tcp = loop {
+        let tcp = endpoint.connect(dialer, timeout).await.map_err(|error| connect_error(usage, &error))?;
+        if !(may_wait && endpoint.is_unchecked()) {
+            break tcp;
+        }
+
+        // A server with one thread would wait for a request on this connection, and not respond to the check.
+        drop(tcp);
+        Box::pin(endpoint.await_check()).await;
+        may_wait = false;
+    };
     // The kernel repeats a SYN for seconds, until the next owner of the address accepts it.
     if endpoint.is_excluded(dialer) {
         usage.fail();

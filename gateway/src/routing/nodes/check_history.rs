@@ -46,7 +46,7 @@ impl CheckResult {
     }
 
     /// Returns whether the node passes by the strict rule of [`CheckHistory`].
-    fn is_expected(&self, config: &HealthConfig) -> bool {
+    pub(in crate::routing) fn is_expected(&self, config: &HealthConfig) -> bool {
         match self {
             CheckResult::Status(status) => config.expects(*status),
             other => matches!(other, CheckResult::Connected | CheckResult::Grpc(GrpcHealth::Serving)),

@@ -41,6 +41,8 @@ impl From<Address> for Location {
 /// An endpoint is unreachable after this many requests in a row without a response. One refused connection
 /// has the same effect.
 pub(crate) const FAILURES_MAX: u32 = 3;
+/// A request waits at most this long for the health check of a node in doubt.
+const CHECK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// This bit of [`Endpoint::failures`] marks a process that has not responded yet. It may register before it listens.
 const STARTING: u32 = 1 << 28;
 /// This bit marks an endpoint that has closed a pooled connection.
@@ -173,7 +175,7 @@ impl Drop for InFlight {
 /// Shared by all endpoints. Each signal wakes only one waiting task.
 #[derive(Debug, Default)]
 pub(in crate::routing) struct EndpointSignals {
-    /// Notified when [`Endpoint::reachability`] changes.
+    /// Notified when [`Endpoint::reachability`] changes, or a request asks for a check.
     pub(in crate::routing) reachability_changed: Notify,
     /// Notified at each 5xx response.
     pub(in crate::routing) error_counted: Notify,
@@ -205,6 +207,11 @@ pub(crate) struct Endpoint {
     has_ended: AtomicBool,
     /// There is evidence that another program has its address.
     is_excluded: AtomicBool,
+    /// Its node is in doubt, and the next health check may reveal another program.
+    is_unchecked: AtomicBool,
+    /// A request waits for that check.
+    is_check_requested: AtomicBool,
+    check_finished: Notify,
     /// The start of `counters`.
     created_at: Instant,
     signals: Arc<EndpointSignals>,
@@ -367,6 +374,35 @@ impl Endpoint {
         self.is_excluded.store(is_excluded, Ordering::Relaxed);
     }
 
+    /// Returns whether a request must call [`Endpoint::await_check`] if the address accepts a connection.
+    pub(crate) fn is_unchecked(&self) -> bool {
+        self.is_unchecked.load(Ordering::Acquire)
+    }
+
+    pub(in crate::routing) fn set_unchecked(&self, is_unchecked: bool) {
+        self.is_unchecked.store(is_unchecked, Ordering::Release);
+    }
+
+    /// Asks for an immediate health check, and waits for its result, at most for [`CHECK_WAIT_MAX`].
+    #[cold]
+    pub(crate) async fn await_check(&self) {
+        let finished = self.check_finished.notified();
+        if self.is_unchecked() {
+            self.is_check_requested.store(true, Ordering::Relaxed);
+            self.signals.reachability_changed.notify_one();
+            let _ = tokio::time::timeout(CHECK_WAIT_MAX, finished).await;
+        }
+    }
+
+    pub(in crate::routing) fn take_check_request(&self) -> bool {
+        self.is_check_requested.swap(false, Ordering::Relaxed)
+    }
+
+    /// Wakes the requests that wait for a check.
+    pub(in crate::routing) fn finish_check(&self) {
+        self.check_finished.notify_waiters();
+    }
+
     pub(in crate::routing) fn has_ended(&self) -> bool {
         self.interruption.load(Ordering::Relaxed) == Interruption::Ended as u8
             || self.has_ended.load(Ordering::Relaxed)
@@ -478,6 +514,9 @@ impl Endpoints {
             interruption: AtomicU8::new(0),
             has_ended: AtomicBool::new(false),
             is_excluded: AtomicBool::new(false),
+            is_unchecked: AtomicBool::new(false),
+            is_check_requested: AtomicBool::new(false),
+            check_finished: Notify::new(),
             created_at,
             signals: Arc::clone(&self.signals),
         });

@@ -25,7 +25,9 @@ pub(super) enum Identity {
     Vanished(Instant),
     /// It is online, but its port has closed.
     Ended(End),
-    /// After that, another service has claimed the address.
+    /// After an interruption, its address responds to checks as another program would.
+    Foreign(End),
+    /// After its port has closed, another service has claimed the address.
     Claimed(End),
     /// It is offline, but perhaps it only cannot reach the registry.
     Silent(Silence),
@@ -73,6 +75,10 @@ pub(super) enum Event {
         ttl: Duration,
     },
     CheckFailed,
+    /// A check has got the expected status.
+    CheckPassed,
+    /// A check that used to pass has got a status that suggests another program.
+    ForeignResponse,
     /// A new table is in effect.
     Table {
         is_selected: bool,
@@ -87,10 +93,10 @@ impl Identity {
     #[must_use]
     pub(super) fn after(self, event: Event, at: Instant) -> Self {
         use Event::{
-            CheckFailed, Claim, GivenUp, Heartbeat, Interrupted, Offline, Registration, Reset, Table,
-            Unlisted,
+            CheckFailed, CheckPassed, Claim, ForeignResponse, GivenUp, Heartbeat, Interrupted, Offline,
+            Registration, Reset, Table, Unlisted,
         };
-        use Identity::{Claimed, Confirmed, Ended, Lost, Silent, Vanished};
+        use Identity::{Claimed, Confirmed, Ended, Foreign, Lost, Silent, Vanished};
 
         match (self, event) {
             (_, Reset) => Confirmed,
@@ -101,20 +107,35 @@ impl Identity {
                 Ended(End { alive_at: last_response.min(at), first_failure: at, last_failure: at })
             }
             (Ended(end), Interrupted { .. }) => Ended(End { last_failure: at, ..end }),
+            (Foreign(end), Interrupted { .. }) => Foreign(End { last_failure: at, ..end }),
             (Claimed(end), Interrupted { .. }) => Claimed(End { last_failure: at, ..end }),
 
             // The registry hears from the node.
             (Vanished(since), Registration | Heartbeat { is_reachable: true }) if at >= since => Confirmed,
-            (Ended(end) | Claimed(end), Registration) if at >= end.first_failure => Confirmed,
-            (Ended(end) | Claimed(end), Heartbeat { is_reachable: true }) if end.is_over(at) => Confirmed,
+            (Ended(end) | Foreign(end) | Claimed(end), Registration) if at >= end.first_failure => Confirmed,
+            (Ended(end) | Foreign(end) | Claimed(end), Heartbeat { is_reachable: true })
+                if end.is_over(at) =>
+            {
+                Confirmed
+            }
             // A process that registers before it listens may do so in several namespaces.
             (Ended(end), Registration) if at > end.alive_at => Ended(end.alive_until(at + TRANSIT)),
+            (Foreign(end), Registration) if at > end.alive_at => Foreign(end.alive_until(at + TRANSIT)),
             (Ended(end), Heartbeat { .. }) => Ended(end.alive_until(at)),
+            (Foreign(end), Heartbeat { .. }) => Foreign(end.alive_until(at)),
 
             // Evidence against it.
-            (Ended(end), Claim) if at >= end.alive_at => Claimed(end),
-            (Vanished(_) | Ended(_) | Claimed(_), Offline { .. }) | (Claimed(_), Unlisted { .. }) => Lost,
-            (Silent(_), Interrupted { cause: Interruption::Ended, .. } | GivenUp) => Lost,
+            (Ended(end) | Foreign(end), Claim) if at >= end.alive_at => Claimed(end),
+            (Ended(end), ForeignResponse) => Foreign(end),
+            (Vanished(since), ForeignResponse) => {
+                Foreign(End { alive_at: since, first_failure: since, last_failure: since })
+            }
+            (Vanished(_) | Ended(_) | Foreign(_) | Claimed(_), Offline { .. })
+            | (Foreign(_) | Claimed(_), Unlisted { .. })
+            | (Silent(_), Interrupted { cause: Interruption::Ended, .. } | GivenUp) => Lost,
+
+            // A server that is starting may not have its health path yet.
+            (Foreign(end), CheckPassed) => Ended(end),
 
             // Silence.
             (Confirmed, Offline { is_forgotten }) => Silent(Silence { is_forgotten, ..Silence::default() }),
@@ -130,7 +151,18 @@ impl Identity {
                 Silent(Silence { replaced_since, ..silence })
             }
 
-            _ => self,
+            // No news. These are spelled out, so that a new state or event does not compile without a decision.
+            (
+                Confirmed | Vanished(_) | Ended(_) | Foreign(_) | Claimed(_) | Silent(_) | Lost,
+                Registration | Heartbeat { .. } | Claim | ForeignResponse | CheckPassed,
+            )
+            | (
+                Confirmed | Vanished(_) | Ended(_) | Foreign(_) | Claimed(_) | Lost,
+                CheckFailed | Table { .. } | GivenUp,
+            )
+            | (Vanished(_) | Silent(_), Interrupted { cause: Interruption::Vanished, .. })
+            | (Silent(_) | Lost, Unlisted { .. })
+            | (Lost, Interrupted { .. } | Offline { .. }) => self,
         }
     }
 
@@ -147,7 +179,7 @@ impl Identity {
         match self {
             Self::Confirmed => Presence::Online,
             Self::Vanished(_) | Self::Ended(_) => Presence::Doubted,
-            Self::Claimed(_) => Presence::Claimed,
+            Self::Foreign(_) | Self::Claimed(_) => Presence::Claimed,
             Self::Silent(_) => Presence::Silent,
             Self::Lost => Presence::Lost,
         }
@@ -161,13 +193,13 @@ impl Identity {
     pub(super) fn in_doubt_since(self) -> Option<Instant> {
         match self {
             Self::Vanished(since) => Some(since),
-            Self::Ended(end) | Self::Claimed(end) => Some(end.first_failure),
+            Self::Ended(end) | Self::Foreign(end) | Self::Claimed(end) => Some(end.first_failure),
             _ => None,
         }
     }
 
     pub(super) fn has_ended(self) -> bool {
-        matches!(self, Self::Ended(_) | Self::Claimed(_) | Self::Lost)
+        matches!(self, Self::Ended(_) | Self::Foreign(_) | Self::Claimed(_) | Self::Lost)
     }
 
     pub(super) fn has_failed_while_silent(self) -> bool {
@@ -195,3 +227,6 @@ impl End {
         Self { alive_at: self.alive_at.max(at).min(self.first_failure), ..self }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -44,7 +44,7 @@ pub(crate) enum Presence {
     Online,
     /// It is online, but was interrupted after its last heartbeat. It serves if too few other nodes can.
     Doubted,
-    /// It is online, but another service has its address. It gets no traffic until the registry hears from it.
+    /// It is online, but there is evidence that another program has its address. It gets no traffic.
     Claimed,
     /// The heartbeats have stopped, but the node may be alive: perhaps it only cannot reach the registry.
     Silent,

@@ -109,6 +109,10 @@ pub(super) struct Target {
     version: VersionKey,
     identity: Identity,
     history: CheckHistory,
+    /// It responded to checks with the expected status before `history` was last reset by an outage.
+    passed_earlier: bool,
+    /// No check has shown who is at the address since it was last interrupted.
+    awaits_check: bool,
     /// When it last responded to a check, or else when it was added.
     checked_at: Instant,
     /// The state of the endpoint at the last call of [`Target::update_reachability`].
@@ -151,6 +155,8 @@ impl Target {
             version: VersionKey::new(&known.node, path),
             identity: Identity::Confirmed,
             history: CheckHistory::default(),
+            passed_earlier: false,
+            awaits_check: false,
             checked_at: Instant::now(),
             reachability: endpoint.reachability(),
             reachability_since: Instant::now(),
@@ -180,11 +186,13 @@ impl Target {
             // It deregistered and registered again: this is a new process, which may not be ready.
             (self.history, self.is_trusted) = (CheckHistory::default(), !config.is_on);
             self.is_new = true;
+            self.passed_earlier = false;
             self.outlier = OutlierState::default();
         }
         if *path != self.path {
             // Results for the old path say nothing about the new one.
             (self.path, self.history) = (path.clone(), CheckHistory::default());
+            self.passed_earlier = false;
         } else if self.identity.presence() == before.presence() && self.node == known.node {
             return false;
         }
@@ -210,6 +218,7 @@ impl Target {
     /// Must be called when the request or the accepted statuses of checks change.
     pub(super) fn restart_checks(&mut self, strict: &StrictVersions) {
         self.history.restart(strict.contains(&self.version));
+        self.passed_earlier = false;
     }
 
     /// Records the result of a check. Returns the same as [`Target::next_check_after`].
@@ -246,7 +255,7 @@ impl Target {
         if has_responded {
             self.checked_at = now;
         }
-        self.update_lost();
+        self.review_check(config);
         if self.health(strict) >= Health::Starting {
             self.misses += 1;
         }
@@ -264,6 +273,7 @@ impl Target {
             if before == Reachability::Reachable {
                 self.misses = if was_steady { 1 } else { self.misses + 1 };
                 // When the address responds again, it may belong to another process.
+                self.passed_earlier = self.used_to_pass();
                 let last = self.history.last.take();
                 self.history = CheckHistory { last, ..CheckHistory::default() };
             }
@@ -359,6 +369,7 @@ impl Target {
     fn health(&self, strict: &StrictVersions) -> Health {
         match self.history.passes(strict.contains(&self.version)) {
             _ if self.reachability != Reachability::Reachable => Health::Unreachable,
+            _ if self.is_foreign() => Health::Starting,
             Some(false) if self.is_trusted => Health::Unhealthy,
             None if !self.is_trusted => Health::Starting,
             Some(false) => Health::Starting,
@@ -461,7 +472,7 @@ impl Target {
         let expected = config.expected_status;
         let status =
             self.check_status().filter(|status| !config.expects(*status) && config.tolerates(*status))?;
-        let is_lenient = self.is_reachable() && !strict.contains(&self.version);
+        let is_lenient = self.is_reachable() && !self.is_foreign() && !strict.contains(&self.version);
         is_lenient.then(|| IneffectiveCheck::new(self.node.ns.clone(), self.path.clone(), status, expected))
     }
 
@@ -519,6 +530,9 @@ impl Target {
     fn failure(&self, health: Health) -> Option<Reason> {
         if let Some(ejection) = self.outlier.ejection() {
             return Some(ejection.describe());
+        }
+        if self.is_foreign() {
+            return Some(reason::another_program_responds(&self.path));
         }
         if self.is_claimed() {
             return Some(reason::address_claimed());

@@ -46,17 +46,13 @@ fn rival(host: &str, port: u16) -> Node {
 async fn a_doubted_node_is_a_reserve_beside_enough_others_and_gets_nothing_once_it_is_offline() {
     let mut sim = Sim::running(&[1, 2]).await;
     sim.take_over(&[1], &REFUSED).await;
-    let retry = |sim: &Sim| {
-        let random = &mut fastrand::Rng::with_seed(1);
-        sim.table("demo").pick(random, &Choice::Random, None, |tried| tried.port.get() == 2).is_some()
-    };
-    assert_eq!((sim.ports(), retry(&sim)), (vec![2], true));
+    assert_eq!((sim.ports(), sim.can_retry_on(1)), (vec![2], true));
     assert!(sim.reason(1).unwrap().contains("has not heard from it"));
 
     sim.apply(vec![put(offline(1))]);
     sim.pass(10 * SECOND).await;
     assert!(sim.pass(60 * SECOND).await.iter().all(|port| *port == 2));
-    assert_eq!((sim.ports(), retry(&sim)), (vec![2], false));
+    assert_eq!((sim.ports(), sim.can_retry_on(1)), (vec![2], false));
 
     sim.apply(vec![put(node("demo", 1, 100))]);
     sim.pass(SECOND).await;
@@ -272,4 +268,124 @@ async fn with_members_that_cannot_confirm_nodes_health_checks_decide() {
     sim.take_over(&[1], &REFUSED).await;
     sim.router.confirm(&|_| Some(Confirmation::Unsupported));
     assert_eq!(sim.ports(), [1, 2]);
+}
+
+impl Sim {
+    /// The check of node 1 fails for 7 seconds, and then has this result for a second.
+    async fn replace(&mut self, meanwhile: CheckResult, then: CheckResult) {
+        self.dead = vec![1];
+        self.results.insert(1, meanwhile);
+        self.pass(7 * SECOND).await;
+        self.results.insert(1, then);
+        self.pass(SECOND).await;
+    }
+
+    fn can_retry_on(&self, port: u16) -> bool {
+        let random = &mut fastrand::Rng::with_seed(1);
+        self.table("demo").pick(random, &Choice::Random, None, |tried| tried.port.get() != port).is_some()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_doubted_node_gets_nothing_once_another_program_responds_to_its_check() {
+    let statuses =
+        [(404, false), (401, false), (302, false), (400, false), (429, true), (503, true), (204, true)];
+    for (status, serves) in statuses {
+        for meanwhile in [REFUSED, TIMED_OUT] {
+            for ports in [&[1][..], &[1, 2]] {
+                let mut sim = Sim::running(ports).await;
+                sim.replace(meanwhile.clone(), CheckResult::Status(status)).await;
+                assert_eq!(sim.can_retry_on(1), serves, "{status} after {meanwhile:?} among {ports:?}");
+
+                let health = &sim.router.node_healths(&demo()).unwrap()[0];
+                let is_explained = health.reason.as_ref().is_some_and(|why| why.contains("another program"));
+                assert_eq!(is_explained, !serves);
+                assert!(serves || (!health.is_healthy && health.ineffective_check.is_none()));
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_exclusion_lasts_until_the_node_passes_registers_or_sends_a_heartbeat() {
+    let excluded = async || {
+        let mut sim = Sim::running(&[1]).await;
+        sim.replace(REFUSED, MISSING).await;
+        sim
+    };
+
+    let mut sim = excluded().await;
+    for result in [BROKEN, REFUSED, CheckResult::Status(204), MISSING] {
+        sim.results.insert(1, result);
+        sim.pass(60 * SECOND).await;
+        sim.hear(|heard| heard.heard_ms_ago = Some(600_000));
+        assert!(sim.ports().is_empty());
+    }
+    sim.results.clear();
+    sim.pass(SECOND).await;
+    assert_eq!(sim.ports(), [1], "a server that was still starting");
+
+    let signs: [fn(&mut NodeHeard); 3] = [
+        |heard| heard.registered_ms_ago = Some(0),
+        |heard| heard.heard_ms_ago = Some(0),
+        |heard| heard.is_static = true,
+    ];
+    for sign in signs {
+        let mut sim = excluded().await;
+        sim.hear(sign);
+        sim.pass(SECOND).await;
+        assert_eq!(sim.ports(), [1], "a new version without the health path");
+
+        sim.replace(REFUSED, MISSING).await;
+        assert_eq!(sim.ports(), [1], "that version has restarted");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_without_a_health_path_is_not_taken_for_another_program() {
+    let mut sim = Sim { results: [(1, MISSING)].into(), ..Sim::new(equal(&[1])) };
+    sim.pass(10 * SECOND).await;
+    sim.replace(REFUSED, MISSING).await;
+    assert_eq!((sim.ports(), sim.reason(1)), (vec![1], None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_gateway_still_recognizes_another_program() {
+    for (then, afterwards, serves) in
+        [(REFUSED, MISSING, false), (MISSING, MISSING, false), (MISSING, GOOD, true)]
+    {
+        let mut sim = Sim::running(&[1]).await;
+        sim.replace(REFUSED, then).await;
+        let cached = serde_json::to_string(&sim.router.ended_nodes()).unwrap();
+
+        let restarted = Sim { dead: vec![1], results: [(1, afterwards)].into(), ..Sim::new(equal(&[1])) };
+        restarted.router.restore_ended(&serde_json::from_str(&cached).unwrap(), Instant::now());
+        assert!(restarted.endpoint(1).is_unchecked());
+        restarted.pass(2 * SECOND).await;
+        assert_eq!(!restarted.ports().is_empty(), serves, "{cached}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_wait_for_a_check_only_until_one_has_reached_the_address() {
+    let hanging = CheckResult::NoResponse(ErrorKind::TimedOut);
+    for (then, waits) in [(REFUSED, true), (GOOD, false), (BROKEN, false), (hanging, false)] {
+        let mut sim = Sim::running(&[1]).await;
+        let endpoint = sim.endpoint(1);
+        assert!(!endpoint.is_unchecked());
+
+        sim.replace(REFUSED, then).await;
+        assert_eq!(endpoint.is_unchecked(), waits);
+        sim.hear(|heard| heard.registered_ms_ago = Some(0));
+        assert!(!endpoint.is_unchecked());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_node_is_lost_to_another_program_after_an_outage_too() {
+    let mut sim = Sim::running(&[1]).await;
+    sim.apply(vec![put(offline(1))]);
+    sim.replace(TIMED_OUT, MISSING).await;
+    sim.pass(10 * SECOND).await;
+    assert!(sim.ports().is_empty());
 }

@@ -99,6 +99,9 @@ impl ServedNamespace {
                     shared.schedule.plan_earlier(target.check, wait);
                 }
             }
+            if target.endpoint.take_check_request() {
+                shared.schedule.plan_earlier(target.check, Duration::ZERO);
+            }
         }
     }
 

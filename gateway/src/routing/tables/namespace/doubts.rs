@@ -21,6 +21,9 @@ pub(crate) struct EndedNodes {
     /// Those whose address another service has claimed. Since release 0.8.
     #[serde(default, rename = "claimed_nodes", skip_serializing_if = "BTreeSet::is_empty")]
     claimed: BTreeSet<NodeId>,
+    /// Those that used to pass their checks, so that another status reveals another program. Since release 0.9.
+    #[serde(default, rename = "passed_nodes", skip_serializing_if = "BTreeSet::is_empty")]
+    passed: BTreeSet<NodeId>,
 }
 
 impl ServedNamespace {
@@ -55,7 +58,8 @@ impl ServedNamespace {
     pub(in crate::routing) fn add_ended_nodes(&self, ended: &mut EndedNodes) {
         for (_, target) in self.nodes().filter(|(_, target)| target.identity().has_ended()) {
             ended.all.insert(target.node.id);
-            ended.claimed.extend(target.is_claimed().then_some(target.node.id));
+            ended.claimed.extend((target.is_claimed() && !target.is_foreign()).then_some(target.node.id));
+            ended.passed.extend(target.used_to_pass().then_some(target.node.id));
         }
     }
 
@@ -65,6 +69,9 @@ impl ServedNamespace {
             target.record(Event::Interrupted { cause: Interruption::Ended, last_response: at }, at);
             if ended.claimed.contains(&target.node.id) {
                 target.record(Event::Claim, at);
+            }
+            if ended.passed.contains(&target.node.id) {
+                target.restore_passed();
             }
             self.needs_rebuild = true;
         }
@@ -87,11 +94,9 @@ impl ServedNamespace {
                 self.in_doubt.push(location.clone());
             }
 
-            let has_ended = target.identity().has_ended();
-            target.endpoint.set_ended(has_ended);
-            target.endpoint.set_excluded(target.is_claimed() || target.is_lost());
-            self.ended += usize::from(has_ended);
-            self.claimed += usize::from(target.is_claimed());
+            target.publish_identity(&self.health);
+            self.ended += usize::from(target.identity().has_ended());
+            self.claimed += usize::from(target.is_claimed() && !target.is_foreign());
         }
         in_doubt != self.in_doubt || ended != self.ended || claimed != self.claimed
     }

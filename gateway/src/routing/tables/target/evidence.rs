@@ -1,12 +1,16 @@
 //! Turns what the registry and the checks say about a target into the events of its [`Identity`].
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use kenger_types::api::NodeHeard;
+use kenger_types::policy::Protocol;
 use kenger_types::{NodeStatus, silence};
 use tokio::time::Instant;
 
 use super::Target;
+use crate::config::HealthConfig;
+use crate::routing::nodes::check_history::CheckResult;
 use crate::routing::nodes::endpoint::Reachability;
 use crate::routing::registry_view::{NodeRecord, Origin};
 use crate::routing::tables::identity::{Event, Identity};
@@ -31,6 +35,44 @@ impl Target {
 
     pub(in crate::routing::tables) fn record(&mut self, event: Event, at: Instant) {
         self.identity = self.identity.after(event, at);
+        self.awaits_check |= matches!(event, Event::Interrupted { .. });
+    }
+
+    /// Records what the last check says about who has the address.
+    pub(super) fn review_check(&mut self, config: &HealthConfig) {
+        let Some(result) = &self.history.last else { return };
+        let has_responded = result.is_response();
+        let has_connected = !matches!(result, CheckResult::NoConnection(_));
+        // Requests must not keep waiting for a health path that hangs.
+        let hangs = matches!(result, CheckResult::NoResponse(ErrorKind::TimedOut) | CheckResult::TlsTimeout);
+
+        if result.is_expected(config) {
+            self.record(Event::CheckPassed, Instant::now());
+        } else if self.used_to_pass() && self.has_foreign_status() {
+            self.record(Event::ForeignResponse, Instant::now());
+        }
+        if has_responded && self.identity == Identity::Confirmed {
+            // This is the node itself, and its new version may have no health path.
+            self.passed_earlier = false;
+        }
+        self.awaits_check &= !(has_responded || hangs);
+
+        self.update_lost();
+        self.publish_identity(config);
+        if has_connected {
+            self.endpoint.finish_check();
+        }
+    }
+
+    /// Tells the endpoint what new connections must know, whatever table their request has read.
+    pub(in crate::routing::tables) fn publish_identity(&self, config: &HealthConfig) {
+        let checks_get_status = config.is_on && self.endpoint.transport.protocol != Protocol::Tcp;
+        let is_doubted = self.identity.presence() == Presence::Doubted;
+
+        self.endpoint.set_ended(self.identity.has_ended());
+        self.endpoint.set_excluded(self.is_claimed() || self.is_lost());
+        self.endpoint
+            .set_unchecked(is_doubted && self.awaits_check && checks_get_status && self.used_to_pass());
     }
 
     pub(super) fn update_presence(&mut self, known: &NodeRecord) {
@@ -63,7 +105,7 @@ impl Target {
 
         let now = Instant::now();
         let is_gone = match self.reachability {
-            Reachability::Reachable => self.is_another_program(),
+            Reachability::Reachable => self.responds_differently() && self.has_foreign_status(),
             Reachability::Unresponsive => now - self.reachability_since > UNRESPONSIVE_MAX,
             Reachability::Refusing => true,
         };
@@ -72,15 +114,24 @@ impl Target {
         }
     }
 
-    /// A sick service responds with 5xx or 429, but keeps its health path.
-    fn is_another_program(&self) -> bool {
-        self.responds_differently() && matches!(self.check_status(), Some(300..=407))
+    /// Returns whether the last check got a status that suggests another program: a redirect, a demand to log in, or a rejection
+    /// of the path or the host. A service that is only broken or overloaded responds with 408, 429 or 5xx instead.
+    fn has_foreign_status(&self) -> bool {
+        matches!(self.check_status(), Some(300..=407))
     }
 
+    /// Returns whether the node used to respond to checks with the expected status, and now keeps sending another one.
     fn responds_differently(&self) -> bool {
-        self.history.had_expected_status()
-            && self.check_status().is_some()
-            && self.history.passes(true) == Some(false)
+        self.used_to_pass() && self.check_status().is_some() && self.history.passes(true) == Some(false)
+    }
+
+    pub(in crate::routing::tables) fn used_to_pass(&self) -> bool {
+        self.passed_earlier || self.history.had_expected_status()
+    }
+
+    /// Adopts that an earlier process of this gateway has seen the node pass its checks.
+    pub(in crate::routing::tables) fn restore_passed(&mut self) {
+        self.passed_earlier = true;
     }
 
     pub(in crate::routing::tables) fn confirm(&mut self, confirmation: Confirmation) {
@@ -113,6 +164,8 @@ impl Target {
         // The first lookup of a name changes nothing about its node.
         if earlier.awaits_first_lookup() {
             self.identity = earlier.identity;
+            self.passed_earlier = earlier.passed_earlier;
+            self.awaits_check = earlier.awaits_check;
             self.is_trusted = earlier.is_trusted;
             self.is_new = earlier.is_new;
             self.joined_at = earlier.joined_at;
@@ -129,9 +182,10 @@ impl Target {
         self.identity.in_doubt_since().is_some() && !self.is_serving
     }
 
-    /// See [`Candidate::lifetime`](crate::routing::tables::selection::Candidate::lifetime).
+    /// Returns from when to when a silent node ran, in milliseconds since 1970. The weights of silent nodes are added only if these
+    /// times overlap. Every other node gets an unlimited range.
     pub(super) fn lifetime(&self) -> (u64, u64) {
-        // Only those of silent nodes are used, and this spares a table of thousands of targets the cache misses.
+        // Nothing reads the range of other nodes. Computing it would follow the pointer to `node` for each of thousands of targets.
         if !self.is_silent() {
             return (0, u64::MAX);
         }
@@ -150,8 +204,13 @@ impl Target {
         self.identity.presence() == Presence::Silent
     }
 
+    /// Returns whether a claim or a response shows that another program has the address of an online node.
     pub(in crate::routing::tables) fn is_claimed(&self) -> bool {
         self.identity.presence() == Presence::Claimed
+    }
+
+    pub(in crate::routing::tables) fn is_foreign(&self) -> bool {
+        matches!(self.identity, Identity::Foreign(_))
     }
 
     pub(in crate::routing::tables) fn is_lost(&self) -> bool {

@@ -11,6 +11,9 @@ reasons! {
         "its address stopped accepting connections, and the registry has not heard from it since",
         "其地址曾停止接受连接，此后注册中心还没有收到它的心跳";
     own_check_fails() "its own health check fails", "它自己的健康检查失败";
+    another_program_responds(path: Text)
+        "its address stopped accepting connections, and another program seems to have it: {path} no longer has the expected status",
+        "其地址曾停止接受连接，现在似乎已被其他程序占用：{path} 不再返回预期的状态码";
     address_claimed()
         "its process has ended, and another service has taken its address",
         "其进程已结束，地址已被其他服务占用";
