@@ -129,15 +129,32 @@ def test_a_port_for_metrics_does_not_end_the_wait(registry, program, port):
     assert sent_about(registry, "public") == []
 
 
+def preloaded_gunicorn(processes, registry, port, bound_port):
+    variables = {"REGISTRY": registry.url, "STARTED": str(processes.directory), "HOME": str(processes.directory)}
+    for name, value in [("NAMESPACE", "public"), ("HOST", HOST), ("PORT", str(port))]:
+        variables[f"KENGER_REGISTRY_{name}"] = value
+    command = [sys.executable, "-m", "gunicorn", "wsgi:app", "--preload", "--workers=2", f"--bind={HOST}:{bound_port}"]
+    return processes.spawn("gunicorn", *command, cwd=SERVICES, env=os.environ | variables)
+
+
 def test_a_master_that_preloads_the_application_waits_too(registry, program, processes, port):
     program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
-    variables = {"REGISTRY": registry.url, "STARTED": str(processes.directory), "HOME": str(processes.directory)}
-    variables |= {f"KENGER_REGISTRY_{name}": value for name, value in [("NAMESPACE", "public"), ("HOST", HOST)]}
-    variables["KENGER_REGISTRY_PORT"] = str(port)
-    command = [sys.executable, "-m", "gunicorn", "wsgi:app", "--preload", f"--bind={HOST}:{port}"]
-    processes.spawn("gunicorn", *command, cwd=SERVICES, env=os.environ | variables)
+    preloaded_gunicorn(processes, registry, port, port)
     eventually(lambda: "Connection in use" in processes.log_tail("gunicorn"))
     assert sent_about(registry, "public") == []
+
+
+def test_workers_that_start_while_their_master_waits_keep_and_end_the_registration(registry, program, processes, port):
+    registry.ttl_seconds = 1
+    program(f"serve proxy {HOST} {port}")
+    add_node(registry, "other", HOST, port)
+    master = preloaded_gunicorn(processes, registry, port, free_port())
+    eventually(lambda: sent_about(registry, "public").count("heartbeat") >= 3, timeout_seconds=LIMIT)
+
+    master.terminate()
+    master.wait(LIMIT)
+    assert namespaces(registry) == {"other"}
+    assert "drain" in sent_about(registry, "public")
 
 
 def test_a_service_that_loses_the_race_for_its_port_deregisters(registry, program, port):

@@ -136,7 +136,7 @@ class KeepAlive:
 
     def admits_worker(self) -> bool:
         """Called in a fork. A worker that cannot see its master's thread in the table would compete with it."""
-        # A master that waits for its port has not joined yet. It does so after its first worker, if at all.
+        # A master that waits for its port has not joined yet. Its workers may then join before it.
         return self._thread.ident is None or self._guard.objects or self._processes.has_joined()
 
     def stop(self, exits: bool) -> None:

@@ -36,7 +36,7 @@ class Node:
         self._describe = describe
         #: Whether this process or another one on this machine has registered the node.
         self.is_registered = False
-        #: Whether the user has called `register`, which applies whoever listens on the port.
+        #: Whether the user has called `register`, which applies even if another service has the port.
         self.is_requested = False
         #: Whether the user has deregistered the node, which then stays away until it is registered again.
         self.is_withdrawn = False

@@ -51,15 +51,16 @@ class Processes:
         """Joins if this process has not joined yet, and returns whether it is the one that sends heartbeats.
 
         A process does not join if its parent has joined. The reloader of Flask, for example, runs the program in two
-        processes, and the first one ends the second one.
+        processes, and the first one ends the second one. A child that has joined before its parent keeps its place.
         """
 
         def join(table: Table) -> bool:
-            # In an upgrade, the old master of gunicorn starts the new one.
-            parent = os.getppid()
-            if parent in table and os.getenv("GUNICORN_PID") != str(parent):
-                return False
             if table.get(self._pid, (0, State.LEFT))[1] is State.LEFT:
+                # In an upgrade, the old master of gunicorn starts the new one.
+                parent = os.getppid()
+                if parent in table and os.getenv("GUNICORN_PID") != str(parent):
+                    return False
+
                 # At the end, also if this process has been in the table before.
                 table.pop(self._pid, None)
                 table[self._pid] = (_start_time(self._pid) or 0, State.SERVES)
