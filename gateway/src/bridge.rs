@@ -1,7 +1,8 @@
 //! The addresses of the bridges through which a container engine forwards published ports.
 //!
 //! The engine replaces the address of some clients with that of the bridge: clients on the host, IPv6 clients of an IPv4 network, and
-//! all clients of a rootless engine. It is a private address, so allowing the private networks would allow all of them.
+//! all clients of a rootless engine. Tailscale does the same to its peers. It is a private address, so allowing the private networks
+//! would allow all of them.
 //!
 //! The bridges are the next hops of the container's routes. Those belong to the process, and so does this state.
 
@@ -15,7 +16,6 @@ use tokio::time::Instant;
 
 /// `docker network connect` can move the published ports to another bridge.
 const REREAD_AFTER: Duration = Duration::from_secs(1);
-const REJECTION_LIFETIME: Duration = Duration::from_mins(5);
 
 static BRIDGES: OnceLock<Mutex<Bridges>> = OnceLock::new();
 
@@ -23,7 +23,6 @@ static BRIDGES: OnceLock<Mutex<Bridges>> = OnceLock::new();
 struct Bridges {
     addresses: Vec<IpAddr>,
     read_at: Option<Instant>,
-    rejected: Option<(IpAddr, Instant)>,
 }
 
 /// Declares that this process runs in a container with published ports.
@@ -44,18 +43,6 @@ pub(crate) fn is_bridge(address: IpAddr) -> bool {
         bridges.read_at = Some(Instant::now());
     }
     bridges.addresses.contains(&address)
-}
-
-/// Records that an allow list has rejected a client behind this bridge.
-pub(crate) fn record_rejection(bridge: IpAddr) {
-    if let Some(mut bridges) = bridges() {
-        bridges.rejected = Some((bridge, Instant::now()));
-    }
-}
-
-pub(crate) fn recent_rejection() -> Option<IpAddr> {
-    let (bridge, at) = bridges()?.rejected?;
-    (at.elapsed() < REJECTION_LIFETIME).then_some(bridge)
 }
 
 fn read_next_hops() -> io::Result<Vec<IpAddr>> {

@@ -2,8 +2,8 @@
 //!
 //! The modules form a strict order; each uses only modules above it:
 //!
-//! * [`config`], `error`, `cache_file`, `clock`, `counters`, `fault`, `grpc_health`, `head`, `open_files`, `tcp_keepalive`: the
-//!   settings, and small types and functions;
+//! * [`config`], `error`, `cache_file`, `clock`, `counters`, `fault`, `grpc_health`, `head`, `open_files`, `sighting`,
+//!   `tcp_keepalive`: the settings, and small types and functions;
 //! * `bridge`: recognizes the address behind which a container engine hides clients;
 //! * `access_log`: formats and writes the access log;
 //! * `certificates`: fetches and caches the keys that HTTPS listeners serve;
@@ -50,6 +50,7 @@ mod registry_copy;
 mod report;
 mod request_rate;
 mod routing;
+mod sighting;
 mod sockets;
 mod tcp_keepalive;
 #[cfg(test)]

@@ -16,7 +16,6 @@ use kenger_types::limits::REPORT_MAX_NODES;
 use kenger_types::{ClusterId, ErrorCode, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
-use crate::bridge;
 use crate::certificates::CertificateStore;
 use crate::config::{Config, ListenerKind};
 use crate::dial::Dialer;
@@ -202,7 +201,10 @@ impl Reporter {
         report.diagnostics.regressions = self.router.regressions(REGRESSIONS_MAX);
         report.diagnostics.failing_addresses = self.router.failing_addresses(FAILING_ADDRESSES_MAX);
         report.diagnostics.failing_name_servers = self.dialer.failing_name_servers();
-        report.diagnostics.rejected_bridge = bridge::recent_rejection();
+        if let Some(routes) = self.router.routes() {
+            report.diagnostics.rejected_bridge = routes.hidden_clients.rejected_bridge.recent();
+            report.diagnostics.untrusted_proxy = routes.hidden_clients.untrusted_proxy.recent();
+        }
         report.diagnostics.admin = Some(self.admin);
         report.diagnostics.ingress.clone_from(&self.ingress);
         if let Some((store, ingress)) = self.certificates.as_ref().zip(report.diagnostics.ingress.as_mut()) {

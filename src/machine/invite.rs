@@ -127,7 +127,7 @@ async fn open(layout: &Layout, admin: &Client, mut member: SettingsFile, api: So
     if network::address(layout) != address || is_advertised().await.is_err() {
         let (first, last) = AUTO_PORTS.into_inner();
         remark(&format!("opening ports {}, {} and {first}-{last} at {address}", ports.api, ports.peer()));
-        if network::is_private(address) {
+        if kenger_net::is_private(address) {
             remark(
                 "if your provider forwards a public address to it, close these ports in the provider's firewall",
             );

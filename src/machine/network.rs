@@ -85,14 +85,6 @@ pub(super) fn listen_address(address: IpAddr, port: u16) -> SocketAddr {
     SocketAddr::new(host, port)
 }
 
-pub(super) fn is_private(address: IpAddr) -> bool {
-    match address {
-        // The last range is that of RFC 6598, which VPNs use.
-        IpAddr::V4(v4) => v4.is_private() || v4.is_loopback() || matches!(v4.octets(), [100, 64..128, ..]),
-        IpAddr::V6(v6) => v6.is_unique_local(),
-    }
-}
-
 /// Fails if a service could not listen on the address. `flag` chooses another one.
 pub(super) fn check_free(address: SocketAddr, flag: &str) -> Result<()> {
     let port = address.port();

@@ -7,11 +7,13 @@ import shlex
 import pytest
 from cloud import FILES, ROUTER, Cloud, inside
 from launcher import ROOT, Processes, eventually
-from stack import IMAGE, key_and_certificate, run, service
+from stack import APPS, IMAGE, SERVERS, key_and_certificate, run, service
 
 SERVER_V6 = "2001:db8::2"
 OUTSIDER_V6 = "2001:db8::1"
 PRIVATE = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7"
+OFFICE = "198.51.100.1"
+STRANGER = "203.0.113.9"
 
 
 @pytest.fixture(scope="module")
@@ -20,13 +22,16 @@ def server(containerd_store):
         server = cloud.add_machine(1)
         server.sh(f"ip address add {SERVER_V6}/64 dev uplink nodad")
         run(*inside(ROUTER), "ip", "address", "add", f"{OUTSIDER_V6}/64", "dev", "to1", "nodad")
+        for address in [OFFICE, STRANGER]:
+            run(*inside(ROUTER), "ip", "address", "add", address, "dev", "lo")
         server.sh("docker compose up -d")
         yield server
 
 
-def manual(page, word):
-    """Returns the commands of the manual that contain a word."""
-    [block] = [block for block in re.findall(r"```sh\n(.*?)```", (ROOT / page).read_text(), re.DOTALL) if word in block]
+def manual(page, word, language="sh"):
+    """Returns the code block of the manual that contains a word."""
+    blocks = re.findall(rf"```{language}\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+    [block] = [block for block in blocks if word in block]
     return block
 
 
@@ -84,6 +89,64 @@ def test_a_missing_certificate_is_a_problem_that_the_recipe_for_lego_solves(serv
     assert f"{host} requires HTTPS" not in status(server)
 
 
+def test_a_tunnel_container_is_a_problem_that_the_recipe_solves(server):
+    def start(*files):
+        server.configure(f"COMPOSE_FILE={':'.join([FILES, *files])}")
+        server.sh("docker compose up -d --remove-orphans")
+
+    def through_tunnel(host, source, *flags):
+        return visit(f"{host}:8000", server.local, "--interface", source, *flags)
+
+    recipe = manual("docs/compose-files.md", "cloudflared", "yaml")
+    assert recipe == manual("docs/zh-CN/compose-files.md", "cloudflared", "yaml")
+    nginx = {"image": SERVERS, "command": "nginx -c /apps/tunnel.conf", "volumes": [f"{APPS}:/apps:ro"]}
+    files = {
+        "tunnel.yml": recipe,
+        "nginx.yml": json.dumps({"services": {"tunnel": nginx | {"ports": ["8000:8000"]}}}),
+        "untrusted.yml": json.dumps({"services": {"gateway": {"environment": {"KENGER_GATEWAY_TRUSTED_PROXIES": ""}}}}),
+        "secure.pem": key_and_certificate("secure.test"),
+    }
+    for name, text in files.items():
+        (server.clone / name).write_text(text)
+    server.kenger("ctl cert add - < secure.pem")
+    server.kenger("ctl route set secure.test demo")
+    server.kenger(f"ctl route set staff.test demo --allow-http --allow-from {PRIVATE},{OFFICE}")
+
+    start("tunnel.yml", "nginx.yml", "untrusted.yml")
+    eventually(lambda: through_tunnel("staff.test", STRANGER), 200)
+    eventually(lambda: through_tunnel("secure.test", STRANGER), 308)
+    eventually(lambda: re.search(r"add 10\.254\.0\.\d+ to `trusted_proxies`", status(server)))
+
+    start("tunnel.yml", "nginx.yml")
+    eventually(lambda: through_tunnel("secure.test", STRANGER), 200)
+    eventually(lambda: "trusted_proxies" not in status(server))
+    forged = ["-H", f"X-Forwarded-For: {OFFICE}"]
+    assert through_tunnel("staff.test", OFFICE) == 200
+    assert [through_tunnel("staff.test", STRANGER, *flags) for flags in [[], forged]] == [403, 403]
+    assert visit("staff.test", server.local, "--interface", STRANGER, *forged) == 403
+    assert visit("staff.test", server.local, "--interface", OFFICE) == 200
+    assert server.sh(f"curl -so /dev/null -w %{{http_code}} {shlex.join(forged)} -H Host:staff.test 127.0.0.1") == "403"
+    start()
+
+
+def test_a_vpn_that_masquerades_its_peers_is_named_as_a_cause(server):
+    # This is the effect of Tailscale's `--snat-subnet-routes`.
+    masquerade = f"POSTROUTING --table nat --source {OFFICE} --jump MASQUERADE"
+    server.kenger(f"ctl route set peers.test demo --allow-http --allow-from {OFFICE}")
+
+    def peer():
+        return visit("peers.test", server.local, "--interface", OFFICE)
+
+    eventually(peer, 200)
+    server.sh(f"iptables --insert {masquerade}")
+    assert peer() == 403
+    cure = manual("docs/compose-files.md", "tailscale").removeprefix("sudo ").strip()
+    eventually(lambda: cure in status(server))
+
+    server.sh(f"iptables --delete {masquerade}")
+    assert peer() == 200
+
+
 def test_an_ipv6_outsider_never_passes_for_a_private_client(server):
     def allow(networks, *flags):
         server.kenger(f"ctl route set inner.test demo --allow-http --wait --allow-from {networks} {' '.join(flags)}")
@@ -112,6 +175,11 @@ def test_an_ipv6_outsider_never_passes_for_a_private_client(server):
         restart_gateway(FILES, proxies)
         assert outsider("-H", "X-Forwarded-For: 10.0.0.1") == expected
         assert outsider() == 403
+
+    allow(f"{PRIVATE},{OFFICE},{bridge}")
+    restart_gateway(FILES, PRIVATE)
+    assert [outsider("-H", f"X-Forwarded-For: {client}") for client in [OFFICE, STRANGER]] == [200, 403]
+    allow(PRIVATE)
 
     shared = server.sh("docker network inspect --format={{.Id}} kenger")
     restart_gateway(f"{FILES}:docker-compose.ipv6.yml")

@@ -115,6 +115,7 @@ impl Known {
             diagnostics.failing_addresses.clone_from(&last.diagnostics.failing_addresses);
             diagnostics.failing_name_servers.clone_from(&last.diagnostics.failing_name_servers);
             diagnostics.rejected_bridge = last.diagnostics.rejected_bridge;
+            diagnostics.untrusted_proxy = last.diagnostics.untrusted_proxy;
             diagnostics.coded_problems.clone_from(&last.diagnostics.coded_problems);
         }
         diagnostics

@@ -27,7 +27,7 @@ pub(crate) use nodes::client_response::forbid_shared_caching;
 pub(crate) use nodes::endpoint::{Endpoint, EndpointId, FAILURES_MAX, InFlight};
 pub(crate) use restricted_paths::RestrictedPaths;
 pub(crate) use router::{CacheScope, FeedUpdate, Router};
-pub(crate) use routes::{CurrentRoutes, NamedRoute, Routes};
+pub(crate) use routes::{CurrentRoutes, HiddenClients, NamedRoute, Routes};
 pub(crate) use tables::decisions::LocalStop;
 pub(crate) use tables::group::Backend;
 pub(crate) use tables::namespace::EndedNodes;

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::tables::served::unknown_table;
 use super::tables::table::SharedTable;
+use crate::sighting::Sighting;
 
 /// Readers load routes and challenges without a lock.
 #[derive(Debug, Default)]
@@ -20,6 +21,16 @@ pub(crate) struct CurrentRoutes {
     pub(crate) challenges: ArcSwap<HashMap<Vec<u8>, String>>,
     /// Notified when `routes` was replaced. The gateway reports no revision until all readers have released the old value.
     pub(crate) replaced: watch::Sender<()>,
+    pub(crate) hidden_clients: HiddenClients,
+}
+
+/// The addresses behind which the routes could not see their clients. Workers record them, and reports name them.
+#[derive(Debug, Default)]
+pub(crate) struct HiddenClients {
+    /// A [bridge](crate::bridge) behind which an allow list has rejected a client.
+    pub(crate) rejected_bridge: Sighting,
+    /// A proxy whose request would have been treated differently if it were in `trusted_proxies`.
+    pub(crate) untrusted_proxy: Sighting,
 }
 
 #[derive(Debug)]

@@ -372,6 +372,10 @@ pub struct Diagnostics {
     /// The address of a container's bridge, if an allow list has rejected a client behind it in the last 5 minutes. Since release 0.8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected_bridge: Option<IpAddr>,
+    /// A proxy that `trusted_proxies` does not list, if that has changed the fate of a request in the last 5 minutes. Since
+    /// release 0.9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub untrusted_proxy: Option<IpAddr>,
 }
 
 impl Diagnostics {

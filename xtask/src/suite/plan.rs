@@ -129,7 +129,14 @@ impl Suite {
     /// Tests what other programs rely on. The steps run concurrently, because each must run one test at a time: the recordings of
     /// releases, for example, name fixed addresses.
     fn interfaces(&mut self) {
-        let steps = ["compatibility", "openapi", "discovery protocols", "label agent", "availability"];
+        let steps = [
+            "compatibility",
+            "openapi",
+            "discovery protocols",
+            "label agent",
+            "availability",
+            "allow lists behind proxies",
+        ];
         self.check_concurrently(steps.map(|step| (step, self.pytest(step, &[]))));
     }
 

@@ -8,6 +8,7 @@ use super::{Tier, steps};
 const STEPS: &[(&str, &str)] = &[
     ("sdk/python/tests/matrix/", "python sdk under real servers"),
     ("sdk/python/tests/", "python sdk"),
+    ("tests/access/test_proxies.py", "allow lists behind proxies"),
     ("tests/access/", "restrictions before real servers"),
     ("tests/availability/test_beside_nginx.py", "availability beside nginx"),
     ("tests/availability/", "availability"),

@@ -78,6 +78,7 @@ const STEPS: &[Step] = &[
     step("discovery protocols", Ci, &[PROGRAMS, SYSTEM, PYTHON]),
     step("label agent", Ci, &[PROGRAMS, PYTHON]),
     step("availability", Ci, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("allow lists behind proxies", Ci, &[PROGRAMS, PYTHON]),
     step("fault run", Default, &[PROGRAMS]),
     step("mutant", Default, &[PROGRAMS]),
     step("clippy", Ci, &[]),

@@ -54,6 +54,7 @@ impl Sources {
         found.extend(gateways.iter().filter_map(|gateway| rules::of_gateway(gateway, gateways)));
         found.extend(gateways.iter().filter_map(rules::of_resolver));
         found.extend(gateways.iter().filter_map(rules::of_bridge));
+        found.extend(gateways.iter().filter_map(rules::of_proxy));
         if self.gateways.is_some() {
             found.extend(groups::problems(&state, gateways));
         }

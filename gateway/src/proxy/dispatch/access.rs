@@ -18,11 +18,11 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::allow_list;
 use super::rate_limit::{Limit, RateLimiter};
-use crate::bridge;
 use crate::proxy::error::ProxyError;
 use crate::proxy::message::{LocalResponse, Request};
-use crate::routing::NamedRoute;
+use crate::routing::{HiddenClients, NamedRoute};
 
 /// Different wrong passwords of one client for one user of a route: this many without a pause, then one per interval.
 const FAILURES_BURST: u32 = 20;
@@ -39,8 +39,12 @@ pub(super) fn specs<'t>(resolved: &Resolved<'t, '_>) -> impl Iterator<Item = &'t
 }
 
 #[inline]
-pub(super) fn require_open(resolved: &Resolved<'_, '_>, request: &Request) -> Result<(), ProxyError> {
-    let lists_client = |networks: &[Network]| is_allowed(request, networks);
+pub(super) fn require_open(
+    resolved: &Resolved<'_, '_>,
+    request: &Request,
+    hidden: &HiddenClients,
+) -> Result<(), ProxyError> {
+    let lists_client = |networks: &[Network]| allow_list::admits(networks, request.origin, hidden);
     let admitting = resolved.admitting(|(_, route)| route.spec.allow_from.is_some());
     if !admitting.filter_map(|(_, route)| route.spec.allow_from.as_deref()).all(lists_client) {
         return Err(ProxyError::Forbidden);
@@ -50,18 +54,6 @@ pub(super) fn require_open(resolved: &Resolved<'_, '_>, request: &Request) -> Re
         route.maintenance && !route.maintenance_allow_from.as_deref().is_some_and(lists_client)
     };
     if specs(resolved).any(is_closed) { Err(ProxyError::Maintenance) } else { Ok(()) }
-}
-
-fn is_allowed(request: &Request, networks: &[Network]) -> bool {
-    let Some(bridge) = request.origin.bridge else {
-        return networks.iter().any(|network| network.contains(request.origin.address));
-    };
-
-    let is_named = networks.contains(&bridge.into());
-    if !is_named {
-        bridge::record_rejection(bridge);
-    }
-    is_named
 }
 
 /// Returns whether the route serves only some of the clients that may share a cache. Allowed networks may be those of the cache.

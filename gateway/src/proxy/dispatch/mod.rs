@@ -1,9 +1,10 @@
 //! Decides where a request goes: to the nodes of a namespace, or back to the client with a local response.
 //!
-//! The modules form a strict order: a [`Listener`] asks the [`worker_routes`], which apply [`access`] rules and the
-//! [`rate_limit`], and return a [`destination`].
+//! The modules form a strict order: a [`Listener`] asks the [`worker_routes`], which apply [`access`] rules, with their
+//! [`allow_list`], and the [`rate_limit`], and return a [`destination`].
 
 mod access;
+mod allow_list;
 mod destination;
 mod rate_limit;
 mod worker_routes;

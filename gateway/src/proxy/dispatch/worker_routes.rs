@@ -127,7 +127,7 @@ impl WorkerRoutes {
         now: Instant,
         dispatched: &mut Dispatched,
     ) -> Result<(), LocalResponse> {
-        access::require_open(resolved, request)?;
+        access::require_open(resolved, request, &self.shared.current.hidden_clients)?;
 
         let (method, _) = request.head.method_and_target();
         let counting = resolved.guards.iter().filter(|(key, _)| resolved.counts_against(key, method));
@@ -156,7 +156,7 @@ impl WorkerRoutes {
         let (resolved, destination) = loaded.find(request.host(), received.method_and_target().1)?;
         let found = &resolved.found;
         self.require_https(&resolved, request, port)?;
-        access::require_open(&resolved, request)?;
+        access::require_open(&resolved, request, &self.shared.current.hidden_clients)?;
         access::require_login(&resolved, request)?;
         require_namespace(found)?;
 
@@ -232,6 +232,11 @@ impl WorkerRoutes {
         let is_token = |token: &[u8]| !token.contains(&b'%') && !token.windows(2).any(|pair| pair == b"..");
         if challenge_token(request.received().method_and_target().1).is_some_and(is_token) {
             return Ok(());
+        }
+
+        // The client has used HTTPS already, so it would follow the redirect for ever.
+        if request.origin.hearsay.is_https {
+            self.shared.current.hidden_clients.untrusted_proxy.record(request.origin.address);
         }
 
         // Browsers would cache a redirect to a failing handshake. Forwarding would expose passwords and cookies, but a route's

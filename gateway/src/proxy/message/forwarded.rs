@@ -5,6 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use httparse::Header;
+use kenger_net::is_private;
 
 use super::cdn_loop;
 use super::field::elements;
@@ -38,8 +39,19 @@ pub(crate) struct Peer {
 pub(crate) struct Origin {
     pub(crate) address: IpAddr,
     pub(crate) is_https: bool,
-    /// The [bridge](crate::bridge) that hides the client from allow lists.
-    pub(crate) bridge: Option<IpAddr>,
+    /// The address is that of a [bridge](crate::bridge), so anybody may be behind it.
+    pub(crate) is_bridge: bool,
+    /// The bridge that has named the client, unless `trusted_proxies` has its exact address.
+    pub(crate) via_bridge: Option<IpAddr>,
+    pub(crate) hearsay: Hearsay,
+}
+
+/// What a client with a private address says about its own client, although it is no trusted proxy. This only serves to tell
+/// the operator of a proxy that `trusted_proxies` lacks. Public addresses are ignored, or any stranger could raise that problem.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Hearsay {
+    pub(crate) client: Option<IpAddr>,
+    pub(crate) is_https: bool,
 }
 
 /// Writes the forwarding headers for the requests of one client connection.
@@ -47,8 +59,9 @@ pub(crate) struct Origin {
 pub(crate) struct Forwarded {
     pub(crate) peer: Peer,
     is_trusted: bool,
-    /// The bridge from which the connection comes.
-    bridge: Option<IpAddr>,
+    is_bridge: bool,
+    /// See [`Origin::via_bridge`]. It has sent a PROXY header.
+    via_bridge: Option<IpAddr>,
     /// `Keep` only for a trusted peer.
     mode: ForwardedTrust,
     peer_text: Box<str>,
@@ -65,6 +78,12 @@ pub(super) trait Lines<'a>: DoubleEndedIterator<Item = &'a Header<'a>> + Clone {
     /// Returns the last element of a list, which is the one that the nearest proxy has added.
     fn last_element(&self, name: &'static str) -> Option<&'a [u8]> {
         self.values(name).next_back().map(|value| elements(value).next_back().unwrap_or_default())
+    }
+
+    /// Returns the scheme that any of the usual headers names.
+    fn scheme(&self) -> Option<&'a [u8]> {
+        let header = SCHEME_HEADERS.into_iter().find_map(|name| self.last_element(name));
+        header.or_else(|| self.parameter(b"proto="))
     }
 
     /// Returns the last parameter of `Forwarded` (RFC 7239, section 4) with a prefix such as `proto=`.
@@ -88,13 +107,19 @@ impl Peer {
     }
 
     pub(crate) fn origin(self) -> Origin {
-        Origin { address: self.address, is_https: self.is_tls, bridge: None }
+        Origin {
+            address: self.address,
+            is_https: self.is_tls,
+            is_bridge: false,
+            via_bridge: None,
+            hearsay: Hearsay::default(),
+        }
     }
 }
 
 impl Origin {
     pub(crate) fn scheme(self) -> &'static str {
-        if self.is_https { "https" } else { "http" }
+        scheme(self.is_https)
     }
 }
 
@@ -112,11 +137,11 @@ impl Forwarded {
             "{X_REAL_IP}: {peer_text}\r\n{X_FORWARDED_PROTO}: {}\r\nx-forwarded-port: ",
             peer.origin().scheme()
         );
-        let bridge = is_bridge(peer.address).then_some(peer.address);
         Self {
             peer,
             is_trusted,
-            bridge,
+            is_bridge: is_bridge(peer.address),
+            via_bridge: None,
             mode,
             peer_text: peer_text.into(),
             direct_lines: direct_lines.into(),
@@ -126,14 +151,13 @@ impl Forwarded {
     /// Makes the client that a PROXY header names the peer.
     pub(crate) fn for_client(&self, config: &ClientConfig, client: Peer) -> Self {
         let peer = Peer { is_tls: client.is_tls || self.peer.is_tls, ..client };
-        Self { bridge: self.bridge_before(client.address, config), ..Self::new(config, peer) }
+        Self { via_bridge: self.unlisted_bridge(config), ..Self::new(config, peer) }
     }
 
-    /// Returns the bridge that hides a client whom the peer names. Anybody may be behind a bridge, so allow lists believe it only if
-    /// it is trusted by its exact address.
-    fn bridge_before(&self, client: IpAddr, config: &ClientConfig) -> Option<IpAddr> {
-        let unlisted = self.bridge.filter(|bridge| !config.trusted_proxies.contains(&(*bridge).into()));
-        unlisted.or_else(|| is_bridge(client).then_some(client))
+    /// Returns the [`Origin::via_bridge`] of a client whom the peer names.
+    fn unlisted_bridge(&self, config: &ClientConfig) -> Option<IpAddr> {
+        let is_unlisted = self.is_bridge && !config.trusted_proxies.contains(&self.peer.address.into());
+        self.via_bridge.or(is_unlisted.then_some(self.peer.address))
     }
 
     #[cfg(any(test, fuzzing))]
@@ -162,17 +186,27 @@ impl Forwarded {
         config: &ClientConfig,
     ) -> Origin {
         let keeps = self.is_kept();
-        let origin = if keeps || (self.is_trusted && received.clone().next().is_some()) {
+        let has_received = received.clone().next().is_some();
+        let origin = if keeps || (self.is_trusted && has_received) {
             // The listener's port is not the one that the client used. Applications would build wrong URLs from it.
-            let address = self.write_address(head, received, config);
+            let (address, next) = self.write_address(head, received, config);
             Origin {
-                bridge: self.bridge_before(address, config),
-                ..self.write_scheme(head, received, address)
+                address,
+                is_https: self.write_scheme(head, received),
+                is_bridge: is_bridge(address),
+                via_bridge: self.unlisted_bridge(config),
+                hearsay: Hearsay { client: next.filter(|_| is_private(address)), is_https: false },
             }
         } else {
             head.push(self.direct_lines.as_bytes());
             self.write_port(head, host);
-            Origin { bridge: self.bridge, ..self.peer.origin() }
+            let may_be_proxy = has_received && is_private(self.peer.address);
+            Origin {
+                is_bridge: self.is_bridge,
+                via_bridge: self.via_bridge,
+                hearsay: if may_be_proxy { Hearsay::of(received) } else { Hearsay::default() },
+                ..self.peer.origin()
+            }
         };
 
         let has_host = keeps
@@ -210,50 +244,64 @@ impl Forwarded {
         head.push(b"\r\n");
     }
 
-    /// Completes `X-Real-IP` behind a trusted proxy. Splits and affinity read this header.
+    /// Completes `X-Real-IP` behind a trusted proxy. Splits and affinity read this header. Returns the client, and the address
+    /// that this client has put before its own in `X-Forwarded-For`.
     fn write_address<'a>(
         &self,
         head: &mut RequestHead,
         received: &impl Lines<'a>,
         config: &ClientConfig,
-    ) -> IpAddr {
+    ) -> (IpAddr, Option<IpAddr>) {
         if self.keeps(X_REAL_IP, config)
             && let Some(kept) = received.values(X_REAL_IP).next()
         {
-            return parse_address(kept).unwrap_or(self.peer.address);
+            return (parse_address(kept).unwrap_or(self.peer.address), None);
         }
 
         // Each trusted proxy vouches for the entry before its own. Anything further left may be forged.
         let mut client = self.peer.address;
         let entries = received.values(X_FORWARDED_FOR).flat_map(elements).rev();
-        for address in entries.take(HOPS_MAX).map_while(parse_address) {
+        let mut addresses = entries.take(HOPS_MAX).map_while(parse_address).fuse();
+        for address in addresses.by_ref() {
             client = address;
             if !is_listed(address, config) {
                 break;
             }
         }
         head.push_address(X_REAL_IP, client);
-        client
+        (client, addresses.next())
     }
 
-    /// Completes `X-Forwarded-Proto` behind a trusted proxy. Only headers that the node sees count, so both agree.
-    fn write_scheme<'a>(&self, head: &mut RequestHead, received: &impl Lines<'a>, address: IpAddr) -> Origin {
+    /// Completes `X-Forwarded-Proto` behind a trusted proxy. Only headers that the node sees count, so both agree. Returns
+    /// whether the client has used HTTPS.
+    fn write_scheme<'a>(&self, head: &mut RequestHead, received: &impl Lines<'a>) -> bool {
         let keeps = self.is_kept();
-        let named = if keeps {
-            let header = SCHEME_HEADERS.into_iter().find_map(|name| received.last_element(name));
-            header.or_else(|| received.parameter(b"proto="))
-        } else {
-            received.last_element(X_FORWARDED_PROTO)
-        };
+        let named = if keeps { received.scheme() } else { received.last_element(X_FORWARDED_PROTO) };
 
-        let is_secure =
-            |scheme: &[u8]| SECURE_SCHEMES.iter().any(|secure| scheme.eq_ignore_ascii_case(secure));
-        let origin = Origin { address, is_https: named.map_or(self.peer.is_tls, is_secure), bridge: None };
+        let is_https = named.map_or(self.peer.is_tls, is_secure);
         if !keeps || named.is_none() {
-            head.push_line(X_FORWARDED_PROTO.as_bytes(), origin.scheme().as_bytes());
+            head.push_line(X_FORWARDED_PROTO.as_bytes(), scheme(is_https).as_bytes());
         }
-        origin
+        is_https
     }
+}
+
+impl Hearsay {
+    fn of<'a>(received: &impl Lines<'a>) -> Self {
+        let header = [X_FORWARDED_FOR, X_REAL_IP].into_iter().find_map(|name| received.last_element(name));
+        Self {
+            client: header.or_else(|| received.parameter(b"for=")).and_then(parse_address),
+            is_https: received.scheme().is_some_and(is_secure),
+        }
+    }
+}
+
+fn scheme(is_https: bool) -> &'static str {
+    if is_https { "https" } else { "http" }
+}
+
+fn is_secure(scheme: &[u8]) -> bool {
+    SECURE_SCHEMES.iter().any(|secure| scheme.eq_ignore_ascii_case(secure))
 }
 
 fn is_listed(address: IpAddr, config: &ClientConfig) -> bool {

@@ -22,7 +22,7 @@ mod trailers;
 pub(crate) use body::{Body, BodyWriter, BrokenBody};
 pub(super) use body::{Encoding, Framing};
 pub(super) use field::{content_length, elements};
-pub(crate) use forwarded::{Forwarded, Peer};
+pub(crate) use forwarded::{Forwarded, Origin, Peer};
 pub(super) use head_end::should_parse;
 pub(crate) use local_response::{ERROR_HEADER, LocalResponse};
 pub(super) use login::is_login;

@@ -10,6 +10,7 @@ pub mod gateway_mark;
 pub mod proxied;
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -23,6 +24,15 @@ pub const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 
 /// Maximum number of pending attempts, each of which holds a socket.
 const PENDING_ATTEMPTS_MAX: usize = 16;
+
+/// Returns whether an address is one of this machine, of a private network or of a VPN.
+pub fn is_private(address: IpAddr) -> bool {
+    match address {
+        // The last range is that of RFC 6598, which VPNs use.
+        IpAddr::V4(v4) => v4.is_private() || v4.is_loopback() || matches!(v4.octets(), [100, 64..128, ..]),
+        IpAddr::V6(v6) => v6.is_unique_local() || v6.is_loopback(),
+    }
+}
 
 /// Connects to `HOST:PORT` through the first address that accepts. The caller sets the timeout.
 ///

@@ -66,6 +66,22 @@ reasons! {
          exactly {bridge} to the allow list, or for a proxy on this machine to `trusted_proxies`",
         "对于 IPv6 客户端，请把 docker-compose.ipv6.yml 加入 COMPOSE_FILE。确认没有外部客户端经网桥进入后，可以把 {bridge} \
          这个确切地址加入允许列表；如果是本机的代理，则加入 `trusted_proxies`";
+    reveal_clients_and_peers(bridge: Text)
+        "for IPv6 clients, add docker-compose.ipv6.yml to COMPOSE_FILE. Tailscale also hides its peers behind the bridge: run \
+         `tailscale set --snat-subnet-routes=false`. Once no outsider arrives through the bridge, you can add exactly {bridge} to \
+         the allow list for clients on this machine, or to `trusted_proxies` for a proxy or tunnel there",
+        "对于 IPv6 客户端，请把 docker-compose.ipv6.yml 加入 COMPOSE_FILE。Tailscale 也会把其设备的地址伪装成网桥地址：请运行 \
+         `tailscale set --snat-subnet-routes=false`。确认没有外部客户端经网桥进入后，可以把 {bridge} 这个确切地址加入允许列表以放行\
+         本机的客户端；如果是本机的代理或隧道，则加入 `trusted_proxies`";
+    proxy_untrusted(gateway: Text, proxy: Text)
+        "gateway {gateway} does not trust the proxy or tunnel at {proxy}: allow lists admit or reject all its visitors by that \
+         address, and routes that require HTTPS redirect or reject them",
+        "网关 {gateway} 不信任位于 {proxy} 的代理或隧道：允许列表按该地址放行或拒绝它的所有访客，要求 HTTPS 的路由则会重定向或拒绝它们";
+    trust_proxy(proxy: Text)
+        "if only your proxy connects from there, add {proxy} to `trusted_proxies` (KENGER_GATEWAY_TRUSTED_PROXIES), and let it set \
+         X-Forwarded-For and X-Forwarded-Proto. A container's address can change: see the tunnel in docs/compose-files.md",
+        "如果只有你的代理会从该地址连接，请把 {proxy} 加入 `trusted_proxies`（KENGER_GATEWAY_TRUSTED_PROXIES），并让它设置 \
+         X-Forwarded-For 和 X-Forwarded-Proto。容器的地址会变化，请参照 docs/zh-CN/compose-files.md 中的隧道配置";
     address_failing(ns: Text, problem: Reason)
         "a host name of {ns} has an address that fails: {problem}",
         "{ns} 的一个主机名下有地址出现故障：{problem}";

@@ -1,0 +1,93 @@
+//! Decides whether a list of networks admits the client of a request, and notes when it could not see that client.
+
+use std::net::IpAddr;
+
+use kenger_types::address::Network;
+
+use crate::proxy::message::Origin;
+use crate::routing::HiddenClients;
+
+/// The client must be in one of the networks. Anybody may be behind a [bridge](crate::bridge), and may name any client, so each
+/// bridge on the way must also be listed by its exact address.
+pub(super) fn admits(networks: &[Network], origin: Origin, hidden: &HiddenClients) -> bool {
+    let contains = |address: IpAddr| networks.iter().any(|network| network.contains(address));
+    let names = |address: IpAddr| networks.contains(&address.into());
+
+    let has_client = contains(origin.address);
+    let mut bridges = origin.is_bridge.then_some(origin.address).into_iter().chain(origin.via_bridge);
+    let unnamed_bridge = bridges.find(|bridge| !names(*bridge));
+    if let Some(bridge) = unnamed_bridge.filter(|_| has_client || origin.is_bridge) {
+        hidden.rejected_bridge.record(bridge);
+    }
+
+    let is_admitted = has_client && unnamed_bridge.is_none();
+    if origin.hearsay.client.is_some_and(|client| contains(client) != is_admitted) {
+        // An operator who lists a proxy's exact address admits all its clients on purpose. A bridge or loopback address may be
+        // listed only for the programs on the machine.
+        let is_intended = names(origin.address) && !origin.is_bridge && !origin.address.is_loopback();
+        if !is_intended {
+            hidden.untrusted_proxy.record(origin.address);
+        }
+    }
+    is_admitted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proxy::message::Peer;
+
+    const BRIDGE: &str = "172.18.0.1";
+    const OTHER_BRIDGE: &str = "172.19.0.1";
+    const TUNNEL: &str = "172.18.0.7";
+    const OFFICE: &str = "192.0.2.1";
+    const STRANGER: &str = "203.0.113.9";
+    const PRIVATE: &str = "172.16.0.0/12";
+
+    fn client(address: &str) -> Origin {
+        let origin = Peer { address: address.parse().unwrap(), port: 80, is_tls: false }.origin();
+        Origin { is_bridge: [BRIDGE, OTHER_BRIDGE].contains(&address), ..origin }
+    }
+
+    /// Returns the verdict, the rejected bridge and the untrusted proxy.
+    fn judge(list: &[&str], origin: Origin) -> (bool, Option<IpAddr>, Option<IpAddr>) {
+        let networks: Vec<Network> = list.iter().map(|network| network.parse().unwrap()).collect();
+        let hidden = HiddenClients::default();
+        let is_admitted = admits(&networks, origin, &hidden);
+        (is_admitted, hidden.rejected_bridge.recent(), hidden.untrusted_proxy.recent())
+    }
+
+    #[test]
+    fn both_a_bridge_and_the_client_that_it_names_must_pass() {
+        for (list, named, is_admitted, blamed) in [
+            (&[OFFICE, BRIDGE][..], OFFICE, true, None),
+            (&[OFFICE, BRIDGE], STRANGER, false, None),
+            (&[OFFICE, BRIDGE], BRIDGE, true, None),
+            (&[OFFICE, PRIVATE], OFFICE, false, Some(BRIDGE)),
+            (&[OFFICE, PRIVATE], STRANGER, false, None),
+            (&[PRIVATE, BRIDGE], OTHER_BRIDGE, false, Some(OTHER_BRIDGE)),
+        ] {
+            let origin = Origin { via_bridge: BRIDGE.parse().ok(), ..client(named) };
+            let blamed = blamed.map(|bridge: &str| bridge.parse().unwrap());
+            assert_eq!(judge(list, origin), (is_admitted, blamed, None), "{named} in {list:?}");
+        }
+    }
+
+    #[test]
+    fn an_untrusted_proxy_is_noted_if_its_client_would_get_another_verdict() {
+        for (list, proxy, named, is_admitted, is_noted) in [
+            (&[PRIVATE][..], TUNNEL, STRANGER, true, true),
+            (&[OFFICE], TUNNEL, OFFICE, false, true),
+            (&[OFFICE, BRIDGE], BRIDGE, STRANGER, true, true),
+            (&["127.0.0.1"], "127.0.0.1", STRANGER, true, true),
+            (&[PRIVATE, OFFICE], TUNNEL, OFFICE, true, false),
+            (&[OFFICE], TUNNEL, STRANGER, false, false),
+            (&[TUNNEL], TUNNEL, STRANGER, true, false),
+        ] {
+            let mut origin = client(proxy);
+            origin.hearsay.client = named.parse().ok();
+            let noted = is_noted.then_some(origin.address);
+            assert_eq!(judge(list, origin), (is_admitted, None, noted), "{named} behind {proxy} in {list:?}");
+        }
+    }
+}
