@@ -192,6 +192,7 @@ impl Reporter {
         report.diagnostics.coded_problems = coded_problems;
         report.diagnostics.more_draining_in =
             draining.iter().skip(REPORT_MAX_NODES).map(|(ns, _)| ns.clone()).collect();
+        report.diagnostics.streaming_nodes = self.router.streaming_nodes(REPORT_MAX_NODES);
         report.diagnostics.lost_nodes = self.router.lost_nodes(REPORT_MAX_NODES);
         report.diagnostics.requests_per_minute =
             Some(self.rates.per_minute(&report.namespaces, Instant::now()));

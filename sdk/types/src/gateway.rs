@@ -376,6 +376,10 @@ pub struct Diagnostics {
     /// release 0.9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub untrusted_proxy: Option<IpAddr>,
+    /// The draining nodes that get no new requests, and have only streams in flight: tunnels such as WebSockets, and responses
+    /// such as event streams that may never end. Since release 0.9.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub streaming_nodes: Vec<NodeId>,
 }
 
 impl Diagnostics {

@@ -198,6 +198,9 @@ pub(crate) fn restrict(gateways: &mut Vec<WithDiagnostics<Gateway>>, state: &Reg
         gateway.namespaces.retain(|name, _| caller.allows(name));
         gateway.nodes.retain(|node| state.node_by_id(node.id).is_some_and(|node| caller.allows(&node.ns)));
         diagnostics.coded_problems.retain(|id, _| gateway.nodes.iter().any(|node| node.id == *id));
+        diagnostics
+            .streaming_nodes
+            .retain(|id| state.node_by_id(*id).is_some_and(|node| caller.allows(&node.ns)));
         serves_all || !gateway.namespaces.is_empty()
     });
 }

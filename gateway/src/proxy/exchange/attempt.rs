@@ -308,7 +308,8 @@ impl<'a> Attempt<'a> {
     }
 
     /// Hands the node's connection over after an upgrade.
-    pub(super) fn tunnel(&self, upstream: Box<UpstreamConnection>) -> After {
+    pub(super) fn tunnel(&self, mut upstream: Box<UpstreamConnection>) -> After {
+        upstream.usage.mark_as_stream();
         let node = &upstream.usage.endpoint.authority;
         let watch = self.outcome.take_metered().map(|attempt| Box::new(WebSocketWatch::new(attempt, node)));
         After::Tunnel(upstream, watch)

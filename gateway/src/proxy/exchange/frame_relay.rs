@@ -14,7 +14,7 @@ use super::grpc_call::GrpcCall;
 use super::node::{self, Node};
 use super::upload::Upload;
 use crate::proxy::frame::{ClientEnd, Closed, Frame};
-use crate::proxy::message::{BrokenBody, ResponseHead, filter_trailers};
+use crate::proxy::message::{BrokenBody, MediaType, ResponseHead, filter_trailers};
 use crate::proxy::stall_timer::Awaited;
 use crate::routing::PageScanner;
 
@@ -202,6 +202,9 @@ impl<'a> FrameRelay<'a> {
         self.scanner = self.attempt.page_scanner(&text);
         self.attempt.edit_head(&self.node.end().usage().endpoint, &head, &mut text);
         self.attempt.commit(&self.node.end().usage().endpoint, head.status, now);
+        if !first.as_ref().is_ok_and(|first| first.is_last) && MediaType::of(&text).is_stream() {
+            self.node.end().usage().mark_as_stream();
+        }
 
         let is_broken = first.is_err();
         let first = self.inspect(first.unwrap_or_default());

@@ -15,7 +15,7 @@ use super::request_context::RequestContext;
 use super::upload::Upload;
 use crate::proxy::error::ProxyError;
 use crate::proxy::frame::{BodySource, ClientEnd};
-use crate::proxy::message::{BadResponse, Body, BrokenBody, ResponseHead, ResponseReader};
+use crate::proxy::message::{BadResponse, Body, BrokenBody, MediaType, ResponseHead, ResponseReader};
 use crate::proxy::stall_timer::Awaited;
 use crate::proxy::stream::Stream;
 use crate::proxy::upstream::UpstreamConnection;
@@ -236,7 +236,11 @@ impl<'a, 'c> Relay<'a, 'c> {
                     usage.end();
                 }
             } else {
-                *read_ahead = ReadAhead::of(attempt, &head, &out[..head_bytes]);
+                let text = &out[..head_bytes];
+                if head.body.remaining_bytes().is_none() && MediaType::of(text).is_stream() {
+                    usage.mark_as_stream();
+                }
+                *read_ahead = ReadAhead::of(attempt, &head, text);
             }
 
             head.client_keeps_connection &= client.stream.send(out, unchanged).is_ok();

@@ -62,7 +62,8 @@ async fn connect_with_retries(
             .connect(usage, &outcome, |usage, timeout| worker.pool.connect_raw(usage, timeout))
             .await
         {
-            Ok(upstream) => {
+            Ok(mut upstream) => {
+                upstream.usage.mark_as_stream();
                 context.client.counters().upstream_connections_opened.increment();
                 upstream.usage.endpoint.record_success(true);
                 outcome.record_head(Instant::now());

@@ -91,6 +91,9 @@ pub(crate) struct EndpointCounters {
     /// Uses of the endpoint that have begun, see [`InFlight`].
     begun: Counter,
     ended: Counter,
+    /// Those of them that are streams, see [`InFlight::mark_as_stream`].
+    streams_begun: Counter,
+    streams_ended: Counter,
     /// The time of the last response, in microseconds after [`Endpoint::created_at`].
     responded_us: AtomicU64,
 }
@@ -136,11 +139,12 @@ pub(crate) struct InFlight {
     pub(crate) endpoint: Arc<Endpoint>,
     worker: usize,
     is_counted: bool,
+    is_stream: bool,
 }
 
 impl InFlight {
     pub(crate) fn new(endpoint: Arc<Endpoint>, worker: usize) -> Self {
-        let mut new = Self { endpoint, worker, is_counted: false };
+        let mut new = Self { endpoint, worker, is_counted: false, is_stream: false };
         new.begin();
         new
     }
@@ -152,11 +156,23 @@ impl InFlight {
         self.is_counted = true;
     }
 
+    /// Notes that this use may never end, so that a drain need not wait for it.
+    #[cold]
+    pub(crate) fn mark_as_stream(&mut self) {
+        if self.is_counted && !std::mem::replace(&mut self.is_stream, true) {
+            self.endpoint.counters[self.worker].streams_begun.increment();
+        }
+    }
+
     /// Must be called before the client gets the end of the response, if possible: it may then ask whether the node is in use.
     #[inline]
     pub(crate) fn end(&mut self) {
         if std::mem::take(&mut self.is_counted) {
-            self.endpoint.counters[self.worker].ended.increment();
+            let counters = &self.endpoint.counters[self.worker];
+            if std::mem::take(&mut self.is_stream) {
+                counters.streams_ended.increment();
+            }
+            counters.ended.increment();
         }
     }
 
@@ -430,6 +446,15 @@ impl Endpoint {
         let ended = self.sum(|counters| &counters.ended);
         std::sync::atomic::fence(Ordering::SeqCst);
         self.sum(|counters| &counters.begun).saturating_sub(ended)
+    }
+
+    /// Returns how many of [`Self::in_flight`] are not streams.
+    pub(in crate::routing) fn ordinary_in_flight(&self) -> u64 {
+        // In this order, a stream that begins or ends meanwhile counts as ordinary, and so hides no other request.
+        let begun = self.sum(|counters| &counters.streams_begun);
+        let in_flight = self.in_flight();
+        std::sync::atomic::fence(Ordering::SeqCst);
+        in_flight.saturating_sub(begun.saturating_sub(self.sum(|counters| &counters.streams_ended)))
     }
 
     /// Returns the requests, failures and errors of all workers.

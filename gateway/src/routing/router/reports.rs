@@ -19,6 +19,13 @@ impl Router {
         interleave(state.namespaces.draining(are_routes_settled))
     }
 
+    /// Returns at most `limit` draining nodes that only streams keep in use.
+    pub(crate) fn streaming_nodes(&self, limit: usize) -> Vec<NodeId> {
+        let mut nodes = interleave(self.lock().namespaces.values().map(ServedNamespace::streaming_nodes));
+        nodes.truncate(limit);
+        nodes
+    }
+
     /// Returns at most `limit` silent nodes whose process seems to have ended.
     pub(crate) fn lost_nodes(&self, limit: usize) -> Vec<NodeId> {
         let mut lost = interleave(self.lock().namespaces.values().map(ServedNamespace::lost_nodes));

@@ -12,7 +12,7 @@ use kenger_types::{HealthPath, NodeId, ServiceVersion};
 
 use super::ServedNamespace;
 use crate::clock::{unix_now, unix_seconds};
-use crate::routing::nodes::endpoint::Address;
+use crate::routing::nodes::endpoint::{Address, Endpoint};
 use crate::routing::tables::target::{NodeHealth, Target};
 use crate::routing::versions::choice::RoutingSplit;
 
@@ -32,6 +32,17 @@ impl ServedNamespace {
             Some(DrainingNode { id: target.node.id, in_flight: self.in_flight(address, target), needed })
         };
         self.draining.iter().filter_map(state).filter(|node| node.in_flight > 0 || node.needed)
+    }
+
+    /// Returns the draining nodes that only streams keep in use.
+    pub(in crate::routing) fn streaming_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.draining.iter().filter_map(|address| {
+            let target = self.targets_of(address).next()?;
+            let has_only_streams = !self.targets_of(address).any(Target::is_serving)
+                && self.in_flight(address, target) > 0
+                && self.sum_over_endpoints(address, target, Endpoint::ordinary_in_flight) == 0;
+            has_only_streams.then_some(target.node.id)
+        })
     }
 
     /// Returns the nodes that are not fit to serve, and those with requests in flight.

@@ -8,7 +8,7 @@ use kenger_types::{Host, Port};
 
 use super::{ServedNamespace, SharedState};
 use crate::clock::wall_clock_now;
-use crate::routing::nodes::endpoint::{Address, EndpointId, Location};
+use crate::routing::nodes::endpoint::{Address, Endpoint, EndpointId, Location};
 use crate::routing::registry_view::{NamespaceView, NodeRecord};
 use crate::routing::tables::target::{TableInput, Target};
 
@@ -175,13 +175,22 @@ impl ServedNamespace {
 
     /// Returns the number of requests in flight to all addresses of a target's node.
     pub(super) fn in_flight(&self, address: &Address, target: &Target) -> u64 {
+        self.sum_over_endpoints(address, target, Endpoint::in_flight)
+    }
+
+    pub(super) fn sum_over_endpoints(
+        &self,
+        address: &Address,
+        target: &Target,
+        count: fn(&Endpoint) -> u64,
+    ) -> u64 {
         if !target.endpoint.is_named {
-            return target.endpoint.in_flight();
+            return count(&target.endpoint);
         }
 
         let former = self.former_endpoints.iter().filter(|former| former.shares_name_with(&target.endpoint));
         let endpoints = self.targets_of(address).map(|target| &target.endpoint).chain(former);
-        endpoints.map(|endpoint| endpoint.in_flight()).sum()
+        endpoints.map(|endpoint| count(endpoint)).sum()
     }
 
     fn best_of(&self, address: &Address) -> Option<(&Location, &Target)> {
