@@ -19,6 +19,8 @@ pub const VERSION_KEY: &str = "version";
 /// The metadata key that is `true` while a node fails its supervisor's health check, such as a container's `HEALTHCHECK`. Gateways
 /// send it no request while a healthy node can serve. Since release 0.8.
 pub const UNHEALTHY_KEY: &str = "kenger.unhealthy";
+/// The key under which the label agent names a node's container.
+pub const CONTAINER_ID_KEY: &str = "container-id";
 
 /// Key-value pairs that describe a node: at most 32, with keys of 1 to 64 bytes and values of at most 512
 /// bytes, without control characters.

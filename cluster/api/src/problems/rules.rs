@@ -7,6 +7,7 @@ use kenger_cluster::state::{NodeRecord, State};
 use kenger_types::api::tls::MemberTls;
 use kenger_types::certificate::{ACME_PREFIX, CertificateState, CertificateStatus};
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
+use kenger_types::metadata::CONTAINER_ID_KEY;
 use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason::{self, Reason};
 use kenger_types::resource::Kind;
@@ -99,8 +100,13 @@ pub(super) fn of_namespaces(state: &State, gateways: &Gateways) -> Vec<Problem> 
 /// Checks the paths that completed rollouts could not test.
 pub(super) fn of_releases(state: &State, gateways: &Gateways) -> Vec<Problem> {
     let problem = |(ns, evidence): (&NamespaceName, &Reason)| {
-        let rollout = state.namespace(ns)?.rollouts.last()?;
-        let remedy = reason::roll_back_release(ns, shell_word(rollout.from.label()));
+        let namespace = state.namespace(ns)?;
+        let rollout = namespace.rollouts.last()?;
+        let remedy =
+            match state.nodes_of(namespace.id).any(|node| node.metadata.get(CONTAINER_ID_KEY).is_some()) {
+                true => reason::roll_back_containers(),
+                false => reason::roll_back_release(ns, shell_word(rollout.from.label())),
+            };
         Some(Problem::new(Subject::Namespace, ns, reason::release_regressed(ns, evidence.clone()), remedy))
     };
     gateways.iter().flat_map(|gateway| &gateway.diagnostics.regressions).filter_map(problem).collect()

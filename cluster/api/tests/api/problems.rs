@@ -124,6 +124,25 @@ async fn a_routed_namespace_needs_a_node_that_one_gateway_can_use() {
     until_listed(&server, &unserved).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_regression_names_the_tool_that_has_made_the_release() {
+    for (key, tool) in [("container-id", "kenger-release SERVICE"), ("team", "kenger deploy web")] {
+        let server = upgraded(Options::default()).await;
+        let node =
+            json!({"ns": "web", "host": "127.0.0.1", "port": 1, "metadata": {"version": "v1", key: "a"}});
+        server.post("/api/upstream/node/register", node).await.data();
+        server
+            .post("/api/upstream/rollout/start", json!({"ns": "web", "to": "v2", "manual": true}))
+            .await
+            .data();
+
+        let regressions = json!({"regressions": {"web": reason::not_checked_yet()}});
+        gateways::report(&server, 1, &json!(1), regressions).await;
+        let advice = format!("`{tool} --rollback`");
+        until(&advice, async || server.get("/api/cluster/problems").await.text.contains(&advice)).await;
+    }
+}
+
 /// Registers a node of `web`.
 async fn register(server: &Server, port: u16, version: &str) -> NodeEpoch {
     let node = json!({

@@ -107,6 +107,9 @@ reasons! {
     roll_back_release(ns: Text, from: Text)
         "roll back with `kenger deploy {ns} --rollback`, or start the old nodes and run `kengerctl split set {ns} {from}`",
         "请用 `kenger deploy {ns} --rollback` 回滚，或启动旧版本的节点后运行 `kengerctl split set {ns} {from}`";
+    roll_back_containers()
+        "roll back with `kenger-release SERVICE --rollback`, in the directory of its Compose project on each machine",
+        "请在每台机器上该 Compose 项目的目录中运行 `kenger-release SERVICE --rollback` 回滚";
     awaiting_paths(paths: Reason, to: Text)
         "waiting for the first response of {to} to {paths}",
         "等待 {to} 对 {paths} 的首个响应";
