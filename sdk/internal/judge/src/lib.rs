@@ -13,6 +13,7 @@ mod measure;
 
 pub use compare::analysis::Analysis;
 pub use compare::page::{PageResponse, PageTest};
+pub use compare::probation::Probation;
 pub use decide::coverage::regression;
 pub use decide::decision::{Decision, Finding, decide};
 pub use decide::watch::{Assessment, Watch};

@@ -130,7 +130,7 @@ impl Suspicion {
         }
     }
 
-    fn reference_score(&self) -> f64 {
+    pub(super) fn reference_score(&self) -> f64 {
         self.reference.into_iter().fold(0.0, f64::max)
     }
 
