@@ -1,7 +1,8 @@
 import os
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
+from notes import Notes
 from stack import IMAGE, SERVERS, Kenger, Project, docker
 
 
@@ -44,3 +45,18 @@ def project(kenger, tmp_path):
     with closing(Project(tmp_path, tmp_path.name.replace("_", "")[4:20])) as project:
         yield project
         print(kenger.compose("logs", "--tail=20", "agent", "gateway"))
+
+
+@pytest.fixture
+def start(kenger, tmp_path):
+    """Returns a function that starts v1 of a layout. Its further arguments are sections of the Compose file."""
+    with ExitStack() as stack:
+
+        def start(layout, *, writes=True, **sections):
+            notes = stack.enter_context(closing(Notes(kenger, tmp_path, layout)))
+            for name, entries in sections.items():
+                notes.sections.setdefault(name, {}).update(entries)
+            notes.start(writes=writes)
+            return notes
+
+        yield start

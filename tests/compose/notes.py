@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import http.client
 import itertools
+import json
+import subprocess
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from launcher import eventually
-from stack import APPS, SERVERS, Kenger, Project, service
+from stack import APPS, SERVERS, Kenger, Project, docker, service
 
 Fields = dict[str, Any]
 #: Takes the service `web`, and returns all services.
@@ -26,6 +28,8 @@ DATABASE = {
     "command": "redis-server --protected-mode no",
     "healthcheck": {"test": "redis-cli ping", "interval": "2s"},
 }
+NAMED = {"container_name": "${COMPOSE_PROJECT_NAME}"}
+SLEEPER = {"image": SERVERS, "command": "sleep 3600", "stop_signal": "SIGKILL"}
 NUMBERS = itertools.count()
 
 
@@ -89,17 +93,34 @@ class Notes(Project):
             (self.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nVOLUME /data\nLABEL build={name}")
             self.compose("build")
 
-    def start(self) -> None:
+    def start(self, *, writes: bool = True) -> None:
         """Starts v1 without a release, and writes a note."""
         self.edit("v1")
         self.compose("up", "-d")
         self.expect("v1")
         self.kenger.ctl("policy", "set", self.namespace, "--steps=50,100", "--step-time=2s", "--bake-time=4s")
-        self.visit("POST")
-        assert self.acknowledged
+        if writes:
+            self.visit("POST")
+            assert self.acknowledged
 
     def release(self, *flags: str, code: int = 0) -> str:
         return self.kenger.release(self, *flags, code=code)
+
+    def spawn(self, text: str, *flags: str) -> subprocess.Popen[str]:
+        """Returns a release that has printed the text."""
+        command = ["env", "--default-signal", self.kenger.directory / "kenger-release", "web", *flags]
+        output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+        process = subprocess.Popen(command, cwd=self.directory, start_new_session=True, **output)
+        assert any(text in line for line in process.stdout)
+        return process
+
+    def inspect(self, template: str, service: str = "web") -> str:
+        return docker("inspect", f"--format={{{{{template}}}}}", *self.ids(service))
+
+    def hold_timeout(self, namespace: str | None = None) -> str | None:
+        policies = json.loads(self.kenger.ctl("policy", "list", "-o", "json"))
+        own = (policy["spec"] for policy in policies if policy["name"] == (namespace or self.namespace))
+        return next(own, {}).get("timeouts", {}).get("hold")
 
     def expect(self, name: str) -> None:
         eventually(lambda: self.kenger.request(self.namespace), (200, name), timeout_seconds=180)
@@ -126,14 +147,14 @@ class Notes(Project):
             self.acknowledged.add(path)
 
     @contextmanager
-    def visited(self) -> Iterator[None]:
+    def visited(self, methods: Sequence[str] = ("GET", "POST")) -> Iterator[None]:
         stop = threading.Event()
 
         def keep_visiting(method: str) -> None:
             while not stop.wait(0.25):
                 self.visit(method)
 
-        threads = [threading.Thread(target=keep_visiting, args=[method]) for method in ["GET", "POST"]]
+        threads = [threading.Thread(target=keep_visiting, args=[method]) for method in methods]
         for thread in threads:
             thread.start()
         try:

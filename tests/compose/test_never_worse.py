@@ -26,7 +26,9 @@ WRITES = "stop-first, because its only replica can write to /data"
 ANONYMOUS = "stop-first, because it has an anonymous volume at /data"
 SINGLE = "stop-first, because it cannot run twice"
 NEEDED = "stop-first, because front depends on it"
+ONE = "stop-first, because it has one replica and"
 HOOK = [{"command": f"sh -c 'exec $$0' '{MIGRATE}'"}]
+OVERLAP = {"deploy": {"update_config": {"order": "start-first"}}}
 PHP = {"command": "php -S 0.0.0.0:8000 /apps/notes.php", "stop_signal": "SIGINT"}
 PATIENT = {"test": "curl -f http://127.0.0.1:8000/", "start_period": "180s", "interval": "2s"}
 
@@ -42,8 +44,10 @@ CASES = {
     "container name": Case(alone("/data", container_name="${COMPOSE_PROJECT_NAME}"), SINGLE),
     "fixed port": Case(with_database(ports=[f"{new_host()}:18000:8000"]), SINGLE),
     "sqlite": Case(with_job(alone(**PHP), "php /apps/notes.php"), WRITES, "migration"),
-    "database and job": Case(with_job(with_database()), "start-first", "migration"),
-    "database and hook": Case(with_database(pre_start=HOOK), "start-first", "migration"),
+    "database and job": Case(with_job(with_database()), f"{ONE} the job migrate", "migration"),
+    "canary and job": Case(with_job(with_database(**OVERLAP)), "start-first", "migration"),
+    "canary and hook": Case(with_database(pre_start=HOOK, **OVERLAP), "start-first", "migration"),
+    "database and hook": Case(with_database(pre_start=HOOK), f"{ONE} a pre_start hook", "migration"),
     "volume and hook": Case(alone("/data", pre_start=HOOK), ANONYMOUS, "migration"),
     "nginx": Case(behind_nginx(with_database(), restart=False), NEEDED, has_direct_caller=True),
     "restarted nginx": Case(behind_nginx(alone(), restart=True), NEEDED, variables={"START_SECONDS": "10"}),

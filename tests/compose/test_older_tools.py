@@ -1,4 +1,4 @@
-"""`kenger-release` with the Compose of Debian 13, and with the script of release 0.7."""
+"""`kenger-release` with the Compose of Debian 13, and with the scripts of releases 0.7 and 0.8."""
 
 import json
 from contextlib import closing
@@ -21,12 +21,13 @@ def test_an_unchanged_up_of_an_old_compose_replaces_nothing(kenger, old_compose,
         database = runs(notes, "db")
         notes.edit("v2")
         with notes.visited():
-            assert notes.release("--now").count("is outdated") == 1
+            assert "is outdated" not in notes.release("--now")
+            assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v2"
             assert notes.read("schema") == ["v1", "v2"]
-            released = runs(notes, "web")
+            released = runs(notes, "web", "worker")
             notes.compose("up", "-d")
             assert "is outdated" not in notes.release()
-            assert runs(notes, "web") == released
+            assert runs(notes, "web", "worker") == released
 
             notes.layout = lambda web: layout(web) | {"db": DATABASE | {"environment": {"EDITED": "yes"}}}
             notes.edit("v3")
@@ -54,10 +55,11 @@ def test_an_old_compose_names_the_external_network_by_its_id(kenger, old_compose
         assert (notes.lost(), notes.failures) == (set(), [])
 
 
-def test_the_script_of_0_7_releases_and_rolls_back(kenger, tmp_path):
+@pytest.mark.parametrize(("commit", "fields"), [("635748f5", {}), ("033bb8b8", {"build": "."})], ids=["0.7", "0.8"])
+def test_the_script_of_an_earlier_release_releases_and_rolls_back(kenger, tmp_path, commit, fields):
     script = kenger.directory / "released-script"
-    script.write_text(run("git", "show", "635748f5:kenger-release", cwd=ROOT).stdout)
-    with closing(Notes(kenger, tmp_path, alone("/data"))) as notes:
+    script.write_text(run("git", "show", f"{commit}:kenger-release", cwd=ROOT).stdout)
+    with closing(Notes(kenger, tmp_path, alone("/data", **fields))) as notes:
         notes.start()
         notes.edit("v2")
         with notes.visited():

@@ -6,44 +6,14 @@ import shutil
 import signal
 import socket
 import subprocess
-from contextlib import ExitStack, closing
+from contextlib import closing
 
 import pytest
 from launcher import eventually
-from notes import DATABASE, MIGRATE, Notes, alone, behind_nginx, with_database, with_job
+from notes import DATABASE, MIGRATE, NAMED, SLEEPER, Notes, alone, behind_nginx, with_database, with_job
 from stack import COMMAND_SECONDS, HTTPS_PORT, SERVERS, docker, service
 
 pytestmark = pytest.mark.usefixtures("containerd_store")
-
-NAMED = {"container_name": "${COMPOSE_PROJECT_NAME}"}
-SLEEPER = {"image": SERVERS, "command": "sleep 3600", "stop_signal": "SIGKILL"}
-
-
-@pytest.fixture
-def start(kenger, tmp_path):
-    with ExitStack() as stack:
-
-        def start(layout, **sections):
-            notes = stack.enter_context(closing(Notes(kenger, tmp_path, layout)))
-            for name, entries in sections.items():
-                notes.sections.setdefault(name, {}).update(entries)
-            notes.start()
-            return notes
-
-        yield start
-
-
-def spawn(notes, text, *flags):
-    """Returns a release that has printed the text."""
-    command = ["env", "--default-signal", notes.kenger.directory / "kenger-release", "web", *flags]
-    output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-    process = subprocess.Popen(command, cwd=notes.directory, start_new_session=True, **output)
-    assert any(text in line for line in process.stdout)
-    return process
-
-
-def inspect(notes, template, service="web"):
-    return docker("inspect", f"--format={{{{{template}}}}}", *notes.ids(service))
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
@@ -51,7 +21,7 @@ def test_a_rollback_works_after_a_build_has_dropped_the_image(start, order):
     fields = {"build": ".", "deploy": {"update_config": {"order": order}}}
     notes = start(alone(None, **fields) if order == "stop-first" else with_database(**fields))
     notes.edit("v2")
-    docker("image", "inspect", inspect(notes, ".Image"), code=1)
+    docker("image", "inspect", notes.inspect(".Image"), code=1)
 
     with notes.visited():
         notes.release("--now")
@@ -62,13 +32,13 @@ def test_a_rollback_works_after_a_build_has_dropped_the_image(start, order):
     assert (notes.lost(), notes.failures) == (set(), [])
 
 
-def test_a_late_version_on_writable_data_is_not_killed(start):
+def test_a_late_version_with_data_is_not_killed(start):
     notes = start(alone("/data"))
     notes.edit("v2", START_SECONDS="15")
     assert "To go back: kenger-release web --rollback" in notes.release("--start-timeout=2s", code=75)
-    started = inspect(notes, ".State.StartedAt")
+    started = notes.inspect(".State.StartedAt")
     notes.release()
-    assert inspect(notes, ".State.StartedAt") == started
+    assert notes.inspect(".State.StartedAt") == started
 
     for name in ["v3", "v4"]:
         notes.edit(name, START_SECONDS="3600")
@@ -79,9 +49,9 @@ def test_a_late_version_on_writable_data_is_not_killed(start):
     assert notes.lost() == set()
 
 
-@pytest.mark.parametrize(("layout", "code", "left"), [(alone(), 75, "v2"), (with_database(**NAMED), 76, "v1")])
-def test_a_failed_check_goes_back_only_without_writable_data(start, kenger, layout, code, left):
-    notes = start(layout)
+@pytest.mark.parametrize(("layout", "code", "left"), [(alone(), 75, "v2"), (alone(None, **NAMED), 76, "v1")])
+def test_a_failed_check_goes_back_only_without_data(start, kenger, layout, code, left):
+    notes = start(layout, writes=False)
     kenger.ctl("policy", "set", notes.namespace, "--check=/cart", "--forbid-text=/ v4")
     notes.edit("v2", "/cart")
     assert "GET /cart responds with 500" in notes.release(code=code)
@@ -103,7 +73,15 @@ def test_a_service_behind_a_proxy_is_checked_with_the_host_of_its_visitors(start
     assert "route set" not in notes.release("--rollback")
 
 
-def test_a_late_version_without_data_goes_back_with_all_that_the_old_one_had(start):
+def test_a_late_version_without_data_goes_back(start):
+    notes = start(alone(None, **NAMED), writes=False)
+    notes.edit("v2", START_SECONDS="3600")
+    with notes.visited(["GET"]):
+        assert "Data may have changed" not in notes.release("--start-timeout=15s", code=76)
+    assert (notes.kenger.request(notes.namespace), notes.failures) == ((200, "v1"), [])
+
+
+def test_a_version_that_exits_goes_back_with_all_that_the_old_one_had(start):
     notes = start(
         with_database(
             networks={"default": {"ipv4_address": "192.0.2.99"}, "kenger": {}},
@@ -115,65 +93,66 @@ def test_a_late_version_without_data_goes_back_with_all_that_the_old_one_had(sta
         configs={"settings": {"content": "old"}},
     )
     notes.sections["configs"]["settings"]["content"] = "new"
-    notes.edit("v2", START_SECONDS="3600")
+    notes.edit("v2", "crash")
     with notes.visited():
-        output = notes.release("--start-timeout=15s", code=76)
+        output = notes.release(code=76)
 
     assert "--rollback cannot restore the config settings" in output
     assert notes.failures == []
     assert docker("exec", notes.directory.name, "cat", "/settings", "/dev/shm/hooked") == "old"
-    assert "192.0.2.99" in inspect(notes, "json .NetworkSettings.Networks")
+    assert "192.0.2.99" in notes.inspect("json .NetworkSettings.Networks")
 
 
 def test_a_missing_network_is_found_before_the_stop(start):
     notes = start(alone())
-    started = inspect(notes, ".State.StartedAt")
+    started = notes.inspect(".State.StartedAt")
     notes.layout = alone(networks=["default"])
     notes.edit("v2")
     assert "shares no network" in notes.release(code=76)
-    assert inspect(notes, ".State.StartedAt") == started
+    assert notes.inspect(".State.StartedAt") == started
 
 
-def test_a_version_that_exits_once_gets_its_second_run(start):
-    script = "mkdir /data/$$NAME && exit 1; exec node /apps/notes.js"
+def test_a_version_with_data_may_exit_several_times_before_it_starts(start):
+    script = "for run in 1 2 3; do mkdir /data/$$NAME-$$run && exit 1; done; exec node /apps/notes.js"
     notes = start(alone(command=["sh", "-c", script], restart="always"))
     notes.edit("v2")
     notes.release()
-    assert inspect(notes, ".RestartCount") == "1"
+    assert notes.inspect(".RestartCount") == "3"
 
 
 def test_each_replica_keeps_its_anonymous_volume(start):
     notes = start(alone("/data", scale=2))
     template = ".Name}}{{range .Mounts}}{{.Name}}{{end"
-    before = set(inspect(notes, template).split())
+    before = set(notes.inspect(template).split())
     for fault, flags, code in [("crash", [], 76), ("", [], 0), ("", ["--rollback"], 0)]:
         notes.edit("v2", fault)
         notes.release(*flags, code=code)
-        assert set(inspect(notes, template).split()) == before
+        assert set(notes.inspect(template).split()) == before
 
 
 def test_a_job_runs_after_the_stop_and_not_in_a_rollback(start):
     notes = start(with_job(alone(pre_start=[{"command": MIGRATE}]), f"sh -c '! curl -m 1 web:8000 && {MIGRATE}'"))
     notes.edit("v2")
-    assert "worker is outdated; to update it: docker compose up -d --no-deps worker" in notes.release()
+    assert "is outdated" not in notes.release()
     notes.release("--rollback")
     assert notes.read("schema") == ["v1", "v1", "v2", "v2"]
 
 
 def test_an_interrupted_job_runs_once_and_no_database_is_recreated(start):
-    layout = with_job(with_database())
+    layout = with_job(with_database(deploy={"update_config": {"order": "start-first"}}))
     notes = start(layout)
     database = notes.ids("db")
     notes.layout = lambda web: layout(web) | {"db": DATABASE | {"environment": {"EDITED": "yes"}}}
     notes.edit("v2", "slow migration")
-    with spawn(notes, "running migrate") as process:
-        eventually(lambda: inspect(notes, ".State.Status", "migrate"), "running")
+    with notes.spawn("running migrate") as process:
+        eventually(lambda: notes.inspect(".State.Status", "migrate"), "running")
         os.killpg(process.pid, signal.SIGINT)
         assert process.wait(COMMAND_SECONDS) == 75
 
-    with spawn(notes, "waiting for the job", "--now") as process:
+    with notes.spawn("waiting for the job", "--now") as process:
         notes.compose("exec", "--detach", "migrate", "touch", "/finish")
-        assert "db is outdated" in process.stdout.read()
+        output = process.stdout.read()
+        assert output.index("db is outdated") < output.index("starting")
     assert process.returncode == 0
     assert notes.read("schema") == ["v1", "v2"]
     assert notes.ids("db") == database
@@ -209,7 +188,7 @@ def test_a_dependant_serves_again_during_a_long_start_or_after_a_kill(start, ken
     [old] = notes.ids("web")
     notes.edit("v2", START_SECONDS="3600")
 
-    with kenger.load("blog", ["GET"]) as responses, spawn(notes, "no longer wait", "--start-timeout=5m") as process:
+    with kenger.load("blog", ["GET"]) as responses, notes.spawn("no longer wait", "--start-timeout=5m") as process:
         eventually(weights, [100, 0])
         eventually(lambda: docker("ps", "--quiet", f"--filter=name={notes.directory.name}-web") not in {"", old})
         os.killpg(process.pid, signal.SIGKILL)
@@ -252,7 +231,7 @@ def test_the_release_that_adds_the_labels_can_go_back(kenger, tmp_path):
             assert notes.compose("exec", "-T", "web", "sh", "-ec", "cat /data/kept; echo $NAME") == name
 
 
-def test_an_open_websocket_is_named(start, kenger):
+def test_an_open_websocket_is_awaited_only_on_request(start, kenger):
     notes = start(alone())
     with kenger.tls.wrap_socket(socket.create_connection((kenger.host, HTTPS_PORT), timeout=60)) as client:
         headers = f"Host: {notes.namespace}.test\r\nConnection: Upgrade\r\nUpgrade: websocket"
@@ -260,11 +239,13 @@ def test_an_open_websocket_is_named(start, kenger):
         assert b" 101 " in client.recv(1024)
 
         notes.edit("v2")
-        with spawn(notes, "1 request in flight). An open WebSocket") as process:
+        with notes.spawn(
+            "1 request in flight). What is still open is closed after 1m", "--drain-timeout=1m"
+        ) as process:
             os.killpg(process.pid, signal.SIGKILL)
         # The drain has ended with the command.
         assert kenger.request(notes.namespace) == (200, "v1")
-        assert "after 10s" in notes.release()
+        assert "closing the streams" in notes.release()
 
 
 @pytest.mark.parametrize("sent", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
@@ -272,7 +253,7 @@ def test_signals_are_deferred_while_nothing_serves(start, sent):
     notes = start(with_job(alone()))
     for name, fault, code in [("v2", "", 0), ("bad", "crash", 76)]:
         notes.edit(name, fault)
-        with notes.visited(), spawn(notes, "stopping") as process:
+        with notes.visited(), notes.spawn("stopping") as process:
             if sent == signal.SIGHUP:
                 process.stdout.close()
             eventually(lambda: process.poll() is not None or os.killpg(process.pid, sent), timeout_seconds=180)

@@ -118,7 +118,20 @@ impl Container {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct HostConfig {
     pub(super) network_mode: String,
+    pid_mode: String,
+    ipc_mode: String,
+    #[serde(rename = "UTSMode")]
+    pub(super) uts_mode: String,
     runtime: String,
+}
+
+impl HostConfig {
+    /// Returns the ids of the containers in whose kernel namespaces it lives, each with the name of its field.
+    pub(super) fn joined_containers(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let modes =
+            [("NetworkMode", &self.network_mode), ("PidMode", &self.pid_mode), ("IpcMode", &self.ipc_mode)];
+        modes.into_iter().filter_map(|(field, mode)| Some((field, mode.strip_prefix("container:")?)))
+    }
 }
 
 #[derive(Clone, Default, Deserialize)]

@@ -22,6 +22,7 @@ mod version;
 mod volumes;
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Subcommand;
@@ -55,6 +56,12 @@ pub(crate) enum ComposeCommand {
     Agent(Box<agent::AgentCommand>),
     /// Replace a service's containers, with a canary if two versions can run concurrently
     Release(Box<release::ReleaseCommand>),
+    /// Copy a tar archive from standard input to standard output, without some paths
+    #[command(hide = true)]
+    FilterArchive {
+        /// A file with one absolute path in each line
+        list: PathBuf,
+    },
     /// Print an invitation for another machine. The first one removes this machine's members 2 and 3
     Invite(invite::InviteCommand),
     /// Remove the member, gateway, nodes and tokens of another machine
@@ -78,6 +85,7 @@ pub(crate) fn run(command: ComposeCommand) -> ExitCode {
         }
         ComposeCommand::Agent(command) => block_on(agent::run(&command)),
         ComposeCommand::Release(command) => block_on(release::run(&command)),
+        ComposeCommand::FilterArchive { list } => block_on(async { release::filter_archive(&list) }),
         ComposeCommand::Invite(command) => block_on(invite::run(&command)),
         ComposeCommand::Retire(command) => block_on(retire::run(command)),
         ComposeCommand::Join { address, invitation } => block_on(join::prepare(address, &invitation)),

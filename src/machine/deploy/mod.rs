@@ -45,7 +45,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::machine::driver::registry::Registry;
-use crate::machine::driver::{self, Backend, Options};
+use crate::machine::driver::{self, Backend, Options, Tool, conflict};
 use crate::machine::terminal::remark;
 use crate::machine::{self, CommandError, Result, systemd};
 use crate::process::StopSignals;
@@ -222,10 +222,8 @@ async fn prepare(
         if is_running { Some(Release::load(&unit)?) } else { installed::find_current(registry).await? };
     let definition = command.settings.resolve(unit, previous.as_ref(), registry).await?;
 
-    let RolloutFlags { now, again, mut replace, .. } = command.rollout;
-    if let Some(last) = history.rollouts.first() {
-        replace |= registry.gives_way(last).await?;
-    }
+    let RolloutFlags { now, again, replace, .. } = command.rollout;
+    let replace = conflict::may_replace(registry, version, Tool::Deploy, replace).await?;
     // It has no rollout yet, which would reject this deployment.
     if let Some(other) = history.releases.first().filter(|other| other.version != *version)
         && other.outcome == Outcome::Undecided

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
-use kenger_types::{Host, ServiceVersion};
+use kenger_types::{Host, Node, ServiceVersion};
 use tokio_util::sync::CancellationToken;
 
 use super::cleanup::{stop_losers, warn_of_overwritten_files};
@@ -14,9 +14,10 @@ use super::release::{Release, Snapshot};
 use super::startup::{self, Failure};
 use super::{account, names, one_off};
 use crate::machine::driver::registry::Registry;
-use crate::machine::driver::{Backend, Deployment, Options, machines};
+use crate::machine::driver::{self, Backend, Deployment, Options, Tool, machines};
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result, inventory, unix_seconds};
+use crate::settings::AUTO_PORTS;
 
 pub(super) struct Units<'a> {
     registry: &'a Registry,
@@ -75,7 +76,13 @@ impl<'a> Units<'a> {
 impl Backend for Units<'_> {
     type Failure = Failure;
 
+    const TOOL: Tool = Tool::Deploy;
     const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+    /// Other ports do not come from `kenger deploy`.
+    fn names_machine(node: &Node) -> bool {
+        AUTO_PORTS.contains(&node.port.get())
+    }
 
     fn version(&self) -> &ServiceVersion {
         &self.release.version
@@ -93,8 +100,8 @@ impl Backend for Units<'_> {
         self.release.has_port()
     }
 
-    fn gap(&self) -> Option<Duration> {
-        self.definition.lifecycle.stop_first.then(|| self.release.lifecycle.hold_timeout())
+    fn stops_first(&self) -> bool {
+        self.definition.lifecycle.stop_first
     }
 
     fn rollback_command(&self) -> String {
@@ -125,6 +132,7 @@ impl Backend for Units<'_> {
     }
 
     async fn stop_others(&mut self) -> Result<()> {
+        driver::hold_requests(self.registry, self.release.lifecycle.hold_timeout()).await;
         self.suspended = startup::running_beside(&self.definition.unit).await?;
         for other in &self.suspended {
             say(&format!("stopping {} first", other.version));

@@ -8,6 +8,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::machine::{CommandError, Result};
 
+/// The command that deploys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tool {
+    /// It can wait for a rollout, and its losers stop automatically.
+    Deploy,
+    /// Only the command removes losers, so it also ends what an interrupted one has left.
+    Release,
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct Options {
     /// The version gets all requests once it is healthy.
@@ -33,8 +42,12 @@ pub(crate) trait Backend {
     /// What went wrong, and whose log has the details.
     type Failure;
 
+    const TOOL: Tool;
     /// The time between two calls of [`Self::find_crash`].
     const WATCH_INTERVAL: Duration;
+
+    /// Tells the nodes whose host is a machine on which the operator runs the same command.
+    fn names_machine(node: &Node) -> bool;
 
     fn version(&self) -> &ServiceVersion;
 
@@ -52,8 +65,8 @@ pub(crate) trait Backend {
     /// Returns true if a namespace without a route is probably meant to get an open one.
     fn expects_route(&self) -> bool;
 
-    /// Returns how long requests may have to wait, or `None` if the versions overlap.
-    fn gap(&self) -> Option<Duration>;
+    /// Returns true if other versions must stop before this one starts.
+    fn stops_first(&self) -> bool;
 
     fn rollback_command(&self) -> String;
 
@@ -63,7 +76,7 @@ pub(crate) trait Backend {
     /// Prepares all that it can without disturbing the running versions. Is also called for a version that runs.
     async fn install(&mut self) -> Result<()>;
 
-    /// Is called only if there is a [`Self::gap`], once the gateways hold requests.
+    /// Makes the gateways hold requests, and stops the other versions. Is called only if the version [stops first](Self::stops_first).
     async fn stop_others(&mut self) -> Result<()>;
 
     /// Runs what must precede the version, such as a migration.
@@ -93,7 +106,7 @@ pub(crate) trait Backend {
     async fn explain(&self, failure: &Self::Failure) -> CommandError;
 
     /// Returns advice for the operator if stopping the version could destroy data. It is then not withdrawn.
-    async fn must_keep_running(&self) -> Result<Option<String>> {
+    async fn must_keep_running(&mut self) -> Result<Option<String>> {
         Ok(None)
     }
 
@@ -107,4 +120,9 @@ pub(crate) trait Backend {
 
     /// The second half: leaves the displaced versions serving as before.
     async fn restore_others(&mut self) -> Result<()>;
+
+    /// Returns advice for the operator if a failure of [`Self::restore_others`] leaves the deployment undecided.
+    fn way_forward(&self) -> Option<String> {
+        None
+    }
 }

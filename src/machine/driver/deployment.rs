@@ -7,6 +7,7 @@ use kenger_types::{Host, Revision, ServiceVersion};
 use tokio_util::sync::CancellationToken;
 
 use super::backend::{Backend, Options};
+use super::conflict::{self, Course};
 use super::machines;
 use super::registry::{Registry, RolloutChoice};
 use crate::machine::terminal::warn;
@@ -36,21 +37,13 @@ impl<'a, B: Backend> Deployment<'a, B> {
 
     /// Installs and starts the version, unless it runs. With `is_automatic`, the start of the rollout is left to the leader.
     pub(crate) async fn begin(&mut self, is_automatic: bool, interrupt: &CancellationToken) -> Result<()> {
-        let registry = self.registry;
         let version = self.backend.version();
-        let Options { is_immediate, again, replace, .. } = self.options;
-        self.rollout = if !self.backend.uses_registry()
-            || ((is_immediate || replace) && registry.can_start_beside_rollout(version).await?)
-        {
-            None
-        } else if is_immediate {
-            registry.begin_switch(version).await?
-        } else {
-            registry.begin_rollout(version, RolloutChoice { again, replace, is_automatic }).await?
-        };
+        if self.backend.uses_registry() {
+            self.rollout = self.begin_rollout(is_automatic).await?;
+        }
         if let Some(stable) = self.stable_before.as_ref().filter(|stable| *stable != version)
             && self.hosts_before.is_empty()
-            && !is_immediate
+            && !self.options.is_immediate
         {
             warn(&format!(
                 "{} does not serve, so {version} replaces it without a comparison",
@@ -68,12 +61,31 @@ impl<'a, B: Backend> Deployment<'a, B> {
         }
     }
 
+    async fn begin_rollout(&self, is_automatic: bool) -> Result<Option<Revision>> {
+        let registry = self.registry;
+        let version = self.backend.version();
+        match conflict::course(&registry.rollouts().await?, version, self.options, B::TOOL)? {
+            Course::Join(id) => return Ok(Some(id)),
+            Course::StartBeside => return Ok(None),
+            Course::Abort => registry.abort().await?,
+            Course::Proceed => {}
+        }
+
+        match self.options.is_immediate {
+            true => registry.begin_switch(version).await,
+            false => {
+                registry
+                    .begin_rollout(version, RolloutChoice { again: self.options.again, is_automatic })
+                    .await
+            }
+        }
+    }
+
     async fn start(&mut self, interrupt: &CancellationToken) -> Result<Option<B::Failure>> {
         let backend = &mut self.backend;
         backend.install().await?;
 
-        if let Some(gap) = backend.gap().filter(|_| !interrupt.is_cancelled()) {
-            hold_requests(self.registry, gap).await;
+        if backend.stops_first() && !interrupt.is_cancelled() {
             backend.stop_others().await?;
         }
         if interrupt.is_cancelled() {
@@ -86,7 +98,9 @@ impl<'a, B: Backend> Deployment<'a, B> {
         }
 
         if !self.options.is_immediate {
-            self.rollout = machines::start_paused(self.registry, backend.version()).await?.or(self.rollout);
+            self.rollout = machines::start_paused(self.registry, backend.version(), B::names_machine)
+                .await?
+                .or(self.rollout);
         }
         backend.start().await
     }
@@ -111,29 +125,34 @@ impl<'a, B: Backend> Deployment<'a, B> {
 
     /// Withdraws the version if that is safe, and returns the error to exit with.
     pub(super) async fn withdraw_for(&mut self, cause: CommandError) -> CommandError {
-        // An unhealthy stable version must still come back after a reboot.
-        if self.backend.was_complete() && self.rollout.is_none() {
-            return cause;
-        }
-
-        let withdrawn = match self.backend.must_keep_running().await {
-            Ok(Some(advice)) => {
-                return CommandError::Unconfirmed(format!("{}\n{advice}", cause.describe().0));
-            }
+        let advice = match self.backend.must_keep_running().await {
+            // An unhealthy stable version must still come back after a reboot.
+            Ok(None) if self.backend.was_complete() && self.rollout.is_none() => None,
             Ok(None) => self.withdraw().await,
-            Err(error) => Err(error),
+            Ok(advice) => advice,
+            Err(error) => {
+                warn(&error.describe().0);
+                None
+            }
         };
-        if let Err(error) = withdrawn {
-            warn(&error.describe().0);
+        match advice {
+            Some(advice) => CommandError::Unconfirmed(format!("{}\n{advice}", cause.describe().0)),
+            None => cause,
         }
-        cause
     }
 
-    /// Stops the version here, and brings back what it has displaced. No failed step prevents the next one.
-    async fn withdraw(&mut self) -> Result<()> {
+    /// Stops the version here, and brings back what it has displaced. No failed step prevents the next one. Returns advice if the
+    /// operator has to act.
+    async fn withdraw(&mut self) -> Option<String> {
         let stopped = self.backend.stop().await;
         let reverted = self.revert_split().await;
-        self.backend.restore_others().await.and(stopped).and(reverted)
+        let restored = self.backend.restore_others().await;
+
+        let advice = self.backend.way_forward().filter(|_| restored.is_err());
+        if let Err(error) = restored.and(stopped).and(reverted) {
+            warn(&error.describe().0);
+        }
+        advice
     }
 
     /// Ends the version's rollout, unless that continues on other machines.

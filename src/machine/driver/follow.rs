@@ -8,6 +8,7 @@ use kenger_types::{Revision, ServiceVersion, Share};
 use tokio::time::{Instant, sleep};
 
 use super::backend::Backend;
+use super::conflict::{self, Course};
 use super::deployment::Deployment;
 use super::machines;
 use super::verdict::{self, PATIENCE, Watch};
@@ -49,17 +50,31 @@ impl<B: Backend> Deployment<'_, B> {
             };
         }
 
-        if self.options.replace && registry.can_start_beside_rollout(version).await? {
-            registry.replace_rollout(version).await?;
+        if self.options.replace {
+            self.replace_rival().await.map_err(|error| self.held(&error.describe().0))?;
         }
         let rollout = if self.rollout.is_some() { self.rollout } else { self.find_rollout().await? };
         Ok(match rollout {
-            Some(id) if machines::pause_for_others(registry, id, self.backend.is_new()).await? => {
+            Some(id)
+                if machines::pause_for_others(registry, id, self.backend.is_new(), B::names_machine)
+                    .await? =>
+            {
                 Stage::AwaitsMachines
             }
             Some(id) => Stage::RollingOut(id),
             None => Stage::Decided(None),
         })
+    }
+
+    /// Ends the rollout beside which the version has started.
+    async fn replace_rival(&self) -> Result<()> {
+        let version = self.backend.version();
+        let rollouts = self.registry.rollouts().await?;
+        let rival = rollouts.iter().find(|rollout| rollout.state.is_active() && rollout.from != *version);
+        match (rival, conflict::course(&rollouts, version, self.options, B::TOOL)?) {
+            (Some(rival), Course::StartBeside) => self.registry.replace_rollout(rival, version).await,
+            _ => Ok(()),
+        }
     }
 
     /// Waits for the verdict, and stops the loser.

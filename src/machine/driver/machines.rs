@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kenger_types::api::RolloutSelect;
 use kenger_types::rollout::RolloutState;
-use kenger_types::{Host, Revision, ServiceVersion, Share};
+use kenger_types::{Host, Node, Revision, ServiceVersion, Share};
 
 use super::registry::Registry;
 use crate::machine::Result;
@@ -12,6 +12,9 @@ use crate::machine::layout::Layout;
 use crate::machine::run::standing::defeat;
 use crate::machine::terminal::say;
 use crate::settings::read_host;
+
+/// See [`Backend::names_machine`](super::Backend::names_machine).
+type NamesMachine = fn(&Node) -> bool;
 
 pub(crate) fn is_local(host: &Host) -> bool {
     read_host(Layout::System.address()).is_ok_and(|own| own == *host)
@@ -25,9 +28,13 @@ pub(crate) fn others<'a>(hosts: impl IntoIterator<Item = &'a Host>) -> Option<St
 
 /// Starts and pauses a version's rollout before its first node registers, if other machines must follow. A later pause would race
 /// with the leader's steps.
-pub(super) async fn start_paused(registry: &Registry, version: &ServiceVersion) -> Result<Option<Revision>> {
+pub(super) async fn start_paused(
+    registry: &Registry,
+    version: &ServiceVersion,
+    names_machine: NamesMachine,
+) -> Result<Option<Revision>> {
     let Some(stable) = registry.stable_version().await? else { return Ok(None) };
-    if missing(registry, &stable, version).await?.is_none() {
+    if missing(registry, &stable, version, names_machine).await?.is_none() {
         return Ok(None);
     }
 
@@ -44,18 +51,26 @@ pub(super) async fn start_paused(registry: &Registry, version: &ServiceVersion) 
 
 /// Keeps a rollout paused until each machine of the old version has the new one, so that its end takes no capacity away. Returns
 /// true while machines are missing. `is_new` is false for a repeated command, which leaves an operator's decision alone.
-pub(super) async fn pause_for_others(registry: &Registry, id: Revision, is_new: bool) -> Result<bool> {
+pub(super) async fn pause_for_others(
+    registry: &Registry,
+    id: Revision,
+    is_new: bool,
+    names_machine: NamesMachine,
+) -> Result<bool> {
     let active =
         async || registry.active_rollout().await.map(|active| active.filter(|active| active.id == id));
     let Some(rollout) = active().await? else { return Ok(false) };
-    if is_new && rollout.step <= 1 && missing(registry, &rollout.from, &rollout.to).await?.is_some() {
+    if is_new
+        && rollout.step <= 1
+        && missing(registry, &rollout.from, &rollout.to, names_machine).await?.is_some()
+    {
         registry.pause_for_machines().await?;
     }
 
     // Read again, because the last machine may have registered just before the pause.
     let Some(rollout) = active().await? else { return Ok(false) };
     let namespace = &registry.namespace;
-    match missing(registry, &rollout.from, &rollout.to).await? {
+    match missing(registry, &rollout.from, &rollout.to, names_machine).await? {
         Some(hosts) if rollout.state == RolloutState::Paused => {
             say(&format!(
                 "{namespace} {} is healthy here. Its rollout is paused until you run this command on {hosts}\nTo continue \
@@ -77,9 +92,14 @@ pub(super) async fn pause_for_others(registry: &Registry, id: Revision, is_new: 
     Ok(false)
 }
 
-async fn missing(registry: &Registry, from: &ServiceVersion, to: &ServiceVersion) -> Result<Option<String>> {
+async fn missing(
+    registry: &Registry,
+    from: &ServiceVersion,
+    to: &ServiceVersion,
+    names_machine: NamesMachine,
+) -> Result<Option<String>> {
     let mut nodes = registry.online_nodes().await?;
-    nodes.retain(|node| (registry.names_machine)(node) && node.weight.get() > 0);
+    nodes.retain(|node| names_machine(node) && node.weight.get() > 0);
     let hosts = |version: &ServiceVersion| -> BTreeSet<_> {
         let own = nodes.iter().filter(|node| node.metadata.version() == Some(version.as_str()));
         own.map(|node| &node.host).collect()

@@ -8,18 +8,22 @@
 //!
 //! A [`Backend`] performs the steps on this machine, with systemd units or with containers.
 //!
-//! Modules use each other in one direction: [`backend`], [`registry`] ← [`machines`], [`verdict`] ← [`deployment`] ← [`follow`].
+//! Modules use each other in one direction: [`backend`], [`registry`] ← [`conflict`], [`machines`], [`verdict`] ← [`deployment`] ←
+//! [`follow`].
 
 mod backend;
+pub(super) mod conflict;
 mod deployment;
 mod follow;
 pub(super) mod machines;
 pub(super) mod registry;
+#[cfg(test)]
+mod tests;
 pub(super) mod verdict;
 
 use kenger_types::{ServiceVersion, parse};
 
-pub(super) use backend::{Backend, Options};
+pub(super) use backend::{Backend, Options, Tool};
 pub(super) use deployment::{Deployment, hold_requests, hold_timeout};
 
 pub(super) fn version(text: &str) -> Result<ServiceVersion, String> {

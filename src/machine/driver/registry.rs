@@ -6,7 +6,7 @@ use std::time::Duration;
 use kenger_sdk::{Client, Consistency, HistoryQuery, NodeQuery};
 use kenger_types::api::{NamespaceAdd, RolloutDetails, RolloutRequest, RolloutSelect, SplitSet};
 use kenger_types::inventory::{AWAIT_MACHINES, ROLLBACK};
-use kenger_types::policy::{Policy, ReplayPattern, RolloutPolicy};
+use kenger_types::policy::{Period, Policy, ReplayPattern, RolloutPolicy};
 use kenger_types::reason::{Reason, code};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::route::{Route, RouteKey};
@@ -21,7 +21,6 @@ use crate::machine::layout::Layout;
 use crate::machine::run::standing::{defeat, serves_assets};
 use crate::machine::terminal::warn;
 use crate::machine::{CommandError, Result};
-use crate::settings::AUTO_PORTS;
 
 /// How long gateways get to check a new node, and to apply a change.
 pub(super) const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,14 +28,11 @@ pub(super) const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Registry {
     pub(crate) client: Client,
     pub(crate) namespace: NamespaceName,
-    /// Tells the nodes whose host is a machine on which the operator runs the same command.
-    pub(crate) names_machine: fn(&Node) -> bool,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct RolloutChoice {
     pub(super) again: bool,
-    pub(super) replace: bool,
     /// The leader starts the rollout of a new version when that registers.
     pub(super) is_automatic: bool,
 }
@@ -56,8 +52,7 @@ impl Registry {
     }
 
     pub(crate) fn with_client(client: Client, namespace: NamespaceName) -> Self {
-        // Other ports do not come from `kenger deploy`.
-        Self { client, namespace, names_machine: |node| AUTO_PORTS.contains(&node.port.get()) }
+        Self { client, namespace }
     }
 
     /// Returns a registry whose rollouts other machines recognize by [`Self::is_rollback`].
@@ -238,6 +233,30 @@ impl Registry {
         self.await_gateways().await
     }
 
+    /// Returns the time for which gateways hold requests.
+    pub(crate) async fn hold(&self) -> Result<Option<Period>> {
+        let stored = self.client.resource::<Policy>(self.namespace.as_str()).await?;
+        Ok(stored.and_then(|stored| stored.spec.timeouts.hold))
+    }
+
+    /// Changes that time, unless it is no longer `from`. Leaves no empty policy behind.
+    pub(crate) async fn swap_hold(&self, from: Option<Period>, to: Option<Period>) -> Result<()> {
+        self.edit_policy(&|policy| {
+            if policy.timeouts.hold == from {
+                policy.timeouts.hold = to;
+            }
+        })
+        .await?;
+
+        let name = self.namespace.as_str();
+        if let Some(empty) =
+            self.client.resource::<Policy>(name).await?.filter(|stored| stored.spec == Policy::default())
+        {
+            self.client.delete_resource::<Policy>(name, Some(empty.mod_revision)).await?;
+        }
+        Ok(())
+    }
+
     /// Keeps an operator's `--no-replay`, because a script may pass the patterns with each deployment.
     pub(crate) async fn set_replay(&self, patterns: &[ReplayPattern]) -> Result<()> {
         self.prepare_namespace().await?;
@@ -285,23 +304,18 @@ impl Registry {
     }
 
     /// Replaces the active rollout in one write. An abort could hit this version's own, which the leader may just have started.
-    pub(super) async fn replace_rollout(&self, version: &ServiceVersion) -> Result<()> {
+    pub(super) async fn replace_rollout(&self, active: &Rollout, version: &ServiceVersion) -> Result<()> {
         let mut request = RolloutRequest::new(self.namespace.clone(), version.clone());
         request.again = true;
         request.replace = true;
-        // This fails if the stable version is down.
-        if self.start_or_join(&request).await.is_err() {
-            self.abort().await?;
-        }
-        Ok(())
-    }
+        let Err(error) = self.start_or_join(&request).await else { return Ok(()) };
 
-    /// Returns true if a version can start while the rollout of other versions continues, so that its failure would abort nothing.
-    pub(super) async fn can_start_beside_rollout(&self, version: &ServiceVersion) -> Result<bool> {
-        let rollouts = self.rollouts().await?;
-        let active = rollouts.iter().find(|rollout| rollout.state.is_active());
-        Ok(active.is_some_and(|active| ![&active.from, &active.to].contains(&version))
-            && defeat(&rollouts, version.as_str()).is_none())
+        // No rollout can start from a stable version that is down.
+        let is_stable = |node: &Node| node.metadata.version().unwrap_or_default() == active.from.as_str();
+        if self.online_nodes().await?.iter().any(|node| is_stable(node) && node.weight.get() > 0) {
+            return Err(error);
+        }
+        self.abort().await
     }
 
     /// Prepares for the first node of a version. Returns its rollout, if that exists or must exist before the node does.
@@ -311,19 +325,6 @@ impl Registry {
         choice: RolloutChoice,
     ) -> Result<Option<Revision>> {
         let defeat = defeat(&self.rollouts().await?, version.as_str());
-        match self.active_rollout().await? {
-            Some(active) if active.to == *version => return Ok(Some(active.id)),
-            Some(active) if active.from == *version => return Ok(None),
-            Some(_) if defeat.is_some() && !choice.again => {}
-            Some(_) if choice.replace => self.abort().await?,
-            Some(active) => {
-                return Err(CommandError::Conflict(format!(
-                    "the rollout of {} has not ended; wait for it with --wait, or abort it with --replace",
-                    active.to.label()
-                )));
-            }
-            None => {}
-        }
         if self.share(version).await? > Share::NONE {
             return Ok(None);
         }

@@ -34,6 +34,11 @@ if (process.argv[2] === "migrate") {
   if (FAULT === "crash") process.exit(3);
   read("notes");
   const server = require("http").createServer((request, response) => {
+    if (request.url === "/events") return response.writeHead(200, { "Content-Type": "text/event-stream" }).write(":\n\n");
+    if (request.url === "/slow") {
+      const timer = setInterval(() => fs.existsSync("/tmp/finish") && (clearInterval(timer), response.end(NAME)), 100);
+      return;
+    }
     const [status, body] = respond(request);
     request.resume().on("end", () => response.writeHead(status).end(body));
   });

@@ -60,6 +60,13 @@ pub(super) fn with_servers(engine: &Engine, cache: &Path) -> Result<String, Stri
     debian(engine, cache, "servers-sqlite", &packages)
 }
 
+/// Returns an image for all services of a Django project.
+pub(super) fn with_django(engine: &Engine, cache: &Path) -> Result<String, String> {
+    let packages =
+        ["gunicorn", "postgresql", "python3-django", "python3-psycopg2", "python3-celery", "python3-redis"];
+    debian(engine, cache, "django", &packages)
+}
+
 /// Returns an image that can be used as `rust:…-bookworm`.
 pub(super) fn builder(engine: &Engine, root: &Path, cache: &Path) -> Result<String, String> {
     let debian = debian(engine, cache, "gcc", &["gcc", "libc6-dev"])?;

@@ -65,6 +65,11 @@ pub(crate) fn servers_image(target: &Path) -> Result<String, String> {
     base::with_servers(&Engine, &cache(target)?)
 }
 
+/// Returns the image of the Django project in `tests/compose`.
+pub(crate) fn django_image(target: &Path) -> Result<String, String> {
+    base::with_django(&Engine, &cache(target)?)
+}
+
 /// Returns a directory for `DOCKER_CONFIG` with which `docker compose` runs this program.
 pub(crate) fn config_with_compose(target: &Path, program: &Path) -> Result<PathBuf, String> {
     let config = cache(target)?.join("config");

@@ -13,6 +13,7 @@ const TEST_IMAGE: &str = "KENGER_TEST_IMAGE";
 const SERVERS_IMAGE: &str = "KENGER_TEST_SERVERS_IMAGE";
 /// A `DOCKER_CONFIG` with a current Compose.
 const DOCKER_CONFIG: &str = "KENGER_TEST_DOCKER_CONFIG";
+const DJANGO_IMAGE: &str = "KENGER_TEST_DJANGO_IMAGE";
 /// The program of an older Compose.
 const OLD_COMPOSE: &str = "KENGER_TEST_OLD_COMPOSE";
 /// The image with systemd, in which the package is installed.
@@ -106,22 +107,25 @@ impl Suite {
     }
 
     fn stateful_containers(&self) -> Result<Done, Outcome> {
-        self.with_current_engine(&self.pytest("stateful containers", &["--numprocesses=2"])?)
+        let mut pytest = self.pytest("stateful containers", &["--numprocesses=2"])?;
+        let django = docker::django_image(&self.target).map_err(Outcome::Failed)?;
+        self.with_current_engine(pytest.env(DJANGO_IMAGE, &django), &[&django])
     }
 
     fn docker_servers(&self) -> Result<Done, Outcome> {
         self.require(machine::SERVER_TOOLS)?;
         let compose = lints::downloaded("Compose", || tools::old_docker_compose(&self.target))?;
-        self.with_current_engine(self.pytest("docker servers", &[])?.env(OLD_COMPOSE, compose))
+        self.with_current_engine(self.pytest("docker servers", &[])?.env(OLD_COMPOSE, compose), &[])
     }
 
-    fn with_current_engine(&self, pytest: &Command) -> Result<Done, Outcome> {
+    /// The engine gets Kenger's image, that with the servers, and `more_images`.
+    fn with_current_engine(&self, pytest: &Command, more_images: &[&str]) -> Result<Done, Outcome> {
         self.require(machine::CURRENT_ENGINE)?;
         let compose = lints::downloaded("Compose", || tools::docker_compose(&self.target))?;
         let servers = docker::servers_image(&self.target).map_err(Outcome::Failed)?;
 
-        let engine = CurrentEngine::start(&self.target, &compose, &[docker::IMAGE, &servers])
-            .map_err(Outcome::Failed)?;
+        let images = [&[docker::IMAGE, &servers], more_images].concat();
+        let engine = CurrentEngine::start(&self.target, &compose, &images).map_err(Outcome::Failed)?;
         Ok(self.run(&mut engine.enter(pytest)))
     }
 

@@ -16,6 +16,8 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/compose/test_agent.py", "label agent"),
     ("tests/compose/test_never_worse.py", "stateful containers"),
     ("tests/compose/test_stop_first.py", "stateful containers"),
+    ("tests/compose/test_way_back.py", "stateful containers"),
+    ("tests/compose/test_whole_projects.py", "stateful containers"),
     ("tests/compose/test_older_tools.py", "docker servers"),
     ("tests/compose/test_podman.py", "docker servers"),
     ("tests/compose/test_server.py", "docker servers"),

@@ -30,6 +30,7 @@ pub(super) struct Definition {
     mac_address: Option<String>,
     networks: BTreeMap<String, Option<Attachment>>,
     ports: Vec<PortMapping>,
+    volumes: Vec<Volume>,
     scale: Option<usize>,
     deploy: Option<Deploy>,
     pub(super) configs: Vec<FileReference>,
@@ -103,6 +104,14 @@ struct Attachment {
 }
 
 #[derive(Clone, Deserialize)]
+struct Volume {
+    #[serde(rename = "type")]
+    kind: String,
+    #[serde(default)]
+    read_only: bool,
+}
+
+#[derive(Clone, Deserialize)]
 struct PortMapping {
     /// A number or a range.
     #[serde(default)]
@@ -129,6 +138,7 @@ struct Deploy {
 #[derive(Clone, Deserialize)]
 struct UpdateConfig {
     order: Option<Order>,
+    failure_action: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,15 +171,34 @@ impl Definition {
         self.provider.is_none() && self.scale() > 0
     }
 
-    pub(super) fn order(&self) -> Option<Order> {
-        self.deploy.as_ref()?.update_config.as_ref()?.order
+    fn update_config(&self) -> Option<&UpdateConfig> {
+        self.deploy.as_ref()?.update_config.as_ref()
     }
 
-    /// Returns true if it lives in a kernel namespace of that service's container.
-    pub(super) fn joins_namespace_of(&self, service: &str) -> bool {
-        [&self.network_mode, &self.pid, &self.ipc]
-            .iter()
-            .any(|mode| mode.strip_prefix("service:") == Some(service))
+    pub(super) fn order(&self) -> Option<Order> {
+        self.update_config()?.order
+    }
+
+    pub(super) fn pauses_on_failure(&self) -> bool {
+        self.update_config().is_some_and(|config| config.failure_action.as_deref() == Some("pause"))
+    }
+
+    pub(super) fn publishes_port(&self) -> bool {
+        !self.ports.is_empty()
+    }
+
+    /// Returns true if it has a writable mount, a hook, or a dependency such as a job or a database, apart from `ignored`.
+    pub(super) fn has_data(&self, ignored: &str) -> bool {
+        self.volumes.iter().any(|volume| volume.kind != "tmpfs" && !volume.read_only)
+            || !self.pre_start.is_empty()
+            || !self.post_start.is_empty()
+            || self.depends_on.keys().any(|dependency| dependency != ignored)
+    }
+
+    /// Returns the services in whose kernel namespaces it lives, each with the engine's name of the field.
+    pub(super) fn joined_services(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let modes = [("NetworkMode", &self.network_mode), ("PidMode", &self.pid), ("IpcMode", &self.ipc)];
+        modes.into_iter().filter_map(|(field, mode)| Some((field, mode.strip_prefix("service:")?)))
     }
 
     /// Names what keeps a second set of containers from running beside the first.

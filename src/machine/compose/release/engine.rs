@@ -25,6 +25,10 @@ impl Host {
         Ok(containers)
     }
 
+    pub(super) async fn has_container(&self, id: &str) -> Result<bool> {
+        Ok(!self.docker(&["ps", "--all", "--quiet", "--filter", &format!("id={id}")]).await?.is_empty())
+    }
+
     pub(super) async fn inspect<T: DeserializeOwned>(
         &self,
         ids: impl Iterator<Item = &str>,

@@ -1,7 +1,20 @@
-//! The flags that select a project, as they do for `docker compose`.
+//! The flags that steer a release, and those that select a project as they do for `docker compose`.
 
 use clap::Args;
 use kenger_types::text::shell_word;
+
+#[derive(Args)]
+pub(super) struct RolloutFlags {
+    /// Give the version all requests once it is ready, without a canary phase or checks
+    #[arg(long)]
+    pub(super) now: bool,
+    /// Release a version that was rolled back or replaced before
+    #[arg(long)]
+    pub(super) again: bool,
+    /// Abort the rollout of another version, if there is one
+    #[arg(long)]
+    pub(super) replace: bool,
+}
 
 #[derive(Args)]
 #[command(next_help_heading = "Options of docker compose")]

@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::definition::{Hook, assignments};
-use super::service::{Failure, Service};
+use super::service::{Failure, Service, names};
 use crate::machine::Result;
 use crate::machine::compose::container::Container;
-use crate::machine::terminal::say;
+use crate::machine::terminal::{say, warn};
 
 /// Runs each hook in a separate container, with the volumes and networks of `target`, as Compose does.
 pub(super) async fn pre_start(service: &Service<'_>, target: &Container) -> Result<Option<Failure>> {
@@ -28,7 +28,10 @@ pub(super) async fn pre_start(service: &Service<'_>, target: &Container) -> Resu
         };
         if let Some(problem) = problem {
             let problem = format!("was not started, because pre_start[{index}] {problem}");
-            return Ok(Some(Failure { problem, culprit: service.hook_containers().await?.pop() }));
+            return Ok(Some(Failure {
+                culprit: service.hook_containers().await?.pop(),
+                ..Failure::new(problem)
+            }));
         }
         host.docker(&["rm", "--volumes", &name]).await?;
     }
@@ -57,8 +60,18 @@ fn config(service: &Service<'_>, hook: &Hook, target: &Container) -> Value {
     })
 }
 
+/// Starts containers without Compose, which would run `pre_start` hooks. Returns false if all were running.
+pub(super) async fn start(service: &Service<'_>, containers: &[Container]) -> Result<bool> {
+    let stopped = Vec::from_iter(containers.iter().filter(|container| !container.is_active()).cloned());
+    service.apply("start", &stopped).await?;
+    if let Err(error) = post_start(service, &stopped).await {
+        warn(&format!("a post_start hook has failed in {}: {}", names(&stopped), error.describe().0));
+    }
+    Ok(!stopped.is_empty())
+}
+
 /// The hooks are those of the current file, because the engine has no record of the old ones.
-pub(super) async fn post_start(service: &Service<'_>, containers: &[Container]) -> Result<()> {
+async fn post_start(service: &Service<'_>, containers: &[Container]) -> Result<()> {
     for container in containers {
         for hook in &service.definition.post_start {
             let config = json!({

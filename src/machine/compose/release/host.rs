@@ -68,14 +68,15 @@ impl Host {
         Ok(self.exchange("create", &[&[container], arguments].concat(), "").await?.1)
     }
 
-    /// Makes an image of a container's files, without its volumes. Returns the image's id.
-    pub(super) async fn snapshot(&self, container: &str) -> Result<String> {
+    /// Makes an image of a container's files, without its volumes. Returns the image's id. `filter` is a command of `docker` that
+    /// edits the archive. The script of release 0.8 ignores it.
+    pub(super) async fn snapshot(&self, container: &str, filter: &[&str]) -> Result<String> {
         if self.is_old_script {
             return Err(CommandError::Other(OLD_SCRIPT.to_owned()));
         }
         let failed =
             |_| CommandError::Other(format!("`docker export {container} | docker import -` has failed"));
-        self.request("snapshot", &[container], "").await.map_err(failed)
+        self.request("snapshot", &[&[container], filter].concat(), "").await.map_err(failed)
     }
 
     /// Returns the standard output. The user sees the standard error.

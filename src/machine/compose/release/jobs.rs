@@ -27,18 +27,16 @@ struct Step {
 pub(super) struct Jobs(Vec<Step>);
 
 impl Jobs {
-    /// Creates the containers, so that images are pulled and built while the old version still serves.
-    pub(super) async fn prepare(service: &Service<'_>) -> Result<Self> {
-        let finished = await_running(service).await?;
+    /// Creates the containers, so that images are pulled and built while the old version still serves. `companions` are the services
+    /// that change with this one.
+    pub(super) async fn prepare(service: &Service<'_>, companions: &[&str]) -> Result<Self> {
+        let finished = await_running(service, companions).await?;
 
         let mut steps = Vec::new();
-        for (name, dependency) in service.project.dependencies_of(service.name) {
+        for (name, dependency) in dependencies(service, companions) {
             let mut needs_start = !service.containers_of(&name).await?.iter().any(Container::is_active);
             if needs_start {
-                // A plain `depends_on: [migrate]` has no condition, but the service's own code.
-                let is_renewed = dependency.is_job()
-                    || (!dependency.needs_health() && service.project.share_code(&name, service.name));
-                let keep = (!is_renewed).then_some("--no-recreate");
+                let keep = (!service.is_job(&name, &dependency)).then_some("--no-recreate");
                 if let Err(error) = service.create_containers(&name, keep.as_slice()).await
                     && dependency.is_required()
                 {
@@ -116,18 +114,20 @@ impl Step {
     }
 }
 
+fn dependencies(service: &Service<'_>, companions: &[&str]) -> Vec<(String, Dependency)> {
+    service.project.dependencies_of_all(&[&[service.name], companions].concat())
+}
+
 fn has_ended(container: &Container) -> bool {
     !container.is_active() || (!container.is_running() && container.restart_count >= RESTARTS_MAX)
 }
 
 /// Waits for the jobs and hooks that an interrupted command has left running, and returns their containers.
-pub(super) async fn await_running(service: &Service<'_>) -> Result<Vec<Container>> {
+pub(super) async fn await_running(service: &Service<'_>, companions: &[&str]) -> Result<Vec<Container>> {
     let mut awaited = Vec::new();
     loop {
         let mut running = service.hook_containers().await?;
-        for (name, _) in
-            service.project.dependencies_of(service.name).iter().filter(|(_, needed)| needed.is_job())
-        {
+        for (name, _) in dependencies(service, companions).iter().filter(|(_, needed)| needed.is_job()) {
             running.extend(service.containers_of(name).await?);
         }
         running.retain(|container| !has_ended(container));

@@ -4,17 +4,24 @@
 //! registers the containers, and the leader decides the rollout. The command reads its progress from the engine, the registry and its
 //! [`records`], so an interrupted release continues when it is run again.
 //!
-//! Modules use each other in one direction: [`definition`], [`drain`], [`flags`], [`host`] ← [`dry_run`], [`engine`], [`order`],
-//! [`project`] ← [`service`] ← [`hooks`], [`images`], [`jobs`], [`previous`], [`sample`], [`site`] ← [`checks`], [`pause`], [`plan`],
-//! [`readiness`] ← [`neighbors`], [`records`] ← [`way_back`] ← [`replacement`] ← [`forward`] ← [`rollback`].
+//! Two pure functions make the decisions: [`order`] chooses the mode, and [`reaction`] says what becomes of a version that fails.
+//!
+//! Modules use each other in one direction: [`archive`], [`definition`], [`drain`], [`flags`], [`holds`], [`host`], [`visitors`] ←
+//! [`dry_run`], [`engine`], [`project`], [`reaction`] ← [`service`] ← [`hooks`], [`images`], [`jobs`], [`order`], [`previous`],
+//! [`sample`], [`site`] ← [`checks`], [`companions`], [`pause`], [`readiness`] ← [`neighbors`], [`plan`], [`records`] ← [`attempt`],
+//! [`preflight`], [`way_back`] ← [`report`], [`start_first`], [`stop_first`] ← [`replacement`] ← [`forward`] ← [`rollback`].
 
+mod archive;
+mod attempt;
 mod checks;
+mod companions;
 mod definition;
 mod drain;
 mod dry_run;
 mod engine;
 mod flags;
 mod forward;
+mod holds;
 mod hooks;
 mod host;
 mod images;
@@ -23,15 +30,21 @@ mod neighbors;
 mod order;
 mod pause;
 mod plan;
+mod preflight;
 mod previous;
 mod project;
+mod reaction;
 mod readiness;
 mod records;
 mod replacement;
+mod report;
 mod rollback;
 mod sample;
 mod service;
 mod site;
+mod start_first;
+mod stop_first;
+mod visitors;
 mod way_back;
 
 use std::time::Duration;
@@ -40,27 +53,25 @@ use clap::Args;
 use kenger_types::{ServiceVersion, parse};
 
 use super::context::Context;
-use super::metadata;
 use crate::machine::driver::registry::Registry;
 use crate::machine::terminal::warn;
-use crate::machine::{CommandError, Result, driver, eventually};
+use crate::machine::{CommandError, Result, driver};
 use crate::process::StopSignals;
-use flags::ComposeFlags;
-use forward::RolloutFlags;
+pub(super) use archive::filter_archive;
+use flags::{ComposeFlags, RolloutFlags};
+use holds::Holds;
 use host::Host;
 use records::Records;
 use replacement::interrupted;
 use service::Service;
 use site::Site;
 
-/// An interrupted command takes a moment to end.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// After the script was killed, time to give the requests back to containers that it has not stopped.
 const UNDRAIN_TIME: Duration = Duration::from_secs(1);
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 the version serves, or its rollout waits for other machines · 76 it did not start,
-or was rolled back · 75 undecided: interrupted, blocked, or late or failing on writable data ·
+or was rolled back · 75 undecided: interrupted, blocked, or failing where data may have changed ·
 64 invalid command line or service · 73 not possible now
 ";
 
@@ -80,7 +91,7 @@ pub(crate) struct ReleaseCommand {
     /// Time for the new containers to become ready [default: what their health check allows, at least 60s]
     #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
     start_timeout: Option<u32>,
-    /// Time for the losing containers to finish their requests [default: 5m; when stopping first, their stop_grace_period, at least 10s]
+    /// Time for the losing containers to finish their requests [default: 5m; when stopping first, their stop_grace_period, at least 10s, but 2s for streams]
     #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
     drain_timeout: Option<u32>,
     #[arg(long, env = "KENGER_SCRIPT_VERSION", default_value = "1", hide = true)]
@@ -107,27 +118,33 @@ pub(super) async fn run(command: &ReleaseCommand) -> Result<()> {
         }
     };
 
-    tokio::select! {
+    let mut holds = None;
+    let result = tokio::select! {
         biased;
         () = signalled => Err(interrupted()),
         () = abandoned => Err(interrupted()),
-        result = Box::pin(release(command, &host)) => result,
+        result = Box::pin(release(command, &host, &mut holds)) => result,
+    };
+    if let Some(holds) = holds {
+        holds.restore().await;
     }
+    result
 }
 
-async fn release(command: &ReleaseCommand, host: &Host) -> Result<()> {
+/// `holds` outlasts an interruption.
+async fn release<'a>(command: &'a ReleaseCommand, host: &Host, holds: &mut Option<Holds<'a>>) -> Result<()> {
     let context = &command.context;
-    let service = Service::read(host, &command.compose, &command.service).await?;
-    let namespace = service.labels.namespace.clone();
-    let _lock =
-        eventually(LOCK_TIMEOUT, async || context.layout().lock(&format!("release of {namespace}"))).await?;
+    let mut service = Service::read(host, &command.compose, &command.service).await?;
+    let labels = service.labels()?;
+    let holds = holds.insert(Holds::lock(context, labels.namespace.clone()).await?);
     let mut records = Records::open(context, &service)?;
+    service.include(&records.companions()).await;
 
-    let mut registry = Registry::with_client(context.client()?, namespace);
-    registry.names_machine =
-        |node| node.metadata.get(metadata::AGENT).is_some() && node.host.address().is_some();
+    let registry = Registry::with_client(context.client()?, labels.namespace.clone());
     let site = Site {
         service,
+        labels,
+        holds,
         registry: if command.rollback { registry.for_rollback()? } else { registry },
         start_timeout: command.start_timeout.map(u64::from).map(Duration::from_secs),
         drain_timeout: command.drain_timeout.map(u64::from).map(Duration::from_secs),
@@ -140,6 +157,9 @@ async fn release(command: &ReleaseCommand, host: &Host) -> Result<()> {
     if result.is_err() {
         // The release's error is the one to report, and the next command tries this again.
         let _ = site.service.remove_unstarted().await;
+    }
+    if let Err(error) = records.remove_unused_images(&site.service).await {
+        warn(&format!("cannot remove a saved image: {}", error.describe().0));
     }
     if !command.rollback && matches!(result, Err(CommandError::RolloutFailed(_))) {
         warn(

@@ -15,7 +15,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::definition::Order;
 use super::site::{Site, is_node_of};
-use crate::machine::driver;
 use crate::machine::driver::registry::Registry;
 use crate::machine::terminal::{say, warn};
 
@@ -43,18 +42,25 @@ impl Pause {
                 Order::StartFirst => continue,
             };
 
-            say(&format!("requests for {name} wait too"));
             let registry = Registry::with_client(site.registry.client.clone(), labels.namespace);
-            // It outlasts a short pause, so that no waiting request times out.
-            driver::hold_requests(&registry, limit.max(2 * SHORT_PAUSE)).await;
-
+            let mut nodes = match registry.nodes().await {
+                Ok(nodes) => nodes,
+                Err(error) => {
+                    warn(&format!("requests for {name} may fail: {}", error.describe().0));
+                    continue;
+                }
+            };
             let containers = service.running_at_start(name);
-            let mut nodes = registry.nodes().await.unwrap_or_default();
             nodes.retain(|node| {
                 node.draining_weight.is_none()
                     && containers.iter().any(|container| is_node_of(node, container))
             });
-            pause.add(registry.client.clone(), name.to_owned(), nodes, limit).await;
+
+            // It outlasts a short pause, so that no waiting request times out.
+            if site.holds.raise(&registry, limit.max(2 * SHORT_PAUSE)).await {
+                say(&format!("requests for {name} wait too"));
+                pause.add(registry.client.clone(), name.to_owned(), nodes, limit).await;
+            }
         }
         pause
     }

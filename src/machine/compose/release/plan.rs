@@ -2,36 +2,51 @@
 
 use kenger_types::ServiceVersion;
 
+use super::companions::Companions;
 use super::definition::Order;
 use super::jobs::Jobs;
 use super::previous::Previous;
-use crate::machine::compose::container::Container;
+use super::service::Service;
+use crate::machine::compose::container::{Container, Mount};
 
 pub(super) struct Plan {
     pub(super) version: ServiceVersion,
     pub(super) order: Order,
+    pub(super) source: Source,
     /// Describes the new containers.
     pub(super) model: Container,
     pub(super) replicas: usize,
-    /// The record that a rollback creates the new containers from. A release uses the Compose file.
-    pub(super) restored: Option<Previous>,
     /// When stopping first, they may not exist until the old ones are gone.
     pub(super) new: Vec<Container>,
     pub(super) old: Vec<Container>,
+    pub(super) companions: Companions,
     pub(super) jobs: Jobs,
-    /// This command requests the policy's checks, because no rollout will.
-    pub(super) runs_checks: bool,
+    /// This command requests the policy's checks and watches the visitors, because no rollout will.
+    pub(super) judges: bool,
+}
+
+/// Where the new containers come from.
+pub(super) enum Source {
+    /// A release.
+    File,
+    /// A rollback.
+    Record(Box<Previous>),
 }
 
 impl Plan {
-    pub(super) fn stops_first(&self) -> bool {
-        self.order == Order::StopFirst
-    }
-
     /// Returns false if all new containers run already.
     pub(super) fn needs_start(&self) -> bool {
         self.new.len() < self.replicas
             || !self.new.iter().all(Container::is_running)
-            || (self.stops_first() && !self.old.is_empty())
+            || (self.order == Order::StopFirst && !self.old.is_empty())
+    }
+
+    /// Returns true if the new version can reach something that outlasts its containers.
+    pub(super) fn has_data(&self, service: &Service<'_>) -> bool {
+        let has_data =
+            |name: &str| service.project.services.get(name).is_some_and(|own| own.has_data(service.name));
+        self.model.mounts.iter().any(Mount::is_writable_data)
+            || has_data(service.name)
+            || self.companions.sidecars.iter().any(|name| has_data(name))
     }
 }

@@ -3,6 +3,7 @@
 //! The Compose file no longer describes them by then, so the record is the engine's own description. No stopped container is kept,
 //! because `docker compose start` would revive it.
 
+use std::collections::BTreeMap;
 use std::iter;
 
 use kenger_types::ServiceVersion;
@@ -32,6 +33,12 @@ pub(super) struct Previous {
     others: Vec<Value>,
     /// How the containers were replaced.
     pub(super) order: Option<Order>,
+    /// The image has the files that Compose has copied into the containers.
+    #[serde(default)]
+    pub(super) has_own_files: bool,
+    /// The services that have changed with this one, each with its record if it has one. Since release 0.9.
+    #[serde(default)]
+    pub(super) companions: BTreeMap<String, Option<Previous>>,
 }
 
 impl Previous {
@@ -46,11 +53,29 @@ impl Previous {
         for inspected in &mut others {
             inspected["Image"] = json!(image);
         }
-        Ok(Self { replaced_by: version.clone(), version, inspected: others.remove(0), others, order: None })
+        Ok(Self {
+            replaced_by: version.clone(),
+            version,
+            inspected: others.remove(0),
+            others,
+            order: None,
+            has_own_files: false,
+            companions: BTreeMap::new(),
+        })
     }
 
     pub(super) fn model(&self) -> Result<Container> {
         decode(&self.inspected.to_string())
+    }
+
+    /// Returns this record of a service, and those of its companions, each with the name of its service.
+    pub(super) fn with_companions<'a>(
+        &'a self,
+        service: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a Self)> {
+        let companions =
+            self.companions.iter().filter_map(|(name, record)| Some((name.as_str(), record.as_ref()?)));
+        iter::once((service, self)).chain(companions)
     }
 
     /// Returns the containers as they were.
@@ -89,8 +114,7 @@ impl Previous {
     /// a container, from which the next command takes it over if this one is killed.
     pub(super) async fn take_over(&self, service: &Service<'_>) -> Result<()> {
         let recorded = self.containers()?;
-        let (present, replaced): (Vec<_>, Vec<_>) =
-            service.containers().await?.into_iter().partition(|container| self.describes(container));
+        let (present, replaced) = self.partition(service).await?;
         // Stopping first keeps the numbers of the replicas. An overlap does not.
         let keeps_numbers =
             self.order == Some(Order::StopFirst) || (present.is_empty() && replaced.is_empty());
@@ -126,6 +150,18 @@ impl Previous {
         Ok(())
     }
 
+    /// Returns the service's containers that can serve as the recorded ones, and the others.
+    pub(super) async fn partition(&self, service: &Service<'_>) -> Result<(Vec<Container>, Vec<Container>)> {
+        let (mut present, mut others) = (Vec::new(), Vec::new());
+        for container in service.containers().await? {
+            match self.describes(&container) && !service.has_lost_host(&container).await? {
+                true => present.push(container),
+                false => others.push(container),
+            }
+        }
+        Ok((present, others))
+    }
+
     /// Creates a container that Compose takes for a replica. It gets each anonymous volume from the first donor that has it.
     async fn create(
         &self,
@@ -140,6 +176,7 @@ impl Previous {
             config["Labels"][REPLACE_LABEL] = json!(replaced);
         }
         hand_over_volumes(&mut config["HostConfig"], &original, donors);
+        follow_hosts(&mut config["HostConfig"], service, &original).await?;
 
         let networks = original.network_settings.networks.keys();
         let networks = networks.map(|network| (network.clone(), self.endpoint(service, &original, network)));
@@ -163,7 +200,11 @@ impl Previous {
         let mut config = self.inspected["Config"].clone();
         config["HostConfig"] = self.inspected["HostConfig"].clone();
         config["MacAddress"] = Value::Null;
-        if config["Hostname"] == original.id() {
+        // Without one, it would get that of the image, which the file has removed.
+        if config["Entrypoint"].is_null() {
+            config["Entrypoint"] = json!([]);
+        }
+        if config["Hostname"] == original.id() || original.host_config.uts_mode == "host" {
             config["Hostname"] = Value::Null;
         }
         // The engine has filled these in, but rejects them in a request.
@@ -203,6 +244,19 @@ impl Previous {
     }
 }
 
+/// Where the original has lived in the namespace of a container that is gone, names the current one of that service.
+async fn follow_hosts(host_config: &mut Value, service: &Service<'_>, original: &Container) -> Result<()> {
+    for (field, id) in original.host_config.joined_containers() {
+        if let Some((_, host)) = service.definition.joined_services().find(|(other, _)| *other == field)
+            && !service.host.has_container(id).await?
+            && let Some(present) = service.containers_of(host).await?.first()
+        {
+            host_config[field] = json!(format!("container:{}", present.id()));
+        }
+    }
+    Ok(())
+}
+
 /// Where the original has an anonymous volume, mounts that of a donor, or else a new one.
 fn hand_over_volumes(host_config: &mut Value, original: &Container, donors: &[&Container]) {
     let mut mounts = host_config["Mounts"].as_array().cloned().unwrap_or_default();
@@ -210,10 +264,15 @@ fn hand_over_volumes(host_config: &mut Value, original: &Container, donors: &[&C
         let mut candidates = donors.iter().flat_map(|donor| donor.anonymous_volumes());
         let source = candidates.find(|mount| mount.destination == own.destination).map(|mount| &mount.name);
 
-        mounts.retain(|mount| {
-            mount["Target"].as_str().unwrap_or_default().trim_end_matches('/') != own.destination
-        });
-        mounts.push(json!({"Type": "volume", "Source": source, "Target": own.destination, "ReadOnly": !own.is_writable_data()}));
+        let is_own = |mount: &&mut Value| {
+            mount["Target"].as_str().unwrap_or_default().trim_end_matches('/') == own.destination
+        };
+        match mounts.iter_mut().find(is_own) {
+            Some(mount) => mount["Source"] = json!(source),
+            None => mounts.push(
+                json!({"Type": "volume", "Source": source, "Target": own.destination, "ReadOnly": !own.is_writable_data()}),
+            ),
+        }
     }
     host_config["Mounts"] = json!(mounts);
 }

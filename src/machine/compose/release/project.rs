@@ -7,8 +7,9 @@ use serde::Deserialize;
 use super::definition::{Definition, Dependency};
 use super::host::decode;
 use crate::machine::Result;
+use crate::machine::compose::labels;
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(super) struct Project {
     pub(super) name: String,
     pub(super) services: BTreeMap<String, Definition>,
@@ -18,7 +19,7 @@ pub(super) struct Project {
     secrets: BTreeMap<String, FileSource>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 struct FileSource {
     /// Only a file is mounted. Compose copies a `content` or an `environment` into each container.
     file: Option<String>,
@@ -28,6 +29,14 @@ impl Project {
     /// Reads the output of `docker compose config --format json`, which doubles each `$`.
     pub(super) fn parse(json: &str) -> Result<Self> {
         decode(&json.replace("$$", "$"))
+    }
+
+    /// Adds what it lacks. Compose prints only the configs and secrets of the services that it was asked for.
+    pub(super) fn merge(&mut self, mut other: Self) {
+        other.services.append(&mut self.services);
+        self.services = other.services;
+        self.configs.append(&mut other.configs);
+        self.secrets.append(&mut other.secrets);
     }
 
     pub(super) fn image_of(&self, service: &str) -> String {
@@ -46,6 +55,44 @@ impl Project {
         let mut found = Vec::new();
         self.collect_dependencies(service, &mut found);
         found
+    }
+
+    /// As [`Self::dependencies_of`], for a service and its companions. It leaves out what cannot run before they do.
+    pub(super) fn dependencies_of_all(&self, group: &[&str]) -> Vec<(String, Dependency)> {
+        let mut found = Vec::new();
+        for service in group {
+            self.collect_dependencies(service, &mut found);
+        }
+        found.retain(|(name, _)| !group.iter().any(|member| name == member || self.depends_on(name, member)));
+        found
+    }
+
+    /// Also true for an indirect dependency.
+    pub(super) fn depends_on(&self, service: &str, dependency: &str) -> bool {
+        self.dependencies_of(service).iter().any(|(name, _)| name == dependency)
+    }
+
+    /// Returns the services that live in a service's kernel namespaces, directly or not, each after its host.
+    pub(super) fn sidecars_of(&self, host: &str) -> Vec<String> {
+        let mut found = Vec::new();
+        for (name, definition) in &self.services {
+            if definition.has_containers() && definition.joined_services().any(|(_, joined)| joined == host) {
+                let family = Vec::from_iter([name.clone()].into_iter().chain(self.sidecars_of(name)));
+                found.retain(|earlier| !family.contains(earlier));
+                found.extend(family);
+            }
+        }
+        found
+    }
+
+    /// Returns true if a service has the code of another one, and is neither reached from outside nor needed by it.
+    pub(super) fn may_be_worker_of(&self, name: &str, service: &str) -> bool {
+        let is_inner =
+            |own: &Definition| own.has_containers() && !own.publishes_port() && !labels::has_any(&own.labels);
+        name != service
+            && self.services.get(name).is_some_and(is_inner)
+            && self.share_code(name, service)
+            && !self.depends_on(service, name)
     }
 
     fn collect_dependencies(&self, service: &str, found: &mut Vec<(String, Dependency)>) {
@@ -100,5 +147,51 @@ mod tests {
             Vec::from_iter(found),
             [("db", false, true), ("migrate", true, false), ("fixtures", true, false)]
         );
+    }
+
+    fn project(services: &serde_json::Value) -> Project {
+        Project::parse(&json!({"name": "shop", "services": services}).to_string()).unwrap()
+    }
+
+    #[test]
+    fn a_worker_has_the_code_of_the_service_and_nothing_else_in_common() {
+        let web = json!({"image": "shop", "build": {"context": "."}, "depends_on": {"queue": {}}});
+        for (name, other, is_worker) in [
+            ("worker", json!({"image": "shop"}), true),
+            ("worker", json!({"build": {"context": "."}}), true),
+            ("worker", json!({"image": "shop", "depends_on": {"web": {}}}), true),
+            ("worker", json!({"image": "other"}), false),
+            ("worker", json!({"build": {"context": "other"}}), false),
+            ("worker", json!({"image": "shop", "scale": 0}), false),
+            ("flower", json!({"image": "shop", "ports": [{"target": 5555}]}), false),
+            ("admin", json!({"image": "shop", "labels": {"kenger.ns": "admin"}}), false),
+            ("queue", json!({"image": "shop"}), false),
+        ] {
+            let project = project(&json!({"web": web, name: other}));
+            assert_eq!(project.may_be_worker_of(name, "web"), is_worker, "{name}: {other}");
+        }
+    }
+
+    #[test]
+    fn a_sidecar_comes_after_all_its_hosts() {
+        let project = project(&json!({
+            "vpn": {},
+            "debugger": {"network_mode": "service:vpn", "pid": "service:server"},
+            "server": {"network_mode": "service:vpn"},
+            "off": {"network_mode": "service:vpn", "scale": 0},
+        }));
+        assert_eq!(project.sidecars_of("vpn"), ["server", "debugger"]);
+    }
+
+    #[test]
+    fn the_job_of_a_worker_runs_unless_it_needs_the_service() {
+        let project = project(&json!({
+            "web": {},
+            "worker": {"depends_on": {"web": {}, "migrate": {}, "seed": {}}},
+            "migrate": {},
+            "seed": {"depends_on": {"web": {}}},
+        }));
+        let found = project.dependencies_of_all(&["web", "worker"]);
+        assert_eq!(Vec::from_iter(found.iter().map(|(name, _)| name)), ["migrate"]);
     }
 }

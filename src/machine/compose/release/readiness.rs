@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::definition::Order;
 use super::drain;
 use super::host::POLL_INTERVAL;
+use super::reaction::Caution;
 use super::service::Failure;
 use super::site::{Site, is_node_of, stop_timeout};
 use crate::machine::compose::container::{Container, HealthStatus};
@@ -25,8 +26,8 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 const REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the engine to remove and create containers twice, also on a busy machine.
 const ENGINE_TIME: Duration = Duration::from_secs(60);
-/// The maximum of a policy.
-const HOLD_MAX: Duration = Duration::from_secs(24 * 3_600);
+/// A container that waits for this restart is in a crash loop. The engine has paused for 6 seconds in all, and now does so again.
+const CRASH_LOOP_RESTARTS: u64 = 7;
 
 fn start_timeout(site: &Site<'_>, container: &Container) -> Duration {
     let own = container.config.healthcheck.time_to_verdict() + REGISTRATION_TIMEOUT;
@@ -41,7 +42,7 @@ pub(super) fn gap(site: &Site<'_>, old: &[Container], model: &Container, has_job
         + ENGINE_TIME;
     let start =
         old.iter().map(|old| start_timeout(site, old)).fold(start_timeout(site, model), Duration::max);
-    driver::hold_timeout(stop, has_jobs, start).min(HOLD_MAX)
+    driver::hold_timeout(stop, has_jobs, start)
 }
 
 /// Containers that have been started.
@@ -49,7 +50,42 @@ pub(super) struct Startup<'a> {
     pub(super) site: &'a Site<'a>,
     /// With the restarts that they had before.
     pub(super) containers: &'a [Container],
-    pub(super) order: Order,
+    pub(super) restarts: Restarts,
+}
+
+/// The restarts that are no failure. A program may exit because its database is not ready, and migrate in a later run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restarts {
+    None,
+    One,
+    /// Any number, unless it is in a crash loop.
+    UntilLoop,
+}
+
+impl Restarts {
+    pub(super) fn at_start(order: Order, caution: Caution) -> Self {
+        match (caution, order) {
+            (Caution::None, Order::StartFirst) => Self::None,
+            (Caution::None, Order::StopFirst) => Self::One,
+            (Caution::Data | Caution::Pause, _) => Self::UntilLoop,
+        }
+    }
+
+    /// Says how a container has ended, if it has. `before` is its state at the start.
+    fn exit(self, before: &Container, now: Option<&Container>) -> Option<String> {
+        let Some(now) = now else { return Some("was removed".to_owned()) };
+        let is_tolerated = match self {
+            Self::None => now.restart_count <= before.restart_count,
+            Self::One => now.restart_count <= before.restart_count + 1,
+            Self::UntilLoop => now.is_running() || now.restart_count < CRASH_LOOP_RESTARTS,
+        };
+        match now.state.status.as_str() {
+            _ if now.is_active() && is_tolerated => None,
+            "paused" => Some("is paused".to_owned()),
+            "running" => Some("exited, and was restarted".to_owned()),
+            _ => Some(format!("exited with code {}", now.state.exit_code)),
+        }
+    }
 }
 
 impl Startup<'_> {
@@ -63,8 +99,9 @@ impl Startup<'_> {
         loop {
             let current = self.site.service.refresh(self.containers).await?;
             if let Some(failure) = self.exits(&current).into_iter().next() {
-                self.await_other_exits().await?;
-                return Ok(Some(failure));
+                let has_ended =
+                    self.exits(&current).len() == self.containers.len() || self.await_other_exits().await?;
+                return Ok(Some(Failure { has_ended, ..failure }));
             }
 
             // An exit is noticed without the registry, too.
@@ -83,9 +120,7 @@ impl Startup<'_> {
                 current.iter().filter(|container| !nodes.iter().any(|node| is_node_of(node, container)))
             {
                 match self.diagnose(late, started.elapsed()).await {
-                    Diagnosis::Failed(cause) => {
-                        return Ok(Some(Failure::of(late, format!("did not become ready: {cause}"))));
-                    }
+                    Diagnosis::Failed(problem) => return Ok(Some(Failure::of(late, problem))),
                     Diagnosis::Starting(advice) => {
                         is_ready = false;
                         if let Some(advice) = advice.filter(|_| !has_advised) {
@@ -116,33 +151,23 @@ impl Startup<'_> {
     }
 
     fn exits(&self, current: &[Container]) -> Vec<Failure> {
-        // A program may exit once because its database is not ready, and then migrate in its second run.
-        let tolerated = u64::from(self.order == Order::StopFirst);
         let exit = |before: &Container| {
-            let event = match current.iter().find(|found| found.id() == before.id()) {
-                None => "was removed".to_owned(),
-                Some(now) if now.state.status == "paused" => "is paused".to_owned(),
-                Some(now) if now.is_active() && now.restart_count <= before.restart_count + tolerated => {
-                    return None;
-                }
-                Some(now) if now.is_running() => "exited, and was restarted".to_owned(),
-                Some(now) => format!("exited with code {}", now.state.exit_code),
-            };
+            let event = self.restarts.exit(before, current.iter().find(|found| found.id() == before.id()))?;
             Some(Failure::of(before, format!("failed: {} {event}", before.name())))
         };
         self.containers.iter().filter_map(exit).collect()
     }
 
-    /// A replica that still runs on writable data would prevent the return of the old version.
-    async fn await_other_exits(&self) -> Result<()> {
+    /// Returns true if the other replicas end too. One that still runs on data prevents the return of the old version.
+    async fn await_other_exits(&self) -> Result<bool> {
         let deadline = Instant::now() + REPLICAS_TIMEOUT;
-        while self.order == Order::StopFirst
-            && Instant::now() < deadline
-            && self.find_exits().await?.len() < self.containers.len()
-        {
+        while self.restarts == Restarts::UntilLoop && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
+            if self.find_exits().await?.len() == self.containers.len() {
+                return Ok(true);
+            }
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Looks at a container that has no node.
@@ -175,15 +200,20 @@ impl Startup<'_> {
             return Diagnosis::Starting(slow_check.map(ToString::to_string));
         }
 
-        let within = format!("within {} (--start-timeout)", text::age(timeout.as_secs()));
-        Diagnosis::Failed(match (problem, health) {
+        let cause = match (problem, health) {
             (Some(problem), _) => problem.to_string(),
             (None, HealthStatus::Starting | HealthStatus::Unhealthy) => {
-                format!("its HEALTHCHECK has not passed {within}")
+                "its HEALTHCHECK has not passed".to_owned()
             }
-            (None, _) => {
-                format!("it was not registered {within}; check kenger.port, and that the agent runs")
+            (None, _) => "it was not registered; check kenger.port, and that the agent runs".to_owned(),
+        };
+        let late = format!("did not become ready within {} (--start-timeout)", text::age(timeout.as_secs()));
+        Diagnosis::Failed(match self.restarts {
+            _ if is_hopeless => format!("did not become ready: {cause}"),
+            Restarts::UntilLoop => {
+                format!("{late}, and may still be migrating.\nIf its log shows otherwise: {cause}")
             }
+            Restarts::None | Restarts::One => format!("{late}: {cause}"),
         })
     }
 }
@@ -193,6 +223,7 @@ enum Diagnosis {
     Starting(Option<String>),
     /// It is healthy, but predates the labels, or its `network_mode` keeps it out of the gateways' reach.
     NeedsNoNode,
+    /// Continues a sentence about the version.
     Failed(String),
 }
 
@@ -202,4 +233,32 @@ fn is_online_run(node: &Node, container: &Container) -> bool {
         && container.is_running()
         && node.status == NodeStatus::Online
         && node.metadata.get(metadata::STARTED_AT) == Some(container.state.started_at.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_container_with_data_has_not_ended_while_it_runs() {
+        for (status, restarts, expected) in [
+            ("running", 0, [false, false, false]),
+            ("restarting", 1, [true, false, false]),
+            ("running", 2, [true, true, false]),
+            ("restarting", 6, [true, true, false]),
+            ("restarting", 7, [true, true, true]),
+            ("running", 50, [true, true, false]),
+            ("exited", 0, [true, true, true]),
+        ] {
+            let now = from_value(json!({"State": {"Status": status}, "RestartCount": restarts})).unwrap();
+            let has_ended = |tolerated: Restarts| tolerated.exit(&Container::default(), Some(&now)).is_some();
+            assert_eq!(
+                [Restarts::None, Restarts::One, Restarts::UntilLoop].map(has_ended),
+                expected,
+                "{status} {restarts}"
+            );
+        }
+    }
 }

@@ -4,18 +4,20 @@
 
 use kenger_types::ServiceVersion;
 
+use super::companions::Companions;
 use super::definition::Order;
 use super::forward::has_failed;
 use super::jobs::{self, Jobs};
-use super::plan::Plan;
+use super::order::Hazards;
+use super::plan::{Plan, Source};
 use super::previous::Previous;
 use super::records::Records;
-use super::replacement::{Replacement, carry_out};
+use super::replacement::carry_out;
 use super::service::replicas_of;
 use super::site::Site;
 use crate::machine::compose::container::Container;
 use crate::machine::compose::labels;
-use crate::machine::driver::{Deployment, Options};
+use crate::machine::driver::Options;
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result};
 
@@ -26,7 +28,8 @@ pub(super) async fn roll_back(
 ) -> Result<()> {
     let Site { service, registry, .. } = site;
     site.await_registry().await?;
-    jobs::await_running(service).await?;
+    let companions = Companions::with(service, records.companions());
+    jobs::await_running(service, &companions.names()).await?;
     let existing = service.remove_unstarted().await?;
     records.forget_superseded(service, &existing).await?;
 
@@ -35,19 +38,34 @@ pub(super) async fn roll_back(
     // Its image has the files that Compose has copied in.
     let has_additions = unfinished.as_ref().is_some_and(|previous| previous.order == Some(Order::StopFirst));
     let previous = records.previous.get().as_ref();
+    let is_unfinished = unfinished.is_some();
     let target = match unfinished {
         None => find_target(site, &existing, chosen, previous, *records.failed.get()).await?,
         unfinished => unfinished,
     };
     let Some(target) = target else { return Ok(()) };
 
+    let undone = target.replaced_by.clone();
     let plan = plan(site, &existing, target, has_additions).await?;
     if previous.is_some_and(|previous| previous.version == plan.version) {
         records.failed.set(false)?;
     }
-    say(&format!("rolling back to {} {}, {}", registry.namespace, plan.version, plan.order));
-    carry_out(Deployment::new(registry, Replacement::new(site, records, plan), Options::ROLLBACK).await?)
-        .await?;
+    // A version that has failed to start needs no --again.
+    let (nodes, _) = site.partition_nodes(&plan.old).await?;
+    if undone != plan.version && !plan.old.is_empty() && (!is_unfinished || !nodes.is_empty()) {
+        records.set_undone(&undone, true)?;
+    }
+
+    let Plan { version, order, .. } = &plan;
+    if plan.needs_start() || !plan.old.is_empty() || is_unfinished {
+        say(&format!("rolling back to {} {version}, {order}", registry.namespace));
+    } else {
+        say(&format!(
+            "{version} runs already, and --rollback goes no further back. For another version, name it in the file and run `{}`",
+            service.flags.release_line(&[service.name, "--again"])
+        ));
+    }
+    carry_out(site, records, plan, Options::ROLLBACK).await?;
     warn("the Compose file is unchanged; undo your edit, or the next `docker compose up` brings it back");
     Ok(())
 }
@@ -125,7 +143,7 @@ async fn plan(
     } else if present.iter().any(|container| container.is_running()) {
         Order::StartFirst
     } else {
-        service.hazards(&model, existing, replicas).decide().0
+        Hazards::find(service, &model, existing, replicas).decide().0
     };
 
     let missing = replicas.saturating_sub(present.len());
@@ -156,10 +174,11 @@ async fn plan(
         order,
         model,
         replicas,
-        restored: Some(target),
+        companions: Companions::with(service, target.companions.keys().cloned()),
+        source: Source::Record(Box::new(target)),
         new,
         old,
         jobs: Jobs::default(),
-        runs_checks: false,
+        judges: false,
     })
 }

@@ -16,7 +16,7 @@ pub(super) async fn take(service: &Service<'_>, existing: &[Container]) -> Resul
     let host = service.host;
     let image = service.project.image_of(service.name);
     if host.image(&image).await.is_err() {
-        remark(&format!("pulling or building {image}"));
+        announce_fetch(&image);
     }
 
     let mut sample = if host.is_old_script && !service.definition.post_start.is_empty() {
@@ -32,6 +32,10 @@ pub(super) async fn take(service: &Service<'_>, existing: &[Container]) -> Resul
         }
     }
     Ok(sample)
+}
+
+pub(super) fn announce_fetch(image: &str) {
+    remark(&format!("pulling or building {image}"));
 }
 
 async fn from_one_off(service: &Service<'_>) -> Result<Container> {

@@ -6,7 +6,6 @@ use super::definition::{Definition, Dependency};
 use super::dry_run::DryRun;
 use super::flags::ComposeFlags;
 use super::host::Host;
-use super::order::Hazards;
 use super::project::Project;
 use crate::machine::compose::container::Container;
 use crate::machine::compose::labels::Labels;
@@ -20,6 +19,7 @@ const STABLE_HASH_SINCE: [u32; 3] = [2, 29, 3];
 /// All containers get the image that was examined, whatever the `pull_policy` is.
 pub(super) const LOCAL_IMAGE: &[&str] = &["--no-build", "--pull=never"];
 
+#[derive(Clone)]
 pub(super) struct Service<'a> {
     pub(super) host: &'a Host,
     pub(super) flags: &'a ComposeFlags,
@@ -27,7 +27,6 @@ pub(super) struct Service<'a> {
     pub(super) project: Project,
     pub(super) name: &'a str,
     pub(super) definition: Definition,
-    pub(super) labels: Labels,
     /// The containers of all services when this command began.
     at_start: Vec<Container>,
     /// See [`STABLE_HASH_SINCE`].
@@ -39,15 +38,17 @@ pub(super) struct Failure {
     pub(super) problem: String,
     /// The container whose log has the details.
     pub(super) culprit: Option<Container>,
+    /// All containers of the version have exited for good.
+    pub(super) has_ended: bool,
 }
 
 impl Failure {
     pub(super) fn new(problem: String) -> Self {
-        Self { problem, culprit: None }
+        Self { problem, culprit: None, has_ended: false }
     }
 
     pub(super) fn of(culprit: &Container, problem: String) -> Self {
-        Self { problem, culprit: Some(culprit.clone()) }
+        Self { culprit: Some(culprit.clone()), ..Self::new(problem) }
     }
 }
 
@@ -57,35 +58,50 @@ impl<'a> Service<'a> {
         let json = host.docker(&flags.command(&["config", "--format=json", name])).await;
         let project = Project::parse(&json.map_err(|error| CommandError::Usage(error.describe().0))?)?;
         let definition = project.services.get(name).cloned().unwrap_or_default();
-        let labels = required(name, Labels::parse(&definition.labels, &[].into()))?;
 
         let at_start =
             host.containers(&[filter("project", &project.name), filter("oneoff", "False")]).await?;
         let is_old_compose = is_old_compose(&host.docker(&["compose", "version", "--short"]).await?);
-        let mut service = Self { host, flags, project, name, definition, labels, at_start, is_old_compose };
+        let mut service = Self { host, flags, project, name, definition, at_start, is_old_compose };
         service.read_other_services().await;
         Ok(service)
     }
 
     /// A service that Compose cannot read, for example without its `env_file`, does not prevent this one's release.
     async fn read_other_services(&mut self) {
-        let read = async |services: &[&str]| {
-            let command = self.flags.command(&[&["config", "--format=json"], services].concat());
-            let output = self.host.docker_quietly(&command).await.ok()?;
-            // Warnings precede it.
-            let start = output.find("{\n")?;
-            Project::parse(&output[start..]).ok().map(|project| project.services)
-        };
-
-        let mut others = read(&[]).await.unwrap_or_default();
+        self.add_services(&[]).await;
         let running = self.at_start.iter().filter(|container| container.is_active());
-        for name in running.filter_map(|container| container.compose_label("service")) {
-            if !others.contains_key(name) {
-                others.extend(read(&[name]).await.unwrap_or_default());
+        let names = running.filter_map(|container| container.compose_label("service")).map(str::to_owned);
+        self.include(&Vec::from_iter(names)).await;
+    }
+
+    /// Reads those of the services that only a profile enables.
+    pub(super) async fn include(&mut self, names: &[String]) {
+        for name in names {
+            if !self.project.services.contains_key(name) {
+                self.add_services(&[name]).await;
             }
         }
-        others.append(&mut self.project.services);
-        self.project.services = others;
+    }
+
+    async fn add_services(&mut self, names: &[&str]) {
+        let command = self.flags.command(&[&["config", "--format=json"], names].concat());
+        let output = self.host.docker_quietly(&command).await.unwrap_or_default();
+        // Warnings precede it.
+        if let Some(Ok(project)) = output.find("{\n").map(|start| Project::parse(&output[start..])) {
+            self.project.merge(project);
+        }
+    }
+
+    /// Returns another service of the project.
+    pub(super) fn other<'b>(&'b self, name: &'b str) -> Service<'b> {
+        let definition = self.project.services.get(name).cloned().unwrap_or_default();
+        Service { name, definition, ..self.clone() }
+    }
+
+    /// Fails if it has none.
+    pub(super) fn labels(&self) -> Result<Labels> {
+        required(self.name, Labels::parse(&self.definition.labels, &[].into()))
     }
 
     /// Returns the services that depend on this one.
@@ -96,25 +112,31 @@ impl<'a> Service<'a> {
 
     /// Returns the running services with labels that depend on this one, also indirectly.
     pub(super) fn labelled_dependants(&self) -> impl Iterator<Item = (&str, Labels)> {
-        let is_dependant =
-            |name: &&String| self.project.dependencies_of(name).iter().any(|(needed, _)| needed == self.name);
-        self.project.services.keys().filter(is_dependant).filter_map(|name| {
-            let container = self.running_at_start(name).pop()?;
-            Some((name.as_str(), Labels::parse(&container.config.labels, &[].into()).ok()??))
-        })
+        self.project.services.keys().filter(|name| self.project.depends_on(name, self.name)).filter_map(
+            |name| {
+                let container = self.running_at_start(name).pop()?;
+                Some((name.as_str(), Labels::parse(&container.config.labels, &[].into()).ok()??))
+            },
+        )
     }
 
-    pub(super) fn hazards(&self, model: &Container, existing: &[Container], replicas: usize) -> Hazards {
-        let dependants = self.dependants().map(|(name, _)| name.to_owned()).collect();
-        // A file that adds replicas does not show that the running version can share its data.
-        let replicas = replicas_of(existing).unwrap_or(replicas).min(replicas);
-        Hazards::find(&self.definition, dependants, model, existing, replicas)
+    /// Returns true for a dependency that runs again for each version. A plain `depends_on: [migrate]` has no condition, but the
+    /// service's own code.
+    pub(super) fn is_job(&self, name: &str, dependency: &Dependency) -> bool {
+        dependency.is_job()
+            || (!dependency.needs_health()
+                && self.project.share_code(name, self.name)
+                && self.running_at_start(name).is_empty())
+    }
+
+    pub(super) fn copied_file(&self) -> Option<String> {
+        self.project.copied_file(&self.definition)
     }
 
     /// Names what a container lacks unless Compose creates and starts it.
     pub(super) fn addition(&self) -> Option<String> {
         let hook = (!self.definition.post_start.is_empty()).then(|| "the post_start hook".to_owned());
-        self.project.copied_file(&self.definition).or(hook)
+        self.copied_file().or(hook)
     }
 
     pub(super) fn replica_name(&self, number: usize) -> String {
@@ -145,6 +167,16 @@ impl<'a> Service<'a> {
 
     async fn list(&self, service: &str, kind: String) -> Result<Vec<Container>> {
         self.host.containers(&[filter("project", &self.project.name), filter("service", service), kind]).await
+    }
+
+    /// Returns true if a container lives in the namespace of one that no longer exists, so that it cannot start.
+    pub(super) async fn has_lost_host(&self, container: &Container) -> Result<bool> {
+        for (_, id) in container.host_config.joined_containers() {
+            if !self.host.has_container(id).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the current state of those of the containers that still exist.
@@ -313,7 +345,7 @@ fn filter(label: &str, value: &str) -> String {
     format!("label=com.docker.compose.{label}={value}")
 }
 
-fn scale(service: &str, count: usize) -> String {
+pub(super) fn scale(service: &str, count: usize) -> String {
     format!("--scale={service}={count}")
 }
 

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use kenger_types::{Node, NodeStatus, ServiceVersion};
 
-use super::drain;
+use super::drain::{self, Streams};
+use super::holds::Holds;
 use super::service::{Service, names};
 use crate::machine::compose::container::Container;
+use crate::machine::compose::labels::Labels;
 use crate::machine::compose::metadata;
 use crate::machine::driver::registry::Registry;
 use crate::machine::driver::verdict::PATIENCE;
@@ -24,12 +26,20 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// What a release works with. The timeouts are those of the command line.
 pub(super) struct Site<'a> {
     pub(super) service: Service<'a>,
+    pub(super) labels: Labels,
     pub(super) registry: Registry,
+    pub(super) holds: &'a Holds<'a>,
     pub(super) start_timeout: Option<Duration>,
     pub(super) drain_timeout: Option<Duration>,
 }
 
 impl Site<'_> {
+    /// Returns the site of another service, whose containers have these labels.
+    pub(super) fn other<'b>(&'b self, name: &'b str, labels: Labels) -> Site<'b> {
+        let registry = Registry::with_client(self.registry.client.clone(), labels.namespace.clone());
+        Site { service: self.service.other(name), labels, registry, ..*self }
+    }
+
     /// Without a registry, a command fails here, before anything changes.
     pub(super) async fn await_registry(&self) -> Result<()> {
         eventually(CONTACT_TIMEOUT, async || self.registry.read().await).await.map(drop)
@@ -81,7 +91,13 @@ impl Site<'_> {
 
         say(&format!("draining and removing {}", names(losers)));
         let (nodes, _) = self.partition_nodes(losers).await?;
-        drain::drain(&self.registry.client, &nodes, self.drain_timeout.unwrap_or(DRAIN_TIMEOUT)).await?;
+        drain::drain(
+            &self.registry.client,
+            &nodes,
+            self.drain_timeout.unwrap_or(DRAIN_TIMEOUT),
+            Streams::Await,
+        )
+        .await?;
         Ok(true)
     }
 
@@ -91,8 +107,10 @@ impl Site<'_> {
         self.service.apply("rm", &remaining).await
     }
 
-    /// Drains containers that nothing replaces yet, so new requests wait. `registry` is that of their namespace.
-    pub(super) async fn drain_before_gap(&self, registry: &Registry, containers: &[Container]) -> Result<()> {
+    /// Drains containers that nothing replaces yet, so new requests wait.
+    pub(super) async fn drain_before_gap(&self, containers: &[Container]) -> Result<()> {
+        let registry = &self.registry;
+        let streams = if self.drain_timeout.is_some() { Streams::Await } else { Streams::Close };
         let nodes = async || {
             let mut nodes = registry.nodes().await?;
             nodes.retain(|node| containers.iter().any(|container| is_node_of(node, container)));
@@ -101,7 +119,7 @@ impl Site<'_> {
 
         let draining = eventually(CONTACT_TIMEOUT, &nodes).await?;
         tokio::select! {
-            drained = drain::drain(&registry.client, &draining, self.gap_drain_timeout(containers)) => drained,
+            drained = drain::drain(&registry.client, &draining, self.gap_drain_timeout(containers), streams) => drained,
             // The script was killed, so nothing will stop the containers.
             () = self.service.host.closed.cancelled() => drain::end(&registry.client, nodes().await?).await,
         }

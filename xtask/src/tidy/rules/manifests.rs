@@ -76,6 +76,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "kenger-types",
             "kenger-sdk",
             "kenger-gateway",
+            "kenger-judge",
             "kengerctl",
             "kenger-mutant",
             "kenger-net",

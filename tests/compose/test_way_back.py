@@ -1,0 +1,246 @@
+"""What `kenger-release` restores, and what it leaves behind."""
+
+import json
+import os
+import signal
+
+import pytest
+from launcher import eventually
+from notes import CODE, NAMED, SERVE, SLEEPER, alone, behind_nginx, with_database, with_job
+from stack import SERVERS, docker
+
+pytestmark = pytest.mark.usefixtures("containerd_store")
+
+PAUSE = {"deploy": {"update_config": {"failure_action": "pause"}}}
+UNUSUAL = {
+    "entrypoint": [""],
+    "user": "0:0",
+    "group_add": ["44"],
+    "working_dir": "/tmp",
+    "hostname": "shop",
+    "domainname": "example.test",
+    "extra_hosts": ["legacy:192.0.2.9"],
+    "dns_search": ["example.test"],
+    "expose": ["9000/udp"],
+    "ports": ["127.0.0.1::8000"],
+    "cap_drop": ["NET_RAW"],
+    "security_opt": ["no-new-privileges:true"],
+    "read_only": True,
+    "tmpfs": ["/tmp:size=1m"],
+    "shm_size": "32m",
+    "ulimits": {"nofile": {"soft": 1000, "hard": 2000}},
+    "sysctls": {"net.core.somaxconn": 512},
+    "mem_limit": "512m",
+    "tty": True,
+    "stdin_open": True,
+    "restart": "on-failure:1",
+    "stop_grace_period": "12s",
+    "logging": {"driver": "json-file", "options": {"max-size": "1m"}},
+    "healthcheck": {"test": "true", "interval": "1s"},
+    "volumes": [CODE, {"type": "volume", "target": "/data", "volume": {"nocopy": True}}],
+    "networks": {
+        "default": {"aliases": ["legacy-shop"], "ipv4_address": "198.51.100.99", "mac_address": "02:00:00:00:00:01"},
+        "kenger": {},
+    },
+}
+
+
+def configuration(notes, service):
+    """Leaves out what names one container, and what a record changes on purpose."""
+    [container] = json.loads(docker("inspect", *notes.ids(service)))
+    text = json.dumps(container).replace(container["Id"][:12], "ID")
+    for host in notes.ids("web"):
+        text = text.replace(docker("inspect", "--format={{.Id}}", host), "WEB")
+    container = json.loads(text)
+
+    config = container["Config"]
+    del config["Image"]
+    config["Entrypoint"] = config["Entrypoint"] or []
+    for label in ["kenger.version", "com.docker.compose.replace"]:
+        config["Labels"].pop(label, None)
+    # An anonymous volume is now named.
+    for mount in container["HostConfig"].setdefault("Mounts", []):
+        mount.pop("Source", None)
+
+    networks = container["NetworkSettings"]["Networks"]
+    networks = {name: (endpoint["IPAMConfig"], set(endpoint["DNSNames"] or [])) for name, endpoint in networks.items()}
+    mounts = sorted(container["Mounts"], key=lambda mount: mount["Destination"])
+    return container["Name"], container["Image"], config, container["HostConfig"], mounts, networks
+
+
+def test_restored_containers_have_the_configuration_of_the_originals(start, tmp_path):
+    image = "kenger-test-entrypoint"
+    docker("build", f"--tag={image}", "-", input=f'FROM {SERVERS}\nENTRYPOINT ["false"]')
+
+    def layout(web):
+        other = SLEEPER | {"environment": web["environment"], "image": image, "entrypoint": [""]}
+        return {
+            "web": web | UNUSUAL | {"image": image},
+            "sidecar": other | {"network_mode": "service:web", "pid": "service:web"},
+            "worker": other | {"network_mode": "host", "uts": "host"},
+        }
+
+    notes = start(layout, networks={"default": {"ipam": {"config": [{"subnet": "198.51.100.0/24"}]}}})
+    services = ["web", "sidecar", "worker"]
+    originals = [configuration(notes, service) for service in services]
+    notes.edit("v2")
+    notes.release()
+    assert "does not go back" not in notes.release("--rollback")
+
+    for service, original in zip(services, originals, strict=True):
+        assert configuration(notes, service) == original
+        assert notes.inspect(".State.Status", service) == "running"
+    assert "02:00:00:00:00:01" in notes.inspect("json .NetworkSettings.Networks")
+    docker("rmi", "--force", image)
+
+
+def test_a_server_returns_without_the_pid_file_of_its_saved_container(start):
+    notes = start(alone(build=".", command=["sh", "-ec", f"set -C; echo $$$$ > /server.pid; exec {SERVE}"]))
+    notes.edit("bad", "crash")
+    with notes.visited():
+        assert "saving the files" in notes.release(code=76)
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+    assert (notes.lost(), notes.failures) == (set(), [])
+
+
+def test_no_image_keeps_a_secret_that_a_rollback_cannot_use(start):
+    def images():
+        return set(docker("images", "--all", "--quiet", "--no-trunc").split())
+
+    notes = start(alone(configs=["key"]), configs={"key": {"content": "old"}})
+    notes.sections["configs"]["key"]["content"] = "new"
+    notes.edit("bad", "crash")
+    notes.release(code=76)
+    assert notes.compose("exec", "-T", "web", "cat", "/key") == "old"
+    saved = notes.inspect(".Image")
+    assert saved in images()
+
+    notes.edit("v2")
+    notes.release()
+    assert saved not in images()
+    name = f"{notes.directory.name}.web"
+    assert docker("images", "--quiet", f"localhost/kenger-previous:{name}") == ""
+
+
+def test_a_version_that_a_rollback_has_undone_needs_again(start):
+    notes = start(alone())
+    for name in ["v2", "v1", "v2"]:
+        notes.edit(name)
+        notes.release()
+    notes.release("--rollback")
+    again = notes.release("--rollback")
+    assert "rolling back" not in again
+    assert "goes no further back" in again
+
+    assert "add --again" in notes.release(code=73)
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+    notes.release("--again")
+    assert notes.kenger.request(notes.namespace) == (200, "v2")
+
+
+def test_a_version_that_has_failed_to_start_needs_no_again(start):
+    notes = start(alone(command=["sh", "-ec", f"test ! -e /data/$$NAME; exec {SERVE}"]))
+    notes.compose("exec", "-T", "web", "touch", "/data/v2")
+    notes.edit("v2")
+    notes.release(code=76)
+    notes.compose("exec", "-T", "web", "rm", "/data/v2")
+    notes.release()
+
+
+def test_the_hold_timeout_of_the_operator_returns(start, kenger):
+    notes = start(behind_nginx(alone(), restart=True))
+    front = f"{notes.namespace}-front"
+    kenger.ctl("policy", "set", notes.namespace, "--hold-timeout=3s")
+    notes.edit("v2")
+    with notes.visited():
+        notes.release()
+    assert (notes.hold_timeout(), notes.hold_timeout(front), notes.failures) == ("3s", None, [])
+
+    # Its container is killed, so that nothing can clean up.
+    notes.edit("v3", START_SECONDS="20")
+    with notes.spawn("starting") as process:
+        docker("kill", docker("ps", "--quiet", f"--filter=name={kenger.directory.name}-release"))
+        os.killpg(process.pid, signal.SIGKILL)
+    assert None is not notes.hold_timeout() != "3s"
+    kenger.ctl("policy", "set", front, "--hold-timeout=1h")
+    notes.release()
+    assert (notes.hold_timeout(), notes.hold_timeout(front)) == ("3s", "1h")
+
+
+@pytest.mark.parametrize("fault", ["crash", "migration"])
+def test_the_old_version_does_not_return_if_the_file_says_pause(start, fault):
+    notes = start(with_job(with_database(**PAUSE)))
+    notes.edit("v2", fault)
+    assert "failure_action: pause" in notes.release(code=75)
+    assert notes.compose("ps", "--quiet", "web") == ""
+
+    notes.release("--rollback")
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+    assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
+
+
+def test_the_way_forward_is_named_if_the_old_version_does_not_start_either(start):
+    script = f"test $$NAME != v1 -o ! -e /data/migrated; test $$NAME = v1 || touch /data/migrated; exec {SERVE}"
+    notes = start(alone(command=["sh", "-ec", script]))
+    notes.edit("v2", "crash")
+    assert "Go forward" in notes.release(code=75)
+    notes.edit("v3")
+    notes.release()
+    assert notes.lost() == set()
+
+
+def test_workers_follow_a_canary_only_once_it_has_won(start):
+    def worker():
+        return notes.compose("exec", "-T", "worker", "printenv", "NAME")
+
+    notes = start(with_job(with_database(scale=2)))
+    ids = notes.ids("worker")
+    notes.edit("bad", "crash")
+    assert "the tasks of both versions go to the old worker" in notes.release(code=76)
+    assert (notes.ids("worker"), worker()) == (ids, "v1")
+
+    notes.edit("v2")
+    notes.release()
+    assert worker() == "v2"
+    notes.release("--rollback")
+    assert worker() == "v1"
+
+
+def test_a_worker_runs_again_after_a_kill(start):
+    def layout(web):
+        worker = {"image": SERVERS, "command": "sleep 3600", "environment": web["environment"], "profiles": ["jobs"]}
+        return alone(None, **NAMED)(web) | {"worker": worker | {"stop_grace_period": "3s"}}
+
+    notes = start(layout, writes=False)
+    notes.compose("up", "-d", "--scale=worker=2", "worker")
+    notes.edit("v2")
+    with notes.spawn("stopping worker") as process:
+        eventually(lambda: "running" not in notes.inspect(".State.Status", "worker"))
+        os.killpg(process.pid, signal.SIGKILL)
+
+    notes.release()
+    for worker in notes.ids("worker"):
+        assert docker("exec", worker, "printenv", "NAME") == "v2"
+    assert len(notes.ids("worker")) == 2
+
+
+def test_a_worker_that_crashes_is_no_success(start):
+    def layout(web):
+        command = ["sh", "-ec", "test $$NAME != v2; exec sleep 3600"]
+        return alone()(web) | {"worker": SLEEPER | {"command": command, "environment": web["environment"]}}
+
+    notes = start(layout)
+    notes.edit("v2")
+    assert "worker-1 exited with code 1" in notes.release(code=75)
+    notes.release("--rollback")
+    assert notes.inspect(".State.Status", "worker") == "running"
+
+
+def test_lowering_the_replicas_names_the_command_for_it(start):
+    notes = start(with_database(scale=2))
+    notes.layout = with_database()
+    notes.edit("v1")
+    output = notes.release()
+    assert "nothing has changed" not in output
+    notes.compose(*output.split("run afterwards: docker compose ")[1].splitlines()[0].split())
+    assert len(notes.ids("web")) == 1
