@@ -412,14 +412,18 @@ impl Member {
     /// Lists a problem that only this member can see, for this time.
     pub fn raise_problem(&self, problem: Problem, lasts: Duration) {
         let now = self.parts().leader.env.now();
-        self.parts().tls_reporter.problems.raise(problem, now, now + lasts);
+        self.parts().problems.raise(problem, now, now + lasts);
     }
 
     /// Asks all members for what only they know. Those that take longer than `timeout` report nothing.
     pub fn own_reports(&self, timeout: Duration) -> BoxFuture<'_, Vec<OwnReport>> {
         Box::pin(async move {
             let parts = self.parts();
-            parts.tls_reporter.collect(&parts.leader, self.id(), self.state().schema(), timeout).await
+            let problems = parts.own_problems();
+            parts
+                .tls_reporter
+                .collect(&parts.leader, self.id(), &problems, self.state().schema(), timeout)
+                .await
         })
     }
 

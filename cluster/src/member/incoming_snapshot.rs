@@ -1,80 +1,218 @@
-//! Receives a snapshot from the leader and installs it.
+//! Receives a snapshot from the leader and installs it. What has arrived outlives the connection, so that the leader can
+//! resume the transfer.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use kenger_types::problem::{Problem, Subject};
+use kenger_types::text::bytes;
+use kenger_types::{MemberId, reason};
 use openraft::Snapshot;
-use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
 
 use super::parts::Parts;
 use crate::peer::{Response, SnapshotChunk, SnapshotHead};
-use crate::storage::SnapshotReceiver;
+use crate::storage::{SnapshotFile, SnapshotReceiver};
 
-/// The snapshot that one connection brings. It is deleted with the connection if it is not complete.
+/// A transfer is listed as a problem for this time after its last chunk, which covers an outage of the link.
+const LISTED_FOR: Duration = Duration::from_secs(30);
+
+/// An unfinished snapshot is deleted after this time without a chunk.
+const KEPT_FOR: Duration = Duration::from_secs(300);
+
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
+
+const NOT_BEGUN: &str = "no snapshot was begun";
+
+/// What a connection has announced. Its vote counts only for this connection: an older one may deliver its requests late.
+#[derive(Clone)]
+pub(super) struct Offer {
+    pub(super) from: MemberId,
+    pub(super) head: SnapshotHead,
+}
+
+impl Offer {
+    fn is_same_file(&self, other: &Self) -> bool {
+        self.from == other.from && self.head.is_same_snapshot(&other.head)
+    }
+}
+
+/// The one snapshot that this member is receiving.
 #[derive(Default)]
-pub(super) struct IncomingSnapshot(Mutex<Option<Incoming>>);
+pub(super) struct IncomingSnapshot {
+    /// Locked during each request, so that a resumed transfer waits for the interrupted one's last step.
+    receiver: tokio::sync::Mutex<Option<SnapshotReceiver>>,
+    /// Describes `receiver`, and changes only under its lock. It can be read while the disk is busy.
+    progress: Mutex<Option<Progress>>,
+}
 
-struct Incoming {
-    head: SnapshotHead,
-    receiver: SnapshotReceiver,
+struct Progress {
+    offer: Offer,
+    received_bytes: u64,
+    advanced_at: Instant,
 }
 
 impl IncomingSnapshot {
-    pub(super) async fn begin(&self, parts: &Parts, head: SnapshotHead) -> Response {
-        let mut incoming = self.0.lock().await;
-        *incoming = None;
-        match parts.replica.store.snapshots.receive().await {
-            Ok(receiver) => {
-                *incoming = Some(Incoming { head, receiver });
+    fn progress(&self) -> MutexGuard<'_, Option<Progress>> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_receiving(&self, offer: &Offer) -> bool {
+        self.progress().as_ref().is_some_and(|progress| progress.offer.is_same_file(offer))
+    }
+
+    pub(super) async fn begin(&self, parts: &Parts, offer: Offer) -> Response {
+        let mut receiver = self.receiver.lock().await;
+        let (from, size) = (offer.from, bytes(offer.head.bytes));
+        if !self.is_receiving(&offer) {
+            *receiver = None;
+            if installed(parts, &offer).is_some() {
+                *self.progress() = None;
+                return Response::SnapshotContinue;
+            }
+            tracing::info!("receiving a snapshot of {size} from member {from}");
+        } else if let Some(receiver) = &*receiver {
+            let received = bytes(receiver.received_bytes());
+            tracing::info!(
+                "the snapshot from member {from} was interrupted; {received} of {size} have arrived"
+            );
+        }
+
+        let received_bytes = receiver.as_ref().map_or(0, SnapshotReceiver::received_bytes);
+        *self.progress() = Some(Progress { offer, received_bytes, advanced_at: parts.leader.env.now() });
+        if receiver.is_none() {
+            match parts.replica.store.snapshots.receive().await {
+                Ok(created) => *receiver = Some(created),
+                Err(error) => return Response::Refused(format!("the snapshot cannot be stored: {error}")),
+            }
+        }
+        Response::SnapshotContinue
+    }
+
+    pub(super) async fn write_chunk(
+        &self,
+        parts: &Parts,
+        offer: Option<Offer>,
+        chunk: SnapshotChunk,
+    ) -> Response {
+        let mut slot = self.receiver.lock().await;
+        let Some(offer) = offer else { return Response::Refused(NOT_BEGUN.to_owned()) };
+        let Some(receiver) = slot.as_mut().filter(|_| self.is_receiving(&offer)) else {
+            let is_needless = installed(parts, &offer).is_some();
+            return if is_needless {
                 Response::SnapshotContinue
-            }
-            Err(error) => Response::Refused(format!("the snapshot cannot be stored: {error}")),
+            } else {
+                Response::Refused(NOT_BEGUN.to_owned())
+            };
+        };
+
+        if let Err(error) = receiver.write_chunk(chunk.offset, chunk.bytes).await {
+            *slot = None;
+            return Response::Refused(format!("a chunk of the snapshot was not stored: {error}"));
         }
+        let received_bytes = receiver.received_bytes();
+        *self.progress() = Some(Progress { offer, received_bytes, advanced_at: parts.leader.env.now() });
+        Response::SnapshotContinue
     }
 
-    pub(super) async fn write_chunk(&self, chunk: SnapshotChunk) -> Response {
-        let mut incoming = self.0.lock().await;
-        let Some(Incoming { receiver, .. }) = incoming.as_mut() else {
-            return Response::Refused("no snapshot was begun".to_owned());
+    pub(super) async fn install(&self, parts: &Parts, offer: Option<Offer>) -> Response {
+        let mut slot = self.receiver.lock().await;
+        let Some(offer) = offer else { return Response::Refused(NOT_BEGUN.to_owned()) };
+        let Some(receiver) = slot.take_if(|_| self.is_receiving(&offer)) else {
+            // The response to the last attempt was lost. Raft ignores a snapshot that it has, and still checks the vote.
+            return match installed(parts, &offer) {
+                Some(file) => pass_to_raft(parts, offer.head, file).await,
+                None => Response::Refused(NOT_BEGUN.to_owned()),
+            };
         };
-        match receiver.write_chunk(chunk.offset, chunk.bytes).await {
-            Ok(()) => Response::SnapshotContinue,
-            Err(error) => {
-                *incoming = None;
-                Response::Refused(format!("a chunk of the snapshot was not stored: {error}"))
+
+        let response = match complete(parts, &offer.head, receiver).await {
+            Ok(file) => pass_to_raft(parts, offer.head.clone(), file).await,
+            Err(reason) => return Response::Refused(reason),
+        };
+        *self.progress() = None;
+        if installed(parts, &offer).is_some() {
+            tracing::info!(
+                "installed the snapshot of {} from member {}",
+                bytes(offer.head.bytes),
+                offer.from
+            );
+        }
+        response
+    }
+
+    /// Returns the problem that says how far the transfer is. `applied` is the index of the last applied entry.
+    pub(super) fn problem(&self, me: MemberId, applied: Option<u64>) -> Option<Problem> {
+        let progress = self.progress();
+        let Progress { offer: Offer { from, head }, received_bytes, advanced_at } = progress.as_ref()?;
+        // Another leader may still have had the missing entries.
+        let is_needed = applied < head.meta.last_log_id.map(|last| last.index());
+
+        (is_needed && advanced_at.elapsed() < LISTED_FOR).then(|| {
+            let receiving =
+                reason::receiving_snapshot(me.0, from.0, bytes(*received_bytes), bytes(head.bytes));
+            Problem::new(Subject::Member, me, receiving, reason::let_transfer_finish(from.0))
+        })
+    }
+
+    /// Deletes an unfinished snapshot that no leader resumes, or when the member stops.
+    pub(super) async fn delete_abandoned(parts: Arc<Parts>) {
+        let incoming = &parts.incoming_snapshot;
+        loop {
+            let is_stopping = parts.stop.run_until_cancelled(sleep(EXPIRY_INTERVAL)).await.is_none();
+            let mut receiver = incoming.receiver.lock().await;
+            if is_stopping {
+                *receiver = None;
+                return;
+            }
+
+            let abandoned =
+                incoming.progress().take_if(|progress| progress.advanced_at.elapsed() >= KEPT_FOR);
+            if let Some(Progress { offer, .. }) = abandoned
+                && receiver.take().is_some()
+            {
+                tracing::info!("deleted the unfinished snapshot from member {}", offer.from);
             }
         }
     }
+}
 
-    pub(super) async fn install(&self, parts: &Parts) -> Response {
-        let Some(Incoming { head, receiver }) = self.0.lock().await.take() else {
-            return Response::Refused("no snapshot was begun".to_owned());
-        };
-        let received = receiver.received_bytes();
-        if received != head.bytes {
-            return Response::Refused(format!(
-                "{received} of {} bytes of the snapshot were received",
-                head.bytes
-            ));
+/// Returns this member's current snapshot, if it has the offered state.
+fn installed(parts: &Parts, offer: &Offer) -> Option<SnapshotFile> {
+    let current = parts.replica.store.snapshots.current()?;
+    (current.meta == offer.head.meta).then_some(current.file)
+}
+
+async fn complete(
+    parts: &Parts,
+    head: &SnapshotHead,
+    receiver: SnapshotReceiver,
+) -> Result<SnapshotFile, String> {
+    let received = receiver.received_bytes();
+    if received != head.bytes {
+        return Err(format!("{received} of {} bytes of the snapshot were received", head.bytes));
+    }
+
+    receiver.finish().await.map_err(|error| {
+        let reason = format!("the snapshot cannot be used: {error}");
+        // Written by a newer release: this member cannot follow the leader any more.
+        if error.kind() == std::io::ErrorKind::Unsupported {
+            parts.fatal.report(&reason);
         }
-        let file = match receiver.finish().await {
-            Ok(file) => file,
-            Err(error) => {
-                let reason = format!("the snapshot cannot be used: {error}");
-                // Written by a newer release: this member cannot follow the leader any more.
-                if error.kind() == std::io::ErrorKind::Unsupported {
-                    parts.fatal.report(&reason);
-                }
-                return Response::Refused(reason);
+        reason
+    })
+}
+
+async fn pass_to_raft(parts: &Parts, head: SnapshotHead, file: SnapshotFile) -> Response {
+    let at = parts.leader.env.now();
+    let snapshot = Snapshot { meta: head.meta, snapshot: file };
+    match parts.replica.raft.install_full_snapshot(head.vote, snapshot).await {
+        Ok(response) => {
+            if response.vote == head.vote {
+                parts.contact.accepted(head.vote, at);
             }
-        };
-        let at = parts.leader.env.now();
-        let snapshot = Snapshot { meta: head.meta, snapshot: file };
-        match parts.replica.raft.install_full_snapshot(head.vote, snapshot).await {
-            Ok(response) => {
-                if response.vote == head.vote {
-                    parts.contact.accepted(head.vote, at);
-                }
-                Response::SnapshotInstalled(response)
-            }
-            Err(error) => Response::Refused(error.to_string()),
+            Response::SnapshotInstalled(response)
         }
+        Err(error) => Response::Refused(error.to_string()),
     }
 }

@@ -6,10 +6,12 @@ use std::time::Duration;
 use kenger_state::Actor;
 use kenger_types::MemberId;
 use kenger_types::cluster::{MemberProgress, MemberStep};
+use kenger_types::problem::Problem;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::incoming_snapshot::IncomingSnapshot;
 use super::replica::Replica;
 use super::stats::MemberStats;
 use super::tls_report::TlsReporter;
@@ -26,6 +28,7 @@ use crate::leader::{
 use crate::lease::LeaseKeeper;
 use crate::membership::{AuthorityKeeper, Membership, Obstacles, StatusReporter};
 use crate::peer::{MemberChange, PeerIdentity, Purpose, Request, Response};
+use crate::problems::ProblemBoard;
 use crate::read_pool::ReadPool;
 use crate::rollout::QueryRunner;
 
@@ -63,6 +66,8 @@ pub(super) struct Parts {
     pub(super) reporter: Arc<StatusReporter>,
     pub(super) membership: Arc<Membership>,
     pub(super) tls_reporter: TlsReporter,
+    pub(super) problems: ProblemBoard,
+    pub(super) incoming_snapshot: IncomingSnapshot,
     pub(super) authority_keeper: Arc<AuthorityKeeper>,
     /// Cancelled when this member may take part in Raft. See
     /// [`PositionReports`](crate::membership::PositionReports).
@@ -97,6 +102,14 @@ impl Parts {
             self.leader.observer.may_lead_again();
         }
         is_transferred
+    }
+
+    /// Returns the problems that only this member can see.
+    pub(super) fn own_problems(&self) -> Vec<Problem> {
+        let applied = self.leader.observer.metrics().last_applied.map(|last| last.index());
+        let mut problems = self.problems.current(self.leader.env.now());
+        problems.extend(self.incoming_snapshot.problem(self.config.id, applied));
+        problems
     }
 
     /// Returns true if this member leads, and the cluster has removed this data directory.

@@ -8,7 +8,7 @@ use kenger_types::log::THROTTLED;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, AppendError};
 
-use super::incoming_snapshot::IncomingSnapshot;
+use super::incoming_snapshot::Offer;
 use super::parts::Parts;
 use crate::config::{StaticMember, format_members};
 use crate::feed::FeedFilter;
@@ -23,12 +23,13 @@ pub(super) struct PeerSession {
     parts: Arc<Parts>,
     from: PeerIdentity,
     purpose: Purpose,
-    snapshot: Arc<IncomingSnapshot>,
+    /// The snapshot that it has begun last.
+    offer: Option<Offer>,
 }
 
 impl PeerSession {
     pub(super) fn new(parts: Arc<Parts>, from: PeerIdentity, purpose: Purpose) -> Self {
-        Self { parts, from, purpose, snapshot: Arc::default() }
+        Self { parts, from, purpose, offer: None }
     }
 }
 
@@ -44,7 +45,6 @@ impl Drop for PeerSession {
 impl Service for PeerSession {
     fn call(&mut self, request: Request) -> BoxAnswer {
         let parts = Arc::clone(&self.parts);
-        let snapshot = Arc::clone(&self.snapshot);
         let (raft, from) = (parts.replica.raft.clone(), self.from.member);
         let purpose = self.purpose;
         match request {
@@ -56,9 +56,18 @@ impl Service for PeerSession {
                 parts.replica.elections.pause_for_transfer();
                 or_refused(raft.handle_transfer_leader(request).await, Response::TransferLeader)
             }),
-            Request::SnapshotBegin(head) => answer(async move { snapshot.begin(&parts, head).await }),
-            Request::SnapshotChunk(chunk) => answer(async move { snapshot.write_chunk(chunk).await }),
-            Request::SnapshotFinish => answer(async move { snapshot.install(&parts).await }),
+            Request::SnapshotBegin(head) => {
+                let offer = self.offer.insert(Offer { from, head }).clone();
+                answer(async move { parts.incoming_snapshot.begin(&parts, offer).await })
+            }
+            Request::SnapshotChunk(chunk) => {
+                let offer = self.offer.clone();
+                answer(async move { parts.incoming_snapshot.write_chunk(&parts, offer, chunk).await })
+            }
+            Request::SnapshotFinish => {
+                let offer = self.offer.take();
+                answer(async move { parts.incoming_snapshot.install(&parts, offer).await })
+            }
             Request::Propose(command, actor) => answer(async move {
                 parts.replica.peers.forwarded_at().insert(from, parts.leader.env.now());
                 Response::Proposed(parts.proposer.propose_as(actor, command, None).await)
@@ -109,7 +118,9 @@ impl Service for PeerSession {
             Request::Sync(_) => answer(async move {
                 or_too_slow(Rehearsal(&parts.health).sync().await.then_some(Response::Noted))
             }),
-            Request::TlsReport => answer(async move { parts.tls_reporter.respond() }),
+            Request::TlsReport => {
+                answer(async move { parts.tls_reporter.respond(parts.config.id, parts.own_problems()) })
+            }
             Request::Clock => answer(async move { parts.reporter.clock.respond() }),
             Request::ChangeMembers(change, actor) => {
                 answer(async move { Response::MembersChanged(parts.change_members(change, actor).await) })

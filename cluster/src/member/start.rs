@@ -10,6 +10,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::admission::PeerAdmission;
+use super::incoming_snapshot::IncomingSnapshot;
 use super::parts::Parts;
 use super::publisher::Publisher;
 use super::replica::Replica;
@@ -33,6 +34,7 @@ use crate::membership::{
     OwnDigest, PositionReports, Readmission, StatusReporter, Upgrade,
 };
 use crate::peer::{LocalMember, RunningRaft, Server};
+use crate::problems::ProblemBoard;
 use crate::raft;
 use crate::read_pool::ReadPool;
 use crate::rollout::{RolloutDriver, RolloutStarter};
@@ -129,6 +131,8 @@ pub(super) async fn start(
         reporter,
         queries: Arc::default(),
         tls_reporter: TlsReporter::default(),
+        problems: ProblemBoard::default(),
+        incoming_snapshot: IncomingSnapshot::default(),
         authority_keeper: Arc::new(authority_keeper),
         introduced: CancellationToken::new(),
         port_closed: CancellationToken::new(),
@@ -227,6 +231,7 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
     spawn_health_tasks(parts);
     spawn_membership_tasks(parts);
     tokio::spawn(watch_for_failure(Arc::clone(parts)).boxed());
+    tokio::spawn(IncomingSnapshot::delete_abandoned(Arc::clone(parts)).boxed());
     tokio::spawn(disk_watch::watch_files(Arc::clone(parts)).boxed());
     tokio::spawn(disk_watch::run(Arc::clone(parts)).boxed());
 }

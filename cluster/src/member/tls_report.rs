@@ -8,13 +8,11 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use kenger_state::Schema;
 use kenger_types::api::tls::MemberTls;
-use kenger_types::problem::ProblemList;
+use kenger_types::problem::{Problem, ProblemList};
 use kenger_types::{Extended, MemberId};
-use tokio::time::Instant;
 
 use crate::leader::LeaderCall;
 use crate::peer::{PeerAddress, Purpose, Request, Response};
-use crate::problems::ProblemBoard;
 
 /// Members of release 0.4 send no problems.
 pub type OwnReport = Extended<MemberTls, ProblemList>;
@@ -22,7 +20,6 @@ pub type OwnReport = Extended<MemberTls, ProblemList>;
 #[derive(Default)]
 pub(super) struct TlsReporter {
     source: OnceLock<Box<dyn Fn() -> MemberTls + Send + Sync>>,
-    pub(super) problems: ProblemBoard,
 }
 
 impl TlsReporter {
@@ -30,10 +27,10 @@ impl TlsReporter {
         self.source.get_or_init(|| Box::new(report));
     }
 
-    pub(super) fn respond(&self) -> Response {
-        match self.own().and_then(|report| serde_json::to_vec(&report).ok()) {
-            Some(json) => Response::TlsReport(Bytes::from(json)),
-            None => Response::Refused("the API has not started".to_owned()),
+    pub(super) fn respond(&self, me: MemberId, problems: Vec<Problem>) -> Response {
+        match serde_json::to_vec(&self.own(me, problems)) {
+            Ok(json) => Response::TlsReport(Bytes::from(json)),
+            Err(error) => Response::Refused(error.to_string()),
         }
     }
 
@@ -42,6 +39,7 @@ impl TlsReporter {
         &self,
         leader: &LeaderCall,
         own: MemberId,
+        own_problems: &[Problem],
         schema: Schema,
         timeout: Duration,
     ) -> Vec<OwnReport> {
@@ -50,17 +48,18 @@ impl TlsReporter {
         let members: Vec<_> = nodes.map(|(id, node)| PeerAddress::of(*id, node)).collect();
 
         let report = |to: PeerAddress| async move {
-            let report = if to.member == own { self.own() } else { ask(leader, &to, schema, timeout).await };
-            report.unwrap_or_else(|| MemberTls::unreported(to.member).into())
+            if to.member == own {
+                return self.own(own, own_problems.to_vec());
+            }
+            ask(leader, &to, schema, timeout).await.unwrap_or_else(|| MemberTls::unreported(to.member).into())
         };
         join_all(members.into_iter().map(report)).await
     }
 
-    fn own(&self) -> Option<OwnReport> {
-        Some(Extended {
-            inner: self.source.get()?(),
-            extension: self.problems.current(Instant::now()).into(),
-        })
+    /// There is no source before the API has started, nor in a simulation.
+    fn own(&self, me: MemberId, problems: Vec<Problem>) -> OwnReport {
+        let inner = self.source.get().map_or_else(|| MemberTls::unreported(me), |source| source());
+        Extended { inner, extension: problems.into() }
     }
 }
 

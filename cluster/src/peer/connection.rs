@@ -51,6 +51,10 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
+    pub(crate) const fn mismatch(asked: &'static str, response: &Response) -> Self {
+        Self::Mismatch { asked, answered: response.name() }
+    }
+
     /// Returns true if the other member has certainly not acted on the request.
     pub(crate) const fn nothing_happened(&self) -> bool {
         match self {

@@ -41,7 +41,7 @@ pub(crate) enum Request {
     PreVote(VoteRequest),
     /// Raft: transfers leadership to the receiver.
     TransferLeader(TransferLeaderRequest<TypeConfig>),
-    /// Begins a snapshot. An unfinished one on this connection is discarded.
+    /// Begins a snapshot, or resumes the same one. Another unfinished one is discarded.
     SnapshotBegin(SnapshotHead),
     /// Brings the next chunk of the snapshot.
     SnapshotChunk(SnapshotChunk),
@@ -329,6 +329,13 @@ pub(crate) struct SnapshotHead {
     pub(crate) meta: SnapshotMetaOf<TypeConfig>,
     /// Size of the whole file.
     pub(crate) bytes: u64,
+}
+
+impl SnapshotHead {
+    /// Returns true if both announce the same file, given that one member sent them. The vote may differ.
+    pub(crate) fn is_same_snapshot(&self, other: &Self) -> bool {
+        self.meta == other.meta && self.bytes == other.bytes
+    }
 }
 
 /// A part of a snapshot file.

@@ -9,6 +9,7 @@ mod election;
 mod heartbeat;
 mod machine;
 mod network;
+mod snapshot_sender;
 mod start;
 
 pub(crate) use config::config;

@@ -5,7 +5,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::RaftNetworkFactory;
 use openraft::alias::{SnapshotOf, VoteOf};
@@ -21,11 +20,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::election::ElectionGate;
 use super::heartbeat::outdating_round_trips;
 use super::machine::StateHandle;
+use super::snapshot_sender::{SnapshotSender, Transfers};
 use crate::config::Timing;
 use crate::env::Env;
 use crate::peer::{
-    CallError, PeerAddress, Peers, PendingAnswer, Purpose, Request, Response, SnapshotChunk, SnapshotHead,
-    VoteRequest,
+    CallError, PeerAddress, Peers, PendingAnswer, Purpose, Request, Response, SnapshotHead, VoteRequest,
 };
 use crate::raft_types::{LogId, MemberNode, TypeConfig};
 use crate::storage::SnapshotFile;
@@ -48,17 +47,13 @@ const VOTE_RETRIES_MAX: usize = 3;
 /// Longer than the pause after a first failed connection attempt.
 const VOTE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
-
-/// A follower may take this long to store a chunk that it has received. After that, the transfer begins again.
-const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
-
 pub(crate) struct PeerNetwork {
     env: Env,
     timing: Timing,
     peers: Peers,
     elections: Arc<ElectionGate>,
     state: StateHandle,
+    transfers: Transfers,
 }
 
 impl PeerNetwork {
@@ -69,7 +64,7 @@ impl PeerNetwork {
         elections: Arc<ElectionGate>,
         state: StateHandle,
     ) -> Self {
-        Self { env, timing, peers, elections, state }
+        Self { env, timing, peers, elections, state, transfers: Transfers::default() }
     }
 
     fn peer(&self, target: u64, node: &MemberNode, appends_over: Purpose) -> RaftPeer {
@@ -79,6 +74,7 @@ impl PeerNetwork {
             peers: self.peers.clone(),
             elections: Arc::clone(&self.elections),
             state: self.state.clone(),
+            transfers: self.transfers.clone(),
             address: PeerAddress::of(target, node),
             appends_over,
             drops_next_heartbeat: false,
@@ -106,6 +102,7 @@ pub(crate) struct RaftPeer {
     peers: Peers,
     elections: Arc<ElectionGate>,
     state: StateHandle,
+    transfers: Transfers,
     address: PeerAddress,
     /// The connection for appends. Heartbeats are appends without entries, and have their own.
     appends_over: Purpose,
@@ -128,7 +125,7 @@ impl RaftPeer {
     async fn ask_for_vote(&self, request: &Request) -> Result<VoteResponse<TypeConfig>, CallError> {
         match self.peers.call(&self.address, Purpose::Control, request, RPC_TIMEOUT).await? {
             Response::Vote(response) => Ok(response),
-            other => Err(mismatch(request.name(), &other)),
+            other => Err(CallError::mismatch(request.name(), &other)),
         }
     }
 
@@ -166,41 +163,6 @@ impl RaftPeer {
             }
         }
         Ok(())
-    }
-
-    async fn send_snapshot(
-        &self,
-        vote: VoteOf<TypeConfig>,
-        snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
-        limit: Duration,
-    ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
-        let SnapshotOf::<TypeConfig, SnapshotFile> { meta, snapshot: file } = snapshot;
-        let head = SnapshotHead { vote, meta, bytes: file.bytes() };
-        self.continue_snapshot(Request::SnapshotBegin(head)).await?;
-        let mut offset = 0;
-        while offset < file.bytes() {
-            let bytes = read_chunk(&self.env, file.clone(), offset).await?;
-            let length = bytes.len() as u64;
-            self.continue_snapshot(Request::SnapshotChunk(SnapshotChunk { offset, bytes })).await?;
-            offset += length;
-        }
-        match self.call(Purpose::Snapshot, Request::SnapshotFinish, limit).await? {
-            Response::SnapshotInstalled(response) => Ok(response),
-            other => Err(mismatch("snapshot finish", &other)),
-        }
-    }
-
-    async fn continue_snapshot(&self, request: Request) -> Result<(), CallError> {
-        let asked = request.name();
-        let mut answer = self.peers.send(&self.address, Purpose::Snapshot, &request).await?;
-        let answer = answer.wait_after_transfer(self.env.now(), SNAPSHOT_CHUNK_TIMEOUT).await;
-        if matches!(answer, Err(CallError::TimedOut(_))) {
-            self.peers.close(&self.address, Purpose::Snapshot);
-        }
-        match answer? {
-            Response::SnapshotContinue => Ok(()),
-            other => Err(mismatch(asked, &other)),
-        }
     }
 }
 
@@ -285,9 +247,19 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let SnapshotOf::<TypeConfig, SnapshotFile> { meta, snapshot: file } = snapshot;
+        let sender = SnapshotSender {
+            env: &self.env,
+            peers: &self.peers,
+            transfers: &self.transfers,
+            to: &self.address,
+            head: SnapshotHead { vote, meta, bytes: file.bytes() },
+            file,
+            in_flight: None,
+        };
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = self.send_snapshot(vote, snapshot, option.soft_ttl()) => sent.map_err(|error| RpcError::from(error).into()),
+            sent = sender.send(option.soft_ttl()) => sent.map_err(|error| RpcError::from(error).into()),
         }
     }
 
@@ -304,7 +276,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
                 match self.peers.call(&self.address, Purpose::Control, &request, RPC_TIMEOUT).await? {
                     Response::TransferLeader(Err(TransferLeaderError::LogNotFlushed { .. })) => {}
                     Response::TransferLeader(response) => return Ok(response),
-                    other => return Err(mismatch("transfer leader", &other)),
+                    other => return Err(CallError::mismatch("transfer leader", &other)),
                 }
             }
         })
@@ -314,16 +286,6 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
 
 async fn within_rpc_timeout<T>(attempts: impl Future<Output = Result<T, CallError>>) -> Result<T, RpcError> {
     Ok(timeout(RPC_TIMEOUT, attempts).await.map_err(|_| CallError::TimedOut(RPC_TIMEOUT))??)
-}
-
-async fn read_chunk(env: &Env, file: SnapshotFile, offset: u64) -> Result<Bytes, CallError> {
-    match env.disk_io().run(move |_| file.read_chunk(offset, SNAPSHOT_CHUNK_BYTES)).await {
-        Ok(bytes) if bytes.is_empty() => {
-            Err(CallError::NotSent("the snapshot is shorter than it was".to_owned()))
-        }
-        Ok(bytes) => Ok(Bytes::from(bytes)),
-        Err(error) => Err(CallError::NotSent(format!("the snapshot cannot be read: {error}"))),
-    }
 }
 
 type Append = AppendEntriesRequest<TypeConfig>;
@@ -399,7 +361,7 @@ fn matching(
     prev: Option<LogId>,
     last: Option<LogId>,
 ) -> Result<AppendResult<TypeConfig>, CallError> {
-    let Response::Append(response) = response else { return Err(mismatch("append", &response)) };
+    let Response::Append(response) = response else { return Err(CallError::mismatch("append", &response)) };
     let result = response.into_result(prev, last);
     result.ok_or_else(|| CallError::Refused("a conflict before the first entry".to_owned()))
 }
@@ -417,10 +379,6 @@ fn halves(mut append: Append) -> Option<(Append, Append)> {
         leader_commit: append.leader_commit,
     };
     Some((append, second))
-}
-
-fn mismatch(asked: &'static str, response: &Response) -> CallError {
-    CallError::Mismatch { asked, answered: response.name() }
 }
 
 impl From<CallError> for RpcError {

@@ -51,6 +51,7 @@ impl Sources {
             found.extend(rules::of_api_certificate(report, now));
             found.extend(report.extension.problems.iter().cloned());
         }
+        rules::explain_outage_by_snapshots(&mut found, &self.diagnosis.status.members);
         found.extend(gateways.iter().filter_map(|gateway| rules::of_gateway(gateway, gateways)));
         found.extend(gateways.iter().filter_map(rules::of_resolver));
         found.extend(gateways.iter().filter_map(rules::of_bridge));

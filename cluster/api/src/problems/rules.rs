@@ -6,10 +6,11 @@ use kenger_cluster::certificates;
 use kenger_cluster::state::{NodeRecord, State};
 use kenger_types::api::tls::MemberTls;
 use kenger_types::certificate::{ACME_PREFIX, CertificateState, CertificateStatus};
+use kenger_types::cluster::MemberStatus;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::metadata::CONTAINER_ID_KEY;
 use kenger_types::problem::{Problem, Subject};
-use kenger_types::reason::{self, Reason};
+use kenger_types::reason::{self, Reason, code};
 use kenger_types::resource::Kind;
 use kenger_types::route::Route;
 use kenger_types::text::shell_word;
@@ -28,6 +29,27 @@ const TOKEN_EXPIRED_MIN_MS: u64 = 24 * HOUR_MS;
 const RENEWAL_MAX_MS: u64 = HOUR_MS;
 
 pub(super) type Gateways = [WithDiagnostics<Gateway>];
+
+/// Advises to wait if writes fail because the majority needs a voter that is still receiving a snapshot. Only that voter
+/// knows of the transfer, so the diagnosis has suspected disks and links.
+pub(super) fn explain_outage_by_snapshots(problems: &mut [Problem], members: &[MemberStatus]) {
+    let has = |member: &MemberStatus, code: &str| {
+        problems.iter().any(|problem| problem.reason.code() == code && problem.name == member.id.to_string())
+    };
+    let voters: Vec<_> = members.iter().filter(|member| member.voter).collect();
+    let majority = voters.len() / 2 + 1;
+    let (receiving, complete): (Vec<_>, Vec<_>) = voters
+        .into_iter()
+        .filter(|member| member.is_reachable() && !has(member, code::disk_stalled))
+        .partition(|member| has(member, code::receiving_snapshot));
+
+    let is_cause = complete.len() < majority && complete.len() + receiving.len() >= majority;
+    let outage = problems.iter_mut().find(|problem| problem.reason.code() == code::not_committing);
+    if let Some(outage) = outage.filter(|_| is_cause) {
+        let ids: Vec<_> = receiving.iter().map(|member| member.id.to_string()).collect();
+        outage.remedy = reason::await_snapshot(ids.join(", "));
+    }
+}
 
 pub(super) fn of_gateway(gateway: &WithDiagnostics<Gateway>, all: &Gateways) -> Option<Problem> {
     let WithDiagnostics { inner: Gateway { name, .. }, diagnostics, .. } = gateway;

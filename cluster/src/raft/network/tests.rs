@@ -88,6 +88,7 @@ async fn connect(follower: &Follower) -> (RaftPeer, impl Sized + use<>) {
         peers: side.peers.clone(),
         elections,
         state: StateHandle::default(),
+        transfers: Transfers::default(),
         address,
         appends_over: Purpose::Log,
         drops_next_heartbeat: false,

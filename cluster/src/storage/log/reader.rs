@@ -10,8 +10,9 @@ use openraft::{OptionalSend, RaftLogReader};
 use super::shared::SharedLog;
 use crate::raft_types::{Entry, TypeConfig, Vote};
 
-/// Limit on the entries in one message to a follower, in bytes. A larger single entry is sent alone.
-const REPLICATION_MAX_BYTES: u64 = 1 << 20;
+/// Limit on the entries in one message to a follower, in bytes. A larger single entry is sent alone. An interrupted message is
+/// sent again from its start, so it must pass between two outages of a slow link. This is a second at 1 Mbit/s.
+const REPLICATION_MAX_BYTES: u64 = 128 << 10;
 /// Number of entries that are copied at a time for `apply`.
 const APPLY_CHUNK_ENTRIES: u64 = 256;
 

@@ -31,14 +31,16 @@ impl SnapshotReceiver {
         self.received_bytes
     }
 
+    /// A chunk may repeat earlier bytes, because a lost response makes the leader send them again.
+    ///
     /// # Errors
-    /// `chunk` is not the next one, the snapshot is too large, or the file could not be written.
+    /// `chunk` would leave a gap, the snapshot is too large, or the file could not be written.
     pub(crate) async fn write_chunk(&mut self, offset: u64, chunk: Bytes) -> io::Result<()> {
-        if offset != self.received_bytes {
+        if offset > self.received_bytes {
             let reason = format!("got the chunk at {offset}, expected the one at {}", self.received_bytes);
             return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
         }
-        let grown = self.received_bytes + chunk.len() as u64;
+        let grown = self.received_bytes.max(offset + chunk.len() as u64);
         let max = Kind::SnapshotHead.payload_max_bytes() + Kind::SnapshotBody.payload_max_bytes();
         if grown > max {
             return Err(io::Error::from(io::ErrorKind::FileTooLarge));

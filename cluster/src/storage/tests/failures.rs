@@ -132,7 +132,7 @@ async fn a_saved_vote_is_durable_immediately_and_the_committed_id_soon() {
 async fn a_message_to_a_follower_has_a_limited_size_but_at_least_one_entry() {
     let directory = temp_dir();
     let mut opened = Engine::memory().open(directory.path()).unwrap();
-    let entries = (0..8).map(|index| padding(1, index, 400_000)).collect();
+    let entries = (0..8).map(|index| padding(1, index, 50_000)).collect();
     append_durably(&mut opened.log_store, entries).await.unwrap();
     append_durably(&mut opened.log_store, vec![padding(1, 8, 2_000_000)]).await.unwrap();
     let mut reader = opened.log_store.get_log_reader().await;

@@ -103,9 +103,16 @@ async fn damaged_and_incomplete_snapshots_are_refused_and_removed() {
     }
     let mut receiver = follower.snapshots.receive().await.unwrap();
     receiver.write_chunk(0, bytes[..bytes.len() / 2].to_vec().into()).await.unwrap();
-    assert!(receiver.write_chunk(0, bytes.clone().into()).await.is_err(), "a chunk out of place");
+    let after_gap = receiver.received_bytes() + 1;
+    assert!(receiver.write_chunk(after_gap, bytes.clone().into()).await.is_err(), "a chunk out of place");
     assert!(receiver.finish().await.is_err());
     assert_eq!(names(follower_directory.path()), Vec::<String>::new());
+
+    let mut receiver = follower.snapshots.receive().await.unwrap();
+    for (start, end) in [(0, 40), (10, 20), (30, bytes.len())] {
+        receiver.write_chunk(start as u64, bytes[start..end].to_vec().into()).await.unwrap();
+    }
+    assert_eq!(receiver.finish().await.unwrap().bytes(), snapshot.bytes(), "chunks may overlap");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! Links that half work, which turmoil does not have: a firewall, an MTU black hole, packet loss, and a slow link with a long queue.
+//! Links that half work, which turmoil does not have: a firewall, an MTU black hole, packet loss, outages, and a slow link with a long queue.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,11 +15,14 @@ use super::lock;
 
 const PACKET_MAX_BYTES: usize = 1_400;
 const RETRANSMISSION_INTERVAL: Duration = Duration::from_millis(200);
+/// TCP waits this long before it repeats a SYN (RFC 6298, section 2.1).
+const SYN_RETRANSMISSION_INTERVAL: Duration = Duration::from_secs(1);
 const SEGMENT_BYTES: usize = 4 << 10;
 
 /// The faults of a member's links with all other members.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Uplink {
+    pub(crate) drops_everything: bool,
     pub(crate) drops_new_connections: bool,
     pub(crate) drops_large_sent: bool,
     pub(crate) drops_large_received: bool,
@@ -51,11 +54,20 @@ impl Links {
         lock(&self.0).get(host).map(|host| host.uplink).unwrap_or_default()
     }
 
+    /// Returns with the first retransmission that passes. TCP doubles the `pause` after each.
+    async fn outlast_outage(&self, ends: [&str; 2], mut pause: Duration) {
+        while ends.iter().any(|end| self.uplink(end).drops_everything) {
+            sleep(pause).await;
+            pause *= 2;
+        }
+    }
+
     pub(super) async fn connect(&self, from: String, address: &str) -> io::Result<BoxStream> {
         let to = address.split(':').next().unwrap_or_default().to_owned();
         while self.uplink(&to).drops_new_connections {
             sleep(RETRANSMISSION_INTERVAL).await;
         }
+        self.outlast_outage([&from, &to], SYN_RETRANSMISSION_INTERVAL).await;
         let stream = TcpStream::connect(address).await?;
         if [&from, &to].iter().all(|host| !lock(&self.0).contains_key(*host)) {
             return Ok(Box::new(stream));
@@ -91,6 +103,7 @@ impl Links {
         let deliver = async {
             while let Some((at, segment)) = queued.recv().await {
                 sleep_until(at).await;
+                self.outlast_outage([&ends[0], &ends[1]], RETRANSMISSION_INTERVAL).await;
                 while segment.len() > PACKET_MAX_BYTES && drops_large() {
                     sleep(RETRANSMISSION_INTERVAL).await;
                 }

@@ -1,5 +1,6 @@
 //! Behaviour that takes minutes, and so is tested in simulated time.
 
+mod catch_up;
 mod half_working;
 mod latency;
 mod membership;

@@ -20,7 +20,7 @@ use crate::cluster::{CHANGE_TAKES, Cluster, Settings, host, run};
 const SECOND: Duration = Duration::from_secs(1);
 const FOREVER_MS: u64 = 3_600_000;
 
-fn megabit() -> Uplink {
+pub(super) fn megabit() -> Uplink {
     Uplink { bytes_per_second: Some(125_000), ..Uplink::default() }
 }
 
@@ -32,8 +32,16 @@ fn firewall() -> Uplink {
     Uplink { drops_new_connections: true, ..Uplink::default() }
 }
 
-/// Runs `scenario` with the leader and the followers of a cluster that has settled.
 fn simulate(settings: &Settings, scenario: impl AsyncFnOnce(&Cluster, u64, &[u64]) + 'static) {
+    simulate_seed(1, settings, scenario);
+}
+
+/// Runs `scenario` with the leader and the followers of a cluster that has settled.
+pub(super) fn simulate_seed(
+    seed: u64,
+    settings: &Settings,
+    scenario: impl AsyncFnOnce(&Cluster, u64, &[u64]) + 'static,
+) {
     let scenario = |cluster: Cluster| async move {
         set_uplinks(&cluster, Uplink::default());
         assert_elected("first start", &cluster.members(), LIMIT).await;
@@ -42,20 +50,20 @@ fn simulate(settings: &Settings, scenario: impl AsyncFnOnce(&Cluster, u64, &[u64
         scenario(&cluster, leader, &all_but(&cluster, leader)).await;
         Ok(())
     };
-    run(1, settings, 5 * LIMIT, scenario).unwrap();
+    run(seed, settings, 5 * LIMIT, scenario).unwrap();
 }
 
 fn set_uplinks(cluster: &Cluster, uplink: Uplink) {
     cluster.machines.iter().for_each(|machine| machine.set_uplink(uplink));
 }
 
-async fn restart(cluster: &Cluster, id: u64) {
+pub(super) async fn restart(cluster: &Cluster, id: u64) {
     cluster.kill(id);
     sleep(50 * CHANGE_TAKES).await;
     cluster.start(id);
 }
 
-async fn write(id: u64, bytes: usize) -> bool {
+pub(super) async fn write(id: u64, bytes: usize) -> bool {
     let key = format!("key-{id}-{}", turmoil::elapsed().as_millis());
     let body = json!({"key": key, "value": "v".repeat(bytes), "value_type": "str"});
     api(id).with_timeout(LIMIT).post::<Value>(path::CONFIG_ADD, &body).await.is_acknowledged()
@@ -73,17 +81,17 @@ async fn assert_writes_within(id: u64, bytes: usize, limit: Duration) {
     println!("a write after {:?}", started.elapsed());
 }
 
-async fn problem_list(id: u64) -> ProblemList {
+pub(super) async fn problem_list(id: u64) -> ProblemList {
     api(id).with_timeout(LIMIT).get(path::CLUSTER_PROBLEMS).await.acknowledged()
 }
 
 /// Returns the code and the name of each problem.
-async fn problems(id: u64) -> Vec<String> {
+pub(super) async fn problems(id: u64) -> Vec<String> {
     let problems = problem_list(id).await.problems;
     problems.iter().map(|problem| format!("{} {}", problem.reason.code(), problem.name)).collect()
 }
 
-async fn status(id: u64) -> Value {
+pub(super) async fn status(id: u64) -> Value {
     api(id).get(path::CLUSTER_STATUS).await.acknowledged()
 }
 

@@ -104,6 +104,16 @@ reasons! {
     or_replace_member(remedy: Reason, member: Number)
         "{remedy}; if its data is lost, start it with an empty directory and run `kengerctl member replace {member}`",
         "{remedy}；如果它的数据已丢失，请用空目录启动它，再运行 `kengerctl member replace {member}`";
+    receiving_snapshot(member: Number, leader: Number, received: Text, size: Text)
+        "member {member} is receiving a snapshot from member {leader}: {received} of {size}",
+        "成员 {member} 正在从成员 {leader} 接收快照：已收到 {received}，共 {size}";
+    let_transfer_finish(leader: Number)
+        "wait, and restart neither member, or the transfer starts over; if it does not advance, see the log of member {leader}",
+        "请等待，不要重启这两个成员，否则传输会从头开始；如果没有进展，请查看成员 {leader} 的日志";
+    await_snapshot(members: Text)
+        "the majority needs member {members}, so writes resume when its snapshot has arrived; until then, gateways keep \
+         serving, and reads with `--stale` work",
+        "多数派需要成员 {members}，它收完快照后写入即可恢复；在此之前网关继续转发请求，可以用 `--stale` 读取";
     disk_stalled(member: Number, seconds: Number)
         "the disk of member {member} hangs: a write to the log has been waiting for {seconds} s",
         "成员 {member} 的磁盘没有响应：日志写入已等待 {seconds} 秒";

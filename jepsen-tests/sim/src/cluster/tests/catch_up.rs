@@ -1,0 +1,162 @@
+//! A follower catches up over a slow link that keeps failing. The bounds are in simulated time.
+
+use std::time::Duration;
+
+use jepsen_tests::harness::eventually;
+use kenger_cluster::config::Compaction;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::sleep;
+
+use super::half_working::{megabit, problem_list, problems, restart, simulate_seed, status, write};
+use super::latency::set_rtt;
+use super::settings;
+use crate::cluster::links::Uplink;
+use crate::cluster::{Cluster, Settings};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Keeps the entries of a minute with one write per second.
+fn short_log() -> Settings {
+    let compaction = Compaction { snapshot_after_entries: 10, keep_entries: 70, ..Compaction::default() };
+    Settings { compaction, ..settings(3) }
+}
+
+/// Starts `follower` again after it has missed `values` of 100 kB and 100 small ones. A snapshot has each value twice,
+/// because of the audit log. Returns the revision that it must reach.
+async fn fall_behind(cluster: &Cluster, leader: u64, follower: u64, values: usize, uplink: Uplink) -> u64 {
+    cluster.kill(follower);
+    for bytes in [100_000].repeat(values).into_iter().chain([1; 100]) {
+        assert!(write(leader, bytes).await);
+    }
+    sleep(SECOND).await;
+
+    set_rtt(cluster, 60);
+    cluster.machine(follower).set_uplink(uplink);
+    cluster.start(follower);
+    sleep(SECOND).await;
+    revision(leader).await
+}
+
+/// Drops all packets of `member` for 5 s of every 15. The seed chooses when that begins.
+fn interrupt(cluster: &Cluster, member: u64, uplink: Uplink, seed: u64) -> JoinHandle<()> {
+    let machine = cluster.machine(member).clone();
+    spawn_local(async move {
+        sleep(Duration::from_millis(seed * 3_700 % 10_000)).await;
+        loop {
+            machine.set_uplink(Uplink { drops_everything: true, ..uplink });
+            sleep(5 * SECOND).await;
+            machine.set_uplink(uplink);
+            sleep(10 * SECOND).await;
+        }
+    })
+}
+
+async fn revision(id: u64) -> u64 {
+    let status = super::api(id).with_timeout(10 * SECOND).status().await;
+    status.map_or(0, |status| status.revision.0)
+}
+
+async fn assert_reaches(follower: u64, target: u64, limit: Duration) {
+    let started = turmoil::elapsed();
+    while revision(follower).await < target {
+        assert!(turmoil::elapsed() - started < limit, "member {follower} is behind after {limit:?}");
+        sleep(SECOND / 2).await;
+    }
+    println!("caught up after {:?}", turmoil::elapsed() - started);
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
+fn a_snapshot_arrives_between_outages_while_the_leader_takes_newer_ones() {
+    for seed in 1..=3 {
+        simulate_seed(seed, &short_log(), async move |cluster, leader, followers| {
+            let target = fall_behind(cluster, leader, followers[0], 8, megabit()).await;
+            interrupt(cluster, followers[0], megabit(), seed);
+            spawn_local(async move {
+                while write(leader, 1).await {
+                    sleep(SECOND).await;
+                }
+            });
+
+            assert_reaches(followers[0], target, 45 * SECOND).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
+fn a_snapshot_arrives_between_outages_that_cost_the_leader_its_majority() {
+    for seed in 1..=3 {
+        simulate_seed(seed, &short_log(), async move |cluster, leader, followers| {
+            let target = fall_behind(cluster, leader, followers[0], 8, megabit()).await;
+            cluster.kill(leader);
+            interrupt(cluster, followers[0], megabit(), seed);
+
+            assert_reaches(followers[0], target, 90 * SECOND).await;
+            eventually("a write", 20 * SECOND, async || write(followers[1], 1).await).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
+fn log_entries_and_a_snapshot_arrive_between_outages_of_an_even_slower_link() {
+    let uplink = Uplink { bytes_per_second: Some(60_000), ..Uplink::default() };
+    for (settings, values) in [(settings(3), 16), (short_log(), 8)] {
+        simulate_seed(1, &settings, async move |cluster, leader, followers| {
+            let target = fall_behind(cluster, leader, followers[0], values, uplink).await;
+            interrupt(cluster, followers[0], uplink, 1);
+
+            assert_reaches(followers[0], target, 90 * SECOND).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
+fn a_transfer_begins_again_if_either_end_has_restarted() {
+    for restarts_leader in [false, true] {
+        simulate_seed(1, &short_log(), async move |cluster, leader, followers| {
+            let target = fall_behind(cluster, leader, followers[0], 8, megabit()).await;
+            sleep(6 * SECOND).await;
+            restart(cluster, if restarts_leader { leader } else { followers[0] }).await;
+            sleep(SECOND).await;
+
+            assert_reaches(followers[0], target, 22 * SECOND).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
+fn the_status_names_a_member_that_receives_a_snapshot() {
+    simulate_seed(1, &short_log(), async |cluster, leader, followers| {
+        let behind = followers[0];
+        let target = fall_behind(cluster, leader, behind, 12, megabit()).await;
+        sleep(3 * SECOND).await;
+        for asked in cluster.members() {
+            assert_eq!(problems(asked).await, [format!("receiving_snapshot {behind}")]);
+        }
+
+        cluster.kill(followers[1]);
+        let outage = problem_list(leader).await.problems.remove(0);
+        assert_eq!((outage.reason.code(), outage.remedy.code()), ("not_committing", "await_snapshot"));
+
+        assert_reaches(behind, target, 20 * SECOND).await;
+        assert_eq!(problems(leader).await, [format!("member_down {}", followers[1])]);
+        assert_eq!(status(leader).await["commits"], true);
+    });
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
+fn a_member_that_dies_during_a_transfer_is_down_and_receives_nothing() {
+    simulate_seed(1, &short_log(), async |cluster, leader, followers| {
+        fall_behind(cluster, leader, followers[0], 8, megabit()).await;
+        sleep(4 * SECOND).await;
+        cluster.machine(followers[0]).set_uplink(Uplink { drops_everything: true, ..megabit() });
+
+        sleep(SECOND).await;
+        assert_eq!(problems(leader).await, [format!("member_down {}", followers[0])]);
+    });
+}
