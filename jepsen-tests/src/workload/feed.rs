@@ -4,7 +4,7 @@
 use futures_util::future::LocalBoxFuture;
 use tokio::task::JoinSet;
 
-use super::interface::{Workload, join_all, pause};
+use super::interface::{Workload, distinct_weights, join_all, pause};
 use crate::actors::{Client, Clients, long_ttl};
 use crate::history::{Floor, Key};
 
@@ -43,9 +43,9 @@ async fn write(mut client: Client, namespace: &str, clients: Clients) -> Result<
     while !clients.stop.is_cancelled() {
         let port = client.rng().u16(1..=NODES_PER_NAMESPACE);
         let key = Key { ns: namespace.to_owned(), host: "watched".to_owned(), port };
-        let weight = client.rng().u32(0..=10_000);
+        let (declared, weight) = distinct_weights(client.rng());
         match client.rng().u32(..10) {
-            0..6 => client.register(&key, weight, clients.next_value(), None, Some(long_ttl())).await,
+            0..6 => client.register(&key, declared, clients.next_value(), None, Some(long_ttl())).await,
             6..8 => client.set_weight(&key, Some(weight), None).await,
             _ => client.deregister(&key, None).await,
         };

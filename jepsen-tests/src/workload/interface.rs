@@ -40,6 +40,13 @@ pub struct Entry {
     pub create: fn() -> Box<dyn Workload>,
 }
 
+/// Draws an even weight for a service to declare, and an odd one for an operator. The checkers expect an override, which the
+/// declared weight would end.
+pub(super) fn distinct_weights(rng: &mut fastrand::Rng) -> (u32, u32) {
+    let declared = rng.u32(0..10_000) & !1;
+    (declared, declared + 1)
+}
+
 /// Waits for a random time from this range of milliseconds, or until the workload must stop.
 pub(super) async fn pause(rng: &mut fastrand::Rng, ms: Range<u64>, clients: &Clients) {
     pause_for(Duration::from_millis(rng.u64(ms)), clients).await;

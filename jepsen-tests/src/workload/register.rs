@@ -3,7 +3,7 @@
 use futures_util::future::LocalBoxFuture;
 use tokio::task::JoinSet;
 
-use super::interface::{Workload, join_all, pause};
+use super::interface::{Workload, distinct_weights, join_all, pause};
 use crate::actors::{Client, Clients, long_ttl};
 use crate::history::{Answer, Floor, Key, Outcome};
 
@@ -42,13 +42,15 @@ async fn read_and_write(mut client: Client, clients: Clients) -> Result<(), Stri
     while !clients.stop.is_cancelled() {
         let number = client.rng().usize(..KEYS);
         let key = Key { ns: NAMESPACE.to_owned(), host: format!("node-{number}"), port: 80 };
-        let weight = client.rng().u32(0..=10_000);
+        let (declared, weight) = distinct_weights(client.rng());
         let last_seen = seen[number].or(Some(0));
         let outcome = match client.rng().u32(..100) {
             0..38 => client.read(&key).await,
-            38..56 => client.register(&key, weight, clients.next_value(), None, Some(long_ttl())).await,
-            56..68 => client.register(&key, weight, clients.next_value(), last_seen, Some(long_ttl())).await,
-            68..73 => client.register(&key, weight, clients.next_value(), Some(0), Some(long_ttl())).await,
+            38..56 => client.register(&key, declared, clients.next_value(), None, Some(long_ttl())).await,
+            56..68 => {
+                client.register(&key, declared, clients.next_value(), last_seen, Some(long_ttl())).await
+            }
+            68..73 => client.register(&key, declared, clients.next_value(), Some(0), Some(long_ttl())).await,
             73..80 => client.set_weight(&key, Some(weight), None).await,
             80..86 => client.set_weight(&key, Some(weight), last_seen).await,
             86..90 => client.set_weight(&key, None, None).await,

@@ -4,7 +4,7 @@
 use futures_util::future::LocalBoxFuture;
 use tokio::task::JoinSet;
 
-use super::interface::{Workload, join_all, pause};
+use super::interface::{Workload, distinct_weights, join_all, pause};
 use crate::actors::{Client, Clients, Setup, long_ttl};
 use crate::history::{Floor, Key, Outcome};
 
@@ -52,7 +52,7 @@ fn key(host: &str, port: u16) -> Key {
 }
 
 async fn write_once_and_read(mut client: Client, key: Key, clients: Clients) -> Result<(), String> {
-    let weight = client.rng().u32(0..=10_000);
+    let (_, weight) = distinct_weights(client.rng());
     let (mut is_registered, mut has_weight) = (false, false);
     while !clients.stop.is_cancelled() {
         if !is_registered {

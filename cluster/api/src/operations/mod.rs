@@ -28,6 +28,7 @@ pub(crate) mod tls;
 pub(crate) mod token;
 mod versions;
 pub(crate) mod webhook;
+mod weight;
 
 use std::sync::Arc;
 

@@ -25,6 +25,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::versions::Versions;
+use super::weight::propose_weight;
 use super::{At, Authorized, Consistency, List, Namespaces, Result, gateway, propose, read, role};
 use crate::access::Caller;
 use crate::api::Api;
@@ -330,7 +331,12 @@ pub(crate) async fn weight(
     NodeWeight { ns, host, port, weight, if_revision }: NodeWeight,
 ) -> Result<At<NodeView>> {
     caller.check(&ns)?;
-    change(api, caller, Command::SetWeight { key: NodeAddress { ns, host, port }, weight, if_revision }).await
+    let key = NodeAddress { ns, host, port };
+    let command = |weight, if_revision| Command::SetWeight { key: key.clone(), weight, if_revision };
+    changed(
+        api,
+        &propose_weight(api, caller, (weight, if_revision), |state| node_at(state, &key), command).await?,
+    )
 }
 
 pub(crate) async fn update(
@@ -352,8 +358,13 @@ pub(crate) async fn update(
     {
         check_limits(api, caller, node, metadata, &node.declared)?;
     }
-    let patch = NodePatch { weight, health_path, metadata, ttl_seconds };
-    change(api, caller, Command::UpdateNode { id, patch, if_revision }).await
+    let command = |new_weight, if_revision| {
+        let (health_path, metadata) = (health_path.clone(), metadata.clone());
+        let patch = NodePatch { weight: weight.map(|_| new_weight), health_path, metadata, ttl_seconds };
+        Command::UpdateNode { id, patch, if_revision }
+    };
+    let requested = (weight.flatten(), if_revision);
+    changed(api, &propose_weight(api, caller, requested, |state| state.node_by_id(id), command).await?)
 }
 
 /// Removes a node at the request of an operator, also the record of a node that has left. Returns its last
@@ -393,10 +404,14 @@ fn changed(api: &Api, committed: &Committed) -> Result<At<NodeView>> {
     }
 }
 
-fn id_at(state: &Registry, address: &NodeAddress) -> Result<NodeId, Rejection> {
+/// Also finds the record of a node that has left.
+fn node_at<'a>(state: &'a Registry, address: &NodeAddress) -> Option<&'a Arc<NodeRecord>> {
     let NodeAddress { ns, host, port } = address;
-    let node = state.node(ns, host, *port).or_else(|| state.departed_node(ns, host, *port));
-    node.map(|node| node.id).ok_or_else(|| Rejection::NodeNotFound(address.to_string()))
+    state.node(ns, host, *port).or_else(|| state.departed_node(ns, host, *port))
+}
+
+fn id_at(state: &Registry, address: &NodeAddress) -> Result<NodeId, Rejection> {
+    node_at(state, address).map(|node| node.id).ok_or_else(|| Rejection::NodeNotFound(address.to_string()))
 }
 
 /// Fails unless the caller's token is valid for the namespace of this node.

@@ -145,3 +145,32 @@ async fn a_new_cluster_has_higher_revisions_than_earlier_ones() {
     assert_eq!(server.get(SYNC).await.json["version"], version + 1);
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn setting_the_declared_weight_ends_the_override() {
+    let server = upgraded(Options::default()).await;
+    let post = async |path, port, weight: u64| {
+        server.post(path, with(node(port), "weight", json!(weight))).await.data().clone()
+    };
+    for port in 1..=5 {
+        post(REGISTER, port, 100).await;
+        post(WEIGHT, port, 10).await;
+    }
+
+    assert_eq!(post(WEIGHT, 1, 100).await["weight"], 100);
+    let id = post(WEIGHT, 2, 20).await["id"].clone();
+    server.post("/api/upstream/node/update", json!({"id": id, "weight": 100})).await.data();
+    server.post(DEREGISTER, node(3)).await.data();
+    post(WEIGHT, 3, 100).await;
+    post(WEIGHT, 4, 99).await;
+    let outdated = with(with(node(5), "weight", json!(100)), "if_revision", json!(1));
+    assert_eq!(server.post(WEIGHT, outdated).await.status, 409);
+
+    for (port, weight) in [(1, 7), (2, 7), (3, 7), (4, 99), (5, 10)] {
+        assert_eq!(post(REGISTER, port, 7).await["weight"], weight, "port {port}");
+    }
+
+    post(REGISTER, 6, 0).await;
+    post(WEIGHT, 6, 0).await;
+    assert_eq!(post(REGISTER, 6, 100).await["weight"], 0, "an operator's 0 holds");
+}

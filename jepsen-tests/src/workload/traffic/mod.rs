@@ -21,7 +21,8 @@ pub(super) const STOP_AFTER_DEREGISTRATION: Duration = Duration::from_secs(8);
 /// A request through the gateway that takes longer has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_MS: Range<u64> = 50..200;
-const WEIGHTS: [u32; 6] = [0, 0, 1, 50, 100, 300];
+/// None is the declared weight, which would end the override.
+const WEIGHTS: [u32; 6] = [0, 0, 1, 50, 99, 300];
 
 /// Returns the node of a service.
 pub(super) fn key(namespace: &str, service: &Service) -> Key {

@@ -95,8 +95,10 @@ async fn set_weight(
     let share = share(client, &node).await.unwrap_or_default();
     output.done(&node, || {
         let whose = match weight {
-            OrDefault::Value(_) => format!("registered {}", node.registered_weight),
-            OrDefault::Default => "as registered by its service".to_owned(),
+            OrDefault::Value(weight) if weight == Weight::ZERO || weight != node.registered_weight => {
+                format!("registered {}", node.registered_weight)
+            }
+            OrDefault::Value(_) | OrDefault::Default => "as registered by its service".to_owned(),
         };
         let (address, ns) = (node.host.authority(node.port), &node.ns);
         let (weight, state) = match node.draining_weight {
