@@ -232,7 +232,12 @@ async fn a_node_that_has_left_can_be_deleted_by_address() {
     let cluster = Cluster::start(1).await;
     cluster.json("node register web 192.0.2.1:80").await;
     cluster.json("node weight web 192.0.2.1:80 3").await;
-    assert_eq!(cluster.ctl("node deregister web 192.0.2.1:80").await.0, 0);
+    let (code, _, remark) = cluster.ctl("node deregister web 192.0.2.1:80").await;
+    assert_eq!(code, 0);
+    assert!(
+        remark.contains("registers again") && remark.contains("node weight web 192.0.2.1:80 0"),
+        "{remark}"
+    );
     assert_eq!(cluster.ctl("node delete web 192.0.2.1:80").await.0, 0);
     assert_eq!(cluster.ctl("node delete web 192.0.2.1:80").await.0, 66);
     assert_eq!(cluster.json("node register web 192.0.2.1:80").await["weight"], 100);

@@ -20,7 +20,12 @@ Examples:
   kengerctl node register db 192.0.2.20:5432 --static")]
     Register(NodeRegisterArgs),
     /// Deregister a node, as a service does when it stops
-    #[command(after_help = "Example: kengerctl node deregister web 192.0.2.17:8080")]
+    #[command(after_help = "\
+Stop the service first. One that still runs registers again with its next heartbeat, and gets
+requests even if you had set its weight to 0. To keep requests from a running service, set its
+weight to 0 and leave it registered.
+
+Example: kengerctl node deregister web 192.0.2.17:8080")]
     Deregister {
         /// Namespace of the node
         ns: NamespaceName,

@@ -10,6 +10,7 @@ use kenger_types::api::{
     NodeAddress, NodeDelete, NodeDeregister, NodeDrain, NodeRegister, NodeUpdate, NodeWeight,
 };
 use kenger_types::gateway::Delay;
+use kenger_types::text::shell_word;
 use kenger_types::{ErrorCode, Invalid, Metadata, NamespaceName, Node, NodeStatus, Revision, Wait, Weight};
 use tokio::time::Instant;
 
@@ -224,7 +225,15 @@ async fn delete(
 }
 
 fn removed(node: &NodeAddress, how: &str, output: Output) -> Result<(), CommandError> {
-    output.done(node, || format!("{} {how} from {:?}", node.host.authority(node.port), node.ns))
+    let address = node.host.authority(node.port);
+    output.done(node, || format!("{address} {how} from {:?}", node.ns))?;
+    output.remark(&format!(
+        "if its service still sends heartbeats, it registers again, and gets requests even if you had set its weight \
+         to 0; stop it, or keep it out with `kengerctl node weight {} {} 0` while it is registered",
+        node.ns,
+        shell_word(&address)
+    ));
+    Ok(())
 }
 
 /// Replaces "no such node" by "no such namespace" if the namespace is missing.
