@@ -15,6 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_net::{gateway_mark, port_check};
 use kenger_types::{Host, Network};
 use tokio::net::TcpStream;
 
@@ -68,30 +69,31 @@ impl Dialer {
         Self { resolver: Resolver::of_system(listener), filter: AddressFilter::new(own, networks) }
     }
 
-    pub(crate) async fn connect(
+    /// `open` is [`open_stream`] or [`check_port`].
+    pub(crate) async fn connect<T, F: Future<Output = io::Result<T>>>(
         &self,
         address: SocketAddr,
         timeout: Duration,
-    ) -> Result<TcpStream, DialError> {
+        open: impl FnOnce(SocketAddr) -> F,
+    ) -> Result<T, DialError> {
         self.filter.check(address).map_err(|why| DialError::Barred(address.ip(), why))?;
-        let connected = tokio::time::timeout(timeout, kenger_net::gateway_mark::connect(address)).await;
-        let tcp = connected.map_err(|_| DialError::Timeout)??;
-        tcp.set_nodelay(true)?;
-        Ok(tcp)
+        let connected = tokio::time::timeout(timeout, open(address)).await;
+        Ok(connected.map_err(|_| DialError::Timeout)??)
     }
 
     /// Connects to an address if it belongs to the name. Otherwise the listener has got the right ones, and the caller may try those.
-    pub(crate) async fn connect_by_name(
+    pub(crate) async fn connect_by_name<T, F: Future<Output = io::Result<T>>>(
         &self,
         host: &Host,
         address: Option<SocketAddr>,
         freshness: Freshness,
         timeout: Duration,
-    ) -> Result<TcpStream, DialError> {
+        open: impl FnOnce(SocketAddr) -> F,
+    ) -> Result<T, DialError> {
         self.resolver.update(host, Freshness::Current, timeout).await;
         let address =
             address.filter(|address| self.resolver.has(host, *address)).ok_or(DialError::Unresolved)?;
-        let tcp = self.connect(address, timeout).await.map_err(|error| match error {
+        let tcp = self.connect(address, timeout, open).await.map_err(|error| match error {
             DialError::Io(error) if address.is_ipv6() && lacks_ipv6(&error) => {
                 DialError::Io(io::ErrorKind::NetworkUnreachable.into())
             }
@@ -123,6 +125,16 @@ impl Dialer {
     pub(crate) fn refresh(&self, host: &Host) {
         self.resolver.refresh(host);
     }
+}
+
+pub(crate) async fn open_stream(address: SocketAddr) -> io::Result<TcpStream> {
+    let tcp = gateway_mark::connect(address).await?;
+    tcp.set_nodelay(true)?;
+    Ok(tcp)
+}
+
+pub(crate) async fn check_port(address: SocketAddr) -> io::Result<()> {
+    port_check::check_with(gateway_mark::socket(address)?, address).await
 }
 
 /// Names such as `localhost` have an IPv6 address even on a machine that cannot use one.

@@ -23,11 +23,21 @@ const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Checks a node. The timeout includes connecting and the response.
 pub(crate) async fn probe(check: &DueCheck, dialer: &Dialer) -> CheckResult {
     let DueCheck { endpoint, path, config, .. } = check;
+    let failure = |error| match error {
+        DialError::Barred(ip, why) => CheckResult::Barred(ip, why),
+        error => CheckResult::no_connection(error.kind()),
+    };
+    if endpoint.transport.protocol == Protocol::Tcp {
+        return endpoint
+            .check_port(dialer, config.timeout)
+            .await
+            .map_or_else(failure, |()| CheckResult::Connected);
+    }
+
     let began = Instant::now();
     let tcp = match endpoint.connect(dialer, config.timeout).await {
         Ok(tcp) => tcp,
-        Err(DialError::Barred(ip, why)) => return CheckResult::Barred(ip, why),
-        Err(error) => return CheckResult::no_connection(error.kind()),
+        Err(error) => return failure(error),
     };
 
     // A slow name server is not the node's fault.

@@ -129,6 +129,26 @@ fn health_checks_only_connect_unless_a_policy_names_another_protocol() {
 }
 
 #[test]
+fn a_mysql_server_counts_no_series_of_checks_as_aborted_logins() {
+    run(async {
+        let greeting = "Z\0\0\0\n11.8.3-MariaDB\0";
+        let database = greeter(greeting).await;
+        let other = greeter("220 ready\r\n").await;
+        let rig = TestGateway::with(vec![node(database.address, 1), node(other.address, 0)], |config| {
+            use_tcp(config);
+            config.health.is_on = true;
+            config.health.interval = Duration::from_millis(20);
+        })
+        .await;
+
+        eventually("many checks", async || other.connections() > 30).await;
+        assert!(database.connections() < 10, "{}", database.connections());
+        assert_eq!(rig.admin_json("/health?ns=demo").await["healthy"], 2);
+        connect(&rig, greeting).await;
+    });
+}
+
+#[test]
 fn without_a_node_the_connection_is_closed_without_an_http_response() {
     run(async {
         let rig = TestGateway::with(Vec::new(), use_tcp).await;

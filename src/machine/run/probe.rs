@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use kenger_net::port_check;
 use kenger_types::policy::Period;
 use kenger_types::{Host, Port};
 use reqwest::header::HOST;
@@ -168,8 +169,8 @@ impl Probe {
     /// Checks only that the server accepts a connection.
     pub(crate) async fn connect(&self) -> Result<(), String> {
         let address = self.address;
-        match timeout(CHECK_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(_)) => Ok(()),
+        match timeout(CHECK_TIMEOUT, port_check::check(address)).await {
+            Ok(Ok(())) => Ok(()),
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
                 Err(format!("{address} refuses connections; the program must not listen on 127.0.0.1 only"))
             }

@@ -12,6 +12,7 @@ use hyper::header::{CONNECTION, LOCATION};
 use hyper::{Method, Request};
 use kenger_cluster::state::NodeRecord;
 use kenger_grpc::Channel;
+use kenger_net::port_check;
 use kenger_outbound::{BoxStream, HttpClient, system_roots};
 use kenger_tls::Verifier;
 use kenger_types::log::THROTTLED;
@@ -41,6 +42,14 @@ type Step = ControlFlow<Status, Probe>;
 
 pub(super) async fn run(host: &Host, mut probe: Probe) -> Status {
     let deadline = Instant::now() + Duration::from_millis(probe.timeout_ms);
+    if probe.tls.is_none() && probe.grpc.is_none() && probe.http.is_none() {
+        return match timeout_at(deadline, check_port(host, probe.port)).await {
+            Ok(Ok(())) => Status::Passing,
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Status::Critical,
+            Ok(Err(_)) | Err(_) => Status::Unreachable,
+        };
+    }
+
     for _ in 0..REQUESTS_MAX {
         let stream = match timeout_at(deadline, connect(host, probe.port)).await {
             Ok(Ok(stream)) => stream,
@@ -127,17 +136,31 @@ async fn grpc_health(stream: BoxStream, origin: &str, service: String) -> Result
 }
 
 /// A name may resolve to an address that no node may have.
-async fn connect(host: &Host, port: Port) -> io::Result<TcpStream> {
+async fn allowed_addresses(host: &Host, port: Port) -> io::Result<Vec<SocketAddr>> {
     let addresses = lookup_host((host.as_str(), port.get())).await?;
-    let allowed: Vec<SocketAddr> =
-        addresses.filter(|address| check_node_address(address.ip()).is_ok()).collect();
-    TcpStream::connect(&allowed[..]).await
+    Ok(addresses.filter(|address| check_node_address(address.ip()).is_ok()).collect())
+}
+
+async fn connect(host: &Host, port: Port) -> io::Result<TcpStream> {
+    TcpStream::connect(&allowed_addresses(host, port).await?[..]).await
+}
+
+/// Tries the addresses in turn, as [`connect`] does.
+async fn check_port(host: &Host, port: Port) -> io::Result<()> {
+    let mut result = Err(io::ErrorKind::NotFound.into());
+    for address in allowed_addresses(host, port).await? {
+        result = port_check::check(address).await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
 }
 
 /// Returns whether a node's port accepts or refuses connections; `None` if it cannot be reached.
 pub(crate) async fn is_listening(node: &NodeRecord) -> Option<bool> {
-    match timeout_at(Instant::now() + CONNECT_TIMEOUT, connect(&node.host, node.port)).await.ok()? {
-        Ok(_) => Some(true),
+    match timeout_at(Instant::now() + CONNECT_TIMEOUT, check_port(&node.host, node.port)).await.ok()? {
+        Ok(()) => Some(true),
         Err(error) => (error.kind() == io::ErrorKind::ConnectionRefused).then_some(false),
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::counters::{Counter, Padded};
-use crate::dial::{DialError, Dialer, Freshness, Transport};
+use crate::dial::{DialError, Dialer, Freshness, Transport, check_port, open_stream};
 
 /// The host and port of a node.
 pub(in crate::routing) type Address = (Host, Port);
@@ -240,15 +240,33 @@ impl Endpoint {
         self.tables.load(Ordering::Acquire) > 0
     }
 
-    pub(crate) async fn connect(&self, dialer: &Dialer, timeout: Duration) -> Result<TcpStream, DialError> {
+    pub(crate) fn connect(
+        &self,
+        dialer: &Dialer,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<TcpStream, DialError>> {
+        self.dial(dialer, timeout, open_stream)
+    }
+
+    /// Only finds out whether it accepts connections.
+    pub(crate) async fn check_port(&self, dialer: &Dialer, timeout: Duration) -> Result<(), DialError> {
+        self.dial(dialer, timeout, check_port).await
+    }
+
+    async fn dial<T, F: Future<Output = std::io::Result<T>>>(
+        &self,
+        dialer: &Dialer,
+        timeout: Duration,
+        open: impl FnOnce(SocketAddr) -> F,
+    ) -> Result<T, DialError> {
         if let Some(address) = self.address.filter(|_| !self.is_named) {
-            return dialer.connect(address, timeout).await;
+            return dialer.connect(address, timeout, open).await;
         }
 
         let freshness =
             if self.failures.load(Ordering::Relaxed) == 0 { Freshness::Current } else { Freshness::New };
         // Boxed, so that the future of every connection does not grow by it.
-        Box::pin(dialer.connect_by_name(&self.host, self.address, freshness, timeout)).await
+        Box::pin(dialer.connect_by_name(&self.host, self.address, freshness, timeout, open)).await
     }
 
     /// Returns whether both are addresses of one node's host name.

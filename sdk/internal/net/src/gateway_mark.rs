@@ -20,17 +20,25 @@ const ROUTERS_MAX: u32 = 40;
 /// # Errors
 /// As [`TcpStream::connect`].
 pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    connect_with(address, HOP_LIMIT).await
+    socket(address)?.connect(address).await
 }
 
-async fn connect_with(address: SocketAddr, hop_limit: u32) -> io::Result<TcpStream> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+/// Returns a socket whose connection to `address` has the mark.
+///
+/// # Errors
+/// The system cannot create the socket.
+pub fn socket(address: SocketAddr) -> io::Result<TcpSocket> {
+    socket_with(address, HOP_LIMIT)
+}
+
+fn socket_with(address: SocketAddr, hop_limit: u32) -> io::Result<TcpSocket> {
+    let socket = crate::socket_for(address)?;
     if uses_ipv4(address) {
         SockRef::from(&socket).set_ttl_v4(hop_limit)?;
     } else {
         SockRef::from(&socket).set_unicast_hops_v6(hop_limit)?;
     }
-    socket.connect(address).await
+    Ok(socket)
 }
 
 /// Returns whether a connection that was accepted from `peer` has the mark.
@@ -69,7 +77,7 @@ mod tests {
             for (hop_limit, expected) in
                 [(HOP_LIMIT - 30, true), (64, false), (128, false), (225, false), (255, false)]
             {
-                let client = connect_with(address, hop_limit).await.unwrap();
+                let client = socket_with(address, hop_limit).unwrap().connect(address).await.unwrap();
                 assert_eq!(has_mark(client).await, expected, "{host} with {hop_limit}");
             }
         }

@@ -4,18 +4,19 @@
 //! which takes minutes. Here the attempts overlap, as in Happy Eyeballs (RFC 8305, section 5).
 //!
 //! [`proxied`] is for the other end: it tells a server whether a connection is its client's own. [`gateway_mark`] does the
-//! same where a gateway cannot add a header.
+//! same where a gateway cannot add a header. [`port_check`] only finds out whether a server listens.
 
 pub mod gateway_mark;
+pub mod port_check;
 pub mod proxied;
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::sleep;
 
 /// Head start of a connection attempt over the next one. This is the minimum that RFC 8305 recommends,
@@ -42,6 +43,10 @@ pub async fn connect(authority: &str) -> io::Result<TcpStream> {
     let attempts = lookup_host(authority).await?.map(TcpStream::connect);
     let connected = race(attempts, ATTEMPT_DELAY).await;
     connected.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")))
+}
+
+fn socket_for(address: SocketAddr) -> io::Result<TcpSocket> {
+    if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }
 }
 
 /// Starts each attempt `delay` after the previous one, or as soon as one fails. Returns the first success,

@@ -45,7 +45,15 @@ const GRAPH: &[(&str, &[&str])] = &[
     ),
     (
         "kenger-adapters",
-        &["kenger-api", "kenger-cluster", "kenger-grpc", "kenger-outbound", "kenger-tls", "kenger-types"],
+        &[
+            "kenger-api",
+            "kenger-cluster",
+            "kenger-grpc",
+            "kenger-net",
+            "kenger-outbound",
+            "kenger-tls",
+            "kenger-types",
+        ],
     ),
     ("kenger-sdk", &["kenger-atomic-file", "kenger-types"]),
     (
