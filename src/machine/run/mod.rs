@@ -1,6 +1,6 @@
 //! `kenger run`: runs any program as a node. The program needs no code for the registry.
 //!
-//! [`service`] keeps the node registered while the program serves, which [`probe`], [`listeners`] and [`traffic`] find out, at an
+//! [`service`] keeps the node registered while the program serves, which [`probe`], [`recheck`], [`listeners`] and [`traffic`] find out, at an
 //! [`address`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
 //! stops the rest of its process [`tree`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
 //! [`short_runs`] finds the crashes that an exit code hides.
@@ -13,6 +13,7 @@ pub(crate) mod port;
 pub(crate) mod probe;
 mod program;
 mod readiness;
+mod recheck;
 mod service;
 pub(crate) mod short_runs;
 mod shutdown;

@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::health_check::{HealthCheck, HealthCheckSource};
 use super::listeners::OtherListeners;
 use super::readiness::Readiness;
+use super::recheck::Recheck;
 use super::traffic::Traffic;
 
-/// The wait after the first failed check. It doubles until [`RECHECK_MAX`].
-const RECHECK_MIN: Duration = Duration::from_millis(50);
-const RECHECK_MAX: Duration = Duration::from_millis(500);
+/// A port that takes longer to refuse a connection is not tried between the checks.
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(50);
 /// The default timeout of a check, as in gateways.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,13 +43,14 @@ pub(super) async fn until_serving(
     readiness: &Readiness,
     report: impl Fn(&str, &[Probe]),
 ) -> Probe {
-    let mut wait = RECHECK_MIN;
+    let mut recheck = Recheck::start();
     let mut report_at = Instant::now() + REPORT_AFTER;
     let mut repeat_at = report_at;
     let mut reported = None;
     loop {
         // Each time, because a name may not resolve yet at boot.
         let candidates = &candidates().await;
+        let was_closed = are_closed(candidates).await;
         let found = match source.get().await {
             Ok(check) => find_serving(candidates, &check, others).await,
             Err(problem) => {
@@ -80,9 +81,17 @@ pub(super) async fn until_serving(
             }
             Err(_) => {}
         }
-        sleep(wait).await;
-        wait = (wait * 2).min(RECHECK_MAX);
+        recheck.wait(was_closed, || are_closed(candidates)).await;
     }
+}
+
+async fn are_closed(candidates: &[Probe]) -> bool {
+    for probe in candidates {
+        if timeout(REFUSAL_TIMEOUT, probe.is_refused()).await != Ok(true) {
+            return false;
+        }
+    }
+    true
 }
 
 /// Waits until a sidecar's server fails its health checks, and returns the problem. A registry outage is no failure.
