@@ -20,6 +20,7 @@ mod split;
 mod tls;
 mod token;
 mod values;
+mod warnings;
 mod webhook;
 
 use std::time::Duration;
@@ -59,6 +60,7 @@ pub(crate) use tls::TlsCommand;
 pub(crate) use token::{TokenCommand, TokenCreateArgs};
 use values::List;
 pub(crate) use values::{Address, OrDefault, Stale, WaitOption};
+use warnings::Warnings;
 pub(crate) use webhook::{WebhookCommand, WebhookSetArgs};
 
 const EXAMPLES: &str = "\
@@ -76,6 +78,8 @@ Examples:
 #[command(after_help = format!("{EXAMPLES}\n{EXIT_CODES}"), disable_help_subcommand = true)]
 #[command(grouped_help = COMMAND_GROUPS)]
 pub struct Cli {
+    #[command(flatten)]
+    pub(crate) warnings: Warnings,
     #[command(flatten)]
     pub(crate) global: Global,
     #[command(subcommand)]

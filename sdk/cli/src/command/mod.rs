@@ -42,6 +42,10 @@ const UPDATE_ATTEMPTS_MAX: usize = 16;
 /// Runs one command.
 pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), CommandError> {
     let output = cli.global.output();
+    for warning in &cli.warnings.0 {
+        output.remark(&format!("warning: {warning}"));
+    }
+
     let client = cli.global.client().map(|client| match cli.command {
         // A benchmark acts as services do, and must not fill the audit log.
         Command::Bench(_) => client,
