@@ -46,6 +46,8 @@ impl From<Exit> for ExitCode {
 
 const ENDPOINTS_HINT: &str = "--endpoints, KENGER_ENDPOINTS or the context must name the API addresses of the members (port 5000 by default)";
 
+const GATEWAY_HINT: &str = "this is the admin port of a gateway, which forwards only a part of the registry's API; name a member with --endpoints (port 5000 by default)";
+
 /// The error of a command.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -135,7 +137,12 @@ impl CommandError {
                 Some(ENDPOINTS_HINT)
             }
             (_, Error::Refused { error, .. }) if error.error == ErrorCode::PathNotFound => {
-                Some("this member runs an earlier release: upgrade it, or name another one with --endpoints")
+                Some(match legacy::is_from_gateway_admin(&error.message) {
+                    true => GATEWAY_HINT,
+                    false => {
+                        "this is no member, or it runs an earlier release: name another one with --endpoints, or upgrade it"
+                    }
+                })
             }
             (_, Error::Unexpected { .. }) => Some(ENDPOINTS_HINT),
             _ => None,

@@ -179,3 +179,14 @@ async fn a_policy_makes_the_django_check_effective_on_all_gateways_and_survives_
     shows(&west, "/api/status returns 400").await;
     stop(sites).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kengerctl_recognizes_the_admin_port_of_a_gateway() {
+    let registry = Cluster::start(1).await;
+    let gateway = start_gateway(&registry, "edge").await;
+
+    for command in ["cluster status", "member list", "token list"] {
+        let line = format!("{command} --endpoints {}", gateway.admin);
+        assert_fails(&registry, &line, 1, "the admin port of a gateway").await;
+    }
+}

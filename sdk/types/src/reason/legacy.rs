@@ -45,6 +45,11 @@ pub fn is_unknown_field(message: &str) -> bool {
     message.contains("unknown field `")
 }
 
+/// Returns whether it is a gateway's admin API that does not have a path.
+pub fn is_from_gateway_admin(message: &str) -> bool {
+    message.contains(" does not exist; the paths are /nodes /health ")
+}
+
 /// Returns whether a leader from before release 0.4 has rejected the question `forget` of another member.
 pub fn is_forget_unsupported(message: &str) -> bool {
     message.starts_with("unknown variant `forget`")
