@@ -18,7 +18,7 @@ use super::gateway::{unconfirmed, wait_for_routes};
 use crate::args::{CertAddArgs, CertCommand};
 use crate::confirm::confirm;
 use crate::error::CommandError;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, abbreviated};
 use crate::{clock, input};
 
 const ORDER_WAIT_MAX: Duration = Duration::from_secs(180);
@@ -243,10 +243,7 @@ fn summary(name: &str, certificate: &Certificate) -> String {
 }
 
 fn hosts(certificate: &Certificate, max: usize) -> String {
-    match certificate.names.split_at_checked(max) {
-        Some((shown, rest)) if !rest.is_empty() => format!("{},+{}", shown.join(","), rest.len()),
-        _ => certificate.names.join(","),
-    }
+    abbreviated(&certificate.names, max)
 }
 
 #[cfg(test)]

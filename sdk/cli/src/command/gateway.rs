@@ -14,10 +14,13 @@ use kenger_types::{GatewayName, NamespaceName, Wait};
 
 use crate::args::{GatewayCommand, WaitOption};
 use crate::error::CommandError;
-use crate::output::{Output, Table, age, count};
+use crate::output::{Output, Table, abbreviated, age, count};
 
 /// Maximum time for the request that only decides about a hint.
 const HINT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// `gateway list` names this many namespaces of a gateway, and all with `-o wide`.
+const NAMESPACES_SHOWN_MAX: usize = 8;
 
 pub(super) async fn run(
     client: &Client,
@@ -49,7 +52,7 @@ async fn forget(client: &Client, name: GatewayName, force: bool, output: Output)
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     let gateways = client.gateways_with_diagnostics().await?;
     let if_empty = "the registry knows no gateways; they report within ten seconds after their start";
-    output.list(&gateways, if_empty, || text(&gateways))?;
+    output.list(&gateways, if_empty, || text(&gateways, output.is_wide()))?;
 
     for gateway in &gateways {
         if let Some(rejection) = gateway.diagnostics.rejection() {
@@ -64,7 +67,7 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn text(gateways: &[WithDiagnostics<Gateway>]) -> String {
+fn text(gateways: &[WithDiagnostics<Gateway>], is_wide: bool) -> String {
     let titles = [
         "GATEWAY",
         "STATUS",
@@ -76,6 +79,7 @@ fn text(gateways: &[WithDiagnostics<Gateway>]) -> String {
         ">UPTIME",
         "VERSION",
     ];
+    let shown_max = if is_wide { usize::MAX } else { NAMESPACES_SHOWN_MAX };
     let mut table = Table::new(&titles);
     for gateway in gateways {
         let names: Vec<&str> = gateway.namespaces.keys().map(AsRef::as_ref).collect();
@@ -88,7 +92,7 @@ fn text(gateways: &[WithDiagnostics<Gateway>]) -> String {
             if_known(gateway.revision.0),
             if_known(gateway.lag),
             rate,
-            if names.is_empty() { "all".to_owned() } else { names.join(",") },
+            if names.is_empty() { "all".to_owned() } else { abbreviated(&names, shown_max) },
             age(gateway.heard_ms_ago / 1_000),
             gateway.uptime_seconds.map_or_else(String::new, age),
             gateway.version.clone().unwrap_or_default(),
@@ -262,4 +266,27 @@ pub(super) async fn unconfirmed(client: &Client, what: &str, gateways: &[Delay])
         lines.push("if a gateway is dead, remove it with `kengerctl gateway forget NAME`".to_owned());
     }
     CommandError::Unconfirmed(lines.join("\n  "))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Map, json};
+
+    use super::*;
+
+    #[test]
+    fn only_the_wide_list_names_all_of_many_namespaces() {
+        let gateway = |count: usize| {
+            let namespaces: Map<_, _> =
+                (0..count).map(|number| (format!("ns-{number:03}"), json!({"versions": {}}))).collect();
+            let fields = json!({
+                "name": "edge", "status": "reporting", "revision": 1, "lag": 0, "heard_ms_ago": 0, "namespaces": namespaces,
+            });
+            [serde_json::from_value(fields).unwrap()]
+        };
+
+        assert!(text(&gateway(1_000), false).contains(",ns-007,+992 "));
+        assert!(text(&gateway(1_000), true).contains(",ns-999 "));
+        assert!(text(&gateway(8), false).contains(",ns-007 "));
+    }
 }

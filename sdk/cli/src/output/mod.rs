@@ -6,6 +6,7 @@ pub(crate) mod config_value;
 mod plain;
 mod table;
 
+use std::borrow::Borrow;
 use std::io::{IsTerminal, Write, stderr, stdout};
 use std::sync::OnceLock;
 
@@ -150,6 +151,14 @@ impl Output {
 /// Formats a number with its noun: `1 node`, `2 nodes`.
 pub(crate) fn count(number: u64, what: &str) -> String {
     format!("{number} {what}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Joins the first `max` items, and counts the others: `a,b,+3`.
+pub(crate) fn abbreviated<S: Borrow<str>>(items: &[S], max: usize) -> String {
+    match items.split_at_checked(max) {
+        Some((shown, rest)) if !rest.is_empty() => format!("{},+{}", shown.join(","), rest.len()),
+        _ => items.join(","),
+    }
 }
 
 /// Writes to standard output.
