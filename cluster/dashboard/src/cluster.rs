@@ -7,6 +7,7 @@ use maud::{Markup, html};
 
 use crate::format::{duration, milliseconds, rate, with_code};
 use crate::language::Language;
+use crate::link::member_link;
 use crate::list::{Column, table};
 use crate::model::{Figures, Viewer};
 
@@ -24,14 +25,15 @@ pub(crate) fn members(viewer: &Viewer, figures: &Figures) -> Markup {
 
     html! {
         h2 { (language.of("Members", "成员")) }
-        (table(columns, status.members.iter().map(|member| member_row(language, status, member))))
+        (table(columns, status.members.iter().map(|member| member_row(viewer, status, member))))
         @if let Some(count) = status.extension.failure_tolerance.filter(|_| status.extension.commits == Some(true)) {
             p { small { (say!(language, "Further members that may fail: {count}.", "还可容忍 {count} 个成员故障。")) } }
         }
     }
 }
 
-fn member_row(language: Language, status: &ClusterStatus, member: &MemberStatus) -> Markup {
+fn member_row(viewer: &Viewer, status: &ClusterStatus, member: &MemberStatus) -> Markup {
+    let language = viewer.language;
     let (role, class) = match member.role {
         MemberRole::Leader => ("leader", "good"),
         MemberRole::Follower => ("follower", "good"),
@@ -44,7 +46,7 @@ fn member_row(language: Language, status: &ClusterStatus, member: &MemberStatus)
     html! {
         tr {
             td {
-                (member.id) " " a href=(format!("http://{}/", member.api)) { (member.api) }
+                (member.id) " " (member_link(viewer, &member.api).unwrap_or_else(|| html! { (member.api) }))
                 @if member.id == status.member_id { " " small { (language.of("this page", "本页面")) } }
             }
             td { span.badge.(class) { (role) } }

@@ -1,11 +1,11 @@
 //! The HTML document around a view.
 
 use kenger_types::ApiError;
-use kenger_types::cluster::MemberStatus;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use crate::error::{headline, headlines};
 use crate::language::Language;
+use crate::link::member_link;
 use crate::model::{Figures, Viewer};
 use crate::navigation::{Tab, navigation};
 use crate::view::Part;
@@ -75,13 +75,15 @@ fn origin(viewer: &Viewer, figures: &Figures) -> Markup {
     }
     let Some(status) = &figures.cluster else { return html! {} };
     let (id, others) = (status.member_id, status.members.iter().filter(|it| it.id != status.member_id));
-    let others: Vec<&MemberStatus> = others.collect();
+    let links: Vec<_> = others.filter_map(|member| member_link(viewer, &member.api)).collect();
     html! {
         p {
             (say!(language, "Member {id} serves this dashboard.", "本页面由成员 {id} 提供。"))
-            @if !others.is_empty() {
+            @if !links.is_empty() {
                 " " (language.of("If it fails, open that of another member:", "如果它出现故障，请打开其他成员的页面："))
-                @for member in others { " " a href=(format!("http://{}/", member.api)) { (member.api) } }
+                @for link in links { " " (link) }
+            } @else if status.members.len() > 1 {
+                " " (language.of("If it fails, open that of another member.", "如果它出现故障，请打开其他成员的页面。"))
             }
         }
     }

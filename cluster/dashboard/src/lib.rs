@@ -46,8 +46,8 @@ pub use document::{SCRIPT, STYLE, document, error_page, login};
 pub use history::{History, INTERVAL_SECONDS};
 pub use language::Language;
 pub use model::{
-    Figures, List, ListedConfig, ListedNode, ListedRollout, PastChange, RolloutEvent, Service, Totals,
-    VersionNodes, Viewer,
+    Figures, List, ListedConfig, ListedNode, ListedRollout, OpenedAt, PastChange, RolloutEvent, Service,
+    Totals, VersionNodes, Viewer,
 };
 pub use navigation::Tab;
 pub use rollout::is_current;

@@ -32,7 +32,31 @@ pub struct Viewer {
     pub has_token: bool,
     /// The page was opened through a gateway, which finds another member if this one fails.
     pub is_passed_on: bool,
+    pub opened_at: OpenedAt,
     pub now: Timestamp,
+}
+
+/// The address in the viewer's browser, which suggests what else that browser can reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OpenedAt {
+    /// This member's address in the member list.
+    ListedAddress,
+    /// A port that Docker, SSH or kubectl may forward into another network.
+    Loopback,
+    Other,
+}
+
+impl OpenedAt {
+    /// `host` is the request's `Host` header, and `listed` this member's API address.
+    pub fn of(host: &str, listed: Option<&str>) -> Self {
+        if listed.is_some_and(|listed| listed.eq_ignore_ascii_case(host)) {
+            Self::ListedAddress
+        } else if ["127.", "localhost", "[::1]"].iter().any(|loopback| host.starts_with(loopback)) {
+            Self::Loopback
+        } else {
+            Self::Other
+        }
+    }
 }
 
 #[cfg(test)]
@@ -45,6 +69,7 @@ impl Viewer {
             is_cluster_admin: false,
             has_token: false,
             is_passed_on: false,
+            opened_at: OpenedAt::ListedAddress,
             now: Timestamp::from_unix_ms(0),
         }
     }

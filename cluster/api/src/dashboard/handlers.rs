@@ -4,14 +4,14 @@ use axum::Extension;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::{
-    ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, VIA,
+    ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, REFERRER_POLICY, VIA,
     X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
-use kenger_page::{Fields, Preview, Viewer};
+use kenger_page::{Fields, OpenedAt, Preview, Viewer};
 use kenger_types::{ApiError, ErrorCode};
 
 use super::action::preview;
@@ -109,6 +109,8 @@ fn wants_events(headers: &HeaderMap) -> bool {
 }
 
 fn viewer(api: &Api, caller: &Caller, headers: &HeaderMap) -> Viewer {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let own = api.member().members().into_iter().find(|member| member.id == api.member().id());
     Viewer {
         language: cookie::language(headers),
         may_edit: caller.is_admin(),
@@ -116,6 +118,7 @@ fn viewer(api: &Api, caller: &Caller, headers: &HeaderMap) -> Viewer {
         is_cluster_admin: caller.is_cluster_admin(),
         has_token: caller.token_hash().is_some(),
         is_passed_on: headers.contains_key(VIA),
+        opened_at: OpenedAt::of(host, own.as_ref().map(|own| own.api.as_str())),
         now: api.member().wall_clock(),
     }
 }
