@@ -14,7 +14,7 @@ use kenger_types::rollout_plan::STEP_SUCCESSES_MIN;
 use kenger_types::{NodeStatus, Share};
 
 use super::finding::{Checker, Finding, FindingBuilder, Problem, ms};
-use crate::history::{Micros, ParsedHistory, RevisionTimes};
+use crate::history::{Event, Micros, ParsedHistory, RevisionTimes};
 
 const SECOND: Micros = 1_000_000;
 /// After this time, gateways route by a new share. The promise is 50 ms for 99 of 100 changes.
@@ -123,6 +123,15 @@ fn services(history: &ParsedHistory<'_>) -> BTreeMap<String, Service> {
     let times = RevisionTimes::of(history);
     let mut services: BTreeMap<String, Service> = BTreeMap::new();
     let mut version_of: BTreeMap<String, (String, String)> = BTreeMap::new();
+    // After a restore, all watchers may learn of a node from a snapshot.
+    for received in history.streams.iter().flat_map(|stream| &stream.events) {
+        let Event::Snapshot(snapshot) = &received.event else { continue };
+        version_of.extend(snapshot.nodes.iter().map(|node| {
+            let version = node.metadata.version().unwrap_or_default().to_owned();
+            (format!("{}:{}", node.host, node.port), (node.ns.to_string(), version))
+        }));
+    }
+
     for (revision, received) in &history.revisions {
         let latest = times.latest(*revision);
         // Without a fault, a watcher receives a change soon after its commit.
