@@ -89,7 +89,11 @@ impl Nemesis for TransferLeadership {
             let before = members::leader(testbed).await.ok_or("there is no leader")?;
             let next = change(testbed, path::TRANSFER_LEADER, &TransferLeader { to: None }).await;
             let next = next.ok_or("no member took over leadership")?;
-            let evidence = (next != before).then(|| format!("member {next} leads after member {before}"));
+            // A leader never names itself, so another fault has moved leadership in between.
+            let evidence = Some(match next == before {
+                true => format!("member {next} leads again, after another member"),
+                false => format!("member {next} leads after member {before}"),
+            });
             Ok(Injected { members: vec![before], evidence, detail: format!("from member {before}") })
         })
     }
