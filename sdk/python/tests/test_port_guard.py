@@ -183,6 +183,22 @@ def test_a_busy_service_waits_for_longer_than_an_idle_script(registry, program, 
     eventually(lambda: "public" in namespaces(registry))
 
 
+def test_a_service_that_waits_for_the_cpu_is_not_idle(registry, program, port):
+    program(f"serve secret {HOST} {port}")
+    add_node(registry, "private", HOST, port)
+    program("limits 2 600 10", f"start public {HOST} {port}", "starve 3")
+    assert sent_about(registry, "public") == []
+
+
+def test_the_socket_of_a_multiprocessing_manager_serves_no_requests(registry, program, port):
+    program(f"serve secret {HOST} {port}")
+    add_node(registry, "private", HOST, port)
+    service = program("start_manager", f"start public {HOST} {port}")
+    time.sleep(LOADING)
+    assert sent_about(registry, "public") == []
+    service.fail(f"serve public {HOST} {port}")
+
+
 @pytest.mark.parametrize("listens", ["first", "last", "in between"])
 def test_one_server_registers_in_several_namespaces(registry, program, port, listens):
     steps = [f"start shop {HOST} {port}", f"start blog {HOST} {port}"]

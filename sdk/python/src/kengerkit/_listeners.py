@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import socket
 import sys
 from collections.abc import Iterator
@@ -10,6 +11,9 @@ from pathlib import Path
 from typing import NamedTuple, Optional, Union
 
 Address = Union[IPv4Address, IPv6Address]
+
+#: The path or abstract name at which a manager or the fork server of `multiprocessing` listens.
+MULTIPROCESSING_SOCKET = re.compile(r"/pymp-|^@listener-")
 
 
 class Listener(NamedTuple):
@@ -57,13 +61,15 @@ def tcp_listeners() -> Iterator[Listener]:
 
 
 def unix_listeners() -> set[str]:
-    """Returns the Unix sockets that listen, named as in /proc/self/fd."""
+    """Returns the Unix sockets that may serve requests, named as in /proc/self/fd."""
     accepts_connections = "00010000"
     try:
         rows = Path("/proc/net/unix").read_text(errors="replace").splitlines()
     except OSError:
         return set()
-    return {f"socket:[{row[6]}]" for row in map(str.split, rows) if len(row) > 6 and row[3] == accepts_connections}
+
+    listening = (row for row in map(str.split, rows) if len(row) > 6 and row[3] == accepts_connections)
+    return {f"socket:[{row[6]}]" for row in listening if not MULTIPROCESSING_SOCKET.search(row[-1])}
 
 
 def local_addresses(host: str) -> set[Address]:

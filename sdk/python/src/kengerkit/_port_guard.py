@@ -8,8 +8,10 @@ namespace may own the port.
 
 import contextlib
 import logging
+import os
 import time
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Any, Optional
 
 from ._listeners import Address, Listener, holds, local_addresses, tcp_listeners, unix_listeners
@@ -23,7 +25,7 @@ log = logging.getLogger("kengerkit")
 LOOK_INTERVAL = 0.2
 #: A process that has not listened for this many seconds, and is not busy loading, is taken for a script.
 IDLE_TIMEOUT = 10.0
-#: A process is busy while it uses this many seconds of CPU time within `IDLE_TIMEOUT`.
+#: A process is busy while it uses or waits for this many seconds of CPU time within `IDLE_TIMEOUT`.
 BUSY_CPU_TIME = 1.0
 #: The longest delay in seconds.
 DELAY_MAX = 300.0
@@ -48,7 +50,7 @@ class PortGuard:
         self._has_asked = False
         self._is_taken_by_service = False
         self._local_addresses: Optional[set[Address]] = None
-        self._started = self._busy_at = time.monotonic()
+        self._started = self._busy_at = self._looked_at = time.monotonic()
         self._cpu_time_at_look = time.process_time()
         self._cpu_time_used = 0.0
         self._own_namespaces = _own_namespaces.setdefault(str(node.address()["port"]), set())
@@ -110,7 +112,10 @@ class PortGuard:
         )
 
     def _note_progress(self) -> None:
-        self._cpu_time_used += time.process_time() - self._cpu_time_at_look
+        # On a busy machine, a process that is loading gets little CPU time, but keeps waiting for it.
+        waited = time.monotonic() - self._looked_at if _is_main_thread_runnable() else 0
+        self._looked_at = time.monotonic()
+        self._cpu_time_used += max(waited, time.process_time() - self._cpu_time_at_look)
         if self._cpu_time_used >= BUSY_CPU_TIME:
             self._cpu_time_used = 0
             self._busy_at = time.monotonic()
@@ -140,3 +145,11 @@ class PortGuard:
     def _holds(sockets: set[str]) -> bool:
         """Returns whether this process, or a program that it has started, has one of the sockets."""
         return bool(sockets) and any(holds(str(pid), sockets) for pid in process_tree())
+
+
+def _is_main_thread_runnable() -> bool:
+    """Returns whether it runs or waits for a CPU. False if the caller is that thread, as under gevent."""
+    with contextlib.suppress(OSError):
+        is_caller = Path("/proc/thread-self").resolve().name == str(os.getpid())
+        return not is_caller and Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[0] == b"R"
+    return False

@@ -1,5 +1,8 @@
 """Performs the steps on standard input, and prints a line after each. The arguments are members and a token."""
 
+import hashlib
+import multiprocessing
+import os
 import socket
 import subprocess
 import sys
@@ -47,12 +50,26 @@ def spawn_server(host, port):
     kept[-1].stdout.readline()
 
 
-def limits(idle_timeout, delay_max):
+def limits(idle_timeout, delay_max, busy_divisor=100):
     from kengerkit import _port_guard
 
     _port_guard.IDLE_TIMEOUT = float(idle_timeout)
-    _port_guard.BUSY_CPU_TIME = float(idle_timeout) / 100
+    _port_guard.BUSY_CPU_TIME = float(idle_timeout) / float(busy_divisor)
     _port_guard.DELAY_MAX = float(delay_max)
+
+
+def start_manager():
+    kept.append(multiprocessing.get_context("fork").Manager())
+
+
+def starve(seconds):
+    """Computes beside a process that takes nearly all the CPU time."""
+    os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
+    rival = subprocess.Popen(["timeout", seconds, "sh", "-c", "while :; do :; done"])
+    os.nice(19)
+    while rival.poll() is None:
+        # Releases the GIL, so that the SDK's thread keeps running.
+        hashlib.sha256(bytes(1 << 20))
 
 
 def compute(seconds):
