@@ -69,6 +69,24 @@ async fn a_lost_address_is_retired_but_a_drain_waits_for_its_requests() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_draining_node_is_reported_once_only_streams_are_left() {
+    let mut sim = Sim::new(vec![named(1), node("demo", 2, 100)]);
+    sim.resolve(&["127.0.1.1", "127.0.1.2"]).await;
+    let [mut stream, request] = ["127.0.1.1", "127.0.1.2"].map(|ip| InFlight::new(sim.endpoint_at(ip), 0));
+    stream.mark_as_stream();
+
+    sim.apply(vec![put(Node { draining_weight: Some(named(1).weight), ..named(1) })]);
+    assert_eq!(sim.router.streaming_nodes(10), []);
+    drop(request);
+    assert_eq!(sim.router.streaming_nodes(10), [named(1).id]);
+
+    // Its connection is used again, for an ordinary request.
+    stream.end();
+    stream.begin();
+    assert_eq!(sim.router.streaming_nodes(10), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_address_revives_an_online_node_but_not_a_lost_one() {
     for (status, serves) in [(NodeStatus::Online, true), (NodeStatus::Offline, false)] {
         let sim = Sim { dead: vec![1], ..Sim::new(vec![Node { status, ..named(1) }]) };
