@@ -11,7 +11,7 @@ use super::half_working::{megabit, problem_list, problems, restart, simulate_see
 use super::latency::set_rtt;
 use super::settings;
 use crate::cluster::links::Uplink;
-use crate::cluster::{Cluster, Settings};
+use crate::cluster::{CHANGE_TAKES, Cluster, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -102,12 +102,13 @@ fn a_snapshot_arrives_between_outages_that_cost_the_leader_its_majority() {
 #[ignore = "slow; see `cargo xtask test NAME`"]
 fn log_entries_and_a_snapshot_arrive_between_outages_of_an_even_slower_link() {
     let uplink = Uplink { bytes_per_second: Some(60_000), ..Uplink::default() };
-    for (settings, values) in [(settings(3), 16), (short_log(), 8)] {
+    // Between two outages, 240 KiB of the snapshot arrive. The next chunk, of 256 KiB, may be lost each time.
+    for (settings, values, limit) in [(settings(3), 16, 90 * SECOND), (short_log(), 8, 135 * SECOND)] {
         simulate_seed(1, &settings, async move |cluster, leader, followers| {
             let target = fall_behind(cluster, leader, followers[0], values, uplink).await;
             interrupt(cluster, followers[0], uplink, 1);
 
-            assert_reaches(followers[0], target, 90 * SECOND).await;
+            assert_reaches(followers[0], target, limit).await;
         });
     }
 }
@@ -131,20 +132,28 @@ fn a_transfer_begins_again_if_either_end_has_restarted() {
 #[ignore = "slow; see `cargo xtask test NAME`"]
 fn the_status_names_a_member_that_receives_a_snapshot() {
     simulate_seed(1, &short_log(), async |cluster, leader, followers| {
-        let behind = followers[0];
-        let target = fall_behind(cluster, leader, behind, 12, megabit()).await;
-        sleep(3 * SECOND).await;
-        for asked in cluster.members() {
-            assert_eq!(problems(asked).await, [format!("receiving_snapshot {behind}")]);
+        let (behind, successor) = (followers[0], followers[1]);
+        let target = fall_behind(cluster, leader, behind, 16, megabit()).await;
+        // Unlike a leader that was still trying to send them, the successor has surely deleted the old entries.
+        cluster.kill(leader);
+        sleep(CHANGE_TAKES).await;
+        let advises_to_wait = async || {
+            let outage = problem_list(successor).await.problems.remove(0);
+            (outage.reason.code(), outage.remedy.code()) == ("not_committing", "await_snapshot")
+        };
+        eventually("the advice to wait", 15 * SECOND, advises_to_wait).await;
+
+        cluster.start(leader);
+        sleep(SECOND).await;
+        let expected = [format!("receiving_snapshot {behind}")];
+        for asked in [successor, behind, leader] {
+            eventually("the transfer is listed", 10 * SECOND, async || problems(asked).await == expected)
+                .await;
         }
 
-        cluster.kill(followers[1]);
-        let outage = problem_list(leader).await.problems.remove(0);
-        assert_eq!((outage.reason.code(), outage.remedy.code()), ("not_committing", "await_snapshot"));
-
-        assert_reaches(behind, target, 20 * SECOND).await;
-        assert_eq!(problems(leader).await, [format!("member_down {}", followers[1])]);
-        assert_eq!(status(leader).await["commits"], true);
+        assert_reaches(behind, target, 40 * SECOND).await;
+        assert_eq!(problems(successor).await, [""; 0]);
+        assert_eq!(status(successor).await["commits"], true);
     });
 }
 
