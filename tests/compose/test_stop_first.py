@@ -240,7 +240,7 @@ def test_an_open_websocket_is_awaited_only_on_request(start, kenger):
 
         notes.edit("v2")
         with notes.spawn(
-            "1 request in flight). What is still open is closed after 1m", "--drain-timeout=1m"
+            "1 request in flight). What is still open is closed after 60s", "--drain-timeout=1m"
         ) as process:
             os.killpg(process.pid, signal.SIGKILL)
         # The drain has ended with the command.
