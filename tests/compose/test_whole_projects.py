@@ -138,22 +138,23 @@ def test_a_worker_gets_no_task_of_a_later_version_and_goes_back_too(compare):
     assert (notes.failures, notes.ids("db", "queue")) == ([], servers)
 
 
-def test_a_server_in_the_network_of_the_labelled_service_comes_up(compare):
+@pytest.mark.parametrize("vpn_fields", [{}, {"environment": {}}], ids=["both change", "only the server changes"])
+def test_a_server_in_the_network_of_the_labelled_service_comes_up(compare, vpn_fields):
     def layout(web):
         """`web` stands for a VPN client."""
-        server = {key: web[key] for key in ["image", "command", "environment", "volumes"]}
-        vpn = web | SLEEPER | {"healthcheck": {"test": "true", "interval": "1s"}}
+        server = {key: web[key] for key in ["image", "command", "environment"]} | {"volumes": [CODE, "data:/data"]}
+        vpn = web | SLEEPER | {"healthcheck": {"test": "true", "interval": "1s"}} | vpn_fields
         return {"web": vpn, "server": server | {"network_mode": "service:web", "depends_on": {"web": HEALTHY}}}
 
-    def with_volume(web):
-        services = layout(web)
-        services["server"]["volumes"] = [CODE, "data:/data"]
-        return services
+    _, notes = compare(layout, Notes.release)
+    released = notes.ids("web", "server")
+    assert "nothing has changed" in notes.release()
+    assert notes.ids("web", "server") == released
 
-    _, notes = compare(with_volume, Notes.release)
     with notes.visited():
         notes.release("--rollback")
         assert notes.kenger.request(notes.namespace) == (200, "v1")
+        assert "goes no further back" in notes.release("--rollback")
     assert (notes.lost(), notes.failures) == (set(), [])
 
     notes.edit("bad", "crash")

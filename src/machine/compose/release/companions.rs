@@ -61,6 +61,33 @@ pub(super) async fn find_workers(service: &Service<'_>) -> Result<Vec<String>> {
     Ok(workers)
 }
 
+/// Returns a sidecar that `docker compose up` would replace.
+pub(super) async fn find_outdated_sidecar(service: &Service<'_>) -> Result<Option<String>> {
+    for name in service.project.sidecars_of(service.name) {
+        let count = service.containers_of(&name).await?.len();
+        if count == 0 {
+            continue;
+        }
+        fetch_image(service, &name).await?;
+        if service.would_recreate(&name, Some(count)).await == Some(true) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns true if a sidecar has a record, and other containers than that describes.
+pub(super) async fn has_replaced_sidecar(service: &Service<'_>, record: &Previous) -> Result<bool> {
+    for name in service.project.sidecars_of(service.name) {
+        if let Some(Some(own)) = record.companions.get(&name)
+            && !service.containers_of(&name).await?.iter().all(|container| own.describes(container))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Pulls or builds a companion's image as `up` would, while the old version still serves.
 pub(super) async fn fetch_image(service: &Service<'_>, name: &str) -> Result<()> {
     let other = service.other(name);

@@ -75,11 +75,20 @@ async fn plan(
     let replicas = service.definition.replicas().max(running.unwrap_or_default());
 
     let mut model = sample::take(service, &existing).await?;
-    let is_up_to_date = are_up_to_date(site, &existing, &model).await?;
+    let is_unchanged = are_up_to_date(site, &existing, &model).await?;
+    // It may be the server. With an overlap, the new containers would have none.
+    let outdated_sidecar = match is_unchanged && service.definition.order() != Some(Order::StartFirst) {
+        true => companions::find_outdated_sidecar(service).await?,
+        false => None,
+    };
+    let is_up_to_date = is_unchanged && outdated_sidecar.is_none();
     let companions = find_companions(service, &existing, is_up_to_date, records).await?;
     let hazards = find_hazards(site, &model, &existing, replicas, &companions).await?;
     hazards.check(service.name)?;
     say(&hazards.explain(service.name));
+    if let Some(sidecar) = outdated_sidecar {
+        say(&format!("the sidecar {sidecar} has changed, so {} is replaced with it", service.name));
+    }
 
     let (order, _) = hazards.decide();
     let (new, old) = match order {

@@ -41,6 +41,12 @@ impl Plan {
             || (self.order == Order::StopFirst && !self.old.is_empty())
     }
 
+    /// Tells the containers of the new version once it has started. A rollback may have restarted old ones.
+    pub(super) fn is_new(&self, container: &Container) -> bool {
+        !container.is_in(&self.old)
+            || matches!(&self.source, Source::Record(record) if record.describes(container))
+    }
+
     /// Returns true if the new version can reach something that outlasts its containers.
     pub(super) fn has_data(&self, service: &Service<'_>) -> bool {
         let has_data =

@@ -187,7 +187,7 @@ impl<M: Mode> Backend for Replacement<'_, M> {
 
         let mut new = self.service().containers().await?;
         let plan = &mut self.attempt.plan;
-        new.retain(|container| !container.is_in(&plan.old));
+        new.retain(|container| plan.is_new(container));
         for container in &mut new {
             let before = plan.new.iter().find(|before| before.id() == container.id() && before.is_active());
             container.restart_count = before.map_or(0, |before| before.restart_count);

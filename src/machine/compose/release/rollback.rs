@@ -4,7 +4,7 @@
 
 use kenger_types::ServiceVersion;
 
-use super::companions::Companions;
+use super::companions::{self, Companions};
 use super::definition::Order;
 use super::forward::has_failed;
 use super::jobs::{self, Jobs};
@@ -166,8 +166,13 @@ async fn plan(
         target.create_beside(service, existing, missing).await?;
     }
 
-    let (new, old) =
-        service.containers().await?.into_iter().partition(|container| target.describes(container));
+    // The server may be a sidecar. Only a restart of the service makes its requests wait until that is ready.
+    let restarts = order == Order::StopFirst && companions::has_replaced_sidecar(service, &target).await?;
+    let (new, old) = service
+        .containers()
+        .await?
+        .into_iter()
+        .partition(|container| !restarts && target.describes(container));
     let version = target.version.clone();
     Ok(Plan {
         version,
