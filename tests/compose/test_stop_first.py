@@ -35,7 +35,9 @@ def test_a_rollback_works_after_a_build_has_dropped_the_image(start, order):
 def test_a_late_version_with_data_is_not_killed(start):
     notes = start(alone("/data"))
     notes.edit("v2", START_SECONDS="15")
-    assert "To go back: kenger-release web --rollback" in notes.release("--start-timeout=2s", code=75)
+    [node] = notes.kenger.nodes(notes.namespace).values()
+    advice = f"To go back to {node['metadata']['version']}: kenger-release web --rollback"
+    assert advice in notes.release("--start-timeout=2s", code=75)
     started = notes.inspect(".State.StartedAt")
     notes.release()
     assert notes.inspect(".State.StartedAt") == started

@@ -244,3 +244,21 @@ def test_lowering_the_replicas_names_the_command_for_it(start):
     assert "nothing has changed" not in output
     notes.compose(*output.split("run afterwards: docker compose ")[1].splitlines()[0].split())
     assert len(notes.ids("web")) == 1
+
+
+@pytest.mark.parametrize(("checks", "finding"), [(["--check=/notes"], "fails a check"), ([], "fails its visitors")])
+def test_a_failing_version_neither_excuses_the_next_one_nor_hides_the_last_good_one(start, kenger, checks, finding):
+    notes = start(alone())
+    kenger.ctl("policy", "set", notes.namespace, "--check=/", *checks)
+    for _ in range(30):
+        notes.visit("GET")
+
+    with notes.visited(["GET", "GET"]):
+        for name in ["v2", "v3"]:
+            notes.edit(name, "/notes")
+            assert finding in notes.release(code=75)
+
+    notes.release("--rollback")
+    assert kenger.request(notes.namespace) == (200, "v2")
+    notes.release("--rollback", "--version", notes.release("--rollback").split("--version ")[1].split()[0])
+    assert kenger.request(notes.namespace) == (200, "v1")

@@ -91,7 +91,9 @@ impl<M: Mode> Replacement<'_, M> {
                     service.flags.release_line(&[service.name, "--again"])
                 )
             }
-            (Source::File, Some(_)) => format!("To go back: {}", self.rollback_command()),
+            (Source::File, Some(way_back)) => {
+                format!("To go back to {}: {}", way_back.previous.version, self.rollback_command())
+            }
             (Source::File, None) => "There is no version to go back to".to_owned(),
         }
     }
@@ -152,7 +154,16 @@ impl<M: Mode> Backend for Replacement<'_, M> {
             return Ok(());
         }
 
-        *way_back = way_back::secure(site, plan, way_back.clone(), Some(&mut records.saved)).await?;
+        let earlier = way_back.clone();
+        *way_back = way_back::secure(site, plan, earlier.clone(), Some(&mut records.saved)).await?;
+        let next = way_back.as_ref().map(|next| next.previous.model()).transpose()?;
+        if let Some(Unfinished { previous, .. }) = earlier
+            && next.is_none_or(|next| !previous.describes(&next))
+        {
+            // The version of an unfinished release has served. If this one fails too, `--rollback` must still reach the one before.
+            keep_images(&site.service, &previous, images::PREVIOUS).await?;
+            records.previous.set(Some(previous))?;
+        }
         records.unfinished.set(way_back.clone())?;
         if let Some(Unfinished { previous, .. }) = way_back {
             keep_images(&site.service, previous, images::CURRENT).await?;

@@ -26,7 +26,7 @@ const UNKNOWN_VERSION: &str = "original";
 pub(super) async fn secure(
     site: &Site<'_>,
     plan: &Plan,
-    earlier: Option<Unfinished>,
+    mut earlier: Option<Unfinished>,
     saved: Option<&mut Saved>,
 ) -> Result<Option<Unfinished>> {
     let stable = site.registry.stable_version().await?;
@@ -34,8 +34,8 @@ pub(super) async fn secure(
     let (nodes, _) = site.partition_nodes(&containers).await?;
     // A version that has never become ready is not worth going back to.
     let has_served = !nodes.is_empty() || (version.is_some() && version == stable);
-    let earlier =
-        earlier.filter(|earlier| !has_served || containers.iter().any(|old| earlier.previous.describes(old)));
+    let overtaken = earlier
+        .take_if(|earlier| has_served && !containers.iter().any(|old| earlier.previous.describes(old)));
 
     let mut recorder = Recorder { order: plan.order, saved, substitutes: BTreeMap::new() };
     let mut unfinished = match earlier {
@@ -45,7 +45,11 @@ pub(super) async fn secure(
             Ok(previous) => {
                 let mut unfinished =
                     Unfinished { previous, findings: None, traffic: None, image: String::new() };
-                if plan.judges && !nodes.is_empty() {
+                if let Some(overtaken) = overtaken.filter(|overtaken| overtaken.findings.is_some()) {
+                    // The version that serves has never passed, so its failures must not excuse those of the next one.
+                    unfinished.findings = overtaken.findings;
+                    unfinished.traffic = overtaken.traffic;
+                } else if plan.judges && !nodes.is_empty() {
                     unfinished.findings = Some(checks::baseline(site, &containers[0]).await?);
                     unfinished.traffic =
                         visitors::traffic(&site.registry, &unfinished.previous.version).await.ok();
