@@ -1,4 +1,6 @@
 //! Removes paths from a tar archive (POSIX ustar and pax, as `docker export` writes it), and copies all other bytes unchanged.
+//!
+//! The crate `tar` splits pax records at line breaks, and so rejects binary attributes such as some file capabilities.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Read, Write};
