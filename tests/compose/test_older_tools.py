@@ -1,12 +1,25 @@
-"""`kenger-release` with the Compose of Debian 13, and with the scripts of releases 0.7 and 0.8."""
+"""`kenger-release` with the Compose of Debian 13, the scripts of releases 0.7 and 0.8, and the records of 0.8."""
 
 import json
-from contextlib import closing
+import os
+import signal
+from contextlib import closing, contextmanager
 
 import pytest
-from launcher import ROOT
-from notes import DATABASE, Notes, alone, with_database, with_job
+from launcher import ROOT, eventually
+from notes import DATABASE, NAMED, Notes, alone, with_database, with_job
 from stack import PREFIX, docker, run
+
+OLD_BIN = os.environ.get("KENGER_OLD_BIN")
+needs_old_release = pytest.mark.skipif(not OLD_BIN, reason="needs release 0.8: cargo xtask test --step docker-servers")
+
+
+@contextmanager
+def old_release(kenger):
+    """Makes `kenger-release` run the program of the latest release."""
+    mount = f"{OLD_BIN}:/usr/local/bin/kenger:ro"
+    with kenger.overridden(json.dumps({"services": {"release": {"volumes": [mount]}}})):
+        yield
 
 
 def runs(notes, *services):
@@ -67,3 +80,41 @@ def test_the_script_of_an_earlier_release_releases_and_rolls_back(kenger, tmp_pa
                 run("sh", script, "web", *flags, cwd=notes.directory)
                 notes.expect(name)
         assert (notes.lost(), notes.failures) == (set(), [])
+
+
+@needs_old_release
+@pytest.mark.parametrize("layout", [with_database(), alone("/data", build=".")], ids=["start-first", "stop-first"])
+def test_a_release_of_0_8_is_rolled_back_and_the_reverse(kenger, start, layout):
+    notes = start(layout)
+    with notes.visited():
+        notes.edit("v2")
+        with old_release(kenger):
+            assert "For a canary" not in notes.release()
+        notes.release("--rollback")
+        assert kenger.request(notes.namespace) == (200, "v1")
+        assert "--again" in notes.release(code=73)
+
+        notes.edit("v3")
+        notes.release()
+        with old_release(kenger):
+            notes.release("--rollback")
+        assert kenger.request(notes.namespace) == (200, "v1")
+    assert (notes.lost(), notes.failures) == (set(), [])
+
+
+@needs_old_release
+def test_a_killed_release_of_0_8_is_undone_and_its_timeout_can_be_reset(kenger, start):
+    notes = start(with_job(with_database(**NAMED)))
+    notes.edit("v2", START_SECONDS="600")
+    with old_release(kenger), notes.spawn("starting") as process:
+        eventually(lambda: "serve v2" in notes.compose("logs", "web"))
+        os.killpg(process.pid, signal.SIGKILL)
+
+    notes.release("--rollback")
+    assert kenger.request(notes.namespace) == (200, "v1")
+    assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
+    assert notes.lost() == set()
+
+    assert notes.hold_timeout() is not None
+    kenger.ctl("policy", "set", notes.namespace, "--hold-timeout=default")
+    assert notes.hold_timeout() is None
