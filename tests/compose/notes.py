@@ -106,9 +106,9 @@ class Notes(Project):
     def release(self, *flags: str, code: int = 0) -> str:
         return self.kenger.release(self, *flags, code=code)
 
-    def spawn(self, text: str, *flags: str) -> subprocess.Popen[str]:
+    def spawn(self, text: str, *flags: str, service: str = "web") -> subprocess.Popen[str]:
         """Returns a release that has printed the text."""
-        command = ["env", "--default-signal", self.kenger.directory / "kenger-release", "web", *flags]
+        command = ["env", "--default-signal", self.kenger.directory / "kenger-release", service, *flags]
         output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
         process = subprocess.Popen(command, cwd=self.directory, start_new_session=True, **output)
         assert any(text in line for line in process.stdout)

@@ -12,6 +12,8 @@ from stack import SERVERS, docker
 pytestmark = pytest.mark.usefixtures("containerd_store")
 
 PAUSE = {"deploy": {"update_config": {"failure_action": "pause"}}}
+#: A version that has $LATE listens only once the test has created /go.
+GATED = {"command": ["sh", "-c", f'until [ -z "$$LATE" -o -e /go ]; do echo waiting; sleep 1; done; exec {SERVE}']}
 UNUSUAL = {
     "entrypoint": [""],
     "user": "0:0",
@@ -165,6 +167,53 @@ def test_the_hold_timeout_of_the_operator_returns(start, kenger):
     kenger.ctl("policy", "set", front, "--hold-timeout=1h")
     notes.release()
     assert (notes.hold_timeout(), notes.hold_timeout(front)) == ("3s", "1h")
+
+
+def test_the_last_of_two_releases_restores_the_hold_timeout_of_their_proxy(start, kenger):
+    def layout(web):
+        services = behind_nginx(alone(**GATED), restart=True)(web)
+        labels = {"kenger.ns": f"{web['labels']['kenger.ns']}-api", "kenger.port": 8000}
+        services["api"] = services["web"] | {"labels": labels, "volumes": [CODE]}
+        services["front"]["depends_on"]["api"] = {"condition": "service_started"}
+        return services
+
+    def let_listen(service):
+        eventually(lambda: "waiting" in notes.compose("logs", service))
+        notes.compose("exec", "-T", service, "touch", "/go")
+
+    notes = start(layout)
+    front = f"{notes.namespace}-front"
+    kenger.ctl("policy", "set", front, "--hold-timeout=3s")
+    notes.edit("v2", LATE="yes")
+
+    release = ["starting", "--start-timeout=5m"]
+    with notes.spawn(*release, service="api") as first, notes.spawn(*release) as second:
+        let_listen("api")
+        assert first.wait() == 0
+        assert notes.hold_timeout(front) not in [None, "3s"]
+        let_listen("web")
+        print(second.stdout.read())
+    assert second.returncode == 0
+    assert [notes.hold_timeout(name) for name in [front, notes.namespace, f"{notes.namespace}-api"]] == [
+        "3s",
+        None,
+        None,
+    ]
+
+
+def test_a_late_version_serves_without_a_second_command(start):
+    notes = start(with_job(with_database(**GATED)))
+    notes.edit("v2")
+    notes.release()
+    notes.edit("v3", LATE="yes")
+    assert "It keeps running" in notes.release("--start-timeout=2s", code=75)
+    assert notes.hold_timeout() is None
+
+    notes.compose("exec", "-T", "web", "touch", "/go")
+    notes.expect("v3")
+    notes.visit("POST")
+    assert notes.failures == []
+    assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v3"
 
 
 @pytest.mark.parametrize("fault", ["crash", "migration"])
