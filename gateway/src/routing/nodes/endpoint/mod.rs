@@ -4,13 +4,13 @@
 //!
 //! Namespaces share no endpoint. Otherwise one could register another's address, and take it out with its own short timeouts.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+mod counters;
+mod set;
+
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
-use std::ops::{Add, Sub};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::time::Duration;
 
 use kenger_types::{Host, NamespaceId, Port};
@@ -18,8 +18,12 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::counters::{Counter, Padded};
+use crate::counters::Padded;
 use crate::dial::{DialError, Dialer, Freshness, Transport, check_port, open_stream};
+use counters::EndpointCounters;
+pub(crate) use counters::InFlight;
+pub(in crate::routing) use counters::Responses;
+pub(crate) use set::Endpoints;
 
 /// The host and port of a node.
 pub(in crate::routing) type Address = (Host, Port);
@@ -76,117 +80,6 @@ pub(in crate::routing) enum Interruption {
 /// endpoint has a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct EndpointId(pub(crate) u64);
-
-/// Counts the requests of one worker to one endpoint.
-#[derive(Debug, Default)]
-pub(crate) struct EndpointCounters {
-    /// All requests, including those for which no connection could be made.
-    pub(crate) requests: Counter,
-    /// Requests without a response.
-    pub(crate) failures: Counter,
-    /// Responses with a status of 500 or more.
-    errors: Counter,
-    /// All other responses.
-    successes: Counter,
-    /// Uses of the endpoint that have begun, see [`InFlight`].
-    begun: Counter,
-    ended: Counter,
-    /// Those of them that are streams, see [`InFlight::mark_as_stream`].
-    streams_begun: Counter,
-    streams_ended: Counter,
-    /// The time of the last response, in microseconds after [`Endpoint::created_at`].
-    responded_us: AtomicU64,
-}
-
-/// Numbers of responses.
-#[derive(Debug, Clone, Copy, Default)]
-pub(in crate::routing) struct Responses {
-    /// With a status below 500.
-    pub(super) successes: u64,
-    pub(in crate::routing) errors: u64,
-}
-
-impl Responses {
-    pub(in crate::routing) fn total(self) -> u64 {
-        self.successes + self.errors
-    }
-
-    /// Returns 0 if there are no responses.
-    pub(super) fn error_rate(self) -> f64 {
-        self.errors as f64 / self.total().max(1) as f64
-    }
-}
-
-impl Add for Responses {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        Self { successes: self.successes + other.successes, errors: self.errors + other.errors }
-    }
-}
-
-impl Sub for Responses {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        Self { successes: self.successes - other.successes, errors: self.errors - other.errors }
-    }
-}
-
-/// Counts a request or a tunnel as in flight. Dropping it ends that, too.
-#[derive(Debug)]
-pub(crate) struct InFlight {
-    pub(crate) endpoint: Arc<Endpoint>,
-    worker: usize,
-    is_counted: bool,
-    is_stream: bool,
-}
-
-impl InFlight {
-    pub(crate) fn new(endpoint: Arc<Endpoint>, worker: usize) -> Self {
-        let mut new = Self { endpoint, worker, is_counted: false, is_stream: false };
-        new.begin();
-        new
-    }
-
-    /// Must be called when an idle connection to the endpoint is used again.
-    #[inline]
-    pub(crate) fn begin(&mut self) {
-        self.endpoint.counters[self.worker].begun.increment();
-        self.is_counted = true;
-    }
-
-    /// Notes that this use may never end, so that a drain need not wait for it.
-    #[cold]
-    pub(crate) fn mark_as_stream(&mut self) {
-        if self.is_counted && !std::mem::replace(&mut self.is_stream, true) {
-            self.endpoint.counters[self.worker].streams_begun.increment();
-        }
-    }
-
-    /// Must be called before the client gets the end of the response, if possible: it may then ask whether the node is in use.
-    #[inline]
-    pub(crate) fn end(&mut self) {
-        if std::mem::take(&mut self.is_counted) {
-            let counters = &self.endpoint.counters[self.worker];
-            if std::mem::take(&mut self.is_stream) {
-                counters.streams_ended.increment();
-            }
-            counters.ended.increment();
-        }
-    }
-
-    /// Counts a request without a response.
-    pub(crate) fn fail(&self) {
-        self.endpoint.counters[self.worker].failures.increment();
-    }
-}
-
-impl Drop for InFlight {
-    fn drop(&mut self) {
-        self.end();
-    }
-}
 
 /// Shared by all endpoints. Each signal wakes only one waiting task.
 #[derive(Debug, Default)]
@@ -300,36 +193,6 @@ impl Endpoint {
             UNRESPONSIVE.. => Reachability::Unresponsive,
             _ => Reachability::Reachable,
         }
-    }
-
-    /// Counts a response to a proxied request, for metrics and outlier detection.
-    #[inline]
-    pub(crate) fn count_response(&self, worker: usize, status: u16) {
-        if status < 500 {
-            self.counters[worker].successes.increment();
-        } else {
-            self.counters[worker].errors.increment();
-            self.signals.error_counted.notify_one();
-        }
-    }
-
-    #[inline]
-    pub(crate) fn record_response_time(&self, worker: usize, now: Instant) {
-        let us = (now - self.created_at).as_micros() as u64;
-        self.counters[worker].responded_us.store(us, Ordering::Relaxed);
-    }
-
-    /// Returns when it last responded to a request, or else when it was created.
-    pub(in crate::routing) fn last_response(&self) -> Instant {
-        let times = self.counters.iter().map(|counters| counters.responded_us.load(Ordering::Relaxed));
-        self.created_at + Duration::from_micros(times.max().unwrap_or(0))
-    }
-
-    /// Returns the responses of all workers.
-    pub(in crate::routing) fn responses(&self) -> Responses {
-        self.counters.iter().fold(Responses::default(), |sum, counters| {
-            sum + Responses { successes: counters.successes.get(), errors: counters.errors.get() }
-        })
     }
 
     /// Records a response. Makes an unreachable endpoint reachable only if the connection was new: a process
@@ -457,36 +320,6 @@ impl Endpoint {
             self.signals.reachability_changed.notify_one();
         }
     }
-
-    /// Returns the number of requests and tunnels in flight, of all workers.
-    pub(in crate::routing) fn in_flight(&self) -> u64 {
-        // In this order, a request that begins or ends meanwhile is counted rather than missed.
-        let ended = self.sum(|counters| &counters.ended);
-        std::sync::atomic::fence(Ordering::SeqCst);
-        self.sum(|counters| &counters.begun).saturating_sub(ended)
-    }
-
-    /// Returns how many of [`Self::in_flight`] are not streams.
-    pub(in crate::routing) fn ordinary_in_flight(&self) -> u64 {
-        // In this order, a stream that begins or ends meanwhile counts as ordinary, and so hides no other request.
-        let begun = self.sum(|counters| &counters.streams_begun);
-        let in_flight = self.in_flight();
-        std::sync::atomic::fence(Ordering::SeqCst);
-        in_flight.saturating_sub(begun.saturating_sub(self.sum(|counters| &counters.streams_ended)))
-    }
-
-    /// Returns the requests, failures and errors of all workers.
-    pub(crate) fn totals(&self) -> [u64; 3] {
-        [
-            self.sum(|counters| &counters.requests),
-            self.sum(|counters| &counters.failures),
-            self.sum(|counters| &counters.errors),
-        ]
-    }
-
-    fn sum(&self, counter: fn(&EndpointCounters) -> &Counter) -> u64 {
-        self.counters.iter().map(|counters| counter(counters).get()).sum()
-    }
 }
 
 /// Returns whether the node or the network is the cause of a failed connection, and not this machine.
@@ -499,98 +332,6 @@ pub(super) fn is_remote_error(why: ErrorKind) -> bool {
             | ErrorKind::NetworkUnreachable
             | ErrorKind::TimedOut
     )
-}
-
-type NamespacedAddress = (NamespaceId, Address);
-
-/// The endpoints of all nodes that the served namespaces have.
-#[derive(Debug)]
-pub(crate) struct Endpoints {
-    /// One endpoint for each IP address and transport, with its number of nodes: during a rename, a namespace is served under two names.
-    by_address: HashMap<NamespacedAddress, Vec<(Arc<Endpoint>, usize)>>,
-    next_id: u64,
-    workers: usize,
-    pub(in crate::routing) signals: Arc<EndpointSignals>,
-}
-
-impl Endpoints {
-    pub(crate) fn new(workers: usize) -> Self {
-        Self { by_address: HashMap::new(), next_id: 0, workers, signals: Arc::default() }
-    }
-
-    /// Returns the endpoint of a new node. All nodes with the same namespace, address and transport share it.
-    pub(in crate::routing) fn acquire(
-        &mut self,
-        namespace: NamespaceId,
-        location: &Location,
-        transport: &Arc<Transport>,
-    ) -> Arc<Endpoint> {
-        let (ref host, port) = location.node;
-        let literal = host.as_str().parse::<IpAddr>().ok();
-        let address = literal.or(location.ip).map(|ip| SocketAddr::new(ip, port.get()));
-
-        let known = self.by_address.entry((namespace, (host.clone(), port))).or_default();
-        if let Some((endpoint, nodes)) = known
-            .iter_mut()
-            .find(|(endpoint, _)| endpoint.address == address && endpoint.transport == *transport)
-        {
-            *nodes += 1;
-            return Arc::clone(endpoint);
-        }
-
-        let (counters, created_at) = match known.iter().find(|(other, _)| other.address == address) {
-            Some((other, _)) => (Arc::clone(&other.counters), other.created_at),
-            None => ((0..self.workers).map(|_| Padded::default()).collect(), Instant::now()),
-        };
-        let endpoint = Arc::new(Endpoint {
-            id: EndpointId(self.next_id),
-            namespace,
-            host: host.clone(),
-            port,
-            transport: Arc::clone(transport),
-            is_named: literal.is_none(),
-            address,
-            authority: host.authority(port),
-            counters,
-            tables: AtomicU32::new(0),
-            failures: AtomicU32::new(STARTING),
-            interruption: AtomicU8::new(0),
-            has_ended: AtomicBool::new(false),
-            is_excluded: AtomicBool::new(false),
-            is_unchecked: AtomicBool::new(false),
-            is_check_requested: AtomicBool::new(false),
-            check_finished: Notify::new(),
-            created_at,
-            signals: Arc::clone(&self.signals),
-        });
-        self.next_id += 1;
-        known.push((Arc::clone(&endpoint), 1));
-        endpoint
-    }
-
-    /// Must be called when a node no longer uses this endpoint.
-    pub(crate) fn release(&mut self, endpoint: &Endpoint) {
-        if let Entry::Occupied(mut known) =
-            self.by_address.entry((endpoint.namespace, (endpoint.host.clone(), endpoint.port)))
-        {
-            known.get_mut().retain_mut(|(other, nodes)| {
-                *nodes -= usize::from(other.id == endpoint.id);
-                *nodes > 0
-            });
-            if known.get().is_empty() {
-                known.remove();
-            }
-        }
-    }
-
-    /// Returns one endpoint for each address of the nodes that a current table contains, in no particular order.
-    pub(crate) fn live(&self) -> impl Iterator<Item = &Arc<Endpoint>> {
-        self.by_address.values().flat_map(|known| {
-            let endpoints = || known.iter().map(|(endpoint, _)| endpoint);
-            let live = endpoints().find(|endpoint| endpoint.is_live());
-            endpoints().filter(move |endpoint| live.is_some_and(|live| live.transport == endpoint.transport))
-        })
-    }
 }
 
 #[cfg(test)]
