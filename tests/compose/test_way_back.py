@@ -273,16 +273,40 @@ def test_a_worker_runs_again_after_a_kill(start):
     assert len(notes.ids("worker")) == 2
 
 
-def test_a_worker_that_crashes_is_no_success(start):
-    def layout(web):
-        command = ["sh", "-ec", "test $$NAME != v2; exec sleep 3600"]
-        return alone()(web) | {"worker": SLEEPER | {"command": command, "environment": web["environment"]}}
+def with_worker(base, v2, **fields):
+    """Adds a worker that runs a script in v2, and sleeps otherwise."""
 
+    def layout(web):
+        command = ["sh", "-c", f"if [ $$NAME = v2 ]; then {v2}; fi; exec sleep 3600"]
+        return base(web) | {"worker": SLEEPER | {"command": command, "environment": web["environment"]} | fields}
+
+    return layout
+
+
+@pytest.mark.parametrize(
+    ("layout", "finding"),
+    [
+        (with_worker(alone(), "exit 1"), "exited with code 1"),
+        (with_worker(alone(), "sleep 7; exit 1", restart="always"), "keeps crashing"),
+        (with_worker(with_database(scale=2), "sleep 7; exit 1", restart="always"), "keeps crashing"),
+    ],
+    ids=["at once", "after loading", "after a canary"],
+)
+def test_a_worker_that_crashes_is_no_success(start, layout, finding):
     notes = start(layout)
     notes.edit("v2")
-    assert "worker-1 exited with code 1" in notes.release(code=75)
+    assert f"worker-1 {finding}" in notes.release(code=75)
     notes.release("--rollback")
-    assert notes.inspect(".State.Status", "worker") == "running"
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+    assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
+
+
+@pytest.mark.parametrize("script", ["sleep 2; exit 0", "sleep 7; mkdir /once && exit 1"], ids=["cleanly", "once"])
+def test_a_worker_may_restart(start, script):
+    notes = start(with_worker(alone(), f"echo started; {script}", restart="always"))
+    notes.edit("v2")
+    notes.release()
+    assert notes.compose("logs", "worker").count("started") > 1
 
 
 def test_lowering_the_replicas_names_the_command_for_it(start):

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use super::companions;
+use super::crashes::Watch;
 use super::pause::Pause;
 use super::plan::{Plan, Source};
+use super::previous::Previous;
 use super::reaction::{Caution, Progress};
 use super::readiness::{self, Restarts, Startup};
 use super::records::{Records, Unfinished};
@@ -94,6 +96,18 @@ impl<'a> Attempt<'a> {
             Source::Record(record) => companions::restore(service, names, &record.companions).await,
         }
         Ok(())
+    }
+
+    /// Returns those of the companions that were running with the old version. The failure of another one says nothing about the new.
+    pub(super) fn working(&self, names: &[String]) -> Vec<String> {
+        let record = |name: &String| self.way_back.as_ref()?.previous.companions.get(name)?.as_ref();
+        let was_running = |record: &Previous| record.model().is_ok_and(|model| model.is_running());
+        names.iter().filter(|name| record(name).is_some_and(was_running)).cloned().collect()
+    }
+
+    pub(super) async fn watch_companions(&self) -> Result<Watch> {
+        let names = if self.plan.judges { self.working(&self.plan.companions.all()) } else { Vec::new() };
+        Watch::begin(&self.site.service, names).await
     }
 
     pub(super) async fn pause_dependants(&mut self) {

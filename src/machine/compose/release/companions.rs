@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::previous::Previous;
-use super::service::{Failure, LOCAL_IMAGE, Service, scale};
+use super::service::{LOCAL_IMAGE, Service, scale};
 use super::{hooks, sample};
 use crate::machine::compose::container::Container;
 use crate::machine::terminal::{say, warn};
@@ -138,7 +138,7 @@ pub(super) async fn update(service: &Service<'_>, names: &[String]) -> Result<()
 }
 
 /// Compose waits for the health of a dependency only if the command names that too.
-async fn start(service: &Service<'_>, names: &[String]) -> Result<()> {
+pub(super) async fn start(service: &Service<'_>, names: &[String]) -> Result<()> {
     let needs_health = |name: &String| {
         let dependencies = service.project.dependencies_of(name);
         dependencies.iter().any(|(needed, dependency)| needed == service.name && dependency.needs_health())
@@ -154,44 +154,6 @@ async fn start(service: &Service<'_>, names: &[String]) -> Result<()> {
     service
         .compose(&[&flags, LOCAL_IMAGE, &Vec::from_iter(arguments.iter().map(String::as_str))].concat())
         .await
-}
-
-/// Gives a second chance to those that have failed while the service was starting, for example on a schema that it had not migrated yet.
-pub(super) async fn revive(service: &Service<'_>, names: &[String]) -> Result<()> {
-    for name in names {
-        let (started, unstarted): (Vec<_>, Vec<_>) =
-            service.containers_of(name).await?.into_iter().partition(Container::has_started);
-        if !unstarted.is_empty() {
-            start(service, std::slice::from_ref(name)).await?;
-        }
-        // Unlike a start, this also ends the engine's pause between two restarts.
-        service.apply("restart", &Vec::from_iter(started.into_iter().filter(has_failed))).await?;
-    }
-    Ok(())
-}
-
-/// Finds a container that is down with an error, or has restarted twice since it was seen `before`.
-pub(super) async fn find_failure(
-    service: &Service<'_>,
-    names: &[String],
-    before: &[Container],
-) -> Result<Option<Failure>> {
-    let is_looping = |now: &Container| {
-        before.iter().any(|before| before.id() == now.id() && now.restart_count > before.restart_count + 1)
-    };
-    Ok(containers(service, names).await?.iter().find_map(|container| {
-        let event = match container.state.exit_code {
-            _ if !container.has_started() => "did not start".to_owned(),
-            code if has_failed(container) => format!("exited with code {code}"),
-            _ if is_looping(container) => "keeps restarting".to_owned(),
-            _ => return None,
-        };
-        Some(Failure::of(container, format!("{} {event}", container.name())))
-    }))
-}
-
-fn has_failed(container: &Container) -> bool {
-    !container.is_running() && container.state.exit_code != 0
 }
 
 /// Brings back the recorded containers, and names the services for which that is impossible. Those run as the file describes them.

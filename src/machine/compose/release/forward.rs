@@ -104,7 +104,6 @@ async fn plan(
     };
 
     let version = service.version_of(&model).await?;
-    let judges = order == Order::StopFirst && !flags.now;
     Ok(Plan {
         version,
         order,
@@ -115,7 +114,7 @@ async fn plan(
         old,
         companions,
         jobs: Jobs::default(),
-        judges,
+        judges: !flags.now,
     })
 }
 

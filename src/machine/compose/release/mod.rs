@@ -8,13 +8,14 @@
 //!
 //! Modules use each other in one direction: [`archive`], [`definition`], [`drain`], [`flags`], [`holds`], [`host`], [`visitors`] ←
 //! [`dry_run`], [`engine`], [`project`], [`reaction`] ← [`service`] ← [`hooks`], [`images`], [`jobs`], [`order`], [`previous`],
-//! [`sample`], [`site`] ← [`checks`], [`companions`], [`pause`], [`readiness`] ← [`neighbors`], [`plan`], [`records`] ← [`attempt`],
-//! [`preflight`], [`way_back`] ← [`report`], [`start_first`], [`stop_first`] ← [`replacement`] ← [`forward`] ← [`rollback`].
+//! [`sample`], [`site`] ← [`checks`], [`companions`], [`pause`], [`readiness`] ← [`crashes`], [`neighbors`], [`plan`], [`records`] ←
+//! [`attempt`], [`preflight`], [`way_back`] ← [`report`], [`start_first`], [`stop_first`] ← [`replacement`] ← [`forward`] ← [`rollback`].
 
 mod archive;
 mod attempt;
 mod checks;
 mod companions;
+mod crashes;
 mod definition;
 mod drain;
 mod dry_run;

@@ -21,7 +21,7 @@ pub(super) struct Plan {
     pub(super) old: Vec<Container>,
     pub(super) companions: Companions,
     pub(super) jobs: Jobs,
-    /// This command requests the policy's checks and watches the visitors, because no rollout will.
+    /// This command tests what no rollout will: the companions, and after stopping first, the policy's checks and the visitors.
     pub(super) judges: bool,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::attempt::Attempt;
 use super::plan::{Plan, Source};
 use super::site::{Site, is_node_of};
-use super::{companions, neighbors};
+use super::{crashes, neighbors};
 use crate::machine::compose::metadata;
 use crate::machine::terminal::warn;
 use crate::machine::{CommandError, Result, eventually};
@@ -25,7 +25,7 @@ pub(super) async fn name_what_is_left(attempt: &Attempt<'_>) -> Result<()> {
         let name = node.metadata.get(metadata::CONTAINER_NAME).unwrap_or("a node");
         warn(&format!("{name} at {} is on standby; run this command there too", node.host));
     }
-    if let Some(failure) = companions::find_failure(service, &companions.all(), &[]).await? {
+    if let Some(failure) = crashes::find_failure(service, &companions.all()).await? {
         warn(&failure.problem);
     }
 

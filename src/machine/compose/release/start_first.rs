@@ -6,6 +6,7 @@ use super::reaction::{Caution, Progress};
 use super::service::Failure;
 use super::{hooks, neighbors};
 use crate::machine::compose::container::Container;
+use crate::machine::terminal::remark;
 use crate::machine::{CommandError, Result};
 
 pub(super) struct StartFirst;
@@ -78,7 +79,8 @@ impl Mode for StartFirst {
         let followed = follow(attempt, &companions.sidecars).await;
         neighbors::restart_dependants(site, &companions).await;
         attempt.resume_dependants().await;
-        followed
+        followed?;
+        judge_companions(attempt).await
     }
 
     /// The new containers leave only once the old ones have their requests back.
@@ -106,4 +108,19 @@ async fn follow(attempt: &Attempt<'_>, names: &[String]) -> Result<()> {
             error.describe().0
         ))
     })
+}
+
+/// The old containers are gone by now, so the operator decides.
+async fn judge_companions(attempt: &Attempt<'_>) -> Result<()> {
+    let service = &attempt.site.service;
+    let Some(failure) = attempt.watch_companions().await?.finish(service).await? else { return Ok(()) };
+    if let Some(container) = &failure.culprit {
+        remark(&service.last_log_lines(container).await);
+    }
+    Err(CommandError::Unconfirmed(format!(
+        "{} has won, but {}; if that is intended, add --now\nRelease a fixed version. To go back: {}",
+        attempt.plan.version,
+        failure.problem,
+        service.flags.release_line(&[service.name, "--rollback"])
+    )))
 }

@@ -12,9 +12,8 @@ use kenger_types::gateway::VersionTraffic;
 
 use super::attempt::{Attempt, Mode};
 use super::plan::{Plan, Source};
-use super::previous::Previous;
 use super::service::{Failure, names};
-use super::{checks, companions, hooks, neighbors, visitors, way_back};
+use super::{checks, companions, crashes, hooks, neighbors, visitors, way_back};
 use crate::machine::compose::container::Container;
 use crate::machine::run::short_runs::RUN_MIN;
 use crate::machine::terminal::{say, warn};
@@ -102,7 +101,7 @@ impl Mode for StopFirst {
 
         neighbors::restart_dependants(site, &attempt.plan.companions).await;
         attempt.resume_dependants().await;
-        if let Err(error) = companions::revive(service, &working(attempt, &all)).await {
+        if let Err(error) = crashes::revive(service, &attempt.working(&all)).await {
             warn(&error.describe().0);
         }
         self.judge(attempt).await
@@ -160,9 +159,7 @@ impl StopFirst {
         let site = attempt.site;
         let service = &site.service;
         let way_back = attempt.way_back.as_ref().filter(|_| attempt.plan.judges);
-        let watched =
-            if attempt.plan.judges { working(attempt, &attempt.plan.companions.all()) } else { Vec::new() };
-        let companions = companions::containers(service, &watched).await?;
+        let watch = attempt.watch_companions().await?;
 
         let watch_visitors = async {
             let baseline = way_back?.traffic.as_ref()?;
@@ -193,19 +190,10 @@ impl StopFirst {
         if let Some(finding) = visitors {
             return Ok(Some(Failure::of(container, intended(format!("fails its visitors: {finding}")))));
         }
-        let failure = companions::find_failure(service, &watched, &companions).await?;
-        Ok(failure.map(|failure| Failure {
-            problem: intended(format!("serves, but {}", failure.problem)),
-            ..failure
-        }))
+        let failure = watch.finish(service).await?;
+        Ok(failure
+            .map(|failure| Failure { problem: intended(format!("failed: {}", failure.problem)), ..failure }))
     }
-}
-
-/// Returns those of the companions that were running with the old version. The failure of another one says nothing about the new.
-fn working(attempt: &Attempt<'_>, names: &[String]) -> Vec<String> {
-    let record = |name: &String| attempt.way_back.as_ref()?.previous.companions.get(name)?.as_ref();
-    let was_running = |record: &Previous| record.model().is_ok_and(|model| model.is_running());
-    names.iter().filter(|name| record(name).is_some_and(was_running)).cloned().collect()
 }
 
 /// The server may be a sidecar, whose log then has the cause.
@@ -213,8 +201,8 @@ async fn blame_sidecar(attempt: &Attempt<'_>, failure: Failure) -> Result<Failur
     if failure.has_ended {
         return Ok(failure);
     }
-    let sidecars = working(attempt, &attempt.plan.companions.sidecars);
-    Ok(match companions::find_failure(&attempt.site.service, &sidecars, &[]).await? {
+    let sidecars = attempt.working(&attempt.plan.companions.sidecars);
+    Ok(match crashes::find_failure(&attempt.site.service, &sidecars).await? {
         Some(own) => Failure { problem: format!("did not become ready, and {}", own.problem), ..own },
         None => failure,
     })

@@ -49,7 +49,7 @@ pub(super) async fn secure(
                     // The version that serves has never passed, so its failures must not excuse those of the next one.
                     unfinished.findings = overtaken.findings;
                     unfinished.traffic = overtaken.traffic;
-                } else if plan.judges && !nodes.is_empty() {
+                } else if plan.judges && plan.order == Order::StopFirst && !nodes.is_empty() {
                     unfinished.findings = Some(checks::baseline(site, &containers[0]).await?);
                     unfinished.traffic =
                         visitors::traffic(&site.registry, &unfinished.previous.version).await.ok();
