@@ -301,6 +301,18 @@ def test_a_worker_that_crashes_is_no_success(start, layout, finding):
     assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
 
 
+def test_a_worker_that_awaits_the_health_of_a_late_version_does_not_delay_the_timeout(start):
+    health = {"test": "curl -f http://127.0.0.1:8000/", "start_period": "1h", "interval": "2s"}
+    needs = {"web": {"condition": "service_healthy"}}
+    notes = start(with_worker(alone(healthcheck=health, **GATED), "true", depends_on=needs))
+    notes.edit("v2", LATE="yes")
+    assert "and to update worker" in notes.release("--start-timeout=2s", code=75)
+
+    notes.compose("exec", "-T", "web", "touch", "/go")
+    notes.release()
+    assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v2"
+
+
 @pytest.mark.parametrize("script", ["sleep 2; exit 0", "sleep 7; mkdir /once && exit 1"], ids=["cleanly", "once"])
 def test_a_worker_may_restart(start, script):
     notes = start(with_worker(alone(), f"echo started; {script}", restart="always"))

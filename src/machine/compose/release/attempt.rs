@@ -25,6 +25,9 @@ pub(super) trait Mode {
 
     async fn start(attempt: &Attempt<'_>) -> Result<()>;
 
+    /// Returns the workers that get the new version only after [`Self::await_ready`] has found it ready.
+    fn late_workers(attempt: &Attempt<'_>) -> Vec<String>;
+
     async fn await_ready(&mut self, attempt: &mut Attempt<'_>) -> Result<Option<Failure>>;
 
     async fn clean_up(attempt: &mut Attempt<'_>) -> Result<()>;

@@ -39,6 +39,11 @@ impl Companions {
         [self.sidecars.as_slice(), &self.workers].concat()
     }
 
+    /// Returns the workers that Compose starts only once the service is healthy.
+    pub(super) fn awaiting_health(&self, service: &Service<'_>) -> Vec<String> {
+        self.workers.iter().filter(|name| needs_health(service, name)).cloned().collect()
+    }
+
     pub(super) fn names(&self) -> Vec<&str> {
         self.sidecars.iter().chain(&self.workers).map(String::as_str).collect()
     }
@@ -139,12 +144,8 @@ pub(super) async fn update(service: &Service<'_>, names: &[String]) -> Result<()
 
 /// Compose waits for the health of a dependency only if the command names that too.
 pub(super) async fn start(service: &Service<'_>, names: &[String]) -> Result<()> {
-    let needs_health = |name: &String| {
-        let dependencies = service.project.dependencies_of(name);
-        dependencies.iter().any(|(needed, dependency)| needed == service.name && dependency.needs_health())
-    };
-    let may_wait =
-        names.iter().any(needs_health) && service.containers().await?.iter().all(Container::is_active);
+    let may_wait = names.iter().any(|name| needs_health(service, name))
+        && service.containers().await?.iter().all(Container::is_active);
 
     let mut arguments = Vec::new();
     for name in names.iter().map(String::as_str).chain(may_wait.then_some(service.name)) {
@@ -154,6 +155,11 @@ pub(super) async fn start(service: &Service<'_>, names: &[String]) -> Result<()>
     service
         .compose(&[&flags, LOCAL_IMAGE, &Vec::from_iter(arguments.iter().map(String::as_str))].concat())
         .await
+}
+
+fn needs_health(service: &Service<'_>, companion: &str) -> bool {
+    let dependencies = service.project.dependencies_of(companion);
+    dependencies.iter().any(|(needed, dependency)| needed == service.name && dependency.needs_health())
 }
 
 /// Brings back the recorded containers, and names the services for which that is impossible. Those run as the file describes them.

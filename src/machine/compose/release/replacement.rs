@@ -281,6 +281,7 @@ impl<M: Mode> Backend for Replacement<'_, M> {
     }
 
     async fn must_keep_running(&mut self) -> Result<Option<String>> {
+        let late = M::late_workers(&self.attempt);
         let Attempt { site, plan, caution, progress, .. } = &mut self.attempt;
         let is_active = site.service.refresh(&plan.new).await?.iter().any(Container::is_active);
         *progress = match (*progress, is_active) {
@@ -291,6 +292,10 @@ impl<M: Mode> Backend for Replacement<'_, M> {
 
         let advice = match (react(plan.order, *caution, *progress), *progress) {
             (Reaction::GoBack, _) => return Ok(None),
+            (Reaction::KeepRunning, Progress::Starting) if !late.is_empty() => &format!(
+                "It keeps running. Run this command again to wait for it, and to update {}",
+                late.join(", ")
+            ),
             (Reaction::KeepRunning, Progress::Starting) => {
                 "It keeps running. Run this command again to wait for it"
             }

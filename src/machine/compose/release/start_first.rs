@@ -41,6 +41,10 @@ impl Mode for StartFirst {
         }
     }
 
+    fn late_workers(attempt: &Attempt<'_>) -> Vec<String> {
+        attempt.plan.companions.workers.clone()
+    }
+
     async fn await_ready(&mut self, attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
         let failure = attempt.until_ready().await?;
         if failure.is_none() {

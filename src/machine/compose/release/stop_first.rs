@@ -78,6 +78,11 @@ impl Mode for StopFirst {
         }
     }
 
+    /// While Compose waits for the service's health, this command would notice neither its exit nor `--start-timeout`.
+    fn late_workers(attempt: &Attempt<'_>) -> Vec<String> {
+        attempt.plan.companions.awaiting_health(&attempt.site.service)
+    }
+
     async fn await_ready(&mut self, attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
         let site = attempt.site;
         let service = &site.service;
@@ -87,20 +92,25 @@ impl Mode for StopFirst {
 
         // The service may need them to become ready. What has not started now gets a second chance once it is.
         let all = attempt.plan.companions.all();
-        if attempt.plan.new.iter().any(Container::is_active)
-            && let Err(error) = attempt.bring_along(&all).await
-        {
-            warn(&error.describe().0);
+        let late = Self::late_workers(attempt);
+        if attempt.plan.new.iter().any(Container::is_active) {
+            try_to_bring_along(
+                attempt,
+                &Vec::from_iter(all.iter().filter(|name| !late.contains(name)).cloned()),
+            )
+            .await;
         }
         if let Some(failure) = attempt.until_ready().await? {
             return Ok(Some(blame_sidecar(attempt, failure).await?));
         }
         if !attempt.replaces_containers() {
+            try_to_bring_along(attempt, &late).await;
             return Ok(None);
         }
 
         neighbors::restart_dependants(site, &attempt.plan.companions).await;
         attempt.resume_dependants().await;
+        try_to_bring_along(attempt, &late).await;
         if let Err(error) = crashes::revive(service, &attempt.working(&all)).await {
             warn(&error.describe().0);
         }
@@ -193,6 +203,12 @@ impl StopFirst {
         let failure = watch.finish(service).await?;
         Ok(failure
             .map(|failure| Failure { problem: intended(format!("failed: {}", failure.problem)), ..failure }))
+    }
+}
+
+async fn try_to_bring_along(attempt: &Attempt<'_>, names: &[String]) {
+    if let Err(error) = attempt.bring_along(names).await {
+        warn(&format!("{} did not start: {}", names.join(", "), error.describe().0));
     }
 }
 
