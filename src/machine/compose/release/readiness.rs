@@ -207,11 +207,20 @@ impl Startup<'_> {
             }
             (None, _) => "it was not registered; check kenger.port, and that the agent runs".to_owned(),
         };
-        let late = format!("did not become ready within {} (--start-timeout)", text::age(timeout.as_secs()));
+        // The default ends when the health check has failed.
+        let allowed = self.site.start_timeout.unwrap_or(waited.min(start_timeout(self.site, container)));
+        let late = format!("did not become ready within {} (--start-timeout)", text::age(allowed.as_secs()));
+        let restarts = match container.restart_count {
+            0 => String::new(),
+            1 => " It has exited once, and was restarted.".to_owned(),
+            count => format!(" It has exited {count} times, and was restarted."),
+        };
         Diagnosis::Failed(match self.restarts {
             _ if is_hopeless => format!("did not become ready: {cause}"),
             Restarts::UntilLoop => {
-                format!("{late}, and may still be migrating.\nIf its log shows otherwise: {cause}")
+                format!(
+                    "{late}, and may still be migrating.{restarts}\nIf it is not migrating, look into this: {cause}"
+                )
             }
             Restarts::None | Restarts::One => format!("{late}: {cause}"),
         })
