@@ -39,7 +39,10 @@ pub(super) async fn save(
     saved: &mut Saved,
 ) -> Result<String> {
     let host = service.host;
-    say(&format!("saving the files of {} as an image, to be able to go back", container.name()));
+    say(&format!(
+        "saving the files of {} as an image, to be able to go back. This can take minutes, in which it keeps running",
+        container.name()
+    ));
     let changes = host.docker(&["diff", container.id()]).await.unwrap_or_default();
     // The root file system is read-only.
     let mut list = tempfile::NamedTempFile::new_in("/dev/shm")?;

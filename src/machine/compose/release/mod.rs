@@ -163,9 +163,10 @@ async fn release<'a>(command: &'a ReleaseCommand, host: &Host, holds: &mut Optio
         warn(&format!("cannot remove a saved image: {}", error.describe().0));
     }
     if !command.rollback && matches!(result, Err(CommandError::RolloutFailed(_))) {
-        warn(
-            "the Compose file still names this version; undo your edit, or `docker compose up` starts it without a rollout",
-        );
+        warn(&format!(
+            "the Compose file still names this version; {}, or `docker compose up` starts it without a rollout",
+            site.service.undo_advice()
+        ));
     }
     result
 }

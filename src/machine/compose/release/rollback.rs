@@ -21,6 +21,9 @@ use crate::machine::driver::Options;
 use crate::machine::terminal::{say, warn};
 use crate::machine::{CommandError, Result};
 
+const RELEASE_OLD_FILE: &str =
+    "name the old version in the file, and release it with --now. It must be able to run on the current data";
+
 pub(super) async fn roll_back(
     site: &Site<'_>,
     chosen: Option<&ServiceVersion>,
@@ -66,7 +69,10 @@ pub(super) async fn roll_back(
         ));
     }
     carry_out(site, records, plan, Options::ROLLBACK).await?;
-    warn("the Compose file is unchanged; undo your edit, or the next `docker compose up` brings it back");
+    warn(&format!(
+        "the Compose file is unchanged; {}, or the next `docker compose up` brings the undone version back",
+        service.undo_advice()
+    ));
     Ok(())
 }
 
@@ -100,7 +106,7 @@ async fn find_target(
 
     let Some(previous) = previous else {
         return Err(CommandError::NotFound(format!(
-            "no release on this machine has replaced a version of {}; name the old one in the file, and release it with --now",
+            "no release on this machine has replaced a version of {}; {RELEASE_OLD_FILE}",
             site.service.name
         )));
     };
@@ -114,8 +120,12 @@ async fn find_target(
             "the current containers do not come from the last release. To return to the version before that, add --version {version}"
         ))),
         None if is_rolled_back || follows_failure => {
+            let remedy = match site.service.addition() {
+                Some(_) => RELEASE_OLD_FILE.to_owned(),
+                None => format!("add --version {version}"),
+            };
             say(&format!(
-                "nothing has changed: the last release has failed or is rolled back already. To go back further, add --version {version}"
+                "nothing has changed: the last release has failed or is rolled back already. To go back further, {remedy}"
             ));
             Ok(None)
         }
@@ -148,16 +158,15 @@ async fn plan(
 
     let missing = replicas.saturating_sub(present.len());
     if missing > 0 {
-        let remedy = "name the old version in the file, and release it with --now";
         if let Some(addition) = service.addition().filter(|_| !has_additions) {
             return Err(CommandError::Conflict(format!(
-                "restored containers of {} would lack {addition}; {remedy}",
+                "restored containers of {} would lack {addition}; {RELEASE_OLD_FILE}",
                 service.name
             )));
         }
         if service.host.image(&model.image).await.is_err() {
             return Err(CommandError::NotFound(format!(
-                "the image of {} no longer exists; {remedy}",
+                "the image of {} no longer exists; {RELEASE_OLD_FILE}",
                 target.version
             )));
         }

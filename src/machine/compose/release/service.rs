@@ -139,6 +139,11 @@ impl<'a> Service<'a> {
         self.copied_file().or(hook)
     }
 
+    /// Says how the operator makes the file describe the old version again.
+    pub(super) fn undo_advice(&self) -> &'static str {
+        if self.definition.build.is_some() { "undo your edit and build again" } else { "undo your edit" }
+    }
+
     pub(super) fn replica_name(&self, number: usize) -> String {
         format!("{}-{}-{number}", self.project.name, self.name)
     }
