@@ -233,16 +233,17 @@ impl<M: Mode> Backend for Replacement<'_, M> {
     async fn confirm(&mut self) -> Result<()> {
         let Attempt { site, records, plan, way_back, .. } = &mut self.attempt;
         records.set_undone(&plan.version, false)?;
-        if let Source::Record(_) = plan.source {
-            return Ok(());
-        }
+        let is_release = matches!(plan.source, Source::File);
 
-        if let Some(Unfinished { previous, .. }) = way_back {
+        if is_release && let Some(Unfinished { previous, .. }) = way_back {
             keep_images(&site.service, previous, images::PREVIOUS).await?;
             records.previous.set(Some(previous.clone()))?;
         }
         images::keep(&site.service, plan.new.first().unwrap_or(&plan.model), images::CURRENT).await;
-        records.failed.set(false)
+        if is_release {
+            records.failed.set(false)?;
+        }
+        Ok(())
     }
 
     async fn clean_up(&mut self, _: &BTreeSet<Host>) -> Result<()> {
