@@ -13,9 +13,9 @@ pub(crate) fn say(text: &str) {
     let _ = writeln!(stdout(), "{}", plain(text));
 }
 
-/// Writes to standard error.
+/// Writes to standard error, in one call, because that has no buffer and may share a pipe with standard output.
 pub(crate) fn remark(text: &str) {
-    let _ = writeln!(stderr(), "{}", plain(text));
+    let _ = stderr().write_all(format!("{}\n", plain(text)).as_bytes());
 }
 
 pub(crate) fn warn(text: &str) {
