@@ -301,6 +301,16 @@ def test_a_worker_that_crashes_is_no_success(start, layout, finding):
     assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
 
 
+def test_a_worker_that_has_crashed_slowly_during_the_start_is_watched_longer(start):
+    notes = start(with_worker(alone(**GATED), "echo started; sleep 25; exit 1", restart="always"))
+    notes.edit("v2", LATE="yes")
+    with notes.spawn("updating worker", "--start-timeout=5m") as process:
+        eventually(lambda: notes.compose("logs", "worker").count("started") > 1, timeout_seconds=120)
+        notes.compose("exec", "-T", "web", "touch", "/go")
+        assert "worker-1 keeps crashing" in process.stdout.read()
+    assert process.returncode == 75
+
+
 def test_a_worker_that_awaits_the_health_of_a_late_version_does_not_delay_the_timeout(start):
     health = {"test": "curl -f http://127.0.0.1:8000/", "start_period": "1h", "interval": "2s"}
     needs = {"web": {"condition": "service_healthy"}}

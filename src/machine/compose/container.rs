@@ -30,6 +30,7 @@ pub(super) struct Container {
     /// The image's id.
     pub(super) image: String,
     pub(super) restart_count: u64,
+    pub(super) created: String,
     pub(super) state: State,
     pub(super) config: Config,
     #[serde(deserialize_with = "or_default")]

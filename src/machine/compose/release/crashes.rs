@@ -13,6 +13,8 @@ use crate::machine::compose::container::Container;
 
 /// A worker may load its code for many seconds before it finds a fault.
 const WATCH_TIME: Duration = Duration::from_secs(15);
+/// For one whose earlier runs have taken longer to crash.
+const WATCH_TIME_MAX: Duration = Duration::from_secs(120);
 /// The first may be that of a run which has begun before the migration ended.
 const CRASHES_MAX: u64 = 2;
 
@@ -24,15 +26,17 @@ pub(super) struct Watch {
 
 impl Watch {
     pub(super) async fn begin(service: &Service<'_>, names: Vec<String>) -> Result<Self> {
-        Ok(Self {
-            last_seen: containers(service, &names).await?,
-            names,
-            deadline: Instant::now() + WATCH_TIME,
-        })
+        let last_seen = containers(service, &names).await?;
+        let mut time = WATCH_TIME;
+        for container in last_seen.iter().filter(|container| container.restart_count > 0) {
+            if !has_ended_cleanly(service, container).await {
+                time = time.max(time_after_crash(container));
+            }
+        }
+        Ok(Self { names, last_seen, deadline: Instant::now() + time })
     }
 
-    /// Returns a container that is down with an error, or that the engine keeps restarting after errors. Its first crash begins the time
-    /// of the watch anew.
+    /// Returns a container that is down with an error, or that the engine keeps restarting after errors. Its first crash extends the watch.
     pub(super) async fn finish(mut self, service: &Service<'_>) -> Result<Option<Failure>> {
         let mut crashes = BTreeMap::<String, u64>::new();
         while !self.names.is_empty() {
@@ -59,12 +63,11 @@ impl Watch {
                 if *count >= CRASHES_MAX {
                     return Ok(Some(Failure::of(container, format!("{} keeps crashing", container.name()))));
                 }
+                self.deadline = self.deadline.max(Instant::now() + time_after_crash(container));
                 has_crashed = true;
             }
 
-            if has_crashed {
-                self.deadline = Instant::now() + WATCH_TIME;
-            } else if is_over {
+            if is_over && !has_crashed {
                 return Ok(current.iter().find_map(failure_of));
             }
             self.last_seen = current;
@@ -72,6 +75,15 @@ impl Watch {
         }
         Ok(None)
     }
+}
+
+/// Returns how long a restarted container must run to show that it has recovered: twice as long as its earlier runs, on average.
+fn time_after_crash(container: &Container) -> Duration {
+    let [created, started] =
+        [&container.created, &container.state.started_at].map(|time| humantime::parse_rfc3339(time).ok());
+    let earlier = created.zip(started).and_then(|(created, started)| started.duration_since(created).ok());
+    let runs = u32::try_from(container.restart_count).unwrap_or(u32::MAX).max(1);
+    (2 * earlier.unwrap_or_default() / runs).clamp(WATCH_TIME, WATCH_TIME_MAX)
 }
 
 /// A restart resets the exit code, so only the engine's recent events have it.
@@ -116,4 +128,31 @@ fn failure_of(container: &Container) -> Option<Failure> {
 
 fn has_failed(container: &Container) -> bool {
     !container.is_running() && container.state.exit_code != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_slow_crash_is_awaited_longer() {
+        for (started, restarts, seconds) in [
+            ("00:00:04", 1, 15),
+            ("00:01:30", 3, 60),
+            ("00:01:30", 30, 15),
+            ("05:00:00", 1, 120),
+            ("unknown", 1, 15),
+        ] {
+            let state = json!({"StartedAt": format!("2027-01-01T{started}.123456789Z")});
+            let container =
+                json!({"Created": "2027-01-01T00:00:00.1Z", "RestartCount": restarts, "State": state});
+            assert_eq!(
+                time_after_crash(&from_value(container).unwrap()).as_secs(),
+                seconds,
+                "{started} {restarts}"
+            );
+        }
+    }
 }
