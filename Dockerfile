@@ -37,7 +37,7 @@ FROM ${RUNTIME_IMAGE}
 # A fixed number, so that the owner of a volume is the same in every version.
 RUN groupadd --system --gid 10001 kenger \
     && useradd --system --uid 10001 --gid kenger --home-dir /var/lib/kenger --shell /usr/sbin/nologin kenger \
-    && install --directory --owner=kenger --group=kenger --mode=0700 /var/lib/kenger
+    && install --directory --owner=kenger --group=kenger --mode=0700 /var/lib/kenger /releases
 # A new volume gets the owner of its mount point, so `kenger compose secrets` needs no root.
 RUN install --directory --owner=kenger --group=kenger /secrets/member /secrets/gateway /secrets/demo /secrets/agent
 COPY --from=build /out/bin/kenger /usr/local/bin/

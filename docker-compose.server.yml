@@ -57,6 +57,8 @@ services:
       - agent:/var/lib/kenger
       - agent-secrets:/run/kenger:ro
       - pin:/etc/kenger:ro
+      # It has the variables of old containers, and `down --volumes` removes only what an enabled service mounts.
+      - releases:/releases:ro
     depends_on: { pin: { condition: service_completed_successfully } }
 
   # Only the script `kenger-release` runs this.
