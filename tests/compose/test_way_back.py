@@ -129,11 +129,14 @@ def test_a_version_that_a_rollback_has_undone_needs_again(start):
     for name in ["v2", "v1", "v2"]:
         notes.edit(name)
         notes.release()
-    notes.release("--rollback")
+    assert "undo your edit" in notes.release("--rollback")
+    notes.edit("v1")
     again = notes.release("--rollback")
+    assert "undo your edit" not in again
     assert "rolling back" not in again
     assert "goes no further back" in again
 
+    notes.edit("v2")
     assert "add --again" in notes.release(code=73)
     assert notes.kenger.request(notes.namespace) == (200, "v1")
     notes.release("--again")

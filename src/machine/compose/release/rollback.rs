@@ -68,11 +68,17 @@ pub(super) async fn roll_back(
             service.flags.release_line(&[service.name, "--again"])
         ));
     }
+    let replicas = plan.replicas;
+    let has_sidecars = !plan.companions.sidecars.is_empty();
     carry_out(site, records, plan, Options::ROLLBACK).await?;
-    warn(&format!(
-        "the Compose file is unchanged; {}, or the next `docker compose up` brings the undone version back",
-        service.undo_advice()
-    ));
+
+    // The server may be a sidecar, which the dry run of the service does not show.
+    if has_sidecars || service.would_recreate(service.name, Some(replicas)).await != Some(false) {
+        warn(&format!(
+            "the Compose file is unchanged; {}, or the next `docker compose up` brings the undone version back",
+            service.undo_advice()
+        ));
+    }
     Ok(())
 }
 
