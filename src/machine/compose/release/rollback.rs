@@ -69,11 +69,11 @@ pub(super) async fn roll_back(
         ));
     }
     let replicas = plan.replicas;
-    let has_sidecars = !plan.companions.sidecars.is_empty();
+    let has_companions = !plan.companions.names().is_empty();
     carry_out(site, records, plan, Options::ROLLBACK).await?;
 
-    // The server may be a sidecar, which the dry run of the service does not show.
-    if has_sidecars || service.would_recreate(service.name, Some(replicas)).await != Some(false) {
+    // The dry run of the service does not show whether its companions differ.
+    if has_companions || service.would_recreate(service.name, Some(replicas)).await != Some(false) {
         warn(&format!(
             "the Compose file is unchanged; {}, or the next `docker compose up` brings the undone version back",
             service.undo_advice()
