@@ -2,7 +2,7 @@
 //! others are in.
 //!
 //! Needs the workload `probes`. The allowed time starts again whenever one more member fails, because it may be the new leader,
-//! and when an operator transfers leadership, because that may choose a member that has failed. Never answers *unknown*.
+//! and when an operator transfers leadership, because that may choose a member that has failed. Its result is never *unknown*.
 //! Catches the mutant `stalled-leader-stays`.
 
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! Sets an operator's weight. The weight that the service has declared ends the override instead: whoever lowers a weight and
-//! "restores" it to 100 does not mean to pin the next service on that port to 100.
+//! Sets an operator's weight. The weight that the service has declared ends the override instead: an operator who lowers a weight
+//! and "restores" it to 100 does not mean to pin the next service on that port to 100.
 
 use std::sync::Arc;
 
