@@ -63,6 +63,7 @@ impl Suite {
         self.faults(tier);
         self.discovery();
         self.check_pytest("restrictions before real servers", &[]);
+        self.check_pytest("generated requests", &[]);
         for step in builds.into_iter().chain([simulation]) {
             self.join(step);
         }

@@ -32,6 +32,7 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/machines/test_upgrade.py", "applications of the latest release"),
     ("tests/machines/test_year.py", "accelerated year"),
     ("tests/machines/", "docker machines"),
+    ("tests/openapi/test_generated_requests.py", "generated requests"),
     ("tests/openapi/", "openapi"),
     ("tests/package/", "package contents"),
     ("tests/releases/", "releases of real sites"),
