@@ -148,5 +148,7 @@ def test_restarts_kills_and_scalings_send_no_request_to_another_service(kenger, 
             kenger.expect(name, each.ids())
             kenger.await_response(name, name)
 
+    # PHP ends a body by closing the connection, so a kill after the header looks like a complete, empty response.
+    del responses["php"][200, ""]
     for name, counts in responses.items():
         assert {body for status, body in counts if status == 200} == {name}
