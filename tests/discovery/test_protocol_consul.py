@@ -300,6 +300,18 @@ def test_kv_queries_wake_for_their_own_keys(cluster, query):
         assert client.get(path, index=2**60, **query).revision < 2**60
 
 
+def test_an_outdated_index_gets_the_change_however_short_the_wait(cluster):
+    client = Client(cluster.api)
+    client.put("kv/short-wait", "old")
+    old = client.get("kv/short-wait").revision
+    client.put("kv/short-wait", "new")
+    new = client.get("kv/short-wait").revision
+
+    with ThreadPoolExecutor(8) as pool:
+        indexes = pool.map(lambda _: client.get("kv/short-wait", index=old, wait="1us").revision, range(500))
+    assert set(indexes) == {new}
+
+
 def test_kv_has_the_grants_and_history_of_the_configuration(cluster):
     cluster.ctl("config", "set", "consul/team/secret", "a")
     cluster.ctl("config", "set", "consul/team/limit", "5", "--type", "int")

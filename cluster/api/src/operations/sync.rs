@@ -113,8 +113,8 @@ pub(crate) async fn changed_since(api: &Api, since: Revision, filter: &FeedFilte
         }
     };
     tokio::select! {
-        () = changed => true,
-        () = tokio::time::sleep(wait) => false,
+        // `timeout` looks for a change first, so one that has already happened counts even if `wait` is over.
+        outcome = tokio::time::timeout(wait, changed) => outcome.is_ok(),
         () = api.stopping.cancelled() => true,
     }
 }
