@@ -10,8 +10,9 @@ use super::{Done, Outcome, Selection, Suite, Tier, steps};
 /// The tests that filters have found.
 #[derive(Debug, Default)]
 pub(super) struct Matches {
-    /// The id of a Python test is `PATH::NAME`, as pytest takes it.
-    pub(super) ids: BTreeSet<String>,
+    /// The id of a Python test is `PATH::NAME`, as pytest takes it. The tests of a file keep their order, because those that
+    /// share a server may depend on it.
+    pub(super) ids: Vec<String>,
     steps: BTreeSet<&'static str>,
     last_tier: Option<Tier>,
 }
@@ -99,7 +100,9 @@ impl Matches {
     }
 
     fn add(&mut self, id: &str, step: &'static str, tier: Tier) {
-        self.ids.insert(id.to_owned());
+        if !self.ids.iter().any(|known| known == id) {
+            self.ids.push(id.to_owned());
+        }
         self.steps.insert(step);
         self.last_tier = self.last_tier.max(Some(tier));
     }
@@ -145,7 +148,7 @@ mod tests {
 
     fn find_python(filter: &str) -> Matches {
         let root = tempfile::tempdir().unwrap();
-        let text = "def test_a(case):\ndef test_also():\ndef test_b():\ndef text():\n";
+        let text = "def test_b():\ndef test_a(case):\ndef test_also():\ndef text():\n";
         std::fs::write(root.path().join("test_a.py"), text).unwrap();
         let file = TestFile { path: "test_a.py".into(), step: "compatibility", tier: Tier::Ci };
 
@@ -158,14 +161,14 @@ mod tests {
     fn python_tests_are_found_by_their_start_their_file_or_their_printed_name() {
         for (filter, names) in [
             ("test_a", "test_a test_also"),
-            ("test_a.py", "test_a test_also test_b"),
+            ("test_a.py", "test_b test_a test_also"),
             ("test_a.py::test_b", "test_b"),
             ("test_a[::1]", "test_a[::1]"),
             ("test_other.py::test_b", ""),
             ("te", ""),
             ("routing::", ""),
         ] {
-            let ids = names.split_whitespace().map(|name| format!("test_a.py::{name}")).collect();
+            let ids: Vec<_> = names.split_whitespace().map(|name| format!("test_a.py::{name}")).collect();
             assert_eq!(find_python(filter).ids, ids, "{filter}");
         }
 
