@@ -11,6 +11,7 @@ import socket
 import ssl
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -169,6 +170,48 @@ def test_a_member_without_a_certificate_is_only_unavailable(member: FakeRegistry
     with pytest.raises(requests.ConnectionError, match="handshake") as raised:
         write(KengerClient(member.url, ours.token))
     assert not isinstance(raised.value, TrustError)
+
+
+@dataclass
+class Stalling:
+    """Stands in for the TLS context of a member that is too busy for its next `count` handshakes."""
+
+    context: ssl.SSLContext
+    count: int
+
+    def wrap_socket(self, connection: socket.socket, server_side: bool) -> ssl.SSLSocket:
+        self.count -= 1
+        while self.count >= 0 and connection.recv(1 << 16):
+            pass
+        return self.context.wrap_socket(connection, server_side)
+
+
+def stall(member: FakeRegistry, count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kengerkit.http.CONNECT_TIMEOUT", 0.3)
+    monkeypatch.setattr(member, "tls", Stalling(member.tls, count))
+
+
+@pytest.mark.parametrize("trust", ["pin", "ca_file", "system"])
+def test_a_late_handshake_is_repeated_and_the_write_is_sent_once(
+    member: FakeRegistry, ours: Authority, monkeypatch: pytest.MonkeyPatch, trust: str
+) -> None:
+    monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(ours.file))
+    settings = {"pin": {"pin": ours.pin}, "ca_file": {"ca_file": ours.file}, "system": {}}[trust]
+    stall(member, 2, monkeypatch)
+    write(KengerClient(f"https://127.0.0.1:{member.port}", TOKEN, **settings))
+    assert member.count("add") == 1
+
+
+def test_handshakes_have_the_whole_timeout(
+    member: FakeRegistry, ours: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stall(member, 10, monkeypatch)
+    client = KengerClient(member.url, ours.token, timeout=0.55)
+    started_at = time.monotonic()
+    with pytest.raises(requests.ConnectionError):
+        write(client)
+    assert time.monotonic() - started_at >= 0.55
+    assert member.paths() == []
 
 
 def test_a_redirect_does_not_downgrade(

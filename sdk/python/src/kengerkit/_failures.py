@@ -13,6 +13,11 @@ def is_timeout(error: BaseException) -> bool:
     return any(isinstance(cause, socket.timeout) for cause in _causes(error))
 
 
+def is_handshake_timeout(error: BaseException) -> bool:
+    """Only the message of `ssl` tells this timeout from one that follows the request."""
+    return any(isinstance(cause, socket.timeout) and "handshake" in str(cause) for cause in _causes(error))
+
+
 def describe(error: BaseException) -> str:
     """Says why a connection broke, without the texts of OpenSSL."""
     return "no response in time" if is_timeout(error) else _tls_break(error) or str(error)

@@ -5,6 +5,7 @@ import copy
 import ipaddress
 import os
 import socket
+import time
 from collections.abc import Iterator, Sequence
 from typing import Any, Optional, Union
 from urllib.parse import urlsplit
@@ -145,8 +146,24 @@ class HttpClient:
     ) -> tuple[str, requests.Response]:
         """Returns the member that responded last, and its response.
 
-        A member that is late goes to the end of the queue, where it gets the whole timeout.
+        urllib3 gives a TLS handshake only the connect timeout, which a busy member can exceed. If that ends the last
+        attempt, the members are tried again until `timeout` has passed.
         """
+        started_at = time.monotonic()
+        connect_timeout = CONNECT_TIMEOUT
+        while True:
+            try:
+                return self._try_members(method, path, repeatable, timeout, connect_timeout, **body)
+            except requests.RequestException as error:
+                left = started_at + timeout - time.monotonic() if isinstance(timeout, (int, float)) else 0
+                if left <= 0 or not _is_late_handshake(error):
+                    raise
+                connect_timeout = min(left, CONNECT_TIMEOUT)
+
+    def _try_members(
+        self, method: str, path: str, repeatable: bool, timeout: float, connect_timeout: float, **body: Any
+    ) -> tuple[str, requests.Response]:
+        """A member that is late goes to the end of the queue, where it gets the whole timeout."""
         if self._pid != os.getpid():
             # The connections belong to the process that this one was forked from.
             never_close(self.session)
@@ -175,7 +192,7 @@ class HttpClient:
 
             limit = _at_most(timeout, self._patience) if is_hurried else timeout
             try:
-                response = self._exchange(method, member, path, limit, **body)
+                response = self._exchange(method, member, path, limit, connect_timeout, **body)
             except requests.RequestException as error:
                 if not (repeatable or _was_not_sent(error)):
                     raise
@@ -202,10 +219,12 @@ class HttpClient:
         # A member that is down must not hide a wrong pin.
         raise untrusted[-1] if untrusted and _was_not_sent(errors[-1]) else errors[-1]
 
-    def _exchange(self, method: str, member: str, path: str, timeout: float, **body: Any) -> requests.Response:
+    def _exchange(
+        self, method: str, member: str, path: str, timeout: float, connect_timeout: float, **body: Any
+    ) -> requests.Response:
         self.base_url = member
         # Callers of 0.2.1 may also pass None or a tuple, as `requests` takes them.
-        timeouts = (min(timeout, CONNECT_TIMEOUT), timeout) if isinstance(timeout, (int, float)) else timeout
+        timeouts = (min(timeout, connect_timeout), timeout) if isinstance(timeout, (int, float)) else timeout
         try:
             response = self.session.request(method, member + path, timeout=timeouts, **body)
             if not response.ok:
@@ -323,7 +342,12 @@ def _is_loopback(host: str) -> bool:
 def _was_not_sent(error: requests.RequestException) -> bool:
     reason = getattr(error.args[0], "reason", None) if error.args else None
     before_request = (requests.ConnectTimeout, NotSentError, TrustError)
-    return isinstance(error, before_request) or isinstance(reason, NewConnectionError)
+    return isinstance(error, before_request) or isinstance(reason, NewConnectionError) or _is_late_handshake(error)
+
+
+def _is_late_handshake(error: requests.RequestException) -> bool:
+    """Without a pin or CA file, `requests` reports it as a read timeout."""
+    return isinstance(error, (NotSentError, requests.ReadTimeout)) and _failures.is_handshake_timeout(error)
 
 
 def _parse(response: requests.Response) -> dict[str, Any]:
