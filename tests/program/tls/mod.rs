@@ -4,16 +4,48 @@ mod operator;
 mod sdk;
 
 use std::fs;
+use std::time::Duration;
 
 use kenger_sdk::{Client, WatchEvent, WatchOptions};
 use kenger_types::trust::{self, Pin};
 use tokio::process::Command;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::support::{Cluster, PATIENCE, TOKEN, eventually, free_address, kenger, text};
 
 fn pin_of(cluster: &Cluster) -> Pin {
     trust::pin_file(cluster.data_dir(1).join("pin")).unwrap()[0]
+}
+
+#[tokio::test]
+async fn a_member_that_stalls_for_longer_than_a_handshake_has_the_whole_timeout() {
+    let mut cluster = Cluster::start(1).await;
+    let (pin, wrong_pin) = (pin_of(&cluster), Pin::of(b"another CA"));
+    let with_closed_port = format!("--endpoints {},{}", cluster.api_address(1), free_address());
+    let cases = [
+        (format!("ns list --pin {pin}"), 0),
+        (format!("ns list --pin {pin} {with_closed_port}"), 0),
+        (format!("ns list --pin {wrong_pin}"), 77),
+        // An idempotent write, and one that is sent only once.
+        (format!("config set shop.color blue --pin {pin}"), 0),
+        (format!("token create shop --role read --pin {pin}"), 0),
+        (format!("token create blog --role read --pin {wrong_pin}"), 77),
+        // It asks each member separately.
+        (format!("cluster status --pin {pin}"), 0),
+        (format!("cluster status --pin {pin} {with_closed_port}"), 0),
+        (format!("cluster status --pin {wrong_pin} {with_closed_port}"), 77),
+    ];
+
+    cluster.pause(1);
+    let commands =
+        cases.each_ref().map(|(line, _)| cluster.command(&format!("{line} --timeout 60s")).output());
+    sleep(Duration::from_secs(5)).await;
+    cluster.resume(1);
+
+    for ((line, code), command) in cases.into_iter().zip(commands) {
+        let output = command.await.unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}: {}", text(&output.stderr));
+    }
 }
 
 #[tokio::test]

@@ -44,9 +44,24 @@ pub(super) async fn run(
     }
 }
 
+async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
+    let deadline = Instant::now() + client.timeout();
+    let unavailable = match ask_all(client).await {
+        Err(error @ Error::Unavailable { .. }) => error,
+        answered => return answered,
+    };
+
+    // Unlike a call to a chosen member, this one connects again if all members are late.
+    match timeout_at(deadline, client.cluster_status()).await {
+        Ok(Ok(_)) => ask_all(client).await,
+        Ok(Err(Error::Unavailable { .. })) | Err(_) => Err(unavailable),
+        Ok(Err(error)) => Err(error),
+    }
+}
+
 /// Asks all members concurrently, because some may hang. Prefers a member that commits writes: one without a cluster, or behind
 /// a cut cable, knows less than the others.
-async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
+async fn ask_all(client: &Client) -> Result<Answer<Status>, Error> {
     let ask = |endpoint| client.cluster_details_of(endpoint);
     let mut answers: FuturesUnordered<_> = client.endpoints().iter().map(ask).collect();
     let (mut best, mut deadline, mut refused, mut failures) = (None, None, None, Vec::new());

@@ -54,7 +54,7 @@ pub(crate) enum AttemptError {
     Refused(ApiError, Option<Arc<Reason>>),
     /// Nothing was done; another member may do it.
     NotDone(Option<ErrorCode>, String),
-    /// Nothing was sent, and a single lost packet may be the cause.
+    /// The TCP or TLS handshake was late, so nothing was sent. A lost packet or a short stall may be the cause.
     ConnectTimeout(String),
     /// The request may have been carried out.
     Unknown(Option<ErrorCode>, String),

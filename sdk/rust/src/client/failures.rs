@@ -7,7 +7,7 @@ use crate::{Endpoint, EndpointError, Error};
 pub(super) type Failures = Vec<(Endpoint, AttemptError)>;
 
 /// Returns whether no member has got the request, and a connection has timed out.
-pub(super) fn suggest_packet_loss(attempts: &[(Endpoint, AttemptError)]) -> bool {
+pub(super) fn suggest_reconnecting(attempts: &[(Endpoint, AttemptError)]) -> bool {
     let errors = || attempts.iter().map(|(_, error)| error);
     errors().any(|error| matches!(error, AttemptError::ConnectTimeout(_)))
         && errors()

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::Client;
 use super::answer::AttemptError;
 use super::call::exchange;
-use super::failures::{Failures, into_error, suggest_packet_loss};
+use super::failures::{Failures, into_error, suggest_reconnecting};
 use super::progress::Progress;
 use crate::transport::{RequestBuilder, SendError};
 use crate::{Endpoint, Error};
@@ -125,20 +125,26 @@ impl Client {
         }
     }
 
-    /// Probes the endpoints to which a call could not connect in time, until `deadline` and as long as lost packets may be the
-    /// cause. Returns the first one that responds.
+    /// Probes the endpoints to which a call could not connect in time, until `deadline` and as long as lost packets or a
+    /// stalled member may be the cause. Returns the first one that responds.
     ///
     /// TCP repeats a SYN after a second (RFC 6298, section 2.1), just when the default connect timeout ends. A longer timeout
     /// would delay each failover.
     pub(super) async fn reconnect(&self, failures: &Failures, deadline: Instant) -> Option<Endpoint> {
         let timed_out = failures.iter().filter(|(_, error)| matches!(error, AttemptError::ConnectTimeout(_)));
         let endpoints: Vec<_> = timed_out.map(|(endpoint, _)| endpoint.clone()).collect();
-        let mut is_promising = !self.retries_soon && suggest_packet_loss(failures);
+        let mut is_promising = !self.retries_soon && suggest_reconnecting(failures);
         while is_promising && Instant::now() < deadline {
-            match Box::pin(self.first_to_answer(&endpoints, deadline)).await {
+            let failures = match Box::pin(self.first_to_answer(&endpoints, deadline)).await {
                 Ok(endpoint) => return Some(endpoint.clone()),
-                Err(failures) => is_promising = suggest_packet_loss(&failures),
+                Err(failures) => failures,
+            };
+            // Another attempt makes the call report a wrong pin instead of the timeout.
+            let untrusted = failures.iter().find(|(_, error)| matches!(error, AttemptError::Untrusted(_)));
+            if let Some((endpoint, _)) = untrusted {
+                return Some(endpoint.clone());
             }
+            is_promising = suggest_reconnecting(&failures);
         }
         None
     }

@@ -81,7 +81,7 @@ impl Connector {
 
         let limit = self.connect_timeout.max(HANDSHAKE_TIMEOUT_MIN);
         let handshake = Box::pin(verification.handshake(uri.host().unwrap_or_default(), tcp));
-        let late = |_| SendError::NotConnected(format!("no TLS handshake within {limit:?}"));
+        let late = |_| SendError::ConnectTimeout(format!("no TLS handshake within {limit:?}"));
         let stream = timeout(limit, handshake).await.map_err(late)??;
         Ok(Connection(Either::Right(Box::new(stream))))
     }

@@ -63,7 +63,7 @@ fn plain_words(error: &(dyn Error + 'static)) -> Option<&'static str> {
 pub(crate) enum SendError {
     #[error("{0}")]
     NotConnected(String),
-    /// Nothing was sent, and a single lost packet may be the cause.
+    /// The TCP or TLS handshake was late, so nothing was sent. A lost packet or a short stall may be the cause.
     #[error("{0}")]
     ConnectTimeout(String),
     /// The server could not be verified, so nothing was sent.
