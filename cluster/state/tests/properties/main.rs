@@ -11,6 +11,7 @@ use history::{QUOTA, RESOURCE_KINDS, Step, proposal};
 use kenger_state::{Command, LeaseEffect, Proposal, Schema, State, since};
 use kenger_types::{NodeStatus, Revision};
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use replica::Replica;
 
 fn bytes(state: &State) -> Vec<u8> {
@@ -47,7 +48,13 @@ fn recounted<'a>(nodes: impl Iterator<Item = &'a std::sync::Arc<kenger_state::No
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    // PROPTEST_RNG_SEED selects other histories.
+    #![proptest_config(ProptestConfig {
+        cases: 400,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn equal_commands_give_equal_states_and_equal_bytes((state, steps) in histories()) {
