@@ -143,6 +143,20 @@ def test_a_version_that_a_rollback_has_undone_needs_again(start):
     assert notes.kenger.request(notes.namespace) == (200, "v2")
 
 
+def test_a_rollback_warns_of_an_edit_that_remains_in_a_worker(start):
+    def layout(web):
+        name = web["environment"].pop("WORKER", web["environment"]["NAME"])
+        return alone()(web) | {"worker": SLEEPER | {"environment": {"NAME": name}}}
+
+    notes = start(layout)
+    notes.edit("v2")
+    notes.release("--now")
+
+    notes.edit("v1", WORKER="v2")
+    assert "undo your edit" in notes.release("--rollback")
+    assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
+
+
 def test_a_version_that_has_failed_to_start_needs_no_again(start):
     notes = start(alone(command=["sh", "-ec", f"test ! -e /data/$$NAME; exec {SERVE}"]))
     notes.compose("exec", "-T", "web", "touch", "/data/v2")
