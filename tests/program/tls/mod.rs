@@ -39,6 +39,7 @@ async fn a_member_that_stalls_for_longer_than_a_handshake_has_the_whole_timeout(
     cluster.pause(1);
     let commands =
         cases.each_ref().map(|(line, _)| cluster.command(&format!("{line} --timeout 60s")).output());
+    // The stall must outlast the 3 seconds that a handshake may take.
     sleep(Duration::from_secs(5)).await;
     cluster.resume(1);
 
