@@ -16,7 +16,7 @@ needs_old_release = pytest.mark.skipif(not OLD_BIN, reason="needs release 0.8: c
 
 @contextmanager
 def old_release(kenger):
-    """Makes `kenger-release` run the program of the latest release."""
+    """Makes `kenger-release` run the program of release 0.8."""
     mount = f"{OLD_BIN}:/usr/local/bin/kenger:ro"
     with kenger.overridden(json.dumps({"services": {"release": {"volumes": [mount]}}})):
         yield

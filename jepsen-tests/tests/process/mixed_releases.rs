@@ -2,7 +2,7 @@
 //!
 //! The rollouts work with any release since 0.3. The upgrade to TLS needs release 0.3, the last one whose members talk in plaintext.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jepsen_tests::harness::{
@@ -22,6 +22,13 @@ const NO_OLD_BIN: &str = "KENGER_OLD_BIN is not set; `cargo xtask test --all` bu
 /// Latency says nothing on a busy machine, so the warm-up never ends.
 const FLAGS: [&str; 4] = ["--steps=40,100", "--step-time=2s", "--bake-time=2s", "--warm-up=1h"];
 const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Returns the major and minor number. As text, 0.10 would precede 0.7.
+fn release_of(program: &Path) -> (u32, u32) {
+    let version = String::from_utf8(command_of(program).arg("--version").output().unwrap().stdout).unwrap();
+    let mut numbers = version.trim_start_matches("kenger ").split('.').map(|number| number.parse().unwrap());
+    (numbers.next().unwrap(), numbers.next().unwrap())
+}
 
 /// `programs` gets the old `kenger`, and returns those of the members and of the gateways.
 async fn assert_verdicts(programs: impl FnOnce(PathBuf) -> (PathBuf, Vec<PathBuf>)) {
@@ -57,12 +64,12 @@ async fn a_current_gateway_works_with_old_members() {
 #[tokio::test]
 async fn an_old_gateway_does_not_serve_a_restricted_route() {
     let Some(old) = old_kenger() else { return skip("routes with an earlier release", NO_OLD_BIN) };
-    let version = command_of(&old).arg("--version").output().unwrap().stdout;
-    if version.starts_with(b"kenger 0.3") {
+    let release = release_of(&old);
+    if release == (0, 3) {
         // It has no routes.
         return;
     }
-    let rejection = if version.starts_with(b"kenger 0.4") { "no_route" } else { "address_not_allowed" };
+    let rejection = if release == (0, 4) { "no_route" } else { "address_not_allowed" };
 
     let cluster = Cluster::start(Settings { members: 1, ..Settings::default() }).await;
     let ip = free_ip();
@@ -90,12 +97,12 @@ async fn an_old_gateway_does_not_serve_a_restricted_route() {
 #[tokio::test]
 async fn new_options_of_routes_wait_for_the_last_member() {
     let Some(old) = old_kenger() else { return skip("routes with earlier members", NO_OLD_BIN) };
-    let version = command_of(&old).arg("--version").output().unwrap().stdout;
-    if version.as_slice() >= b"kenger 0.7".as_slice() {
+    let release = release_of(&old);
+    if release >= (0, 7) {
         // It has these options. The test also runs with release 0.3.
         return;
     }
-    let is_0_6 = version.starts_with(b"kenger 0.6");
+    let is_0_6 = release == (0, 6);
 
     let mut cluster = Cluster::start(Settings { program: Some(old), ..Settings::default() }).await;
     let password_of = |user: &str| {

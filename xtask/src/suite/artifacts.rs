@@ -102,7 +102,7 @@ impl Suite {
             self.check_pytest("releases of containers", &[]);
             self.check_pytest("docker tutorials", &[]);
             self.step("stateful containers", |suite| suite.stateful_containers().unwrap_or_else(Done::from));
-            self.with_release("docker servers", upgrade::LATEST_RELEASE, |suite| {
+            self.with_release("docker servers", upgrade::RELEASE_0_8, |suite| {
                 suite.docker_servers().unwrap_or_else(Done::from)
             });
         }
