@@ -18,6 +18,7 @@ mod lost_directory;
 mod member_trust;
 mod members_file;
 mod monitoring;
+mod numbers;
 mod private_files;
 mod recovery;
 mod restored_access;

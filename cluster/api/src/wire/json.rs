@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use kenger_types::parse::{decode, lenient};
+use kenger_types::parse::{check_integers, decode, lenient};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -13,10 +13,13 @@ type PathError = serde_path_to_error::Error<serde_json::Error>;
 /// Parses a JSON object.
 pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
     let text = object_text(bytes)?;
-    parse_strictly(&text).or_else(|error| parse_leniently(&text, error))
+    let parsed = parse_strictly(&text).or_else(|error| parse_leniently(&text, error))?;
+    check_integers(&text).map_err(|error| HttpError::invalid("", error))?;
+    Ok(parsed)
 }
 
-/// As [`parse`], but saves an allocation for each key of a valid body. That compiles one more parser of `T`.
+/// As [`parse`], but saves an allocation for each key of a valid body. That compiles one more parser of `T`, which must not
+/// have a field for any JSON value: a huge integer in it would be rounded.
 pub(crate) fn parse_fast<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
     serde_json::from_str(&object_text(bytes)?).or_else(|_| parse(bytes))
 }

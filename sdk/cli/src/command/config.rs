@@ -63,8 +63,12 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
     let before = client.config_entry(&key).await?;
     let value_type = value_type.or(before.as_ref().map(|entry| entry.value_type)).unwrap_or(ValueType::Str);
     let value = match value_type {
-        ValueType::Json => serde_json::from_str(parse::trim(&text))
-            .map_err(|error| CommandError::Usage(format!("the value is not JSON: {error}")))?,
+        ValueType::Json => {
+            let value = serde_json::from_str(parse::trim(&text))
+                .map_err(|error| CommandError::Usage(format!("the value is not JSON: {error}")))?;
+            parse::check_integers(&text).map_err(|error| CommandError::Usage(error.to_string()))?;
+            value
+        }
         // The registry reads the text as the type.
         _ => Value::String(text),
     };

@@ -15,6 +15,7 @@
 mod address;
 mod duration;
 mod file;
+mod integers;
 mod json;
 mod lenient;
 mod list;
@@ -27,6 +28,7 @@ pub use duration::{duration, seconds};
 pub use file::{
     FILE_MAX_BYTES, decode, line_at, pem, read_bytes, read_bytes_up_to, read_pem, read_text, syntax_error,
 };
+pub use integers::check_integers;
 pub(crate) use json::{json_scalar, json_string, unquoted};
 pub use lenient::lenient;
 pub use list::{items, list, pairs};
