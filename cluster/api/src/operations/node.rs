@@ -25,7 +25,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::versions::Versions;
-use super::weight::propose_weight;
+use super::weight::{end_canary_weight, node_at, propose_weight};
 use super::{At, Authorized, Consistency, List, Namespaces, Result, gateway, propose, read, role};
 use crate::access::Caller;
 use crate::api::Api;
@@ -231,6 +231,7 @@ async fn put(
 
     let claim = address_claim(api, caller, &host).await?;
     let key = NodeAddress { ns, host, port };
+    let if_revision = end_canary_weight(api, caller, &key, &metadata, weight, if_revision).await?;
     let node = NodeSpec { weight, health_path, metadata, ttl_seconds, zone, is_static, declared, claim };
     let committed =
         propose(api, caller, Command::Register { key, node, create_namespace, if_revision }).await?;
@@ -402,12 +403,6 @@ fn changed(api: &Api, committed: &Committed) -> Result<At<NodeView>> {
         }
         other => Err(HttpError::unexpected(other)),
     }
-}
-
-/// Also finds the record of a node that has left.
-fn node_at<'a>(state: &'a Registry, address: &NodeAddress) -> Option<&'a Arc<NodeRecord>> {
-    let NodeAddress { ns, host, port } = address;
-    state.node(ns, host, *port).or_else(|| state.departed_node(ns, host, *port))
 }
 
 fn id_at(state: &Registry, address: &NodeAddress) -> Result<NodeId, Rejection> {

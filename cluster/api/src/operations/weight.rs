@@ -1,18 +1,24 @@
-//! Sets an operator's weight. The weight that the service has declared ends the override instead: an operator who lowers a weight
-//! and "restores" it to 100 does not mean to pin the next service on that port to 100.
+//! Sets an operator's weight, and ends it where it cannot be meant for the next service on that port.
+//!
+//! An operator who lowers a weight and "restores" it to 100 does not mean to pin the next service to 100, so the declared weight
+//! ends the override. Nor does one who raises a canary from 10 to 100, so the next version ends that override.
 
 use std::sync::Arc;
 
 use kenger_cluster::state::{Command, NodeRecord, Rejection, State};
 use kenger_cluster::{Committed, ProposeError};
-use kenger_types::{Revision, Weight};
+use kenger_types::api::NodeAddress;
+use kenger_types::{Metadata, Revision, Weight, parse};
 
 use super::{Result, propose};
 use crate::access::Caller;
 use crate::api::Api;
 
-/// After this many concurrent changes of the node, the weight is set as an override.
+/// After this many concurrent changes of the node, a weight is set as an override, and an override stays.
 const ATTEMPTS_MAX: usize = 8;
+
+/// A canary is raised up to the default weight. More than that describes the machine, whatever version it runs.
+const CANARY_WEIGHT_MAX: u16 = 100;
 
 /// Proposes the `command` for a weight and a condition. `find` returns the node that it changes.
 pub(super) async fn propose_weight(
@@ -38,4 +44,69 @@ pub(super) async fn propose_weight(
         }
     }
     Ok(propose(api, caller, command(weight, if_revision)).await?)
+}
+
+/// Ends the raised weight of another version, before a node with this metadata and weight registers at its address. Returns the condition
+/// for the registration, because ending the override changes the node's revision.
+///
+/// In this order, the new version never has the old weight, and a registration that fails in between can be retried.
+pub(super) async fn end_canary_weight(
+    api: &Api,
+    caller: &Caller,
+    key: &NodeAddress,
+    metadata: &Metadata,
+    weight: Weight,
+    if_revision: Option<Revision>,
+) -> Result<Option<Revision>> {
+    let Some(version) = version_of(metadata) else { return Ok(if_revision) };
+    let predecessor = |state: &State| {
+        let is_other_version =
+            |node: &&Arc<NodeRecord>| version_of(&node.metadata).is_some_and(|old| old != version);
+        node_at(state, key).filter(is_other_version).cloned()
+    };
+    // Most registrations replace no other version, and need no round trip to the leader.
+    if api.member().is_ready() && predecessor(&api.member().state()).is_none() {
+        return Ok(if_revision);
+    }
+
+    for _ in 0..ATTEMPTS_MAX {
+        api.prepare_read(false).await?;
+        let state = api.member().state();
+        let Some(node) = predecessor(&state).filter(|node| has_canary_weight(node, weight)) else { break };
+
+        // A registration that `apply` will reject must change nothing.
+        let is_listed = state.node_by_id(node.id).is_some();
+        let revision = if is_listed { node.mod_revision } else { Revision(0) };
+        let is_forbidden = is_listed && node.is_static && !caller.is_admin();
+        if is_forbidden || if_revision.is_some_and(|expected| expected != revision) {
+            break;
+        }
+
+        let command =
+            Command::SetWeight { key: key.clone(), weight: None, if_revision: Some(node.mod_revision) };
+        match propose(api, caller, command).await {
+            Ok(ended) if is_listed => return Ok(if_revision.map(|_| ended.revision)),
+            Ok(_) => break,
+            // The node has changed, or has been removed.
+            Err(ProposeError::Rejected(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(if_revision)
+}
+
+fn version_of(metadata: &Metadata) -> Option<&str> {
+    metadata.version().map(parse::trim).filter(|version| !version.is_empty())
+}
+
+/// An override that has lowered the node's weight would still raise that of a successor which declares even less.
+fn has_canary_weight(node: &NodeRecord, successor: Weight) -> bool {
+    let declared = node.registered_weight.min(successor);
+    node.weight_override.is_some_and(|weight| weight > declared && weight.get() <= CANARY_WEIGHT_MAX)
+}
+
+/// Also finds the record of a node that has left.
+pub(super) fn node_at<'a>(state: &'a State, address: &NodeAddress) -> Option<&'a Arc<NodeRecord>> {
+    let NodeAddress { ns, host, port } = address;
+    state.node(ns, host, *port).or_else(|| state.departed_node(ns, host, *port))
 }

@@ -7,6 +7,7 @@ mod audit;
 mod auth;
 mod auto_rollout;
 mod bad_input;
+mod canary_weight;
 mod certificates;
 mod clocks;
 mod config;

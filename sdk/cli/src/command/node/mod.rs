@@ -107,7 +107,23 @@ async fn set_weight(
             None => (node.weight, share.as_str()),
         };
         format!("{address} in {ns:?} has weight {weight} ({whose}, revision {}){state}", node.mod_revision)
-    })
+    })?;
+    warn_if_inherited(&node, body.weight, output);
+    Ok(())
+}
+
+/// Another version ends the raised weight of a canary. Without versions, the next canary looks like a restart.
+fn warn_if_inherited(node: &Node, weight: Option<Weight>, output: Output) {
+    let has_version = node.metadata.version().is_some_and(|version| !version.trim().is_empty());
+    let Some(weight) = weight.filter(|weight| *weight > node.registered_weight && !has_version) else {
+        return;
+    };
+    output.remark(&format!(
+        "this node has no version, so the next service at its address also gets weight {weight}, whatever it declares; \
+         before you start a new canary there, run `kengerctl node weight {} {} default`",
+        node.ns,
+        shell_word(&node.host.authority(node.port))
+    ));
 }
 
 /// Describes what a weight means beside the others, which Nacos and Consul clients register on another scale.
@@ -190,7 +206,9 @@ async fn update(client: &Client, args: NodeUpdateArgs, output: Output) -> Result
     output.done(&node, || {
         let (address, ns) = (node.host.authority(node.port), &node.ns);
         format!("{address} in {ns:?} updated (revision {})", node.mod_revision)
-    })
+    })?;
+    warn_if_inherited(&node, body.weight.flatten(), output);
+    Ok(())
 }
 
 async fn delete(
