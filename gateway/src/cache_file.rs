@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use kenger_atomic_file::AtomicFile;
+use kenger_atomic_file::{AtomicFile, special_kind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -24,6 +24,8 @@ pub(crate) struct Format {
 pub(crate) enum CacheError {
     #[error(transparent)]
     Io(#[from] io::Error),
+    #[error("it is {0}, not a regular file")]
+    Special(&'static str),
     #[error("the file is larger than {BYTES_MAX} bytes")]
     TooLarge,
     #[error("the file does not begin with `{0}`: it has another format, or is not a cache")]
@@ -34,9 +36,24 @@ pub(crate) enum CacheError {
     Body(#[from] serde_json::Error),
 }
 
+/// Warns if the path is no file, such as `/dev/null`. The files beside the cache must not be written there either.
+pub(crate) fn is_unfit_for_cache(path: &Path) -> bool {
+    let Some(kind) = special_kind(path) else { return false };
+    tracing::warn!(
+        file = %path.display(),
+        "the cache is off, because cache_file is {kind}; name a regular file, or set it to off"
+    );
+    true
+}
+
 impl Format {
     /// Returns `None` if the file does not exist.
     pub(crate) fn load<T: DeserializeOwned>(&self, path: &Path) -> Result<Option<T>, CacheError> {
+        // Opening a pipe would wait for a writer.
+        if let Some(kind) = special_kind(path) {
+            return Err(CacheError::Special(kind));
+        }
+
         let file = match File::open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -19,6 +19,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::access_log::AccessLog;
 use crate::admin::{self, Admin, RegistryApi, Sources};
+use crate::cache_file::is_unfit_for_cache;
 use crate::certificates::{self, fetch_keys, wait_for_keys};
 use crate::config::{Config, RegistryConfig};
 use crate::dial::Dialer;
@@ -122,6 +123,7 @@ impl Gateway {
 
     async fn launch(mut config: Config, store: Option<Arc<dyn SocketStore>>) -> Result<Self, RunError> {
         let started = Instant::now();
+        config.cache_file.take_if(|file| is_unfit_for_cache(file));
         let client = client(&config.registry)?;
         let access_log = config.access_log.as_ref().map(AccessLog::open).transpose()?;
         let log_sender = access_log.as_ref().map(|log| &log.sender);

@@ -29,6 +29,7 @@ mod settings;
 mod signals;
 mod silent_address;
 mod skewed_start;
+mod special_files;
 mod static_nodes;
 mod tls;
 mod webhook;

@@ -1,10 +1,11 @@
 //! The command `backup`.
 
+use std::fs;
 use std::io::{self, IsTerminal, Write, stdout};
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use kenger_atomic_file::AtomicFile;
+use kenger_atomic_file::{AtomicFile, special_kind};
 use kenger_sdk::{BackupDownload, Client, Error};
 use kenger_types::Revision;
 use serde::Serialize;
@@ -35,6 +36,7 @@ pub(super) async fn run(client: &Client, args: BackupArgs, output: Output) -> Re
         return Ok(stdout().flush()?);
     }
 
+    check_destination(&file)?;
     let failed = |error: io::Error| CommandError::Other(format!("{}: {error}", file.display()));
     // Only the user who makes a backup may read it, because it has the hashes of all tokens.
     let create = || AtomicFile::create(&file);
@@ -48,6 +50,23 @@ pub(super) async fn run(client: &Client, args: BackupArgs, output: Output) -> Re
     output.done(&Written { file: &file, revision, bytes: length }, || {
         format!("wrote the state at revision {revision} to {} ({})", file.display(), bytes(length))
     })
+}
+
+/// The backup replaces the path. So it would not reach the reader of a pipe, nor the file that a link names.
+fn check_destination(file: &Path) -> Result<(), CommandError> {
+    let name = file.display();
+    if let Some(kind) = special_kind(file) {
+        return Err(CommandError::Usage(format!(
+            "{name} is {kind}, not a regular file; write the backup to standard output with `kengerctl backup -`"
+        )));
+    }
+
+    let Ok(link) = fs::read_link(file) else { return Ok(()) };
+    let target = fs::canonicalize(file).unwrap_or_else(|_| file.with_file_name(link));
+    Err(CommandError::Usage(format!(
+        "{name} is a symbolic link, which the backup would replace; name its target instead: {}",
+        target.display()
+    )))
 }
 
 /// Returns the first download that is complete, and its destination. The inner error is that of a destination.

@@ -15,6 +15,8 @@ const TEMPORARY_PREFIX: &str = ".kenger-";
 const TEMPORARY_SUFFIX: &str = ".tmp";
 /// Another writer may delete a new temporary file before it is locked.
 const CREATE_ATTEMPTS_MAX: usize = 16;
+/// Linux follows no longer chain of symbolic links either.
+const LINKS_MAX: usize = 40;
 
 /// Replaces a file. Only its owner can read the new one.
 ///
@@ -24,6 +26,37 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = AtomicFile::create(path)?;
     file.write_all(content)?;
     file.commit()
+}
+
+/// Describes a path that is a device, a pipe or a socket, or a link to one. Replacing it would break it for every other user,
+/// and deliver nothing.
+///
+/// A link to an open file of the process counts too, such as `/dev/stdout`, even if that file is a regular one.
+pub fn special_kind(path: &Path) -> Option<&'static str> {
+    if leads_to_descriptor(path) {
+        return Some("a link to a file descriptor");
+    }
+
+    let kind = fs::metadata(path).ok()?.file_type();
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::FileTypeExt;
+        if kind.is_fifo() {
+            return Some("a pipe");
+        } else if kind.is_socket() {
+            return Some("a socket");
+        }
+    }
+    (!kind.is_file() && !kind.is_dir()).then_some("a device")
+}
+
+fn leads_to_descriptor(path: &Path) -> bool {
+    let next = |link: &PathBuf| Some(directory_of(link).join(fs::read_link(link).ok()?));
+    let mut chain = std::iter::successors(Some(path.to_owned()), next).take(LINKS_MAX);
+    chain.any(|link| {
+        let directory = fs::canonicalize(directory_of(&link));
+        directory.is_ok_and(|it| it.ends_with("fd") && (it.starts_with("/proc") || it.starts_with("/dev")))
+    })
 }
 
 /// The next content of a file. Dropping it without a commit leaves the file unchanged.
@@ -38,8 +71,12 @@ impl AtomicFile {
     /// Starts with empty content and the mode 0600.
     ///
     /// # Errors
-    /// The directory of `path` does not exist or is not writable.
+    /// The directory of `path` does not exist or is not writable, or `path` is [special](special_kind).
     pub fn create(path: &Path) -> io::Result<Self> {
+        if let Some(kind) = special_kind(path) {
+            return Err(io::Error::new(ErrorKind::InvalidInput, format!("it is {kind}, not a regular file")));
+        }
+
         let directory = directory_of(path);
         remove_abandoned(directory);
 
@@ -128,7 +165,10 @@ fn remove_abandoned(directory: &Path) {
 #[cfg(test)]
 mod tests {
     use std::fs::Permissions;
+    use std::os::fd::AsRawFd;
     use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::net::UnixListener;
+    use std::process::Command;
 
     use super::*;
 
@@ -179,6 +219,35 @@ mod tests {
         replace(&link, b"secret").unwrap();
         assert_eq!(mode(&link), 0o600);
         assert_eq!(fs::read(&path).unwrap(), b"", "the link was not followed");
+    }
+
+    #[test]
+    fn pipes_devices_and_links_to_them_are_never_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        assert!(Command::new("mkfifo").arg(path("pipe")).status().unwrap().success());
+        let _listener = UnixListener::bind(path("socket")).unwrap();
+        let open_file = File::create(path("log")).unwrap();
+        for (link, target) in [
+            ("to-pipe", "pipe".to_owned()),
+            ("stdout", format!("/proc/self/fd/{}", open_file.as_raw_fd())),
+            ("to-stdout", "stdout".to_owned()),
+            ("to-log", "log".to_owned()),
+            ("dangling", "nothing".to_owned()),
+            ("loop", "loop".to_owned()),
+        ] {
+            symlink(target, path(link)).unwrap();
+        }
+        let is_file = |name| fs::symlink_metadata(path(name)).unwrap().is_file();
+
+        for name in ["pipe", "socket", "to-pipe", "stdout", "to-stdout"] {
+            assert_eq!(replace(&path(name), b"new").unwrap_err().kind(), ErrorKind::InvalidInput, "{name}");
+            assert!(!is_file(name), "{name}");
+        }
+        for name in ["to-log", "dangling", "loop", "log", "new"] {
+            replace(&path(name), b"new").unwrap();
+            assert!(is_file(name), "{name}");
+        }
     }
 
     #[test]

@@ -33,6 +33,11 @@ pub(super) fn follow(client: &Client, path: PathBuf) -> Result<(), Error> {
         Error::Config("a client with a members file must be built in a Tokio runtime".to_owned())
     })?;
 
+    if let Some(kind) = kenger_atomic_file::special_kind(&path) {
+        tracing::warn!(path = %path.display(), "the members file is off, because it is {kind}");
+        return Ok(());
+    }
+
     let file = MembersFile::open(path, client.endpoints());
     let mut refresher = Refresher {
         inner: Arc::downgrade(&client.inner),
