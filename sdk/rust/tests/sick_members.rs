@@ -13,8 +13,8 @@ use bytes::Bytes;
 use common::feed::{OURS, bookmark_of, leader_lost};
 use http::{HeaderMap, Request, StatusCode};
 use kenger_sdk::{
-    BackupDownload, BoxFuture, Chunks, Client, Consistency, Error, KeepOptions, Transport, TransportError,
-    TransportResponse, WatchEvent, WatchOptions,
+    BackupDownload, BoxFuture, Chunks, Client, ClientBuilder, Consistency, Error, KeepOptions, Transport,
+    TransportError, TransportResponse, WatchEvent, WatchOptions,
 };
 use kenger_types::Revision;
 use kenger_types::api::{NodeWeight, header, path};
@@ -148,13 +148,14 @@ fn feed(member: Member, request: &Request<Bytes>, headers: &mut HeaderMap) -> Ve
 }
 
 fn client(members: &[Member]) -> (Client, Arc<Network>) {
+    client_of(Client::builder(), members)
+}
+
+fn client_of(builder: ClientBuilder, members: &[Member]) -> (Client, Arc<Network>) {
     let network =
         Arc::new(Network { members: members.to_vec(), began: Instant::now(), requests: Mutex::default() });
     let endpoints = (1..=members.len()).map(|port| format!("127.0.0.1:{port}"));
-    (
-        Client::builder().endpoints(endpoints).transport(Arc::<Network>::clone(&network)).build().unwrap(),
-        network,
-    )
+    (builder.endpoints(endpoints).transport(Arc::<Network>::clone(&network)).build().unwrap(), network)
 }
 
 fn node() -> Value {
@@ -243,6 +244,30 @@ async fn a_transfer_that_makes_progress_is_not_restarted() {
 
         let (halting, _) = client(&[Trickling(3_000), Trickling(3_000)]);
         assert_eq!(read(&halting, is_backup).await, "127.0.0.1:1");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_ends_after_the_timeout_if_all_members_freeze() {
+    for members in [&[FrozenAt(0); 3][..], &[FrozenAt(25); 3], &[FrozenAt(0)], &[Dead, FrozenAt(0)]] {
+        let (client, network) = client_of(Client::builder().timeout(2 * SECOND), members);
+        let receive = |mut download: BackupDownload| async move {
+            while download.next().await?.is_some() {}
+            Ok(())
+        };
+        let error = client.backup_with(Consistency::Linearizable, receive).await.unwrap_err();
+
+        assert!(matches!(error, Error::Unavailable { .. }), "{members:?}: {error}");
+        assert!((2 * SECOND..3 * SECOND).contains(&network.began.elapsed()), "{members:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_of_a_busy_member_may_take_longer_than_the_timeout() {
+    for members in [&[Trickling(20_000)][..], &[FrozenAt(0), FrozenAt(0), Trickling(20_000)]] {
+        let (client, network) = client_of(Client::builder().timeout(2 * SECOND), members);
+        read(&client, true).await;
+        assert!(network.began.elapsed() > 60 * SECOND);
     }
 }
 

@@ -28,7 +28,8 @@ pub struct BackupDownload {
     /// The length of the file.
     pub bytes: u64,
     received: u64,
-    progress: Progress,
+    /// Of this download, and of all downloads of the call.
+    progress: [Progress; 2],
     body: Box<dyn Chunks>,
 }
 
@@ -46,6 +47,8 @@ impl Client {
     /// If a download breaks or stalls, `receive` is called again with that of another member. A stalled one continues
     /// meanwhile, so each call needs a separate destination.
     ///
+    /// The client's timeout does not limit a download. It limits how long no member may send a byte or respond to a health check.
+    ///
     /// # Errors
     /// See [`Error`].
     pub async fn backup_with<T, F: Future<Output = Result<T, Error>>>(
@@ -54,20 +57,26 @@ impl Client {
         receive: impl Fn(BackupDownload) -> F,
     ) -> Result<T, Error> {
         let receive = &receive;
+        let any_download = &Progress::start();
         let send = |attempt| async move {
-            match receive(self.open_backup(attempt, consistency).await?).await {
+            match receive(self.open_backup(attempt, any_download, consistency).await?).await {
                 Err(Error::Unavailable { mut failures }) if failures.len() == 1 => {
                     Err(AttemptError::Unknown(None, failures.remove(0).reason))
                 }
                 result => Ok(result),
             }
         };
-        self.send_repeatedly(Repeat::Read, None, send).await?.1
+        tokio::select! {
+            biased;
+            received = self.send_repeatedly(Repeat::Read, None, send) => received?.1,
+            error = Box::pin(self.until_all_silent(any_download)) => Err(error),
+        }
     }
 
     async fn open_backup(
         &self,
         attempt: Attempt,
+        any_download: &Progress,
         consistency: Consistency,
     ) -> Result<BackupDownload, AttemptError> {
         let Attempt { endpoint, progress, .. } = attempt;
@@ -81,7 +90,8 @@ impl Client {
         let sent = timeout(SILENCE_MAX, self.transport().send(self.add_reason(request))).await;
         let TransportResponse { status, headers, mut body } =
             sent.unwrap_or_else(|_| Err(silent().into()))?;
-        progress.record();
+        let progress = [progress, any_download.clone()];
+        progress.iter().for_each(Progress::record);
 
         if !status.is_success() {
             let text = timeout(SILENCE_MAX, body.next()).await.ok().and_then(Result::ok).flatten();
@@ -106,7 +116,7 @@ impl BackupDownload {
         let reason = match next {
             Ok(Some(chunk)) => {
                 self.received += chunk.len() as u64;
-                self.progress.record();
+                self.progress.iter().for_each(Progress::record);
                 return Ok(Some(chunk));
             }
             Ok(None) if self.received == self.bytes => return Ok(None),

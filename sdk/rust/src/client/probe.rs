@@ -18,7 +18,7 @@ use super::call::exchange;
 use super::failures::{Failures, into_error, suggest_reconnecting};
 use super::progress::Progress;
 use crate::transport::{RequestBuilder, SendError};
-use crate::{Endpoint, Error};
+use crate::{Endpoint, EndpointError, Error};
 
 /// If an endpoint has not answered a call for this time, the client probes it.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
@@ -61,6 +61,29 @@ impl Client {
         let mut others = self.order();
         others.retain(|other| other != endpoint);
         Box::pin(self.hangs(endpoint, &others, progress, patience)).await;
+    }
+
+    /// Returns once no endpoint has sent anything for the client's timeout, not even a response to a probe.
+    pub(super) async fn until_all_silent(&self, progress: &Progress) -> Error {
+        // The call's own error says more, if it has one by then.
+        let patience = self.timeout() + PROBE_AFTER;
+        let order = self.order();
+        let keep_probing = async {
+            loop {
+                progress.silence(PROBE_INTERVAL.min(self.timeout() / 2)).await;
+                self.responsive(&order).await;
+                progress.record();
+            }
+        };
+        tokio::select! {
+            biased;
+            () = keep_probing => {}
+            () = progress.silence(patience) => {}
+        }
+
+        let reason = format!("no response within {:?}", self.timeout());
+        let failure = |endpoint| EndpointError { endpoint, code: None, reason: reason.clone() };
+        Error::Unavailable { failures: order.into_iter().map(failure).collect() }
     }
 
     /// Returns one of `others` once a call that can be sent twice should go there too.
