@@ -15,7 +15,6 @@ use std::time::Duration;
 use clap::Args;
 use kenger_gateway::{Gateway, Outcome, RunError, SocketStore};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -108,7 +107,7 @@ async fn outage(replaced: &CancellationToken, admin: SocketAddr) {
 /// A socket in the supervisor's store completes connections that nobody accepts. Only a process closes its side.
 async fn accepts(address: SocketAddr) -> bool {
     let probe = async {
-        let mut stream = TcpStream::connect(address).await?;
+        let mut stream = kenger_net::connect_to(address).await?;
         stream.shutdown().await?;
         stream.read(&mut [0]).await
     };

@@ -142,14 +142,22 @@ async fn allowed_addresses(host: &Host, port: Port) -> io::Result<Vec<SocketAddr
 }
 
 async fn connect(host: &Host, port: Port) -> io::Result<TcpStream> {
-    TcpStream::connect(&allowed_addresses(host, port).await?[..]).await
+    try_addresses(host, port, kenger_net::connect_to).await
 }
 
-/// Tries the addresses in turn, as [`connect`] does.
 async fn check_port(host: &Host, port: Port) -> io::Result<()> {
+    try_addresses(host, port, port_check::check).await
+}
+
+/// Tries the addresses in turn. Returns the first success, or the last error.
+async fn try_addresses<T, F: Future<Output = io::Result<T>>>(
+    host: &Host,
+    port: Port,
+    open: impl Fn(SocketAddr) -> F,
+) -> io::Result<T> {
     let mut result = Err(io::ErrorKind::NotFound.into());
     for address in allowed_addresses(host, port).await? {
-        result = port_check::check(address).await;
+        result = open(address).await;
         if result.is_ok() {
             break;
         }

@@ -20,7 +20,7 @@ const ROUTERS_MAX: u32 = 40;
 /// # Errors
 /// As [`TcpStream::connect`].
 pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    socket(address)?.connect(address).await
+    crate::connect_socket(socket(address)?, address).await
 }
 
 /// Returns a socket whose connection to `address` has the mark.

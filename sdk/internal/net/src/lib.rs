@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::sleep;
 
@@ -40,9 +41,35 @@ pub fn is_private(address: IpAddr) -> bool {
 /// # Errors
 /// The name cannot be resolved, or all attempts fail.
 pub async fn connect(authority: &str) -> io::Result<TcpStream> {
-    let attempts = lookup_host(authority).await?.map(TcpStream::connect);
+    let attempts = lookup_host(authority).await?.map(connect_to);
     let connected = race(attempts, ATTEMPT_DELAY).await;
     connected.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")))
+}
+
+/// As [`TcpStream::connect`], but a closed port of this machine always refuses the connection, and stays free.
+///
+/// If the port is in the ephemeral range, the kernel may choose it as the attempt's own port. The socket then connects to itself
+/// (RFC 9293, section 3.5: simultaneous open). It would pass for the server, and keep the real one from listening for the minute
+/// of TIME-WAIT.
+///
+/// # Errors
+/// As [`TcpStream::connect`].
+pub async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
+    connect_socket(socket_for(address)?, address).await
+}
+
+async fn connect_socket(socket: TcpSocket, address: SocketAddr) -> io::Result<TcpStream> {
+    // While the attempt has a server's port, a server that sets the same option can listen nevertheless.
+    socket.set_reuseaddr(true)?;
+    let stream = socket.connect(address).await?;
+
+    let local = stream.local_addr()?;
+    if local.port() == address.port() && stream.peer_addr()? == local {
+        // A reset leaves no TIME-WAIT.
+        SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    Ok(stream)
 }
 
 fn socket_for(address: SocketAddr) -> io::Result<TcpSocket> {
@@ -92,6 +119,36 @@ mod tests {
             outcome
         });
         (race(attempts, ATTEMPT_DELAY).await, started.elapsed().as_millis())
+    }
+
+    /// Returns a socket that has the port which it will connect to, as if the kernel had chosen that.
+    fn unlucky_socket() -> (TcpSocket, SocketAddr) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.5:0".parse().unwrap()).unwrap();
+        let address = socket.local_addr().unwrap();
+        (socket, address)
+    }
+
+    fn assert_refused_and_free<T: std::fmt::Debug>(result: io::Result<T>, address: SocketAddr) {
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+        // Without SO_REUSEADDR, so that any trace of the attempt is in the way.
+        TcpSocket::new_v4().unwrap().bind(address).unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_attempt_that_reaches_itself_is_refused_and_leaves_the_port_free() {
+        let (socket, address) = unlucky_socket();
+        assert_refused_and_free(connect_socket(socket, address).await, address);
+
+        let (socket, address) = unlucky_socket();
+        assert_refused_and_free(port_check::check_with(socket, address).await, address);
+    }
+
+    #[tokio::test]
+    async fn a_server_is_reached_from_the_same_port_of_another_address() {
+        let (socket, own) = unlucky_socket();
+        let server = tokio::net::TcpListener::bind(("127.0.0.6", own.port())).await.unwrap();
+        connect_socket(socket, server.local_addr().unwrap()).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

@@ -65,7 +65,7 @@ pub async fn check_with(socket: TcpSocket, address: SocketAddr) -> io::Result<()
         withhold_handshake(&socket)?;
     }
 
-    let stream = socket.connect(address).await.inspect_err(|error| {
+    let stream = crate::connect_socket(socket, address).await.inspect_err(|error| {
         // The next program on the port may be another kind of server.
         if error.kind() == io::ErrorKind::ConnectionRefused {
             servers().remove(&address);
