@@ -99,6 +99,44 @@ async fn health_checks_and_operators_decide_which_static_nodes_serve() {
     assert_only("b", listeners).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn static_nodes_serve_after_a_restart_without_their_health_path_while_the_registry_is_down() {
+    let mut cluster = Cluster::start(1).await;
+    let servers = [Server::new("early"), Server::new("late")];
+    let health_file = |server: &Server| server.directory.path().join("health");
+    let register = async |ns: &str, server: &Server| {
+        std::fs::write(health_file(server), "").unwrap();
+        cluster.json(&format!("node register {ns} {} --static --health-path /health", server.address)).await;
+        server.start()
+    };
+
+    // The gateway learns of one node from its snapshot, and of the other from a change.
+    let early = register("early", &servers[0]).await;
+    let listeners = [free_address(), free_address()];
+    let mut command = kenger();
+    command.args(["gateway", "--registry", &cluster.api_address(1), "--admin", &free_address().to_string()]);
+    command.args([
+        "--listen",
+        &format!("{}=early", listeners[0]),
+        "--listen",
+        &format!("{}=late", listeners[1]),
+    ]);
+    command.args(["--cache-file", "off"]).env("KENGER_GATEWAY_TOKEN", TOKEN);
+    let _gateway = Running::start(command);
+    eventually("the first node serves", async || responder(listeners[0]).await.is_some()).await;
+    let late = register("late", &servers[1]).await;
+    eventually("the second node serves", async || responder(listeners[1]).await.is_some()).await;
+
+    cluster.kill(1);
+    drop((early, late));
+    for (server, listener) in servers.iter().zip(listeners) {
+        assert_eq!(responder(listener).await, None);
+        std::fs::remove_file(health_file(server)).unwrap();
+        let _running = server.start();
+        eventually("the restarted node serves", async || responder(listener).await.is_some()).await;
+    }
+}
+
 /// Registers an ordinary node, and waits until it has expired. The static node must be the only one left.
 async fn assert_survives_an_expiry(cluster: &Cluster) {
     eventually("a node is registered", async || cluster.ctl("node register db 127.0.0.3:1").await.0 == 0)

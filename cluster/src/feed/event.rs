@@ -23,7 +23,7 @@ pub struct FeedEvent {
     pub config: Option<ConfigEffect>,
     /// Only those of public kinds.
     pub resources: Vec<ResourceEffect>,
-    /// Completes the namespaces in `changes`.
+    /// Completes the namespaces and nodes in `changes`.
     pub extension: FeedExtension,
     encoded: OnceLock<Bytes>,
 }
@@ -49,7 +49,14 @@ impl FeedEvent {
             Change::NamespacePut { namespace } => state.namespace_by_id(namespace.id),
             _ => None,
         });
-        let extension = changed.map(|namespace| (namespace.name.clone(), namespace.extension())).collect();
+        let mut extension: FeedExtension =
+            changed.map(|namespace| (namespace.name.clone(), namespace.extension())).collect();
+
+        let put = changes.iter().filter_map(|change| match change {
+            Change::NodePut { node, .. } => state.node_by_id(node.id),
+            _ => None,
+        });
+        extension.static_nodes = put.filter(|node| node.is_static).map(|node| node.id).collect();
         Self { resources, extension, ..Self::new(revision, changes, config) }
     }
 

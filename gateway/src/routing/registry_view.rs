@@ -40,11 +40,13 @@ pub(crate) enum Origin {
 pub(crate) struct NodeRecord {
     pub(crate) node: Arc<Node>,
     pub(crate) origin: Origin,
+    /// It sends no heartbeats. Members before release 0.10 do not say so.
+    pub(crate) is_static: bool,
 }
 
 impl NodeRecord {
-    fn new(node: Node, origin: Origin) -> Self {
-        Self { node: Arc::new(node), origin }
+    fn new(node: Node, origin: Origin, extension: &FeedExtension) -> Self {
+        Self { is_static: extension.static_nodes.contains(&node.id), node: Arc::new(node), origin }
     }
 
     /// Returns whether the registry receives its heartbeats.
@@ -193,12 +195,15 @@ impl RegistryView {
             let Some(view) = namespaces.get_mut(&node.ns) else {
                 return Err(ApplyError::UnknownNamespace { found: event.revision, namespace: node.ns });
             };
-            view.nodes.insert((node.host.clone(), node.port), NodeRecord::new(node, Origin::Listed));
+            view.nodes
+                .insert((node.host.clone(), node.port), NodeRecord::new(node, Origin::Listed, &extension));
         }
         for node in event.silent {
             if let Some(view) = namespaces.get_mut(&node.ns) {
                 let address = (node.host.clone(), node.port);
-                view.nodes.entry(address).or_insert_with(|| NodeRecord::new(node, Origin::Expired));
+                view.nodes
+                    .entry(address)
+                    .or_insert_with(|| NodeRecord::new(node, Origin::Expired, &extension));
             }
         }
         for (name, before) in std::mem::take(&mut self.namespaces) {
@@ -374,7 +379,10 @@ impl RegistryView {
             }
             Change::NodePut { node, .. } => {
                 if let Some(view) = self.namespaces.get_mut(&node.ns) {
-                    view.nodes.insert((node.host.clone(), node.port), NodeRecord::new(node, Origin::Listed));
+                    view.nodes.insert(
+                        (node.host.clone(), node.port),
+                        NodeRecord::new(node, Origin::Listed, extension),
+                    );
                 }
             }
             Change::NodeDeleted { .. } if mutant::is(Mutant::GatewayKeepsRemoved) => {}
@@ -422,14 +430,18 @@ impl ViewCopy {
     /// Clones all nodes, which takes time.
     pub(crate) fn into_snapshot(self) -> Extended<SnapshotEvent, FeedExtension> {
         let mut event = SnapshotEvent::new(self.cluster_id, self.revision, self.namespaces, Vec::new());
-        for NodeRecord { node, origin } in self.nodes {
+        let mut extension = self.extension;
+        for NodeRecord { node, origin, is_static } in self.nodes {
             let node = Arc::unwrap_or_clone(node);
             match origin {
-                Origin::Listed => event.nodes.push(node),
+                Origin::Listed => {
+                    extension.static_nodes.extend(is_static.then_some(node.id));
+                    event.nodes.push(node);
+                }
                 Origin::Expired | Origin::Forgotten | Origin::Inherited => event.silent.push(node),
             }
         }
-        Extended { inner: event, extension: self.extension }
+        Extended { inner: event, extension }
     }
 }
 

@@ -34,7 +34,7 @@
 //!
 //! Subscribers that keep no silent nodes ignore a `NodeDeleted` with an unknown id.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -163,6 +163,9 @@ pub struct FeedExtension {
     /// Resources that a change deleted, also along with their namespace. None of them is in `resources`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deleted_resources: Vec<ResourceKey>,
+    /// Those of the event's nodes that are static, and so send no heartbeats. Since release 0.10.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub static_nodes: BTreeSet<NodeId>,
 }
 
 impl FeedExtension {

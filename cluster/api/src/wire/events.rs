@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use kenger_cluster::state::{ConfigEffect, NamespaceRecord, ResourceEffect, State as Registry};
 use kenger_cluster::{FeedEvent, FeedFilter};
 use kenger_types::feed::{
-    BookmarkEvent, BookmarkExtension, ChangeEvent, EventName, FeedExtension, LeaderEvent,
+    BookmarkEvent, BookmarkExtension, Change, ChangeEvent, EventName, FeedExtension, LeaderEvent,
 };
 use kenger_types::{ClusterId, Extended, Node, Revision};
 use serde::Serialize;
@@ -31,6 +31,11 @@ fn changes(event: &FeedEvent, filter: &FeedFilter) -> Bytes {
 
     let mut wanted = event.extension.clone();
     wanted.namespace_extensions.retain(|name, _| filter.wants(name));
+    for change in event.changes.iter().filter(|change| !filter.wants(change.namespace())) {
+        if let Change::NodePut { node, .. } = change {
+            wanted.static_nodes.remove(&node.id);
+        }
+    }
     for effect in event.resources.iter().filter(|effect| filter.wants_resource(effect.record())) {
         match effect {
             ResourceEffect::Put { after, .. } => wanted.resources.push(filter.view(after)),
@@ -55,6 +60,10 @@ fn extension(extension: &FeedExtension, out: &mut Vec<u8>) {
     if !extension.deleted_resources.is_empty() {
         out.extend_from_slice(br#","deleted_resources":"#);
         write_json(&extension.deleted_resources, out);
+    }
+    if !extension.static_nodes.is_empty() {
+        out.extend_from_slice(br#","static_nodes":"#);
+        write_json(&extension.static_nodes, out);
     }
 }
 
@@ -81,6 +90,8 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
 
     let mut wanted: FeedExtension = namespaces().map(|it| (it.name.clone(), it.extension())).collect();
     wanted.resources = filter.resources(state).map(|record| filter.view(record)).collect();
+    let listed = namespaces().flat_map(|namespace| state.nodes_of(namespace.id));
+    wanted.static_nodes = listed.filter(|node| node.is_static).map(|node| node.id).collect();
     extension(&wanted, &mut out);
 
     if expired().next().is_some() {

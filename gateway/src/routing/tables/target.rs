@@ -108,6 +108,8 @@ pub(super) struct Target {
     reports_failure: bool,
     version: VersionKey,
     identity: Identity,
+    /// The registry lists the node as static. No heartbeat could end a doubt about it, so none begins.
+    is_static: bool,
     history: CheckHistory,
     /// It responded to checks with the expected status before `history` was last reset by an outage.
     passed_earlier: bool,
@@ -154,6 +156,7 @@ impl Target {
             reports_failure: reports_failure(&known.node),
             version: VersionKey::new(&known.node, path),
             identity: Identity::Confirmed,
+            is_static: false,
             history: CheckHistory::default(),
             passed_earlier: false,
             awaits_check: false,

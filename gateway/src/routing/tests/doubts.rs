@@ -1,6 +1,7 @@
 //! Online nodes whose address stops accepting connections, and then responds again.
 
-use kenger_types::{ClusterId, NodeId};
+use kenger_types::feed::FeedExtension;
+use kenger_types::{ClusterId, Extended, NodeId};
 
 use super::*;
 use crate::clock::wall_clock_now;
@@ -388,4 +389,36 @@ async fn a_silent_node_is_lost_to_another_program_after_an_outage_too() {
     sim.replace(TIMED_OUT, MISSING).await;
     sim.pass(10 * SECOND).await;
     assert!(sim.ports().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn checks_alone_decide_about_a_static_node_while_the_registry_is_down() {
+    for meanwhile in [REFUSED, TIMED_OUT] {
+        for (then, serves) in
+            [(MISSING, true), (CheckResult::Status(302), true), (GOOD, true), (REFUSED, false)]
+        {
+            let mut sim = Sim::running(&[1]).await;
+            let mut event: Extended<_, FeedExtension> = change(11, vec![put(node("demo", 1, 100))]).into();
+            event.extension.static_nodes.insert(NodeId(1));
+            sim.router.apply([FeedUpdate::Change(event)]).unwrap();
+
+            sim.replace(meanwhile.clone(), then.clone()).await;
+            assert_eq!(sim.reason(1).is_none(), serves, "{then:?} after {meanwhile:?}");
+            assert!(!serves || sim.can_retry_on(1));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_static_node_gets_its_share_beside_others_also_after_a_start_from_the_cache() {
+    let mut event: Extended<_, FeedExtension> = snapshot(10, &["demo"], equal(&[1, 2, 3])).into();
+    event.extension.static_nodes.insert(NodeId(1));
+    let earlier = Sim::new(Vec::new());
+    earlier.router.apply([FeedUpdate::Snapshot(event)]).unwrap();
+
+    let mut sim = Sim::new(Vec::new());
+    sim.router.apply([FeedUpdate::Snapshot(earlier.router.copy().unwrap().into_snapshot())]).unwrap();
+    sim.pass(10 * SECOND).await;
+    sim.take_over(&[1, 2], &REFUSED).await;
+    assert_eq!(sim.ports(), [1, 3], "node 2 is an ordinary one, and waits for its heartbeat");
 }

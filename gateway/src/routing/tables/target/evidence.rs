@@ -34,6 +34,9 @@ impl Target {
     }
 
     pub(in crate::routing::tables) fn record(&mut self, event: Event, at: Instant) {
+        if self.is_static && matches!(event, Event::Interrupted { .. }) {
+            return;
+        }
         self.identity = self.identity.after(event, at);
         self.awaits_check |= matches!(event, Event::Interrupted { .. });
     }
@@ -83,6 +86,11 @@ impl Target {
             if is_new || self.endpoint.is_unreachable() {
                 self.endpoint.expect_start();
             }
+        }
+
+        self.is_static = known.is_static && known.is_online();
+        if self.is_static {
+            self.record(Event::Reset, now);
         }
 
         let event = match (known.origin, known.node.status) {
