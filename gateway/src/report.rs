@@ -16,6 +16,7 @@ use kenger_types::limits::REPORT_MAX_NODES;
 use kenger_types::{ClusterId, ErrorCode, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
+use crate::bridge::is_bridge;
 use crate::certificates::CertificateStore;
 use crate::config::{Config, ListenerKind};
 use crate::dial::Dialer;
@@ -205,6 +206,8 @@ impl Reporter {
         if let Some(routes) = self.router.routes() {
             report.diagnostics.rejected_bridge = routes.hidden_clients.rejected_bridge.recent();
             report.diagnostics.untrusted_proxy = routes.hidden_clients.untrusted_proxy.recent();
+            report.diagnostics.untrusted_proxy_is_bridge =
+                report.diagnostics.untrusted_proxy.is_some_and(is_bridge);
         }
         report.diagnostics.admin = Some(self.admin);
         report.diagnostics.ingress.clone_from(&self.ingress);

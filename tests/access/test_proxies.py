@@ -117,7 +117,21 @@ def test_a_proxy_that_lets_strangers_in_is_a_problem(cluster, site, proxy, heade
     with gateway_behind_bridge(cluster, *([f"--trusted-proxies={trusted}"] if trusted else [])) as gateway:
         assert gateway.visit(site, trusted or proxy, headers) == 200
         gateway.await_report()
-        assert f"add {proxy} to `trusted_proxies`" in (gateway.problem("proxy_untrusted") or "")
+        problem = gateway.problem("proxy_untrusted") or ""
+        assert f"add {proxy} to `trusted_proxies`" in problem
+        assert "pass every allow list" in problem
+        assert ("may have forged" in problem) == (proxy == BRIDGE)
+
+
+@pytest.mark.parametrize(
+    ("site", "headers"), [("inside.test", {"X-Forwarded-For": OFFICE}), ("secure.test", {"X-Forwarded-Proto": "https"})]
+)
+def test_a_visitor_behind_the_bridge_cannot_make_the_status_advise_trusting_it_blindly(cluster, site, headers):
+    cluster.ctl("route", "set", "inside.test", "demo", "--allow-http", f"--allow-from={OFFICE}")
+    with gateway_behind_bridge(cluster, f"--https={new_host()}:{HTTPS_PORT}") as gateway:
+        assert gateway.visit(site, BRIDGE, headers) != 200
+        problem = eventually(lambda: gateway.problem("proxy_untrusted"))
+        assert problem.index("pass every allow list") < problem.index(f"only then add {BRIDGE}")
 
 
 @pytest.mark.parametrize("is_trusted", [False, True])
@@ -152,3 +166,4 @@ def test_a_rejected_bridge_names_each_cause_and_its_cure(cluster):
         problem = eventually(lambda: gateway.problem("client_address_hidden"))
         for advice in ["docker-compose.ipv6.yml", "tailscale set --snat-subnet-routes=false", f"exactly {BRIDGE}"]:
             assert advice in problem
+        assert "lets strangers pass" in problem

@@ -116,6 +116,7 @@ impl Known {
             diagnostics.failing_name_servers.clone_from(&last.diagnostics.failing_name_servers);
             diagnostics.rejected_bridge = last.diagnostics.rejected_bridge;
             diagnostics.untrusted_proxy = last.diagnostics.untrusted_proxy;
+            diagnostics.untrusted_proxy_is_bridge = last.diagnostics.untrusted_proxy_is_bridge;
             diagnostics.streaming_nodes.clone_from(&last.diagnostics.streaming_nodes);
             diagnostics.coded_problems.clone_from(&last.diagnostics.coded_problems);
         }

@@ -376,6 +376,9 @@ pub struct Diagnostics {
     /// release 0.9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub untrusted_proxy: Option<IpAddr>,
+    /// That address belongs to a container's bridge, so any visitor may have posed as the proxy. Since release 0.10.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub untrusted_proxy_is_bridge: bool,
     /// The draining nodes that get no new requests, and have only streams in flight: tunnels such as WebSockets, and responses
     /// such as event streams that may never end. Since release 0.9.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

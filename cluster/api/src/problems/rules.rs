@@ -81,13 +81,17 @@ pub(super) fn of_resolver(gateway: &WithDiagnostics<Gateway>) -> Option<Problem>
 pub(super) fn of_bridge(gateway: &WithDiagnostics<Gateway>) -> Option<Problem> {
     let bridge = gateway.diagnostics.rejected_bridge?;
     let hidden = reason::client_address_hidden(&gateway.name, bridge);
-    Some(Problem::new(Subject::Gateway, &gateway.name, hidden, reason::reveal_clients_and_peers(bridge)))
+    Some(Problem::new(Subject::Gateway, &gateway.name, hidden, reason::reveal_clients_safely(bridge)))
 }
 
 pub(super) fn of_proxy(gateway: &WithDiagnostics<Gateway>) -> Option<Problem> {
     let proxy = gateway.diagnostics.untrusted_proxy?;
     let untrusted = reason::proxy_untrusted(&gateway.name, proxy);
-    Some(Problem::new(Subject::Gateway, &gateway.name, untrusted, reason::trust_proxy(proxy)))
+    let remedy = match gateway.diagnostics.untrusted_proxy_is_bridge {
+        true => reason::distrust_bridge(proxy),
+        false => reason::trust_own_proxy(proxy),
+    };
+    Some(Problem::new(Subject::Gateway, &gateway.name, untrusted, remedy))
 }
 
 /// A leader of release 0.4 does not say so, but has the version of a gateway that has reported.

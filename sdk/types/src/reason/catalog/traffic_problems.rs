@@ -73,6 +73,14 @@ reasons! {
         "对于 IPv6 客户端，请把 docker-compose.ipv6.yml 加入 COMPOSE_FILE。Tailscale 也会把其设备的地址伪装成网桥地址：请运行 \
          `tailscale set --snat-subnet-routes=false`。确认没有外部客户端经网桥进入后，可以把 {bridge} 这个确切地址加入允许列表以放行\
          本机的客户端；如果是本机的代理或隧道，则加入 `trusted_proxies`";
+    reveal_clients_safely(bridge: Text)
+        "for IPv6 clients, add docker-compose.ipv6.yml to COMPOSE_FILE. Tailscale also hides its peers behind the bridge: run \
+         `tailscale set --snat-subnet-routes=false`. Only once no outsider arrives through the bridge, add exactly {bridge} to \
+         the allow list for clients on this machine, or to `trusted_proxies` for a proxy or tunnel there. Before that, either \
+         lets strangers pass the allow list",
+        "对于 IPv6 客户端，请把 docker-compose.ipv6.yml 加入 COMPOSE_FILE。Tailscale 也会把其设备的地址伪装成网桥地址：请运行 \
+         `tailscale set --snat-subnet-routes=false`。只有确认没有外部客户端经网桥进入后，才能把 {bridge} 这个确切地址加入允许列表以放行\
+         本机的客户端，或为本机的代理或隧道把它加入 `trusted_proxies`。在此之前，这两种做法都会让陌生人通过允许列表";
     proxy_untrusted(gateway: Text, proxy: Text)
         "gateway {gateway} does not trust the proxy or tunnel at {proxy}: allow lists admit or reject all its visitors by that \
          address, and routes that require HTTPS redirect or reject them",
@@ -82,6 +90,22 @@ reasons! {
          X-Forwarded-For and X-Forwarded-Proto. A container's address can change: see the tunnel in docs/compose-files.md",
         "如果只有你的代理会从该地址连接，请把 {proxy} 加入 `trusted_proxies`（KENGER_GATEWAY_TRUSTED_PROXIES），并让它设置 \
          X-Forwarded-For 和 X-Forwarded-Proto。容器的地址会变化，请参照 docs/zh-CN/compose-files.md 中的隧道配置";
+    trust_own_proxy(proxy: Text)
+        "if only your proxy connects from there, add {proxy} to `trusted_proxies` (KENGER_GATEWAY_TRUSTED_PROXIES), and let it set \
+         X-Forwarded-For and X-Forwarded-Proto. Do not if visitors can arrive from that address too, as through NAT or a \
+         container's bridge: they could then claim any address, and pass every allow list. A container's address can change: see \
+         the tunnel in docs/compose-files.md",
+        "如果只有你的代理会从该地址连接，请把 {proxy} 加入 `trusted_proxies`（KENGER_GATEWAY_TRUSTED_PROXIES），并让它设置 \
+         X-Forwarded-For 和 X-Forwarded-Proto。如果访客也可能经 NAT 或容器网桥从该地址进入，则不要这样做：他们将能冒充任意地址，\
+         通过所有允许列表。容器的地址会变化，请参照 docs/zh-CN/compose-files.md 中的隧道配置";
+    distrust_bridge(bridge: Text)
+        "{bridge} is the container's bridge, through which IPv6 and Tailscale visitors arrive too, so one of them may have forged \
+         the header. If you trust it, they can claim any address, and pass every allow list. Without a proxy on this machine, \
+         trust nothing. With one, first add docker-compose.ipv6.yml to COMPOSE_FILE, and for Tailscale run \
+         `tailscale set --snat-subnet-routes=false`; only then add {bridge} to `trusted_proxies`",
+        "{bridge} 是容器的网桥，IPv6 和 Tailscale 访客也经由它进入，因此该请求头可能是某个访客伪造的。一旦信任它，这些访客就能冒充任意地址，\
+         通过所有允许列表。如果本机没有代理，请不要信任它。如果有，请先把 docker-compose.ipv6.yml 加入 COMPOSE_FILE，使用 Tailscale 时\
+         还要运行 `tailscale set --snat-subnet-routes=false`，之后才能把 {bridge} 加入 `trusted_proxies`";
     address_failing(ns: Text, problem: Reason)
         "a host name of {ns} has an address that fails: {problem}",
         "{ns} 的一个主机名下有地址出现故障：{problem}";
