@@ -52,6 +52,7 @@ mod schema_gate;
 mod service;
 mod start;
 mod stats;
+mod successors;
 mod tls_report;
 mod trust;
 mod webhook;

@@ -1,5 +1,6 @@
 //! Concludes from the members' vitals who works, and who should lead.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -122,6 +123,20 @@ impl View {
         let is_better = best > self.rank(leader, true);
         candidates.retain(|id| is_better && self.rank(*id, false) == best);
         candidates
+    }
+
+    /// Orders `voters` by how well they would lead, and leaves out those that are known to be unable. Equal ones keep their order.
+    pub(crate) fn successors(&self, mut voters: Vec<MemberId>) -> Vec<MemberId> {
+        voters.retain(|id| self.rank(*id, true).is_some());
+        voters.sort_by_key(|id| Reverse((self.rank(*id, false), self.rank(*id, true))));
+        voters
+    }
+
+    /// Returns the best of the ordered `successors` if they are known to be able to lead.
+    pub(crate) fn best_of(&self, successors: &[MemberId]) -> impl Iterator<Item = MemberId> {
+        let best = successors.first().and_then(|id| self.rank(*id, false));
+        let is_best = move |id: &MemberId| best.is_some() && self.rank(*id, false) == best;
+        successors.iter().copied().filter(move |id| is_best(id) && self.vitals.contains_key(id))
     }
 
     /// Returns the voters that `leader` has trouble with, and that all of `rivals` claim to serve.

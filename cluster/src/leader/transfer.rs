@@ -19,7 +19,7 @@ const CANDIDATES_MAX: usize = 2;
 /// A candidate may take this long to answer that it runs.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Transfers leadership to `to`, or to the voter with the longest log, and waits until this member no longer leads.
+/// Transfers leadership to one of the first `candidates`, and waits until this member no longer leads.
 /// Returns false if no other member took over in time. Does nothing on a follower or in a cluster with one voter.
 ///
 /// The caller must have called `Observer::step_down`.
@@ -27,7 +27,7 @@ pub(crate) async fn transfer_leadership(
     raft: &Raft,
     leader: &LeaderCall,
     elections: &ElectionGate,
-    to: Option<MemberId>,
+    candidates: &[MemberId],
 ) -> bool {
     let LeaderCall { peers, timing, observer, .. } = leader;
     let mut metrics = raft.metrics();
@@ -35,9 +35,7 @@ pub(crate) async fn transfer_leadership(
     if seen.state != ServerState::Leader {
         return true;
     }
-    let candidates =
-        to.map_or_else(|| responsive_voters(&seen, timing.election_timeout_max), |to| vec![to.0]);
-    for candidate in candidates.into_iter().take(CANDIDATES_MAX) {
+    for &MemberId(candidate) in candidates.iter().take(CANDIDATES_MAX) {
         // Raft sends no heartbeats during a transfer. A transfer to a member that is stopping as well would
         // fail and leave the cluster without a leader for an election timeout.
         if !is_running(candidate, &seen, peers).await {

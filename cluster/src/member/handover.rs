@@ -13,13 +13,11 @@ use kenger_types::cluster::DiskStatus;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::parts::Parts;
+use super::successors::CANDIDATES_MAX;
 use crate::health::{MUCH_SLOWER, Members, Rehearsal, View};
 use crate::peer::MemberChange;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Maximum number of members that rehearse concurrently.
-const CANDIDATES_MAX: usize = 2;
 
 /// A leader with a slow disk gives way to a member whose syncs are this many times faster.
 const FASTER_DISK: u64 = 4;
@@ -138,7 +136,7 @@ async fn give_way(parts: &Parts, successor: MemberId) {
 
     // A transfer interrupts nothing, but its target needs all entries.
     if !do_commits_stall(parts) {
-        let is_transferred = parts.hand_over(Some(successor)).await;
+        let is_transferred = parts.hand_over(&[successor]).await;
         if is_transferred || view.is_majority(&view.served_by(config.id)) {
             return;
         }

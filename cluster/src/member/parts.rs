@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::incoming_snapshot::IncomingSnapshot;
 use super::replica::Replica;
 use super::stats::MemberStats;
+use super::successors;
 use super::tls_report::TlsReporter;
 use crate::config::MemberConfig;
 use crate::error::MembershipError;
@@ -85,19 +86,19 @@ impl Parts {
         &self.leader.stopping
     }
 
-    /// Transfers leadership to `to`, or to the member with the longest log. Returns false if none took over. This member
-    /// does not count as a leader after that.
-    async fn transfer_leadership(&self, to: Option<MemberId>) -> bool {
+    /// Transfers leadership to one of the first `candidates`. Returns false if none took over. This member does not count as a
+    /// leader after that.
+    async fn transfer_leadership(&self, candidates: &[MemberId]) -> bool {
         // The next leader does not know heartbeats that are acknowledged from here on.
         self.leader.observer.step_down();
         let _paused = self.keeper.pause();
         let _ = timeout(DRAIN_BEFORE_TRANSFER, self.proposer.drained()).await;
-        transfer_leadership(&self.replica.raft, &self.leader, &self.replica.elections, to).await
+        transfer_leadership(&self.replica.raft, &self.leader, &self.replica.elections, candidates).await
     }
 
     /// As [`Self::transfer_leadership`], for a member that keeps running.
-    pub(super) async fn hand_over(&self, to: Option<MemberId>) -> bool {
-        let is_transferred = self.transfer_leadership(to).await;
+    pub(super) async fn hand_over(&self, candidates: &[MemberId]) -> bool {
+        let is_transferred = self.transfer_leadership(candidates).await;
         if !self.stopping().is_cancelled() {
             self.leader.observer.may_lead_again();
         }
@@ -192,8 +193,13 @@ impl Parts {
         if matches!(change, MemberChange::Remove(_)) {
             self.membership.check_removal(me).await?;
         }
+        let candidates = match to {
+            Some(to) => vec![to],
+            None => successors::rehearsed(self).await?,
+        };
+
         let mut leaders = self.changes.subscribe();
-        let is_transferred = self.hand_over(to).await;
+        let is_transferred = self.hand_over(&candidates).await;
         let next = leaders.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != me));
         let next = timeout(self.config.timing.leader_wait, next).await.ok().and_then(Result::ok);
         let next =
@@ -218,8 +224,9 @@ impl Parts {
     pub(super) async fn shutdown(&self) {
         let Replica { raft, store, .. } = &self.replica;
         let timing = &self.config.timing;
+        let successors = successors::ranked(self, &self.health.view());
         self.stopping().cancel();
-        if !self.transfer_leadership(None).await {
+        if !self.transfer_leadership(&successors).await {
             tracing::warn!("no member took over leadership; the others will elect a leader");
         }
         let _ = timeout(timing.commit_timeout, self.proposer.drained()).await;

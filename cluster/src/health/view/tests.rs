@@ -44,6 +44,22 @@ fn a_leader_is_outranked_only_by_members_that_would_serve_more() {
 }
 
 #[test]
+fn successors_are_ordered_by_their_links_and_disks_before_their_logs() {
+    for (disks, faults, successors) in [
+        ([0, 0, 0], &[][..], &[3, 2][..]),
+        ([0, 0, 0], &[(1, 3, NoNewConnections), (2, 3, NoNewConnections)], &[2, 3]),
+        ([0, 0, 0], &[(1, 3, Stalled), (2, 3, Stalled)], &[2]),
+        ([0, 0, 9_000], &[], &[2]),
+        ([0, 0, 0], &[(1, 3, Untested), (2, 3, Untested)], &[2, 3]),
+        ([0, 0, 0], &[(1, 2, Untested), (1, 3, Untested), (2, 3, Untested)], &[3, 2]),
+        ([0, 9_000, 0], &[(3, 1, Closed)], &[]),
+    ] {
+        let ordered = view(&disks, faults).successors(vec![MemberId(3), MemberId(2)]);
+        assert_eq!(Vec::from_iter(ordered.iter().map(|id| id.0)), successors, "{disks:?} {faults:?}");
+    }
+}
+
+#[test]
 fn no_combination_of_link_faults_moves_leadership_twice() {
     let links = [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)];
     for combination in 0..1_usize << (2 * links.len()) {

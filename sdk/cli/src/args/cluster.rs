@@ -30,7 +30,7 @@ Example: kengerctl cluster replaces 5f0c6d1e9a7b4c3d8e2f1a0b9c8d7e6f")]
     /// Transfer leadership to another member, for example before maintenance of the leader's machine
     #[command(after_help = "Example: kengerctl cluster transfer-leader 2")]
     TransferLeader {
-        /// Id of the next leader [default: the member that has the most log entries]
+        /// Id of the next leader [default: the member with the best links and disk]
         to: Option<MemberId>,
     },
 }

@@ -110,6 +110,28 @@ fn a_leader_behind_a_new_firewall_fails_no_request_and_is_replaced() {
 
 #[test]
 #[ignore = "slow; see `cargo xtask test NAME`"]
+fn a_transfer_without_a_target_avoids_a_follower_that_half_works() {
+    for sick in 0..2 {
+        for has_firewall in [true, false] {
+            simulate(&settings(3), async move |cluster, leader, followers| {
+                if has_firewall {
+                    cluster.machine(followers[sick]).set_uplink(firewall());
+                } else {
+                    // Nothing is written, so only a rehearsal reveals this.
+                    set_fsync(cluster, &[followers[sick]], FOREVER_MS);
+                }
+                sleep(10 * SECOND).await;
+
+                let transferred =
+                    cluster.machine(leader).change(MemberChange::TransferLeadership(None)).await;
+                assert_eq!(transferred.unwrap().id.0, followers[1 - sick], "firewall: {has_firewall}");
+            });
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
 fn no_node_expires_while_the_followers_cannot_reconnect_to_the_leader() {
     let lease = LeaseTimes { ttl: 10 * SECOND, ..LeaseTimes::default() };
     simulate(&Settings { lease, ..settings(3) }, async |cluster, leader, followers| {
