@@ -1,17 +1,16 @@
 //! Checks that a healthy majority is enough: writes, heartbeats and the feed work through each of its members, whatever state the
 //! others are in.
 //!
-//! Needs the workload `probes`. The allowed time starts again whenever one more member fails, because it may be the new leader,
-//! and when an operator transfers leadership, because that may choose a member that has failed. Its result is never *unknown*.
-//! Catches the mutant `stalled-leader-stays`.
+//! Needs the workload `probes`. The allowed time starts again whenever one more member fails, because it may be the new leader.
+//! Its result is never *unknown*. Catches the mutant `stalled-leader-stays`.
 
 use std::collections::BTreeSet;
 
 use super::finding::{Checker, Finding, FindingBuilder, Problem, ms};
 use super::recovery::outage_limit;
 use crate::history::{
-    Action, Cause, Event, HealthyPeriod, Micros, Outcome, PROBE_NAMESPACE, ParsedHistory, Phase,
-    TRANSFER_LEADER, gaps, healthy_periods, node_changes, probed_period,
+    Action, Cause, Event, HealthyPeriod, Micros, Outcome, PROBE_NAMESPACE, ParsedHistory, gaps,
+    healthy_periods, node_changes, probed_period,
 };
 
 pub(super) struct Majority;
@@ -71,11 +70,6 @@ fn changes(history: &ParsedHistory<'_>, member: u64) -> Vec<Micros> {
     events.filter(|event| matches!(event.event, Event::Change(_))).map(|event| event.at).collect()
 }
 
-fn transfers<'a>(history: &'a ParsedHistory<'_>) -> impl Iterator<Item = Micros> + 'a {
-    let faults = history.faults.iter().map(|(_, fault)| fault);
-    faults.filter(|fault| fault.name == TRANSFER_LEADER && fault.phase == Phase::Begin).map(|fault| fault.at)
-}
-
 fn check_gaps(
     history: &ParsedHistory<'_>,
     periods: &[HealthyPeriod],
@@ -85,11 +79,10 @@ fn check_gaps(
 ) {
     let mut longest = 0;
     for member in 1..=history.run.members {
-        let mut restarts = successes_of(member);
-        restarts.extend(transfers(history));
+        let successes = successes_of(member);
         let mut reported_ends = BTreeSet::new();
         for period in periods.iter().filter(|period| period.members.contains(&member)) {
-            for gap in gaps(&(period.from..period.until), restarts.iter().copied()) {
+            for gap in gaps(&(period.from..period.until), successes.iter().copied()) {
                 let length = history.working_time(&gap);
                 longest = longest.max(length);
                 if length > outage_limit(history) && reported_ends.insert(gap.end) {

@@ -24,7 +24,7 @@ pub use record::{
     BULK, CONFIG_WRITERS, CatchUpRecord, Fault, FeedItem, FeedRecord, HIGH_RTT, HealthRecord,
     LAGGING_FOLLOWER, LeaderRecord, MONOTONIC_JUMP, MembershipRecord, NARROW_LINKS, PROBE_NAMESPACE, PROBES,
     Phase, ProcessEvent, ProcessRecord, Proxied, READ_STORM, Record, SLOW_DISKS, SLOW_FSYNC, StateRecord,
-    StatusRecord, TEMPORARY_WATCHERS_FROM, TRANSFER_LEADER,
+    StatusRecord, TEMPORARY_WATCHERS_FROM,
 };
 pub use replica::Replica;
 pub use run::{Floor, Run, Timers};

@@ -128,9 +128,6 @@ pub enum FeedItem {
     },
 }
 
-/// The name of the [`Fault`] with which an operator transfers leadership.
-pub const TRANSFER_LEADER: &str = "transfer-leader";
-
 /// The beginning or the end of a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {

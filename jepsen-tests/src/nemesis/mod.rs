@@ -26,7 +26,6 @@ mod upgrade;
 
 pub use interface::{Entry, Injected, Nemesis};
 
-use crate::history::TRANSFER_LEADER;
 use clock_jump::ClockJump;
 use condition::Condition;
 use disk::{FlippedBits, OldCopy, PowerCut, SlowFsync, UnwritableDisk};
@@ -146,7 +145,7 @@ fn single() -> Vec<Entry> {
         entry("old-copy", "start a member with an old copy of its data directory, then with an empty one", OldCopy::in_place),
         entry("clone", "start a copy of a member's data directory as a second process", OldCopy::beside),
         entry("remove-member", "remove a follower, and add it again with an empty data directory", RemoveMember::boxed),
-        entry(TRANSFER_LEADER, "transfer leadership to another member", TransferLeadership::boxed),
+        entry("transfer-leader", "transfer leadership to another member", TransferLeadership::boxed),
         entry("recover", "end all members, and begin a new cluster with one of them", || NewCluster::boxed(Way::Recover)),
         entry("restore", "end all members, and begin a new cluster with a backup", || NewCluster::boxed(Way::Restore)),
         entry("idle-connections", "open more connections than a member may have files", IdleConnections::boxed),
