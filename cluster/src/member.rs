@@ -18,6 +18,7 @@ use kenger_state::{Actor, Command, NodeRecord, Schema, State};
 use kenger_types::api::NodeAddress;
 use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberAddress, MemberProgress, MemberStep};
 use kenger_types::problem::Problem;
+use kenger_types::reason::code;
 use kenger_types::{
     ClusterId, Extended, MemberId, NamespaceName, NodeId, Revision, ServiceVersion, Timestamp,
 };
@@ -28,6 +29,7 @@ use crate::config::MemberConfig;
 use crate::env::{Env, Listener};
 use crate::error::{FatalError, MembershipError, ProposeError, ReadError, StartError};
 use crate::feed::{FeedFilter, Subscription};
+use crate::health::Members;
 use crate::leader::{Leader, Leadership};
 use crate::membership::Diagnosis;
 use crate::outcome::{Committed, HeartbeatOutcome, NodeAges};
@@ -397,12 +399,21 @@ impl Member {
 
     /// Returns the status and the problems that it shows, except for [`Member::clock_problems`]. Writes nothing.
     pub fn diagnose(&self) -> BoxFuture<'_, Diagnosis> {
-        Box::pin(self.parts().reporter.diagnose())
+        Box::pin(self.parts().reporter.diagnose(self.awaiting_snapshot()))
     }
 
     /// As [`Member::diagnose`], but reports an outage unless a write that changes nothing is committed.
     pub fn diagnose_by_commit(&self) -> BoxFuture<'_, Diagnosis> {
-        Box::pin(self.parts().reporter.diagnose_by_commit())
+        Box::pin(self.parts().reporter.diagnose_by_commit(self.awaiting_snapshot()))
+    }
+
+    async fn awaiting_snapshot(&self) -> Members {
+        let mut reports = self.own_reports(self.parts().reporter.report_timeout()).await;
+        let is_about_snapshot = |problem: &Problem| {
+            [code::receiving_snapshot, code::snapshot_not_stored].contains(&problem.reason.code())
+        };
+        reports.retain(|report| report.extension.problems.iter().any(is_about_snapshot));
+        reports.iter().map(|report| report.id).collect()
     }
 
     /// Returns a problem for each member whose clock differs too much from [`Member::cluster_time`].

@@ -1,9 +1,11 @@
 //! Receives a snapshot from the leader and installs it. What has arrived outlives the connection, so that the leader can
 //! resume the transfer.
 
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kenger_types::log::THROTTLED;
 use kenger_types::problem::{Problem, Subject};
 use kenger_types::text::bytes;
 use kenger_types::{MemberId, reason};
@@ -16,6 +18,9 @@ use crate::storage::{SnapshotFile, SnapshotReceiver};
 
 /// A transfer is listed as a problem for this time after its last chunk, which covers an outage of the link.
 const LISTED_FOR: Duration = Duration::from_secs(30);
+
+/// A snapshot that could not be stored is listed for this time, which covers the leader's longest pause.
+const FAILURE_LISTED_FOR: Duration = Duration::from_secs(120);
 
 /// An unfinished snapshot is deleted after this time without a chunk.
 const KEPT_FOR: Duration = Duration::from_secs(300);
@@ -44,6 +49,17 @@ pub(super) struct IncomingSnapshot {
     receiver: tokio::sync::Mutex<Option<SnapshotReceiver>>,
     /// Describes `receiver`, and changes only under its lock. It can be read while the disk is busy.
     progress: Mutex<Option<Progress>>,
+    /// Lasts until a transfer gets further, so that the problem does not end with each new attempt.
+    failure: Mutex<Option<Failure>>,
+}
+
+/// Why this member's disk has not stored a snapshot.
+struct Failure {
+    head: SnapshotHead,
+    cause: String,
+    is_disk_full: bool,
+    stored_bytes: u64,
+    at: Instant,
 }
 
 struct Progress {
@@ -55,6 +71,43 @@ struct Progress {
 impl IncomingSnapshot {
     fn progress(&self) -> MutexGuard<'_, Option<Progress>> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn failure(&self) -> MutexGuard<'_, Option<Failure>> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records an error of the disk, and returns the response for the leader.
+    fn fail(&self, parts: &Parts, offer: Offer, stored_bytes: u64, error: &io::Error) -> Response {
+        let size = bytes(offer.head.bytes);
+        tracing::warn!(target: THROTTLED, %error, "cannot store the snapshot of {size} from member {}", offer.from);
+
+        *self.progress() = None;
+        *self.failure() = Some(Failure {
+            head: offer.head,
+            cause: error.to_string(),
+            is_disk_full: error.kind() == io::ErrorKind::StorageFull,
+            stored_bytes,
+            at: parts.leader.env.now(),
+        });
+        Response::Refused(format!("the snapshot cannot be stored: {error}"))
+    }
+
+    /// Fails if the disk was full, and still lacks the space. The free space alone proves nothing: root may use more, and a file
+    /// system may compress.
+    async fn check_space(&self, parts: &Parts, needed_bytes: u64) -> io::Result<()> {
+        if !self.failure().as_ref().is_some_and(|failure| failure.is_disk_full) {
+            return Ok(());
+        }
+
+        let directory = parts.replica.local.identity.directory().to_owned();
+        match parts.leader.env.disk_io().run(move |disk| disk.space(&directory)).await {
+            Ok(Some(space)) if space.free_bytes < needed_bytes => {
+                let cause = format!("its disk has only {} of free space", bytes(space.free_bytes));
+                Err(io::Error::new(io::ErrorKind::StorageFull, cause))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn is_receiving(&self, offer: &Offer) -> bool {
@@ -70,6 +123,9 @@ impl IncomingSnapshot {
                 *self.progress() = None;
                 return Response::SnapshotContinue;
             }
+            if let Err(error) = self.check_space(parts, offer.head.bytes).await {
+                return self.fail(parts, offer, 0, &error);
+            }
             tracing::info!("receiving a snapshot of {size} from member {from}");
         } else if let Some(receiver) = &*receiver {
             let received = bytes(receiver.received_bytes());
@@ -79,11 +135,12 @@ impl IncomingSnapshot {
         }
 
         let received_bytes = receiver.as_ref().map_or(0, SnapshotReceiver::received_bytes);
-        *self.progress() = Some(Progress { offer, received_bytes, advanced_at: parts.leader.env.now() });
+        let advanced_at = parts.leader.env.now();
+        *self.progress() = Some(Progress { offer: offer.clone(), received_bytes, advanced_at });
         if receiver.is_none() {
             match parts.replica.store.snapshots.receive().await {
                 Ok(created) => *receiver = Some(created),
-                Err(error) => return Response::Refused(format!("the snapshot cannot be stored: {error}")),
+                Err(error) => return self.fail(parts, offer, 0, &error),
             }
         }
         Response::SnapshotContinue
@@ -106,11 +163,19 @@ impl IncomingSnapshot {
             };
         };
 
+        let is_in_order = chunk.offset <= receiver.received_bytes();
+        let end = chunk.offset.saturating_add(chunk.bytes.len() as u64);
         if let Err(error) = receiver.write_chunk(chunk.offset, chunk.bytes).await {
             *slot = None;
-            return Response::Refused(format!("a chunk of the snapshot was not stored: {error}"));
+            return match is_in_order {
+                true => self.fail(parts, offer, end, &error),
+                // This member has restarted, or has deleted the earlier chunks.
+                false => Response::Refused(format!("a chunk of the snapshot was not stored: {error}")),
+            };
         }
+
         let received_bytes = receiver.received_bytes();
+        self.failure().take_if(|failure| received_bytes > failure.stored_bytes);
         *self.progress() = Some(Progress { offer, received_bytes, advanced_at: parts.leader.env.now() });
         Response::SnapshotContinue
     }
@@ -126,11 +191,26 @@ impl IncomingSnapshot {
             };
         };
 
-        let response = match complete(parts, &offer.head, receiver).await {
+        let received = receiver.received_bytes();
+        if received != offer.head.bytes {
+            return Response::Refused(format!(
+                "{received} of {} bytes of the snapshot were received",
+                offer.head.bytes
+            ));
+        }
+        let response = match receiver.finish().await {
             Ok(file) => pass_to_raft(parts, offer.head.clone(), file).await,
-            Err(reason) => return Response::Refused(reason),
+            // Written by a newer release: this member cannot follow the leader any more.
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                let reason = format!("the snapshot cannot be used: {error}");
+                parts.fatal.report(&reason);
+                return Response::Refused(reason);
+            }
+            Err(error) => return self.fail(parts, offer, received, &error),
         };
+
         *self.progress() = None;
+        *self.failure() = None;
         if installed(parts, &offer).is_some() {
             tracing::info!(
                 "installed the snapshot of {} from member {}",
@@ -141,14 +221,23 @@ impl IncomingSnapshot {
         response
     }
 
-    /// Returns the problem that says how far the transfer is. `applied` is the index of the last applied entry.
+    /// Returns the problem that says how far the transfer is, or why it fails. `applied` is the index of the last applied entry.
     pub(super) fn problem(&self, me: MemberId, applied: Option<u64>) -> Option<Problem> {
+        // Another leader may still have had the missing entries.
+        let is_needed = |head: &SnapshotHead| applied < head.meta.last_log_id.map(|last| last.index());
+
+        if let Some(Failure { head, cause, at, .. }) = &*self.failure()
+            && is_needed(head)
+            && at.elapsed() < FAILURE_LISTED_FOR
+        {
+            let size = bytes(head.bytes);
+            let not_stored = reason::snapshot_not_stored(me.0, &size, cause);
+            return Some(Problem::new(Subject::Member, me, not_stored, reason::make_room_for_snapshot(size)));
+        }
+
         let progress = self.progress();
         let Progress { offer: Offer { from, head }, received_bytes, advanced_at } = progress.as_ref()?;
-        // Another leader may still have had the missing entries.
-        let is_needed = applied < head.meta.last_log_id.map(|last| last.index());
-
-        (is_needed && advanced_at.elapsed() < LISTED_FOR).then(|| {
+        (is_needed(head) && advanced_at.elapsed() < LISTED_FOR).then(|| {
             let receiving =
                 reason::receiving_snapshot(me.0, from.0, bytes(*received_bytes), bytes(head.bytes));
             Problem::new(Subject::Member, me, receiving, reason::let_transfer_finish(from.0))
@@ -181,26 +270,6 @@ impl IncomingSnapshot {
 fn installed(parts: &Parts, offer: &Offer) -> Option<SnapshotFile> {
     let current = parts.replica.store.snapshots.current()?;
     (current.meta == offer.head.meta).then_some(current.file)
-}
-
-async fn complete(
-    parts: &Parts,
-    head: &SnapshotHead,
-    receiver: SnapshotReceiver,
-) -> Result<SnapshotFile, String> {
-    let received = receiver.received_bytes();
-    if received != head.bytes {
-        return Err(format!("{received} of {} bytes of the snapshot were received", head.bytes));
-    }
-
-    receiver.finish().await.map_err(|error| {
-        let reason = format!("the snapshot cannot be used: {error}");
-        // Written by a newer release: this member cannot follow the leader any more.
-        if error.kind() == std::io::ErrorKind::Unsupported {
-            parts.fatal.report(&reason);
-        }
-        reason
-    })
 }
 
 async fn pass_to_raft(parts: &Parts, head: SnapshotHead, file: SnapshotFile) -> Response {

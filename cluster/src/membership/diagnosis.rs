@@ -51,9 +51,11 @@ impl Survey {
         !denies_it && view.is_majority(&self.running())
     }
 
-    pub(super) fn diagnose(mut self, commits: bool) -> Diagnosis {
+    /// `awaiting_snapshot` has the members that store no writes until they have a snapshot.
+    pub(super) fn diagnose(mut self, commits: bool, awaiting_snapshot: &Members) -> Diagnosis {
         let running = self.running();
-        let surplus = self.view.surplus(&self.view.sound(&running)).filter(|_| commits);
+        let surplus =
+            self.view.surplus(&(&self.view.sound(&running) - awaiting_snapshot)).filter(|_| commits);
 
         // Before the first start, members send no reports, but respond to probes.
         let first_start = self.first_start.as_ref().filter(|_| !commits);

@@ -21,7 +21,7 @@ use super::first_start::{FirstStart, Stage};
 use super::obstacle::Obstacles;
 use super::probe::probe;
 use crate::config::StaticMember;
-use crate::health::Monitor;
+use crate::health::{Members, Monitor};
 use crate::leader::{LeadTerm, LeaderCall, LeadershipChanges, Proposer, Rounds, Standing};
 use crate::peer::{
     LinkFault, LocalIdentity, MemberReport, PeerAddress, Purpose, Request, Response, StateDifference,
@@ -64,7 +64,7 @@ impl StatusReporter {
     }
 
     /// Another member may take this long to report its status.
-    fn report_timeout(&self) -> Duration {
+    pub(crate) fn report_timeout(&self) -> Duration {
         self.leader.timing.stall_limit() / 2
     }
 
@@ -126,19 +126,23 @@ impl StatusReporter {
         listed.into_keys().zip(reports.into_iter().map(Result::ok)).collect()
     }
 
-    /// Diagnoses the cluster by what its members report. Writes nothing.
-    pub(crate) async fn diagnose(&self) -> Diagnosis {
-        let survey = self.survey().await;
+    /// Diagnoses the cluster by what its members report. Writes nothing. `awaiting_snapshot` finds the members that store no
+    /// writes until they have a snapshot, which their reports have no field for.
+    pub(crate) async fn diagnose(&self, awaiting_snapshot: impl Future<Output = Members>) -> Diagnosis {
+        let (survey, awaiting) = tokio::join!(self.survey(), awaiting_snapshot);
         let commits = self.expects_commit(&survey);
-        survey.diagnose(commits)
+        survey.diagnose(commits, &awaiting)
     }
 
     /// Diagnoses the cluster by a write, without which a disk or link of an idle cluster can fail unnoticed.
-    pub(crate) async fn diagnose_by_commit(&self) -> Diagnosis {
-        let survey = self.survey().await;
+    pub(crate) async fn diagnose_by_commit(
+        &self,
+        awaiting_snapshot: impl Future<Output = Members>,
+    ) -> Diagnosis {
+        let (survey, awaiting) = tokio::join!(self.survey(), awaiting_snapshot);
         let is_expected = self.expects_commit(&survey);
         if survey.status.leader_id.is_none() || mutant::is(Mutant::StatusWithoutCommit) {
-            return survey.diagnose(is_expected);
+            return survey.diagnose(is_expected, &awaiting);
         }
 
         let test = timeout(self.leader.timing.commit_timeout, self.commit_tests.next(()));
@@ -148,7 +152,7 @@ impl StatusReporter {
             () = self.until_hopeless(), if !is_expected => false,
         };
         let survey = if commits == is_expected { survey } else { self.survey().await };
-        survey.diagnose(commits)
+        survey.diagnose(commits, &awaiting)
     }
 
     /// Returns once a write need not be awaited any longer. Late reports do not show that: their members may only be busy.

@@ -36,10 +36,22 @@ const RESUME_WITHIN: Duration = Duration::from_secs(60);
 
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
 
-/// The unfinished transfer to each follower. Raft cancels a transfer whenever the leader loses its majority for a moment, so
-/// these outlive its tasks and terms. Clones share them.
+/// The pause after a follower's second rejection in a row. It doubles with each further one. The first has none, because a
+/// follower that has restarted rejects the next chunk.
+const REJECTION_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The longest pause if the follower rejects the head, which costs almost nothing.
+const HEAD_REJECTION_PAUSE_MAX: Duration = Duration::from_secs(4);
+/// The longest pause if chunks were sent in vain.
+const REJECTION_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Raft cancels a transfer whenever the leader loses its majority for a moment, so these outlive its tasks and terms. Clones
+/// share them.
 #[derive(Clone, Default)]
-pub(super) struct Transfers(Arc<Mutex<BTreeMap<MemberId, Transfer>>>);
+pub(super) struct Transfers {
+    unfinished: Arc<Mutex<BTreeMap<MemberId, Transfer>>>,
+    /// How many attempts in a row each follower has rejected, whatever the snapshot.
+    rejections: Arc<Mutex<BTreeMap<MemberId, u32>>>,
+}
 
 struct Transfer {
     head: SnapshotHead,
@@ -58,7 +70,11 @@ pub(super) struct SentChunk {
 
 impl Transfers {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Transfer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn rejections(&self) -> MutexGuard<'_, BTreeMap<MemberId, u32>> {
+        self.rejections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -89,7 +105,8 @@ impl SnapshotSender<'_> {
                     return Ok(response);
                 }
                 Err(CallError::Refused(reason)) => {
-                    self.record_rejection(&reason);
+                    // Raft would try again within half a second.
+                    sleep(self.record_rejection(&reason)).await;
                     return Err(CallError::Refused(reason));
                 }
                 Err(error) => {
@@ -225,19 +242,30 @@ impl SnapshotSender<'_> {
         });
     }
 
-    fn record_rejection(&self, reason: &str) {
+    /// Returns the pause before the next attempt.
+    fn record_rejection(&self, reason: &str) -> Duration {
+        let wasted_bytes = self.with_transfer(|transfer| {
+            transfer.is_interrupted = false;
+            std::mem::take(&mut transfer.confirmed_bytes)
+        });
+        let pause_max = if wasted_bytes > Some(0) { REJECTION_PAUSE_MAX } else { HEAD_REJECTION_PAUSE_MAX };
+
+        let mut rejections = self.transfers.rejections();
+        let count = rejections.entry(self.to.member).or_default();
+        let factor = count.checked_sub(1).map_or(0, |doublings| 2_u32.saturating_pow(doublings));
+        let pause = REJECTION_PAUSE_MIN.saturating_mul(factor).min(pause_max);
+        *count = count.saturating_add(1);
+
         tracing::warn!(
             target: THROTTLED,
             "member {} has rejected the snapshot, so the transfer starts over: {reason}",
             self.to.member
         );
-        self.with_transfer(|transfer| {
-            transfer.confirmed_bytes = 0;
-            transfer.is_interrupted = false;
-        });
+        pause
     }
 
     fn record_end(&self) {
+        self.transfers.rejections().remove(&self.to.member);
         if let Some(transfer) = self.transfers.lock().remove(&self.to.member) {
             tracing::info!(
                 "the snapshot of {} has reached member {} after {:.1?}",

@@ -40,7 +40,8 @@ pub(super) fn explain_outage_by_snapshots(problems: &mut [Problem], members: &[M
     let majority = voters.len() / 2 + 1;
     let (receiving, complete): (Vec<_>, Vec<_>) = voters
         .into_iter()
-        .filter(|member| member.is_reachable() && !has(member, code::disk_stalled))
+        .filter(|member| member.is_reachable())
+        .filter(|member| !has(member, code::disk_stalled) && !has(member, code::snapshot_not_stored))
         .partition(|member| has(member, code::receiving_snapshot));
 
     let is_cause = complete.len() < majority && complete.len() + receiving.len() >= majority;

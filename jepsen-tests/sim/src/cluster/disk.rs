@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kenger_cluster::env::{Disk, DiskFile, DiskLock};
+use kenger_cluster::env::{Disk, DiskFile, DiskLock, Space};
 
 /// One in this many power cuts loses all unsynced writes. The others keep a part.
 const LOSE_ALL_ONCE_IN: u32 = 2;
@@ -39,6 +39,16 @@ struct Content {
     sync_ms: Option<RangeInclusive<u64>>,
     /// The power is cut after this many calls.
     calls_left: Option<u64>,
+    limit: Option<Limit>,
+}
+
+/// Concerns only new files, because the simulated log grows even while a member is idle.
+#[derive(Debug)]
+struct Limit {
+    file_bytes_max: u64,
+    last_exempt_file: u64,
+    error: io::ErrorKind,
+    failed_writes: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,6 +131,7 @@ impl ModelDisk {
             locked: BTreeSet::new(),
             sync_ms: None,
             calls_left: None,
+            limit: None,
         })))
     }
 
@@ -134,6 +145,19 @@ impl ModelDisk {
     #[cfg(test)]
     pub(crate) fn keep_power(&self) -> bool {
         self.lock().calls_left.take().is_some()
+    }
+
+    /// Makes writes beyond this size of a new file fail. Only [`io::ErrorKind::StorageFull`] shows in the free space.
+    #[cfg(test)]
+    pub(crate) fn limit_new_files(&self, file_bytes_max: u64, error: io::ErrorKind) {
+        let mut content = self.lock();
+        content.limit =
+            Some(Limit { file_bytes_max, last_exempt_file: content.next_file, error, failed_writes: 0 });
+    }
+
+    #[cfg(test)]
+    pub(crate) fn failed_writes(&self) -> u64 {
+        self.lock().limit.as_ref().map_or(0, |limit| limit.failed_writes)
     }
 
     /// Makes each sync of the log take this many milliseconds.
@@ -354,6 +378,12 @@ impl Disk for Session {
         Ok(Some(Box::new(Unlock { session, path: path.to_owned() })))
     }
 
+    fn space(&self, _directory: &Path) -> io::Result<Option<Space>> {
+        let content = self.disk.lock();
+        let limit = content.limit.as_ref().filter(|limit| limit.error == io::ErrorKind::StorageFull);
+        Ok(limit.map(|limit| Space { free_bytes: limit.file_bytes_max, total_bytes: limit.file_bytes_max }))
+    }
+
     fn simulated_sync_time(&self) -> Duration {
         let mut content = self.disk.lock();
         let is_slow = content.rng.u32(..SLOW_SYNC_ONCE_IN) == 0;
@@ -408,6 +438,13 @@ impl DiskFile for OpenFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        if let Some(limit) = &mut self.session.disk.lock().limit
+            && self.id > limit.last_exempt_file
+            && offset + bytes.len() as u64 > limit.file_bytes_max
+        {
+            limit.failed_writes += 1;
+            return Err(limit.error.into());
+        }
         self.with(|file| file.write(place(offset), bytes))
     }
 

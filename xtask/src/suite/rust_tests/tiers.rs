@@ -64,6 +64,7 @@ const ALL: &[&str] = &[
     "kenger-judge::rollouts goals::a_good_version_",
     "kenger-judge::rollouts goals::users_with_",
     "kenger-sim cluster::tests::catch_up::a_snapshot_arrives_between_outages_",
+    "kenger-sim cluster::tests::catch_up::a_snapshot_that_does_not_fit_",
     "kenger-sim cluster::tests::catch_up::a_transfer_begins_again_",
     "kenger-sim cluster::tests::catch_up::log_entries_",
     "kenger-sim cluster::tests::half_working::a_follower_",

@@ -1,5 +1,6 @@
 //! A follower catches up over a slow link that keeps failing. The bounds are in simulated time.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use jepsen_tests::harness::eventually;
@@ -21,15 +22,18 @@ fn short_log() -> Settings {
     Settings { compaction, ..settings(3) }
 }
 
-/// Starts `follower` again after it has missed `values` of 100 kB and 100 small ones. A snapshot has each value twice,
-/// because of the audit log. Returns the revision that it must reach.
-async fn fall_behind(cluster: &Cluster, leader: u64, follower: u64, values: usize, uplink: Uplink) -> u64 {
+/// Kills `follower`, and writes `values` of 100 kB and 100 small ones. A snapshot has each value twice, because of the audit log.
+async fn miss_writes(cluster: &Cluster, leader: u64, follower: u64, values: usize) {
     cluster.kill(follower);
     for bytes in [100_000].repeat(values).into_iter().chain([1; 100]) {
         assert!(write(leader, bytes).await);
     }
     sleep(SECOND).await;
+}
 
+/// Starts `follower` again after [`miss_writes`]. Returns the revision that it must reach.
+async fn fall_behind(cluster: &Cluster, leader: u64, follower: u64, values: usize, uplink: Uplink) -> u64 {
+    miss_writes(cluster, leader, follower, values).await;
     set_rtt(cluster, 60);
     cluster.machine(follower).set_uplink(uplink);
     cluster.start(follower);
@@ -150,6 +154,7 @@ fn the_status_names_a_member_that_receives_a_snapshot() {
             eventually("the transfer is listed", 10 * SECOND, async || problems(asked).await == expected)
                 .await;
         }
+        assert_eq!(status(successor).await["failure_tolerance"], 0, "writes need both other members");
 
         assert_reaches(behind, target, 40 * SECOND).await;
         assert_eq!(problems(successor).await, [""; 0]);
@@ -168,4 +173,49 @@ fn a_member_that_dies_during_a_transfer_is_down_and_receives_nothing() {
         sleep(SECOND).await;
         assert_eq!(problems(leader).await, [format!("member_down {}", followers[0])]);
     });
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
+fn a_snapshot_that_does_not_fit_is_named_and_rarely_sent_again() {
+    const FREE_BYTES: u64 = 800_000;
+
+    for (error, attempts_max, cause, recovery) in [
+        (ErrorKind::StorageFull, 1, "of free space", 10 * SECOND),
+        (ErrorKind::QuotaExceeded, 8, "quota", 70 * SECOND),
+    ] {
+        simulate_seed(1, &short_log(), async move |cluster, leader, followers| {
+            let behind = followers[0];
+            let disk = cluster.machine(behind).disk();
+            miss_writes(cluster, leader, behind, 8).await;
+            let target = revision(leader).await;
+
+            // This leader keeps the entries that it is still trying to send. Its successor must send a snapshot.
+            cluster.kill(leader);
+            disk.limit_new_files(FREE_BYTES, error);
+            cluster.start(behind);
+            sleep(5 * SECOND).await;
+            cluster.start(leader);
+            sleep(10 * SECOND).await;
+
+            for asked in [leader, behind, followers[1]].repeat(4) {
+                let listed = problem_list(asked).await.problems;
+                let [problem] = &listed[..] else { panic!("{listed:?}") };
+                assert_eq!(
+                    (problem.reason.code(), &problem.name),
+                    ("snapshot_not_stored", &behind.to_string()),
+                    "{problem}"
+                );
+                assert!(problem.reason.text().contains(cause), "{problem}");
+                assert_eq!(status(asked).await["failure_tolerance"], 0);
+                sleep(5 * SECOND).await;
+            }
+            assert!(disk.failed_writes() <= attempts_max, "{} attempts", disk.failed_writes());
+
+            disk.limit_new_files(100 << 30, error);
+            assert_reaches(behind, target, recovery).await;
+            assert_eq!(problems(leader).await, [""; 0]);
+            assert_eq!(status(leader).await["failure_tolerance"], 1);
+        });
+    }
 }

@@ -110,6 +110,13 @@ reasons! {
     let_transfer_finish(leader: Number)
         "wait, and restart neither member, or the transfer starts over; if it does not advance, see the log of member {leader}",
         "请等待，不要重启这两个成员，否则传输会从头开始；如果没有进展，请查看成员 {leader} 的日志";
+    snapshot_not_stored(member: Number, size: Text, cause: Text)
+        "member {member} cannot catch up, and stores no writes, because it cannot store a snapshot of {size}: {cause}",
+        "成员 {member} 无法保存大小为 {size} 的快照，因此无法追上进度，也不保存任何写入：{cause}";
+    make_room_for_snapshot(size: Text)
+        "make sure that its data directory is writable and has more than {size} of free space; the leader tries again within a \
+         minute",
+        "请确保其数据目录可写，且剩余空间大于 {size}；leader 会在一分钟内重试";
     await_snapshot(members: Text)
         "the majority needs member {members}, so writes resume when its snapshot has arrived; until then, gateways keep \
          serving, and reads with `--stale` work",
