@@ -2,6 +2,7 @@
 //!
 //! Most tests wait more than they compute, so steps that only compute run beside them, see [`background`](super::background).
 
+use std::hash::{BuildHasher, RandomState};
 use std::process::Command;
 
 use super::background::{BackgroundStep, Schedule};
@@ -17,6 +18,8 @@ const TEST_TRAEFIK: &str = "KENGER_TEST_TRAEFIK";
 const TEST_CONSUL: &str = "KENGER_TEST_CONSUL";
 /// The compiler of the Go applications.
 const TEST_GO: &str = "KENGER_TEST_GO";
+/// proptest prefers this to the seed in a test's source.
+const PROPERTY_SEED: &str = "PROPTEST_RNG_SEED";
 
 /// The earlier releases that upgrades start from, with the names of the steps that build them.
 const RELEASES: [(&str, &str); 3] = [
@@ -59,7 +62,12 @@ impl Suite {
         };
 
         let builds = self.start_further_builds(tier);
-        self.step("tests", |suite| suite.run_tests(rust_tests::selected(&tests, &suite.selection)));
+        self.step("tests", |suite| {
+            if tier == Tier::All {
+                suite.choose_property_seed();
+            }
+            suite.run_tests(rust_tests::selected(&tests, &suite.selection))
+        });
         self.faults(tier);
         self.discovery();
         self.check_pytest("restrictions before real servers", &[]);
@@ -80,6 +88,14 @@ impl Suite {
     pub(super) fn text_checks(&mut self) {
         self.check("formatting", lints::formatting());
         self.step("tidy", |suite| super::tidy_step(&suite.root).into());
+    }
+
+    /// The other tiers use seed 1, so that an unrelated change cannot fail by chance.
+    fn choose_property_seed(&mut self) {
+        let seed =
+            std::env::var(PROPERTY_SEED).unwrap_or_else(|_| RandomState::new().hash_one(()).to_string());
+        println!("the property tests use {PROPERTY_SEED}={seed}");
+        self.export(PROPERTY_SEED, seed);
     }
 
     /// Waits for the build of the Rust tests, and lists them. Returns `None` if that fails.
