@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use kenger_cluster::config::{StaticMember, Timing};
 use kenger_cluster::doctor::{self, DiskTest, Medium};
 use kenger_cluster::{Env, Member, MemberConfig, PIN_FILE};
+use kenger_deploy::process::exit;
 use kenger_sdk::{Client, Error};
 use kenger_types::ClusterId;
 use kenger_types::cluster::DiskStatus;
@@ -19,7 +20,6 @@ use nix::sys::resource::{Resource, getrlimit};
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 
-use crate::exit;
 use crate::serve::OPEN_FILES_RESERVED;
 use crate::settings::{self, Arguments, ServeConfig};
 
@@ -99,7 +99,7 @@ pub(crate) fn run(command: &DoctorCommand) -> ExitCode {
         findings.push(Finding { level: Level::Problem, ..Finding::ok("store", error.to_string()) });
     }
     findings.push(open_files());
-    match crate::runtime::block_on(members(&config)) {
+    match kenger_deploy::process::runtime::block_on(members(&config)) {
         Ok(of_members) => findings.extend(of_members),
         Err(error) => {
             findings.push(Finding::problem("runtime", error.to_string(), "check the limits of the process"));

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use kenger_deploy::process::{exit, notify};
 use kenger_gateway::{Gateway, Outcome, RunError, SocketStore};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
@@ -21,7 +22,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::process::{self, Control};
 use crate::settings::{self, Arguments, GatewayConfig, Loaded};
-use crate::{exit, notify};
 use fd_store::FdStore;
 use successors::Successors;
 

@@ -1,22 +1,18 @@
 //! `kenger`: one program for members, gateways and the command line.
 
-mod child;
 #[cfg(test)]
 mod command_reference;
 mod dev;
 mod doctor;
-mod exit;
 mod files;
 mod gateway;
-mod http;
 mod logging;
 mod machine;
 mod man_pages;
-mod notify;
 mod pin;
 mod process;
 mod restore;
-mod runtime;
+mod run;
 mod serve;
 mod settings;
 
@@ -25,6 +21,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use kenger_deploy::process::exit;
+use kenger_deploy::units;
 
 use settings::{Arguments, Member};
 
@@ -155,10 +153,10 @@ enum Task {
     /// The program must listen on the port in the variable PORT. The version that loses is stopped automatically, even if
     /// this command is interrupted.
     #[command(after_help = DEPLOY_EXAMPLES)]
-    Deploy(Box<machine::deploy::DeployCommand>),
+    Deploy(Box<units::DeployCommand>),
     /// Inspect and manage the applications that are deployed on this machine.
     #[command(subcommand, after_help = "Example: kenger app status shop")]
-    App(machine::deploy::app::AppCommand),
+    App(units::app::AppCommand),
     /// Print the command that adds another machine, and open this one for it.
     #[command(after_help = INVITE_EXAMPLES)]
     Invite(machine::invite::InviteCommand),
@@ -187,7 +185,7 @@ enum Task {
     /// Each setting is a flag (--port 8080), an environment variable (KENGER_REGISTRY_PORT=8080) and a line of
     /// a TOML file (port = 8080). Flags override variables, which override the file.
     #[command(after_help = RUN_EXAMPLES)]
-    Run(Box<machine::run::RunCommand>),
+    Run(Box<run::RunCommand>),
     /// Serve static files: a site, a single-page application, or an application's assets and uploads.
     ///
     /// Hidden files, and symbolic links that lead out of their directory, are never served.
@@ -320,14 +318,14 @@ fn parse<T: FromArgMatches>(definition: Command) -> Result<T, ExitCode> {
 fn run(cli: Cli) -> ExitCode {
     match cli.task {
         Task::Init(command) => machine::init::run(&command),
-        Task::Deploy(command) => machine::deploy::run(&command),
-        Task::App(command) => machine::deploy::app::run(command),
+        Task::Deploy(command) => units::run(&command),
+        Task::App(command) => units::app::run(command),
         Task::Invite(command) => machine::invite::run(&command),
         Task::Join(command) => machine::join::run(&command),
         Task::Retire(command) => machine::retire::run(&command),
         Task::Serve(args) => serve::main(*args),
         Task::Gateway(args) => gateway::run(&args),
-        Task::Run(command) => machine::run::run(&command),
+        Task::Run(command) => run::run(&command),
         Task::Files(command) => files::run(command),
         Task::Ctl(cli) => kengerctl::run(*cli, with_ctl_commands(definition())),
         Task::Restore(command) => restore::restore(&command),

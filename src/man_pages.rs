@@ -6,8 +6,7 @@ use std::{fs, io};
 
 use clap::{Command, CommandFactory};
 use clap_mangen::Man;
-
-use crate::exit;
+use kenger_deploy::process::exit;
 
 pub(crate) fn run(kenger: Command, directory: &Path) -> ExitCode {
     let kenger = without_ctl_commands(kenger);

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use kenger_cluster::PIN_FILE;
+use kenger_deploy::process::exit;
 use kenger_types::trust;
 
-use crate::exit;
 use crate::settings::{Arguments, Member};
 
 pub(crate) fn run(arguments: &Arguments<Member>) -> ExitCode {

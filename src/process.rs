@@ -2,20 +2,17 @@
 
 use std::future::Future;
 use std::io;
-use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use kenger_deploy::process::exit;
+use kenger_deploy::process::signals::SAME_REQUEST;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::logging;
 use crate::settings::LogConfig;
-use crate::{exit, logging};
-
-/// Two signals within this time are one request to stop: the command `timeout` signals a process, and then
-/// its whole process group.
-pub(crate) const SAME_REQUEST: Duration = Duration::from_millis(200);
 
 /// Requests and limits of the operating system.
 #[derive(Debug)]
@@ -124,29 +121,6 @@ impl Signals {
                 _ = second.recv() => "SIGUSR2",
             };
             tracing::info!("{ignored} has no effect");
-        }
-    }
-}
-
-/// The signals that end a command in a terminal: Ctrl-C, SIGTERM, and the loss of the terminal.
-pub(crate) struct StopSignals([Signal; 3]);
-
-impl StopSignals {
-    /// Replaces their default actions. One that arrives before [`Self::next`] is called waits for it.
-    pub(crate) fn listen() -> io::Result<Self> {
-        Ok(Self([
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-            signal(SignalKind::hangup())?,
-        ]))
-    }
-
-    pub(crate) async fn next(&mut self) {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
         }
     }
 }

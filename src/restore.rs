@@ -13,15 +13,16 @@ use kenger_api::restore::{open_access, prepare};
 use kenger_cluster::backup::{self, BackupError, BackupFile, ReplacedState, Survivor};
 use kenger_cluster::state::State;
 use kenger_cluster::{Env, Inheritance, Member, MemberConfig, PIN_FILE, StartError, doctor, inheritance};
+use kenger_deploy::process::exit;
+use kenger_deploy::process::runtime::block_on;
 use kenger_types::trust::{self, Pin};
 use kenger_types::{MemberId, Timestamp};
 use nix::unistd::{geteuid, setegid, seteuid};
 use thiserror::Error;
 
+use crate::machine;
 use crate::machine::restore::{MachineArgs, Restore, describe_applications};
-use crate::runtime::block_on;
 use crate::settings::{self, Arguments};
-use crate::{exit, machine};
 
 const AS_OF_BACKUP: &str =
     "as of the backup: later revocations are undone, so repeat them. Tokens issued since are lost";
@@ -120,7 +121,7 @@ fn restore_machine(command: &RestoreCommand) -> Result<ExitCode, Problem> {
         describe_applications(backup.state(), None);
         return Ok(exit::OK.into());
     }
-    Ok(machine::block_on(Restore { file, backup: &backup, secret, yes: options.yes }.run(machine)))
+    Ok(kenger_deploy::block_on(Restore { file, backup: &backup, secret, yes: options.yes }.run(machine)))
 }
 
 /// Fails unless a new member with this secret could unseal the state's keys.

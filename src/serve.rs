@@ -14,6 +14,7 @@ use std::time::Duration;
 use kenger_adapters::{Listeners, dns};
 use kenger_api::Api;
 use kenger_cluster::{Env, FatalError, Member, MemberConfig, PeerSecret, StartError};
+use kenger_deploy::process::{exit, notify};
 use nix::libc::{EDQUOT, ENOSPC};
 use nix::sys::socket::{self, Backlog};
 use thiserror::Error;
@@ -25,7 +26,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::process::{self, Control};
 use crate::settings::{self, Arguments, Discovery, Loaded, ServeConfig, Setting};
-use crate::{exit, notify};
 use join::{Join, Joined};
 use kenger_cluster::webhook::{Dispatcher, Webhook};
 use rescue::Rescue;

@@ -13,6 +13,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use clap::Args;
+use kenger_deploy::process::exit;
 use kenger_sdk::{Client, KeepOptions, RegistrationPhase, RegistrationStatus};
 use kenger_types::api::NodeRegister;
 use kenger_types::metadata::VERSION_KEY;
@@ -22,7 +23,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::exit;
 use crate::process::{self, Control};
 use crate::settings::LogConfig;
 

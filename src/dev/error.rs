@@ -5,7 +5,7 @@ use std::io;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use crate::exit;
+use kenger_deploy::process::exit;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DevError {

@@ -4,8 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-
-use crate::runtime;
+use kenger_deploy::process::runtime;
 
 /// Shorter than the time limit of a container engine's health check.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,6 +24,8 @@ pub(crate) fn run(args: &HealthcheckArgs) -> ExitCode {
 
 /// Returns true if the URL answers with status 200 in time.
 pub(crate) async fn is_healthy(url: &str) -> bool {
-    let Ok(client) = crate::http::plaintext_client().timeout(TIMEOUT).build() else { return false };
+    let Ok(client) = kenger_deploy::process::http::plaintext_client().timeout(TIMEOUT).build() else {
+        return false;
+    };
     client.get(url).send().await.is_ok_and(|response| response.status() == 200)
 }

@@ -20,11 +20,11 @@ use std::time::Duration;
 
 use clap::Args;
 use kenger_adapters::Adapter;
+use kenger_deploy::process::exit;
+use kenger_deploy::process::signals::StopSignals;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::exit;
-use crate::process::StopSignals;
 use components::{Component, Stage};
 use directory::Directory;
 use error::DevError;
@@ -61,7 +61,10 @@ pub(crate) struct DevArgs {
 pub(crate) fn run(args: &DevArgs) -> ExitCode {
     // One thread only: the kernel kills the processes when the thread that started them ends, and the main thread
     // lives as long as this program.
-    match crate::runtime::block_on(run_system(args)).map_err(DevError::io("starting the runtime")).flatten() {
+    match kenger_deploy::process::runtime::block_on(run_system(args))
+        .map_err(DevError::io("starting the runtime"))
+        .flatten()
+    {
         Ok(()) => ExitCode::from(exit::OK),
         Err(error) => {
             eprintln!("error: {error}");

@@ -6,13 +6,13 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
+use kenger_deploy::process::child;
 use nix::sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader};
 use tokio::process::Child;
 
 use super::components::{Component, Stage};
 use super::error::DevError;
-use crate::child;
 
 /// A process that has not stopped after this time is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);

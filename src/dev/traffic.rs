@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use kenger_deploy::process::http::plaintext_client;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 use super::layout::Ports;
-use crate::http::plaintext_client;
 
 /// 20 requests a second.
 const INTERVAL: Duration = Duration::from_millis(50);

@@ -18,6 +18,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::serve::ListenerExt;
 use clap::Args;
+use kenger_deploy::process::exit;
 use kenger_types::route::RoutePath;
 use kenger_types::{Invalid, Port, parse};
 use tokio::net::TcpListener;
@@ -25,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::mount::Mount;
 use self::site::Site;
+use crate::process;
 use crate::settings::LogConfig;
-use crate::{exit, process};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -34,9 +35,6 @@ Examples:
   kenger deploy app --version v1 -- kenger files dist --fallback index.html --immutable /assets
   kenger files --port 8000 /static=static --uploads /media=/var/lib/kenger-app-shop/media
 ";
-
-/// The working directories of earlier versions, one per line. `kenger deploy` sets it.
-pub(crate) const EARLIER_VARIABLE: &str = "KENGER_EARLIER_DIRECTORIES";
 
 /// For downloads that are still in flight after the stop signal. `kenger run` drains the node before it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);

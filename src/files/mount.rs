@@ -13,11 +13,11 @@ use axum::http::header::{
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Request, StatusCode};
 use axum::response::Response;
+use kenger_deploy::units::EARLIER_VARIABLE;
 use kenger_types::log::THROTTLED;
 use kenger_types::route::RoutePath;
 use tower_http::services::ServeDir;
 
-use super::EARLIER_VARIABLE;
 use super::root::{Lookup, Root};
 
 #[derive(Debug, Clone)]

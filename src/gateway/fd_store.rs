@@ -7,9 +7,8 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::parent_id;
 use std::sync::{Mutex, PoisonError};
 
+use kenger_deploy::process::notify::send_with_files;
 use kenger_gateway::{STORED_NAME, SocketStore};
-
-use crate::notify::send_with_files;
 
 const SOCKETS_PER_MESSAGE: usize = 200;
 

@@ -7,13 +7,13 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
+use kenger_deploy::process::exit;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
 use super::program_path;
-use crate::exit;
 
 /// Makes a new process take over the listeners of the running gateway.
 const FLAG: &str = "--successor";

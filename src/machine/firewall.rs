@@ -5,12 +5,13 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use super::layout::{Access, Layout};
-use super::network::{CLOSED, Ports};
-use super::{Result, nat, systemd, terminal};
-use crate::settings::AUTO_PORTS;
+use kenger_deploy::Result;
+use kenger_deploy::machine::layout::{Access, Layout};
+use kenger_deploy::machine::network::{AUTO_PORTS, CLOSED, NFT, Ports};
+use kenger_deploy::machine::systemd;
+use kenger_deploy::process::terminal;
 
-pub(crate) const NFT: &str = "/usr/sbin/nft";
+use super::nat;
 
 /// Writes and loads the rules. `member` has the ports of this machine's member.
 pub(super) async fn apply(layout: &Layout, address: IpAddr, member: Option<Ports>) -> Result<()> {

@@ -4,16 +4,16 @@ use std::cell::RefCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use kenger_deploy::machine::layout::{Layout, Service};
+use kenger_deploy::machine::network;
+use kenger_deploy::process::signals::StopSignals;
+use kenger_deploy::process::{child, exit, terminal};
+use kenger_deploy::{CommandError, Result};
 use kengerctl::context::Contexts;
 use nix::sys::signal::Signal;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-
-use super::layout::{Layout, Service};
-use super::{CommandError, Result, network, terminal};
-use crate::process::StopSignals;
-use crate::{child, exit};
 
 /// The wait before a process that has ended is started again, and between looks at the machine's address.
 const TICK: Duration = Duration::from_secs(1);

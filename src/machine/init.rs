@@ -4,16 +4,18 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use kenger_deploy::machine::layout::{Access, Service};
+use kenger_deploy::machine::token::TokenFile;
+use kenger_deploy::machine::{inventory, network};
+use kenger_deploy::process::terminal::say;
+use kenger_deploy::{CommandError, Result};
 use kenger_sdk::{Client, Consistency};
 use kenger_types::certificate::{AcmeEnable, AcmeSettings};
 use kenger_types::policy::CaBundle;
 use kenger_types::token::{Rights, Role, TokenSource};
 use kengerctl::shared::{acme_directory, acme_roots};
 
-use super::layout::{Access, Service};
 use super::setup::{MachineArgs, Setup};
-use super::terminal::say;
-use super::{CommandError, Result, TokenFile, inventory, network};
 
 #[derive(Debug, Args)]
 pub(crate) struct InitCommand {
@@ -37,7 +39,7 @@ pub(crate) struct InitCommand {
 }
 
 pub(crate) fn run(command: &InitCommand) -> ExitCode {
-    super::block_on(command.machine.set_up(async |setup| init(command, setup).await))
+    kenger_deploy::block_on(command.machine.set_up(async |setup| init(command, setup).await))
 }
 
 async fn init(command: &InitCommand, setup: &Setup<'_>) -> Result<()> {
@@ -48,7 +50,7 @@ async fn init(command: &InitCommand, setup: &Setup<'_>) -> Result<()> {
         return Err(CommandError::Conflict(message.to_owned()));
     }
     if layout.is_system() {
-        super::deploy::repair::repair_units().await;
+        kenger_deploy::units::repair::repair_units().await;
     }
     let roots = command.acme_directory_ca.as_deref().map(acme_roots).transpose()?;
 

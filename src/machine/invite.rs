@@ -7,19 +7,20 @@ use std::time::Duration;
 
 use clap::Args;
 use kenger_cluster::Env;
+use kenger_deploy::machine::layout::{Layout, Service};
+use kenger_deploy::machine::network::{self, AUTO_PORTS, CLOSED};
+use kenger_deploy::machine::settings_file::SettingsFile;
+use kenger_deploy::machine::{inventory, systemd};
+use kenger_deploy::process::terminal::{remark, say, warn};
+use kenger_deploy::{CommandError, Result, eventually};
 use kenger_sdk::{Client, NodeQuery};
 use kenger_types::cluster::MemberRole;
 use kenger_types::token::{MachineRole, Rights, Role, TokenCreate, TokenName};
 use kenger_types::{NamespaceName, Node, NodeStatus, parse, text};
 use tokio::net::TcpStream;
 
-use super::layout::{Layout, Service};
+use super::firewall;
 use super::nat::{self, NatFlag};
-use super::network::{self, CLOSED};
-use super::settings_file::SettingsFile;
-use super::terminal::{remark, say, warn};
-use super::{CommandError, Result, eventually, firewall, inventory, systemd};
-use crate::settings::AUTO_PORTS;
 
 /// The time in which the member must restart at its new address.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,7 +52,7 @@ pub(crate) struct InviteCommand {
 }
 
 pub(crate) fn run(command: &InviteCommand) -> ExitCode {
-    super::block_on(invite(command))
+    kenger_deploy::block_on(invite(command))
 }
 
 async fn invite(command: &InviteCommand) -> Result<()> {
@@ -98,7 +99,11 @@ async fn invite(command: &InviteCommand) -> Result<()> {
 }
 
 pub(super) async fn create_invitation(admin: &Client, rights: Rights, ttl_seconds: u32) -> Result<String> {
-    let name = TokenName::for_machine("invitation", &super::host_name(), Env::system().random_u128());
+    let name = TokenName::for_machine(
+        "invitation",
+        &kenger_deploy::process::env::host_name(),
+        Env::system().random_u128(),
+    );
     let mut request = TokenCreate::new(name, rights);
     request.ttl_seconds = Some(ttl_seconds);
     Ok(admin.create_token(&request).await?.token)

@@ -4,18 +4,20 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 
 use clap::Args;
+use kenger_deploy::machine::address::source_addresses;
+use kenger_deploy::machine::inventory;
+use kenger_deploy::machine::layout::{Access, Service};
+use kenger_deploy::machine::network::{self, CLOSED};
+use kenger_deploy::machine::token::TokenFile;
+use kenger_deploy::process::terminal::{say, warn};
+use kenger_deploy::{CommandError, Result};
 use kenger_sdk::{Client, Consistency, Endpoint};
 use kenger_types::reason::code;
 use kenger_types::token::{Enrollment, MachineRole, TokenRedeem};
 use kenger_types::{parse, trust};
 
-use super::layout::{Access, Service};
 use super::nat::NatFlag;
-use super::network::{self, CLOSED};
 use super::setup::{MachineArgs, Setup};
-use super::terminal::{say, warn};
-use super::{CommandError, Result, TokenFile, inventory};
-use crate::machine::run::address::source_addresses;
 
 #[derive(Args)]
 pub(crate) struct JoinCommand {
@@ -35,7 +37,7 @@ pub(crate) struct JoinCommand {
 }
 
 pub(crate) fn run(command: &JoinCommand) -> ExitCode {
-    super::block_on(command.machine.set_up(async |setup| join(command, setup).await))
+    kenger_deploy::block_on(command.machine.set_up(async |setup| join(command, setup).await))
 }
 
 async fn join(command: &JoinCommand, setup: &Setup<'_>) -> Result<()> {
@@ -117,7 +119,7 @@ async fn enroll(
         }
     }
 
-    let mut request = TokenRedeem::new(super::host_name());
+    let mut request = TokenRedeem::new(kenger_deploy::process::env::host_name());
     request.dry_run = true;
     let offer = match client.redeem_invitation(&request).await {
         Ok(offer) => offer,

@@ -4,12 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use clap::Args;
+use kenger_deploy::machine::address::read_host;
+use kenger_deploy::machine::layout::{Access, Layout};
+use kenger_deploy::machine::network::{self, AUTO_PORTS};
+use kenger_deploy::{CommandError, Result};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
-
-use super::layout::{Access, Layout};
-use super::{CommandError, Result, network};
-use crate::settings::{AUTO_PORTS, read_host};
 
 /// Next to the applications' ports, which our firewall may still close.
 const CHECK_PORT: u16 = *AUTO_PORTS.end() + 1;

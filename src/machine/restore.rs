@@ -8,21 +8,22 @@ use kenger_api::restore::{has_token, versions_in_use};
 use kenger_cluster::backup::BackupFile;
 use kenger_cluster::state::State;
 use kenger_cluster::{Env, PeerSecret, app_settings, certificates};
+use kenger_deploy::machine::layout::{Access, Layout, Service};
+use kenger_deploy::machine::network::{self, AUTO_PORTS, CLOSED};
+use kenger_deploy::machine::settings_file::SettingsFile;
+use kenger_deploy::machine::systemd;
+use kenger_deploy::process::terminal::{confirm, say, warn};
+use kenger_deploy::units::recovery::Recovery;
+use kenger_deploy::{CommandError, Result};
 use kenger_sdk::{Client, NodeQuery};
 use kenger_types::api::NodeDelete;
 use kenger_types::inventory::DeployCommands;
 use kenger_types::{ClusterId, Share, Timestamp, parse};
 use tokio::net::TcpStream;
 
-use super::deploy::recovery::Recovery;
-use super::layout::{Access, Layout, Service};
-use super::network::{self, CLOSED};
-use super::settings_file::SettingsFile;
 pub(crate) use super::setup::MachineArgs;
 use super::setup::Setup;
-use super::terminal::{confirm, say, warn};
-use super::{CommandError, Result, init, secret, systemd};
-use crate::settings::AUTO_PORTS;
+use super::{init, secret};
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 const NOT_IN_BACKUP: &str = "
@@ -118,7 +119,7 @@ fn install_secret(layout: &Layout, secret: &str) -> Result<()> {
         && old.trim() != secret.trim()
         && layout.context()?.is_some()
     {
-        let copy = path.with_extension(format!("replaced-{}", super::unix_seconds()));
+        let copy = path.with_extension(format!("replaced-{}", kenger_deploy::process::env::unix_seconds()));
         layout.write(&copy, &old, Access::Owner)?;
         say(&format!("The earlier peer secret is in {}.\n", copy.display()));
     }
@@ -127,7 +128,7 @@ fn install_secret(layout: &Layout, secret: &str) -> Result<()> {
 
 async fn cluster_of_gateway(layout: &Layout) -> Option<ClusterId> {
     let url = format!("http://{}/config", SettingsFile::open(layout, Service::Gateway).ok()?.get("admin")?);
-    let client = crate::http::plaintext_client().timeout(GATEWAY_TIMEOUT).build().ok()?;
+    let client = kenger_deploy::process::http::plaintext_client().timeout(GATEWAY_TIMEOUT).build().ok()?;
     let body = client.get(url).send().await.ok()?.bytes().await.ok()?;
     serde_json::from_slice::<serde_json::Value>(&body).ok()?["cluster_id"].as_str()?.parse().ok()
 }

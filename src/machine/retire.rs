@@ -6,6 +6,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use kenger_deploy::machine::layout::{Layout, Service, failed};
+use kenger_deploy::machine::settings_file::SettingsFile;
+use kenger_deploy::machine::{inventory, network, systemd};
+use kenger_deploy::process::terminal::{confirm, say, warn};
+use kenger_deploy::{CommandError, Result, eventually};
 use kenger_sdk::{Client, Error, NodeQuery};
 use kenger_types::api::NodeDelete;
 use kenger_types::cluster::{MemberRole, MemberStatus, MemberStep};
@@ -13,11 +18,6 @@ use kenger_types::gateway::{Gateway, GatewayForget, GatewayStatus};
 use kenger_types::reason::code;
 use kenger_types::token::TokenName;
 use kenger_types::{ErrorCode, GatewayName, Node, NodeStatus};
-
-use super::layout::{Layout, Service, failed};
-use super::settings_file::SettingsFile;
-use super::terminal::{confirm, say, warn};
-use super::{CommandError, Result, eventually, firewall, inventory, network, systemd};
 
 /// The time for the removal of a member or a gateway, which may include an election.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ struct Parts {
 }
 
 pub(crate) fn run(command: &RetireCommand) -> ExitCode {
-    super::block_on(retire(command))
+    kenger_deploy::block_on(retire(command))
 }
 
 async fn retire(command: &RetireCommand) -> Result<()> {
@@ -280,7 +280,7 @@ async fn stop_for_good(pattern: &str) -> Result<()> {
 /// Deletes what ties the machine to its cluster, so that it can join any other. The context is the last file.
 async fn clean_up(layout: &Layout) -> Result<()> {
     stop_for_good(&systemd::unit(Service::Member)).await?;
-    let _ = systemd::run(firewall::NFT, &["delete table inet kenger"]).await;
+    let _ = systemd::run(network::NFT, &["delete table inet kenger"]).await;
 
     let mut paths: Vec<_> =
         inventory::namespaces(layout).iter().map(|namespace| layout.app_token(namespace)).collect();

@@ -8,16 +8,18 @@ use std::time::Duration;
 
 use clap::Args;
 use kenger_cluster::Env;
+use kenger_deploy::machine::layout::{Access, Layout, Service, failed};
+use kenger_deploy::machine::network::{self, CLOSED, Ports};
+use kenger_deploy::machine::settings_file::SettingsFile;
+use kenger_deploy::machine::systemd;
+use kenger_deploy::process::terminal::say;
+use kenger_deploy::{CommandError, Result, eventually};
 use kenger_sdk::Client;
 use kenger_types::text::shell_word;
 use nix::unistd::User;
 
 use super::foreground::{self, Children};
-use super::layout::{Access, Layout, Service, failed};
-use super::network::{self, CLOSED, Ports};
-use super::settings_file::SettingsFile;
-use super::terminal::say;
-use super::{CommandError, Result, eventually, firewall, secret, systemd};
+use super::{firewall, secret, services};
 use crate::dev::healthcheck::is_healthy;
 
 /// The time in which a started service must become ready.
@@ -163,7 +165,7 @@ impl Setup<'_> {
     pub(super) async fn install(&self, service: Service) -> Result<()> {
         match self.children {
             Some(_) => create_private_directory(&self.layout.data(service), None),
-            None => systemd::install(service).await,
+            None => services::install(service).await,
         }
     }
 
@@ -230,7 +232,14 @@ impl Setup<'_> {
             let admin = self.ports()?.admin();
             file.set("admin", SocketAddr::new(CLOSED, admin).to_string());
             // Machines from one image have the same host name, and the registry would take their gateways for one.
-            file.set("name", format!("{}-{:04x}", super::host_name(), Env::system().random_u128() & 0xffff));
+            file.set(
+                "name",
+                format!(
+                    "{}-{:04x}",
+                    kenger_deploy::process::env::host_name(),
+                    Env::system().random_u128() & 0xffff
+                ),
+            );
             // Applications believe the whole of X-Forwarded-For, so no part of it may come from a client.
             file.set("forwarded", "replace");
             file.set_path("members_file", &data.join("members"));
@@ -257,7 +266,7 @@ impl Setup<'_> {
 
     /// Starts a service unless it runs, and returns the time for [`Self::explain`].
     async fn start(&self, service: Service, reloads: bool) -> Result<u64> {
-        let now = super::unix_seconds();
+        let now = kenger_deploy::process::env::unix_seconds();
         if let Some(children) = self.children {
             children.start(service);
             return Ok(now);
@@ -307,7 +316,13 @@ impl Setup<'_> {
             let port = self.ports()?.api;
             let endpoint = self.local_endpoint()?;
             row("dashboard", &format!("http://{endpoint}/"));
-            row("", &format!("from your computer: ssh -L {port}:{endpoint} {}", super::host_name()));
+            row(
+                "",
+                &format!(
+                    "from your computer: ssh -L {port}:{endpoint} {}",
+                    kenger_deploy::process::env::host_name()
+                ),
+            );
             row("", &format!("log in with the token in {}", path(self.layout.admin_token())));
             row("backups", &format!("daily in {}", path(self.layout.backups())));
             row(

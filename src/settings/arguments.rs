@@ -7,6 +7,7 @@ use std::marker::PhantomData;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use kenger_deploy::process::exit;
 use kenger_types::parse;
 
 use super::gateway::Gateway;
@@ -16,7 +17,6 @@ use super::reader::setting::Setting;
 use super::reader::source::Given;
 use super::reader::{Reader, file, names, non_empty, source};
 use super::run::Run;
-use crate::exit;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Arguments<P> {

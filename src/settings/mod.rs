@@ -26,4 +26,4 @@ pub(crate) use log::{LogConfig, LogFormat};
 pub(crate) use member::{Discovery, Member, PEER_SECRET_BYTES, ServeConfig};
 pub(crate) use program::Loaded;
 pub(crate) use reader::setting::Setting;
-pub(crate) use run::{AUTO_PORTS, KEEP_ASSETS_KEY, PortChoice, Run, RunConfig, read_host};
+pub(crate) use run::Run;

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
+use kenger_deploy::machine::address::read_host;
+use kenger_deploy::machine::network::AUTO_PORTS;
+use kenger_deploy::run::config::{KEEP_ASSETS_KEY, PortChoice, RunConfig};
 use kenger_sdk::{Credentials, Endpoint};
-use kenger_types::api::NodeRegister;
 use kenger_types::inventory::worker_name;
 use kenger_types::metadata::VERSION_KEY;
-use kenger_types::{HealthPath, Host, Metadata, NamespaceName, Port, Weight, Zone};
+use kenger_types::{Metadata, Port, Weight};
 
 use super::credentials;
 use super::program::Program;
@@ -20,68 +22,12 @@ const REGISTRY_DEFAULT: &str = "http://127.0.0.1:5000";
 const HEARTBEAT_INTERVAL_DEFAULT: Duration = Duration::from_secs(2);
 const HEARTBEAT_INTERVALS: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(7 * 86_400);
-/// The ports of `--port auto`. They are below Linux's ephemeral range, so no outgoing connection takes one.
-pub(crate) const AUTO_PORTS: RangeInclusive<u16> = 29_000..=29_999;
-/// The metadata by which a node asks the version that it has replaced to keep running.
-pub(crate) const KEEP_ASSETS_KEY: &str = "keep-assets";
 const DRAIN_DEFAULT: Duration = Duration::from_secs(5);
 const TIMEOUTS: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3_600);
 
 /// `kenger run`.
 #[derive(Debug, Clone)]
 pub(crate) struct Run;
-
-#[derive(Debug)]
-pub(crate) struct RunConfig {
-    /// At least one.
-    pub(crate) registry: Vec<Endpoint>,
-    pub(crate) credentials: Credentials,
-    pub(crate) members_file: Option<PathBuf>,
-    pub(crate) namespace: NamespaceName,
-    /// Without a host, the address of this machine is determined.
-    pub(crate) host: Option<Host>,
-    /// Takes precedence over the address of this machine, and may change.
-    pub(crate) host_file: Option<PathBuf>,
-    pub(crate) port: PortChoice,
-    pub(crate) weight: Weight,
-    pub(crate) health_path: Option<HealthPath>,
-    pub(crate) metadata: Metadata,
-    pub(crate) zone: Option<Zone>,
-    pub(crate) heartbeat_interval: Duration,
-    pub(crate) drain: Duration,
-    /// Extends `drain` while the program has open connections.
-    pub(crate) drain_max: Duration,
-    /// Zero never kills the program.
-    pub(crate) hang_timeout: Duration,
-    /// The exit code once the version has lost a rollout. `None` keeps the program running.
-    pub(crate) exit_when_lost: Option<u8>,
-    pub(crate) notifies: bool,
-    /// There is no program. The server at the host and the port may be on another machine.
-    pub(crate) is_sidecar: bool,
-    /// The name of a program that has no port, and is no node.
-    pub(crate) worker: Option<String>,
-}
-
-#[derive(Debug)]
-pub(crate) enum PortChoice {
-    /// For a worker.
-    None,
-    Fixed(Port),
-    /// Never empty.
-    Free(RangeInclusive<u16>),
-}
-
-impl RunConfig {
-    pub(crate) fn node(&self, host: Host, port: Port) -> NodeRegister {
-        NodeRegister {
-            weight: self.weight,
-            health_path: self.health_path.clone(),
-            metadata: self.metadata.clone(),
-            zone: self.zone.clone(),
-            ..NodeRegister::new(self.namespace.clone(), host, port)
-        }
-    }
-}
 
 impl Program for Run {
     const PREFIX: &'static str = "KENGER_REGISTRY_";
@@ -213,12 +159,6 @@ fn port_choice(text: &str) -> Result<PortChoice, String> {
         return Err(format!("{text:?} must begin with the lower port"));
     }
     Ok(PortChoice::Free(range))
-}
-
-/// Reads the file of the setting `host_file`.
-pub(crate) fn read_host(path: impl AsRef<Path>) -> Result<Host, String> {
-    let text = kenger_types::parse::read_text(&path)?;
-    parse(kenger_types::parse::trim(&text)).map_err(|error| format!("{}: {error}", path.as_ref().display()))
 }
 
 /// Returns the exit code of a version that has lost, if it exits, and whether to notify systemd.

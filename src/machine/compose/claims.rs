@@ -3,15 +3,17 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use kenger_deploy::Result;
+use kenger_deploy::machine::layout::{Layout, Service};
+use kenger_deploy::machine::settings_file::SettingsFile;
+use kenger_deploy::machine::token::client_with;
+use kenger_deploy::process::env::host_name;
+use kenger_deploy::process::terminal::warn;
 use kenger_sdk::Client;
 use kenger_types::GatewayName;
 use kenger_types::inventory::TokenClaim;
 
 use super::volumes::{AGENT_TOKEN, GATEWAY_SECRETS, ISSUED_GATEWAY_TOKEN};
-use crate::machine::layout::{Layout, Service};
-use crate::machine::settings_file::SettingsFile;
-use crate::machine::terminal::warn;
-use crate::machine::{Result, client_with, host_name};
 
 /// Returns the name in the gateway's settings, and chooses it on the first call. The default would change with each container.
 pub(super) fn name_gateway(address: Option<IpAddr>) -> Result<GatewayName> {

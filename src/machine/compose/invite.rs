@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
+use kenger_deploy::process::terminal::{remark, say};
+use kenger_deploy::{CommandError, Result, eventually};
 use kenger_sdk::Client;
 use kenger_types::cluster::MemberStep;
 use kenger_types::token::{MachineRole, Rights, Role};
@@ -12,8 +14,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::machine::invite::create_invitation;
-use crate::machine::terminal::{remark, say};
-use crate::machine::{CommandError, Result, eventually};
 
 /// The member may have just restarted at its new address.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use kenger_deploy::process::terminal::say;
+use kenger_deploy::{CommandError, Result};
 use kenger_sdk::{Client, Endpoint};
 use kenger_types::token::{MachineRole, TokenRedeem};
 use kenger_types::{parse, trust};
@@ -9,8 +11,7 @@ use kenger_types::{parse, trust};
 use super::claims;
 use super::secrets::{HAS_PUBLIC_DEMO_TOKEN, PUBLIC_TOKEN};
 use super::volumes::{self, ADMIN_TOKEN, AGENT_TOKEN, ISSUED_GATEWAY_TOKEN, JOIN, PEER_SECRET};
-use crate::machine::terminal::say;
-use crate::machine::{CommandError, Result, secret};
+use crate::machine::secret;
 
 pub(super) async fn prepare(address: IpAddr, invitation: &str) -> Result<()> {
     let _lock = volumes::lock().await?;

@@ -3,22 +3,14 @@
 //! Three one-shot services fill the [`volumes`]: [`join`] and [`secrets`] run before the members, and [`pin`] before their clients.
 //! [`invite`] adds a machine, and [`retire`] removes one by its [`claims`].
 //!
-//! The [`agent`] registers labelled containers, and [`release`] replaces them. These two share their
-//! [`context`], and what they know about a [`container`]: its [`labels`], its [`version`], and its node's [`metadata`].
+//! The [`agent`] and [`release`] are in the crate `kenger-deploy`.
 
-mod agent;
 mod claims;
-mod container;
-mod context;
 mod invite;
 mod join;
-mod labels;
-mod metadata;
 mod pin;
-mod release;
 mod retire;
 mod secrets;
-mod version;
 mod volumes;
 
 use std::net::IpAddr;
@@ -26,8 +18,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use kenger_deploy::containers::{agent, release};
+use kenger_deploy::machine::network;
+use kenger_deploy::{Result, block_on};
 
-use super::block_on;
+use crate::logging;
+use crate::settings::LogConfig;
 
 #[derive(Subcommand)]
 pub(crate) enum ComposeCommand {
@@ -49,7 +45,7 @@ pub(crate) enum ComposeCommand {
         #[arg(long)]
         issue_tokens: bool,
         /// This machine's IP address, for which the tokens are recorded
-        #[arg(long, value_name = "IP", env = "KENGER_ADDRESS", value_parser = super::network::routable_address)]
+        #[arg(long, value_name = "IP", env = "KENGER_ADDRESS", value_parser = network::routable_address)]
         address: Option<IpAddr>,
     },
     /// Register the labelled containers of a Docker engine
@@ -69,7 +65,7 @@ pub(crate) enum ComposeCommand {
     /// Redeem an invitation, and disable the public token
     Join {
         /// IP address at which the other machines reach this one
-        #[arg(long, value_name = "IP", env = "KENGER_ADDRESS", value_parser = super::network::routable_address)]
+        #[arg(long, value_name = "IP", env = "KENGER_ADDRESS", value_parser = network::routable_address)]
         address: IpAddr,
         /// What `invite` has printed; empty on the first machine
         #[arg(long, env = "KENGER_INVITATION", hide_env_values = true, default_value = "")]
@@ -83,11 +79,19 @@ pub(crate) fn run(command: ComposeCommand) -> ExitCode {
         ComposeCommand::Pin { endpoints, issue_tokens, address } => {
             block_on(pin::publish(&endpoints, issue_tokens, address))
         }
-        ComposeCommand::Agent(command) => block_on(agent::run(&command)),
-        ComposeCommand::Release(command) => block_on(release::run(&command)),
+        ComposeCommand::Agent(command) => block_on(run_agent(&command)),
+        ComposeCommand::Release(command) => release::run(&command),
         ComposeCommand::FilterArchive { list } => block_on(async { release::filter_archive(&list) }),
         ComposeCommand::Invite(command) => block_on(invite::run(&command)),
         ComposeCommand::Retire(command) => block_on(retire::run(command)),
         ComposeCommand::Join { address, invitation } => block_on(join::prepare(address, &invitation)),
+    }
+}
+
+async fn run_agent(command: &agent::AgentCommand) -> Result<()> {
+    let log = logging::start(&LogConfig::default());
+    tokio::select! {
+        result = agent::run(command) => result,
+        never = log.summarize_regularly() => match never {},
     }
 }

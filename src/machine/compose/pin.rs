@@ -8,6 +8,11 @@ use std::time::Duration;
 use futures_util::future::select_ok;
 use kenger_cluster::backup::BackupFile;
 use kenger_cluster::{Env, Inheritance, PIN_FILE};
+use kenger_deploy::machine::layout::{Access, Service};
+use kenger_deploy::machine::settings_file::SettingsFile;
+use kenger_deploy::machine::token::TokenFile;
+use kenger_deploy::process::terminal::{say, warn};
+use kenger_deploy::{CommandError, Result, eventually};
 use kenger_sdk::{Client, Consistency};
 use kenger_types::token::{Rights, Role};
 use kenger_types::{parse, trust};
@@ -18,10 +23,7 @@ use super::volumes::{
     self, ADMIN_TOKEN, AGENT_TOKEN, HAS_SECRETS, ISSUED_GATEWAY_TOKEN, MEMBER_SECRETS, PEER_SECRET,
     PREVIOUS_PEER_SECRET,
 };
-use crate::machine::layout::{Access, Service};
-use crate::machine::settings_file::SettingsFile;
-use crate::machine::terminal::{say, warn};
-use crate::machine::{CommandError, Result, TokenFile, eventually, secret};
+use crate::machine::secret;
 
 const PUBLIC_PIN: &str = "/var/lib/kenger/pin";
 const PUBLIC_CA: &str = "/var/lib/kenger/ca.pem";

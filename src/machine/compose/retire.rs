@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 
 use clap::Args;
+use kenger_deploy::{CommandError, Result};
 
 use super::invite::local_admin;
-use crate::machine::{CommandError, Result, retire};
+use crate::machine::retire;
 
 #[derive(Args)]
 pub(crate) struct RetireCommand {

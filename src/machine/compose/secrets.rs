@@ -1,11 +1,12 @@
 //! Fills one volume each for the members, the gateway and the demo services. An interrupted run can be repeated.
 
 use kenger_api::token::TokenHash;
+use kenger_deploy::process::terminal::warn;
+use kenger_deploy::{CommandError, Result};
 use kenger_types::parse;
 
 use super::volumes::{self, ADMIN_TOKEN, HAS_SECRETS, JOIN, PEER_SECRET, PREVIOUS_PEER_SECRET};
-use crate::machine::terminal::warn;
-use crate::machine::{CommandError, Result, secret};
+use crate::machine::secret;
 use crate::settings::PEER_SECRET_BYTES;
 
 const SETTINGS: &str = "/secrets/member/member.toml";
@@ -71,7 +72,7 @@ fn rotate(new: &str) -> Result<()> {
             volumes::write(PREVIOUS_PEER_SECRET, &current)?;
         } else {
             // The members may have finished that rotation since `pin` last ran. Then only this secret unseals the CA.
-            let suffix = format!("replaced-{}", crate::machine::unix_seconds());
+            let suffix = format!("replaced-{}", kenger_deploy::process::env::unix_seconds());
             volumes::write(&format!("{PEER_SECRET}.{suffix}"), &current)?;
             warn(&format!(
                 "the last rotation of the peer secret is unfinished. If the members cannot unseal the CA, set \

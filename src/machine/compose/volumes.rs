@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::machine::layout::{Access, Layout, failed};
-use crate::machine::{Result, eventually};
+use kenger_deploy::machine::layout::{Access, Layout, failed};
+use kenger_deploy::{Result, eventually};
 
 pub(super) const MEMBER_SECRETS: &str = "/secrets/member";
 pub(super) const GATEWAY_SECRETS: &str = "/secrets/gateway";

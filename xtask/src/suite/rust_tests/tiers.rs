@@ -59,7 +59,7 @@ const ALL: &[&str] = &[
     "kenger::program monitoring::prometheus_has_data_",
     // They compute for long, and mostly measure.
     "jepsen-tests::process read_storms::heartbeats_",
-    "kenger machine::driver::tests::a_repeated_command_succeeds_",
+    "kenger-deploy driver::tests::a_repeated_command_succeeds_",
     "kenger-gateway::it check_load::the_stable_version_is_asked_once_",
     "kenger-judge::rollouts goals::a_good_version_",
     "kenger-judge::rollouts goals::users_with_",

@@ -13,6 +13,9 @@ const FEATURES: &str = "kenger-features";
 const HARNESS: &str = "kenger-harness";
 /// Skips, polls and finds a Python; the tests of every crate may depend on it.
 const TESTKIT: &str = "kenger-testkit";
+const DEPLOY: &str = "kenger-deploy";
+/// Only the tests of [`DEPLOY`] may depend on these, to start a member.
+const MEMBER: [&str; 2] = ["kenger-api", "kenger-cluster"];
 
 /// Each crate and the crates of this workspace that it may depend on (ARCHITECTURE.md, "Crates").
 const GRAPH: &[(&str, &[&str])] = &[
@@ -72,6 +75,10 @@ const GRAPH: &[(&str, &[&str])] = &[
         ],
     ),
     ("kengerctl", &["kenger-atomic-file", "kenger-grpc", "kenger-sdk", "kenger-tls", "kenger-types"]),
+    (
+        DEPLOY,
+        &["kenger-atomic-file", "kenger-judge", "kenger-net", "kenger-sdk", "kenger-types", "kengerctl"],
+    ),
     (HARNESS, &["kenger-types", "kenger-mutant", TESTKIT]),
     ("jepsen-tests", &[HARNESS, "kenger-types", "kenger-mutant"]),
     (
@@ -81,6 +88,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "kenger-api",
             "kenger-atomic-file",
             "kenger-cluster",
+            DEPLOY,
             "kenger-types",
             "kenger-sdk",
             "kenger-gateway",
@@ -169,8 +177,9 @@ pub(super) fn crates_form_the_agreed_graph(tree: &Tree, report: &mut Report) {
         };
         for (dependency, _) in manifest.dependencies() {
             let ours = GRAPH.iter().any(|(name, _)| *name == dependency);
-            let is_of_tests =
-                [FEATURES, HARNESS, TESTKIT].contains(&dependency) && !manifest.ships(dependency);
+            let is_for_tests = [FEATURES, HARNESS, TESTKIT].contains(&dependency)
+                || (manifest.name() == DEPLOY && MEMBER.contains(&dependency));
+            let is_of_tests = is_for_tests && !manifest.ships(dependency);
             if ours && !is_of_tests && !allowed.contains(&dependency) {
                 let name = manifest.name();
                 let message =
@@ -263,6 +272,20 @@ mod tests {
             broken(crates_form_the_agreed_graph, &files),
             ["s/Cargo.toml:9: layers", "u/Cargo.toml:2: layers", "x/Cargo.toml:9: layers"]
         );
+    }
+
+    #[test]
+    fn only_the_tests_of_deploy_may_start_a_member() {
+        for (dependency, is_allowed) in [
+            ("[dev-dependencies]\nkenger-cluster", true),
+            ("[dependencies]\nkenger-cluster", false),
+            ("[dependencies]\nkenger-gateway", false),
+            ("[dev-dependencies]\nkenger-gateway", false),
+        ] {
+            let deploy = manifest(DEPLOY, &format!("{dependency}.workspace = true\n"));
+            let found = broken(crates_form_the_agreed_graph, &[("deploy/Cargo.toml", &deploy)]);
+            assert_eq!(found.is_empty(), is_allowed, "{dependency}");
+        }
     }
 
     #[test]

@@ -1,0 +1,282 @@
+//! Finds out whether the program serves.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use kenger_net::port_check;
+use kenger_types::policy::Period;
+use kenger_types::{Host, Port};
+use reqwest::header::HOST;
+use reqwest::redirect::Policy;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::health_check::{HealthCheck, HealthCheckSource};
+use super::listeners::OtherListeners;
+use super::readiness::Readiness;
+use super::recheck::Recheck;
+use super::traffic::Traffic;
+
+/// A port that takes longer to refuse a connection is not tried between the checks.
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(50);
+/// The default timeout of a check, as in gateways.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The log says what a program lacks that does not serve for this long.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+/// The time until the log repeats the same problem.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// Time from one look at the port of a running program to the next.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// A sidecar checks its server at this interval, and sends no heartbeats after this many failures in a row.
+const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const SIDECAR_FAILURES_MAX: u32 = 3;
+
+/// Waits until the program passes its health check at one of the `candidates`, and returns how. `report` gets the
+/// problem of a program that takes long, and the addresses that were tried.
+pub(super) async fn until_serving(
+    candidates: impl AsyncFn() -> Vec<Probe>,
+    source: &mut HealthCheckSource,
+    others: &OtherListeners,
+    readiness: &Readiness,
+    report: impl Fn(&str, &[Probe]),
+) -> Probe {
+    let mut recheck = Recheck::start();
+    let mut report_at = Instant::now() + REPORT_AFTER;
+    let mut repeat_at = report_at;
+    let mut reported = None;
+    loop {
+        // Each time, because a name may not resolve yet at boot.
+        let candidates = &candidates().await;
+        let was_closed = are_closed(candidates).await;
+        let found = match source.get().await {
+            Ok(check) => find_serving(candidates, &check, others).await,
+            Err(problem) => {
+                if readiness.is_awaited()
+                    && find_serving(candidates, &source.last_known(), others).await.is_ok()
+                {
+                    readiness.healthy_but_unregistered(&problem);
+                }
+                Err(problem)
+            }
+        };
+        if let Err(problem) = &found
+            && source.is_guess()
+        {
+            readiness.failed_guess(problem, others);
+        }
+
+        match found {
+            Ok(probe) => return probe.clone(),
+            Err(problem) if Instant::now() >= report_at => {
+                let is_new = reported.as_ref() != Some(&problem);
+                if is_new || Instant::now() >= repeat_at {
+                    report(&problem, candidates);
+                    reported = Some(problem);
+                    repeat_at = Instant::now() + REPORT_INTERVAL;
+                }
+                report_at = Instant::now() + REPORT_AFTER;
+            }
+            Err(_) => {}
+        }
+        recheck.wait(was_closed, || are_closed(candidates)).await;
+    }
+}
+
+async fn are_closed(candidates: &[Probe]) -> bool {
+    for probe in candidates {
+        if timeout(REFUSAL_TIMEOUT, probe.is_refused()).await != Ok(true) {
+            return false;
+        }
+    }
+    true
+}
+
+/// Waits until a sidecar's server fails its health checks, and returns the problem. A registry outage is no failure.
+pub(super) async fn until_unhealthy(host: &Host, port: Port, mut source: HealthCheckSource) -> String {
+    let mut failures = 0;
+    loop {
+        sleep(SIDECAR_CHECK_INTERVAL).await;
+        let check = source.get().await.unwrap_or_else(|_| source.last_known());
+        match find_serving(&Probe::remote(host, port).await, &check, &OtherListeners::none(port)).await {
+            Ok(_) => failures = 0,
+            Err(problem) if failures + 1 == SIDECAR_FAILURES_MAX => return problem,
+            Err(_) => failures += 1,
+        }
+    }
+}
+
+pub(super) async fn find_serving<'a>(
+    candidates: &'a [Probe],
+    check: &HealthCheck,
+    others: &OtherListeners,
+) -> Result<&'a Probe, String> {
+    if candidates.is_empty() {
+        return Err("the server's host name does not resolve".to_owned());
+    }
+
+    // The preferred candidate is checked last, so that it also wins if the program becomes ready between two checks.
+    let mut serving = None;
+    let mut problems = Vec::new();
+    for probe in candidates.iter().rev() {
+        match probe.check(check, others).await {
+            Ok(()) => serving = Some(probe),
+            Err(problem) => problems.insert(0, problem),
+        }
+    }
+    problems.dedup();
+    serving.ok_or_else(|| problems.join("; "))
+}
+
+async fn resolve(host: &Host, port: Port) -> impl Iterator<Item = SocketAddr> {
+    let resolved = timeout(LOOKUP_TIMEOUT, lookup_host((host.as_str(), port.get()))).await;
+    resolved.ok().and_then(Result::ok).into_iter().flatten()
+}
+
+#[derive(Clone)]
+pub(crate) struct Probe {
+    /// The host to register if this probe succeeds.
+    pub(super) host: Host,
+    address: SocketAddr,
+    /// Whether `Host` has the name instead of the address, as in the gateways' checks.
+    sends_name: bool,
+}
+
+impl Probe {
+    /// If a host is an address of this machine, the program must respond there, because gateways use it. Behind address
+    /// translation, it must respond at 127.0.0.1. A name may be either, depending on where it is resolved.
+    pub(super) async fn candidates(hosts: &[Host], port: Port) -> Vec<Self> {
+        let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, port.get()));
+        let mut candidates = Vec::new();
+        for host in hosts {
+            let resolved = resolve(host, port).await;
+            let mut own: Vec<_> =
+                resolved.filter(|address| UdpSocket::bind((address.ip(), 0)).is_ok()).collect();
+
+            let is_name = host.as_str().parse::<IpAddr>().is_err();
+            if own.is_empty() || (is_name && !own.contains(&loopback)) {
+                own.push(loopback);
+            }
+            let probe = |address| Self { host: host.clone(), address, sends_name: false };
+            candidates.extend(own.into_iter().map(probe));
+        }
+        candidates
+    }
+
+    /// Returns the current addresses of a sidecar's server. A container that is recreated may get another one.
+    pub(super) async fn remote(host: &Host, port: Port) -> Vec<Self> {
+        resolve(host, port).await.map(|address| Self::at(host.clone(), address)).collect()
+    }
+
+    /// Returns the probe of a server that is not this process's program.
+    pub(crate) fn at(host: Host, address: SocketAddr) -> Self {
+        Self { sends_name: host.address().is_none(), host, address }
+    }
+
+    /// Checks only that the server accepts a connection.
+    pub(crate) async fn connect(&self) -> Result<(), String> {
+        let address = self.address;
+        match timeout(CHECK_TIMEOUT, port_check::check(address)).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                Err(format!("{address} refuses connections; the program must not listen on 127.0.0.1 only"))
+            }
+            _ => Err(format!("{address} is unreachable")),
+        }
+    }
+
+    pub(crate) async fn check_remote(&self, check: &HealthCheck) -> Result<(), String> {
+        self.check(check, &OtherListeners::none(i64::from(self.address.port()).try_into()?)).await
+    }
+
+    /// Returns whether a socket that listens on this address gets the probe's connections.
+    pub(super) fn reaches(&self, listener: SocketAddr) -> bool {
+        listener == self.address || (listener.port() == self.address.port() && listener.ip().is_unspecified())
+    }
+
+    async fn check(&self, check: &HealthCheck, others: &OtherListeners) -> Result<(), String> {
+        let address = self.address;
+        let url = format!("http://{address}{}", check.path);
+        let timeout = check.policy.timeout.map_or(CHECK_TIMEOUT, Period::get);
+
+        match self.request(check, timeout).await {
+            Ok(_) if others.are_alone() => {
+                Err(format!("port {} belongs to another program that was started earlier", address.port()))
+            }
+            // hyper skips interim responses (RFC 9110, section 15.2), except for 101.
+            Ok(response) if check.accepts(response.status().as_u16()) => Ok(()),
+            Ok(response) => Err(format!("{url} responds with {}", response.status())),
+            Err(error) if error.is_timeout() => Err(format!(
+                "{url} does not respond within {timeout:?}; choose a faster page with --health-path, or allow more time with \
+                 `kengerctl policy set NAMESPACE --health-timeout 10s`"
+            )),
+            // On this machine, the report says where the program listens, once it does.
+            Err(error)
+                if error.is_connect()
+                    && (address.ip().is_loopback() || UdpSocket::bind((address.ip(), 0)).is_ok()) =>
+            {
+                Err(format!("{address} refuses connections"))
+            }
+            Err(error) if error.is_connect() => {
+                Err(format!("{address} refuses connections; the program must not listen on 127.0.0.1 only"))
+            }
+            Err(_) => Err(format!("{url} does not respond in HTTP")),
+        }
+    }
+
+    async fn request(&self, check: &HealthCheck, timeout: Duration) -> reqwest::Result<reqwest::Response> {
+        // A new client for each check keeps no connection and no memory while the program serves.
+        let client =
+            crate::process::http::plaintext_client().redirect(Policy::none()).timeout(timeout).build()?;
+        let mut request = client.get(format!("http://{}{}", self.address, check.path));
+        if let Some(host) = &check.policy.host {
+            request = request.header(HOST, host.as_str());
+        } else if self.sends_name {
+            request = request.header(HOST, format!("{}:{}", self.host, self.address.port()));
+        }
+        request.send().await
+    }
+
+    /// Waits until two checks in a row have had no response, each for half of `limit`. Any status is a response: a restart does not
+    /// repair a database that is down. A program that moves bytes meanwhile is busy, as with a long export.
+    pub(super) async fn until_hung(&self, check: &HealthCheck, limit: Duration) {
+        let patience = (limit / 2).max(check.policy.timeout.map_or(CHECK_TIMEOUT, Period::get));
+        let responds = async || {
+            let deadline = Instant::now() + patience;
+            let response = self.request(check, patience).await;
+            if response.is_err() {
+                sleep_until(deadline).await;
+            }
+            response.is_ok()
+        };
+
+        loop {
+            sleep(HANG_CHECK_INTERVAL.min(patience)).await;
+            let before = Traffic::on(self.address.port());
+            if !responds().await
+                && !responds().await
+                && !Traffic::on(self.address.port()).has_flowed_since(&before)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Waits until nothing listens on the port any more. Only a refused connection shows that: gateways check the health, and
+    /// if no node is healthy, they use all that have heartbeats.
+    pub(super) async fn until_refused(&self) {
+        loop {
+            sleep(LOOK_INTERVAL).await;
+            if self.is_refused().await {
+                return;
+            }
+        }
+    }
+
+    pub(super) async fn is_refused(&self) -> bool {
+        let connected = TcpStream::connect(self.address).await;
+        connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    }
+}

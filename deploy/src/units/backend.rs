@@ -1,0 +1,251 @@
+//! The driver's back end for systemd units.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::Duration;
+
+use kenger_types::{Host, Node, ServiceVersion};
+use tokio_util::sync::CancellationToken;
+
+use super::cleanup::{stop_losers, warn_of_overwritten_files};
+use super::definition::Definition;
+use super::history::History;
+use super::release::{Release, Snapshot};
+use super::startup::{self, Failure};
+use super::{account, names, one_off};
+use crate::driver::registry::Registry;
+use crate::driver::{self, Backend, Deployment, Options, Tool, machines};
+use crate::machine::inventory;
+use crate::machine::network::AUTO_PORTS;
+use crate::process::env::unix_seconds;
+use crate::process::terminal::{say, warn};
+use crate::{CommandError, Result};
+
+pub(super) struct Units<'a> {
+    registry: &'a Registry,
+    definition: Definition,
+    release: Release,
+    options: Options,
+    /// `None` if the version was running already.
+    snapshot: Option<Snapshot>,
+    /// The versions that were stopped first.
+    suspended: Vec<Release>,
+    /// In Unix seconds.
+    log_since: u64,
+}
+
+impl<'a> Units<'a> {
+    /// Installs and starts the version, unless it runs.
+    pub(super) async fn deploy(
+        registry: &'a Registry,
+        definition: Definition,
+        release: Release,
+        options: Options,
+        interrupt: &CancellationToken,
+    ) -> Result<Deployment<'a, Self>> {
+        let unit = &definition.unit;
+        let snapshot = if unit.is_running().await? { None } else { Some(Snapshot::take(unit).await?) };
+        let is_automatic = account::prepare(registry).await?;
+
+        if !definition.has_port()
+            && (!registry.serving_hosts().await?.is_empty() || !registry.routes().await?.is_empty())
+        {
+            return Err(CommandError::Usage(format!(
+                "{} gets requests, which workers cannot serve; add `-- PROGRAM`, or give them another namespace",
+                unit.namespace
+            )));
+        }
+
+        let log_since = unix_seconds();
+        let units =
+            Self { registry, definition, release, options, snapshot, suspended: Vec::new(), log_since };
+        let mut deployment = Deployment::new(registry, units, options).await?;
+        deployment.begin(is_automatic, interrupt).await?;
+        Ok(deployment)
+    }
+
+    /// Only this process would check them.
+    pub(super) fn has_new_workers(&self) -> bool {
+        self.is_new() && !self.release.lifecycle.workers.is_empty()
+    }
+
+    fn with_start_hint(&self, mut failure: Failure) -> Failure {
+        failure.problem += &self.definition.hidden_runtime_hint().unwrap_or_default();
+        failure
+    }
+}
+
+impl Backend for Units<'_> {
+    type Failure = Failure;
+
+    const TOOL: Tool = Tool::Deploy;
+    const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+    /// Other ports do not come from `kenger deploy`.
+    fn names_machine(node: &Node) -> bool {
+        AUTO_PORTS.contains(&node.port.get())
+    }
+
+    fn version(&self) -> &ServiceVersion {
+        &self.release.version
+    }
+
+    fn is_new(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
+    fn was_complete(&self) -> bool {
+        !self.is_new()
+    }
+
+    fn expects_route(&self) -> bool {
+        self.release.has_port()
+    }
+
+    fn stops_first(&self) -> bool {
+        self.definition.lifecycle.stop_first
+    }
+
+    fn rollback_command(&self) -> String {
+        format!("kenger deploy {} --rollback", self.release.namespace)
+    }
+
+    fn detached(&self) -> CommandError {
+        CommandError::Unconfirmed(format!(
+            "the deployment of {} continues, and the losing version stops automatically. Repeat this command to \
+             watch it, or end it with `{}`",
+            self.version(),
+            self.rollback_command()
+        ))
+    }
+
+    async fn install(&mut self) -> Result<()> {
+        let unit = &self.definition.unit;
+        inventory::record(&self.registry.client, &self.definition.record()).await;
+        if !self.is_new() {
+            say(&format!("{} {} runs already, as {unit}", unit.namespace, unit.version));
+            return Ok(());
+        }
+
+        self.definition.warnings().iter().for_each(|warning| warn(warning));
+        say(&format!("starting {} {} as {unit}", unit.namespace, unit.version));
+        self.definition.install().await?;
+        self.release.save()
+    }
+
+    async fn stop_others(&mut self) -> Result<()> {
+        driver::hold_requests(self.registry, self.release.lifecycle.hold_timeout()).await;
+        self.suspended = startup::running_beside(&self.definition.unit).await?;
+        for other in &self.suspended {
+            say(&format!("stopping {} first", other.version));
+            other.unit().suspend_within(self.definition.lifecycle.drain_timeout()).await?;
+        }
+        Ok(())
+    }
+
+    async fn run_jobs(&mut self, interrupt: &CancellationToken) -> Result<Option<Failure>> {
+        let failure = one_off::run_before(&self.definition, interrupt).await?;
+        Ok(failure.map(|failure| self.with_start_hint(failure)))
+    }
+
+    async fn start(&mut self) -> Result<Option<Failure>> {
+        self.release.is_pending = false;
+        self.release.save()?;
+        self.definition.unit.start().await.map(|()| None)
+    }
+
+    async fn await_ready(&mut self, hosts_before: &BTreeSet<Host>) -> Result<Option<Failure>> {
+        let Options { is_immediate, is_rollback, .. } = self.options;
+        let is_last_check = (is_immediate || hosts_before.is_empty()) && !is_rollback;
+        if let Some(failure) = startup::await_version(&self.release, self.is_new(), is_last_check).await? {
+            // A queue that is down must not keep the requests on a broken version.
+            let is_of_worker = failure.unit.to_string() != self.release.unit().to_string();
+            if !(is_rollback && is_of_worker && self.release.has_port()) {
+                return Ok(Some(self.with_start_hint(failure)));
+            }
+            warn(&format!("the worker {} has crashed, but the rollback continues", failure.unit));
+        }
+        warn_of_separate_data(&self.release, hosts_before).map(|()| None)
+    }
+
+    /// Members of earlier releases accept no reports of crashes.
+    async fn find_crash(&self) -> Result<Option<Failure>> {
+        if self.is_new() { startup::crashed_worker(&self.release).await } else { Ok(None) }
+    }
+
+    async fn leave_paused(&self) -> Result<()> {
+        stop_losers(self.registry, Some(self.version())).await
+    }
+
+    async fn confirm(&mut self) -> Result<()> {
+        History::update(self.registry, |history| history.confirm(self.version(), self.options.is_rollback))
+            .await?;
+        Ok(())
+    }
+
+    async fn clean_up(&mut self, hosts_before: &BTreeSet<Host>) -> Result<()> {
+        let Release { namespace, version, .. } = &self.release;
+        stop_losers(self.registry, (!self.options.is_rollback).then_some(version)).await?;
+        for host in hosts_before.difference(&self.registry.serving_hosts().await?) {
+            warn(&format!("{host} no longer serves {namespace}; run this command there too"));
+        }
+        Ok(())
+    }
+
+    async fn failure(&self, problem: &str) -> Failure {
+        let worker = self.registry.crashed_worker(self.version()).await;
+        let unit = worker.map_or_else(|| self.release.unit(), |name| self.release.unit().worker(&name));
+        Failure { unit, problem: problem.to_owned() }
+    }
+
+    async fn explain(&self, failure: &Failure) -> CommandError {
+        failure.to_error(self.log_since).await
+    }
+
+    async fn stop(&mut self) -> Result<()> {
+        let unit = self.release.unit();
+        match &self.snapshot {
+            Some(snapshot) => snapshot.restore(&unit).await,
+            None => unit.stop().await,
+        }
+    }
+
+    async fn restore_others(&mut self) -> Result<()> {
+        for release in &self.suspended {
+            // The others were only finishing their requests.
+            if release.unit().is_enabled().await {
+                say(&format!("starting {} again", release.version));
+                release.unit().start().await?;
+                if let Some(failure) = startup::await_program(&release.unit(), release).await? {
+                    return Err(self.explain(&failure).await);
+                }
+            }
+        }
+        warn_of_overwritten_files(self.registry, self.version()).await
+    }
+}
+
+fn warn_of_separate_data(release: &Release, serving: &BTreeSet<Host>) -> Result<()> {
+    let Some(others) = machines::others(serving) else { return Ok(()) };
+    let namespace = &release.namespace;
+    let directory = names::state_directory(namespace);
+    let fact =
+        format!("{namespace} also runs on {others}, and each machine has a separate {}", directory.display());
+
+    // It is also the home directory, where libraries keep hidden caches.
+    let mut entries = fs::read_dir(&directory).into_iter().flatten().flatten();
+    if release.lifecycle.stop_first
+        || entries.any(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+    {
+        warn(&format!(
+            "{fact}, so requests see different data. Use a database or storage that all machines share, or run `kenger app \
+             remove {namespace}` on all but one"
+        ));
+    } else if Release::all(namespace)?.len() == 1 {
+        // This machine cannot see the others' directories.
+        warn(&format!(
+            "{fact}. It is empty here: if it has uploads or a database there, this machine lacks them"
+        ));
+    }
+    Ok(())
+}

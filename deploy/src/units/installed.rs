@@ -1,0 +1,59 @@
+//! Finds the version that this machine runs, and its definition.
+
+use std::time::Duration;
+
+use kenger_types::NamespaceName;
+
+use super::definition::Definition;
+use super::release::Release;
+use super::{environment, legacy};
+use crate::driver::registry::Registry;
+use crate::{CommandError, Result};
+
+/// How long a command waits for the registry if it also works without it.
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the stable version if this machine has it. Otherwise the last good one that starts at boot, or any such, or the latest.
+pub(super) async fn find_current(registry: &Registry) -> Result<Option<Release>> {
+    let mut releases = Release::all(&registry.namespace)?;
+    if let Ok(Ok(Some(stable))) = tokio::time::timeout(LOOKUP_TIMEOUT, registry.stable_version()).await
+        && let Some(index) = releases.iter().position(|release| release.version == stable)
+    {
+        return Ok(Some(releases.swap_remove(index)));
+    }
+
+    let mut current = 0;
+    for (age, release) in releases.iter().enumerate() {
+        if release.unit().is_enabled().await {
+            current = age;
+            if release.outcome.is_good() {
+                break;
+            }
+        }
+    }
+    Ok(releases.into_iter().nth(current))
+}
+
+pub(super) async fn current(registry: &Registry) -> Result<Release> {
+    find_current(registry).await?.ok_or_else(|| not_deployed(&registry.namespace))
+}
+
+pub(super) fn not_deployed(namespace: &NamespaceName) -> CommandError {
+    CommandError::NotFound(format!("{namespace} is not deployed on this machine; see `kenger app list`"))
+}
+
+pub(super) fn definition(release: &Release, registry: &Registry) -> Result<Definition> {
+    let unit = release.unit();
+    let (invocation, variables) = match &release.invocation {
+        Some(invocation) => (invocation.clone(), environment::read_installed(&unit.environment_file())?),
+        None => legacy::read(release)?,
+    };
+    Ok(Definition {
+        unit,
+        directory: release.directory.clone(),
+        invocation,
+        variables: environment::merge(variables),
+        endpoints: registry.endpoints(),
+        lifecycle: release.lifecycle.clone(),
+    })
+}

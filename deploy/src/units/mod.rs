@@ -1,0 +1,293 @@
+//! `kenger deploy`: starts a version of an application as a systemd unit, and watches its rollout.
+//!
+//! This command supervises nothing. The leader decides the rollout, `kenger run` stops a version that has lost, and the unit enables
+//! itself once it serves and disables itself once it has lost. Wherever the outcome depends on this process, stop signals wait.
+//!
+//! Modules use each other in one direction: [`files`], [`lifecycle`], [`names`], [`resolve`] ← [`environment`], [`unit`](mod@unit) ←
+//! [`definition`], [`expansion`], [`recovery`] ← [`account`], [`release`] ← [`history`], [`template`] ← [`legacy`], [`turn`] ←
+//! [`cleanup`], [`installed`], [`startup`] ← [`one_off`], [`repair`], [`settings`] ← [`backend`] ← [`rollback`] ← [`app`].
+//! The [`driver`] has the sequence of a deployment, and [`backend`] is its back end.
+
+mod account;
+pub mod app;
+mod backend;
+mod cleanup;
+mod definition;
+mod environment;
+mod expansion;
+mod files;
+mod history;
+mod installed;
+mod legacy;
+mod lifecycle;
+mod names;
+mod one_off;
+pub mod recovery;
+mod release;
+pub mod repair;
+mod resolve;
+mod rollback;
+mod settings;
+mod startup;
+mod template;
+mod turn;
+mod unit;
+
+use std::fs::File;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use kenger_types::policy::ReplayPattern;
+use kenger_types::rollout::Rollout;
+use kenger_types::{NamespaceName, ServiceVersion, parse};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+
+use crate::driver::registry::Registry;
+use crate::driver::{self, Backend, Options, Tool, conflict};
+use crate::machine::systemd;
+use crate::process::signals::StopSignals;
+use crate::process::terminal::remark;
+use crate::{CommandError, Result, block_on};
+use backend::Units;
+use definition::Definition;
+use files::Files;
+use history::History;
+use release::{Outcome, Release};
+use settings::Settings;
+use turn::lock;
+use unit::{Unit, UnitState};
+
+/// The working directories of earlier versions, one per line. `kenger files` reads it.
+pub const EARLIER_VARIABLE: &str = "KENGER_EARLIER_DIRECTORIES";
+
+#[derive(Args)]
+#[command(
+    override_usage = "kenger deploy NAMESPACE --version VERSION [OPTIONS] [-- PROGRAM [ARGUMENT]...]\n       \
+                            kenger deploy NAMESPACE --rollback"
+)]
+pub struct DeployCommand {
+    /// The namespace of the application
+    namespace: NamespaceName,
+    /// A name for this version, such as v2 or a commit id
+    #[arg(long, required_unless_present = "rollback", value_parser = driver::version)]
+    version: Option<ServiceVersion>,
+    #[command(flatten)]
+    settings: Settings,
+    #[command(flatten)]
+    rollout: RolloutFlags,
+    /// Roll back to the previous version now, or to --version. During a rollout, abort it
+    #[arg(long, conflicts_with_all = ["program", "dir", "env", "env_file", "expand_env", "assets_from", "unset", "user", "health_path", "before", "worker", "wait", "replay"])]
+    rollback: bool,
+    /// Roll back even if the files of the previous version have changed
+    #[arg(long, requires = "rollback", conflicts_with = "program")]
+    force: bool,
+    /// See [`Options::skips_jobs`].
+    #[arg(skip)]
+    skips_before: bool,
+}
+
+/// An alias, so that clap takes the list for one value.
+type ReplayList = Vec<ReplayPattern>;
+
+#[derive(Args, Default)]
+struct RolloutFlags {
+    /// Give the version all requests once it passes its health check, without a canary phase
+    #[arg(long)]
+    now: bool,
+    /// Deploy a version that was rolled back or replaced before
+    #[arg(long)]
+    again: bool,
+    /// Abort the rollout of another version, if there is one
+    #[arg(long)]
+    replace: bool,
+    /// Wait until earlier deployments and their rollouts have ended, for at most this time [default: 1h]
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h", value_parser = parse::duration, conflicts_with = "replace")]
+    wait: Option<Duration>,
+    /// From now on, remember the GETs of visitors that match, as in '/posts/*', and let checks replay them; or all, or none
+    #[arg(long, value_name = "PATTERN,…", value_parser = ReplayPattern::parse_list)]
+    replay: Vec<ReplayList>,
+}
+
+pub fn run(command: &DeployCommand) -> ExitCode {
+    block_on(async {
+        systemd::require(
+            "start the program with `kenger run --port auto --exit-when-lost` under your supervisor",
+        )?;
+        repair::repair_units().await;
+        command.execute().await
+    })
+}
+
+impl DeployCommand {
+    fn rollback(namespace: NamespaceName, version: Option<ServiceVersion>, force: bool) -> Self {
+        let settings = Settings::default();
+        let rollout = RolloutFlags::default();
+        Self { namespace, version, settings, rollout, rollback: true, force, skips_before: false }
+    }
+
+    /// Waits for the command's turn, and runs it.
+    async fn execute(&self) -> Result<()> {
+        let registry = Registry::new(&self.namespace)?;
+        let lock = match &self.version {
+            Some(version) if !self.rollback => {
+                let joins = |active: &Rollout| [&active.from, &active.to].contains(&version);
+                turn::take(&registry, self.rollout.wait, joins).await?
+            }
+            target => match turn::for_rollback(&registry, target.is_some()).await? {
+                Some(lock) => lock,
+                None => return Ok(()),
+            },
+        };
+        Box::pin(deploy(self, registry, lock)).await
+    }
+}
+
+/// Returns a token that Ctrl-C cancels. Unlike a lost terminal, that withdraws a version that has not started yet.
+fn listen_for_interrupt() -> Result<CancellationToken> {
+    let mut signals = signal(SignalKind::interrupt())?;
+    let interrupt = CancellationToken::new();
+    let sender = interrupt.clone();
+    tokio::spawn(async move {
+        signals.recv().await;
+        remark("interrupted: this command ends as soon as that is safe");
+        sender.cancel();
+    });
+    Ok(interrupt)
+}
+
+async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Result<()> {
+    let registry = if command.rollback { registry.for_rollback()? } else { registry };
+    let result = Box::pin(start_and_follow(command, &registry, lock)).await;
+    if !command.rollback && matches!(result, Err(CommandError::RolloutFailed(_) | CommandError::Usage(_))) {
+        // The deployment's error is the one to report.
+        let _ = History::update(&registry, History::record_failure).await;
+    }
+    result
+}
+
+async fn start_and_follow(command: &DeployCommand, registry: &Registry, lock: File) -> Result<()> {
+    let mut stop = StopSignals::listen()?;
+    let interrupt = listen_for_interrupt()?;
+
+    let mut deployment = match &command.version {
+        Some(version) if !command.rollback => {
+            let (definition, release, options) = tokio::select! {
+                biased;
+                () = stop.next() => return Err(CommandError::Declined),
+                prepared = prepare(command, registry, version) => prepared?,
+            };
+            if !command.rollout.replay.is_empty() {
+                registry.set_replay(&command.rollout.replay.concat()).await?;
+            }
+            Units::deploy(registry, definition, release, options, &interrupt).await?
+        }
+        _ => match rollback::begin(command, registry, &interrupt).await? {
+            Some(deployment) => deployment,
+            None => return Ok(()),
+        },
+    };
+
+    let mut stage = None;
+    if deployment.needs_this_process() || deployment.backend.has_new_workers() {
+        let established = deployment.establish().await?;
+        if deployment.options.is_immediate {
+            return deployment.conclude(established).await;
+        }
+        stage = Some(established);
+    }
+
+    drop(lock);
+    let follow = async {
+        let stage = match stage {
+            Some(stage) => stage,
+            None => deployment.establish().await?,
+        };
+        deployment.conclude(stage).await
+    };
+    tokio::select! {
+        outcome = follow => outcome,
+        () = stop.next() => Err(deployment.backend.detached()),
+    }
+}
+
+/// Checks the command line, and starts nothing.
+async fn prepare(
+    command: &DeployCommand,
+    registry: &Registry,
+    version: &ServiceVersion,
+) -> Result<(Definition, Release, Options)> {
+    cleanup::withdraw_pending(registry).await?;
+    let history = History::update(registry, History::begin_change).await?;
+    let unit = Unit::new(&command.namespace, version);
+    let is_running = unit.is_running_after_drain().await?;
+    let previous =
+        if is_running { Some(Release::load(&unit)?) } else { installed::find_current(registry).await? };
+    let definition = command.settings.resolve(unit, previous.as_ref(), registry).await?;
+
+    let RolloutFlags { now, again, replace, .. } = command.rollout;
+    let replace = conflict::may_replace(registry, version, Tool::Deploy, replace).await?;
+    // It has no rollout yet, which would reject this deployment.
+    if let Some(other) = history.releases.first().filter(|other| other.version != *version)
+        && other.outcome == Outcome::Undecided
+        && !(now || replace)
+        && matches!(other.unit().state().await?, UnitState::Starting(_))
+    {
+        let problem = format!("{} is still starting; add --wait, or --replace", other.version);
+        return Err(CommandError::Conflict(problem));
+    }
+
+    let is_comparable = definition.has_port() && previous.as_ref().is_none_or(Release::has_port);
+    let is_immediate = now
+        || !is_comparable
+        || definition.lifecycle.stop_first
+        || (previous.is_none() && registry.is_abandoned().await?);
+    let options =
+        Options { is_immediate, is_rollback: false, skips_jobs: command.skips_before, again, replace };
+    if let Some(running) = previous.filter(|_| is_running) {
+        check_unchanged(&definition, &running, registry).await?;
+        return Ok((definition, running, options));
+    }
+
+    let files = Files::read(&definition.directory, definition.invocation.program.as_deref());
+    let release = Release::new(&definition, files, history.next_time_ms());
+    if !is_immediate {
+        check_user(&release, registry).await?;
+    }
+    Ok((definition, release, options))
+}
+
+/// systemd gives the shared state directory to the user of the unit that starts, which would lock the running version out.
+async fn check_user(new: &Release, registry: &Registry) -> Result<()> {
+    for Release { version, user, namespace, .. } in Release::all(&new.namespace)? {
+        if user != new.user
+            && Unit::new(&namespace, &version).is_running().await?
+            && !registry.serves_assets(&version).await?
+        {
+            return Err(CommandError::Conflict(format!(
+                "{version} runs as {user}, and would lose its state directory to {}; add `--user {user}`, or change the \
+                 user with --now",
+                new.user
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// A repeated command follows the running version, but must not pass for a new deployment.
+async fn check_unchanged(definition: &Definition, running: &Release, registry: &Registry) -> Result<()> {
+    let is_same = definition.runs_the_same_as(&installed::definition(running, registry)?);
+    let difference = match running.files.changes() {
+        _ if !is_same => "another command, directory or environment".to_owned(),
+        Some(changes) => format!("files that have changed since: {changes}"),
+        None => return Ok(()),
+    };
+    let remedy = match registry.active_rollout().await? {
+        Some(active) if active.to == running.version => {
+            "wait for its rollout, or start another version with --replace"
+        }
+        _ => "choose a new --version",
+    };
+    Err(CommandError::Conflict(format!("{} runs already, with {difference}; {remedy}", running.version)))
+}

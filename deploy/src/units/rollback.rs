@@ -1,0 +1,144 @@
+//! `kenger deploy --rollback`: chooses an earlier version of this machine, and starts its unit again.
+//!
+//! Operators run it on one machine after the other. Only the first changes the cluster's version; the others follow.
+
+use kenger_types::ServiceVersion;
+use kenger_types::inventory::SettingsDifference;
+use kenger_types::rollout::Rollout;
+use tokio_util::sync::CancellationToken;
+
+use super::DeployCommand;
+use super::backend::Units;
+use super::cleanup::{stop_losers, warn_of_overwritten_files, withdraw_pending};
+use super::history::{History, Plan};
+use super::installed;
+use super::release::Release;
+use crate::driver::registry::Registry;
+use crate::driver::{Deployment, Options};
+use crate::machine::inventory;
+use crate::process::terminal::{say, warn};
+use crate::{CommandError, Result};
+
+/// Returns `None` if no version has to be started.
+pub(super) async fn begin<'a>(
+    command: &DeployCommand,
+    registry: &'a Registry,
+    interrupt: &CancellationToken,
+) -> Result<Option<Deployment<'a, Units<'a>>>> {
+    let was_cut_off = withdraw_pending(registry).await?;
+    let history = History::update(registry, History::settle).await?;
+    let version = match &command.version {
+        Some(version) => version.clone(),
+        None if was_cut_off => installed::current(registry).await?.version,
+        None => match plan(registry, &history).await? {
+            Plan::Stay(version) => {
+                say(&format!(
+                    "{version} stays, because it is the result of a rollback; choose another one with --version"
+                ));
+                return Ok(None);
+            }
+            Plan::Offer(earlier) => {
+                say(&format!(
+                    "nothing has changed: the last deployment failed, and is rolled back already. To go back further, add --version {earlier}"
+                ));
+                return Ok(None);
+            }
+            Plan::Start(version) => version,
+            Plan::EndCanary(rollout) => match end_canary(registry, &rollout).await? {
+                Some(version) => version,
+                None => return Ok(None),
+            },
+        },
+    };
+
+    let mut release = find(registry, &version)?;
+    if !release.directory.is_dir() {
+        return Err(CommandError::Conflict(format!(
+            "{}, the directory of {version}, no longer exists; restore it, or choose another --version",
+            release.directory.display()
+        )));
+    }
+    let unit = release.unit();
+    if (!unit.is_running_after_drain().await? || registry.serves_assets(&version).await?)
+        && let Some(changes) = release.files.changes()
+    {
+        let problem = format!("the files of {version} were overwritten in place: {changes}");
+        if !command.force {
+            return Err(CommandError::Conflict(format!(
+                "{problem}\nStarting it would run other code. Restore the files, or add --force. A separate directory \
+                 for each version avoids this"
+            )));
+        }
+        warn(&problem);
+    }
+
+    // Two versions conflict if one of them locks the data.
+    release.lifecycle.stop_first |= installed::current(registry).await?.lifecycle.stop_first;
+    command.settings.lifecycle.apply(&mut release.lifecycle);
+    let definition = installed::definition(&release, registry)?;
+    release.invocation = Some(definition.invocation.clone());
+
+    say(&format!("rolling back to {} {version}", release.namespace));
+    if let Some(latest) = history.releases.first() {
+        show_difference(registry, &latest.version, &version);
+    }
+    Units::deploy(registry, definition, release, Options::ROLLBACK, interrupt).await.map(Some)
+}
+
+/// A key that was replaced must not return unnoticed. A version that cannot be read does not prevent the rollback.
+fn show_difference(registry: &Registry, from: &ServiceVersion, to: &ServiceVersion) {
+    let definition = |version| installed::definition(&find(registry, version)?, registry);
+    if let (Ok(old), Ok(new)) = (definition(from), definition(to))
+        && let Some(text) =
+            inventory::describe(&SettingsDifference::between(&old.settings(), &new.settings()))
+    {
+        say(&format!("{to} has its own variables and settings: this {text}"));
+    }
+}
+
+fn find(registry: &Registry, version: &ServiceVersion) -> Result<Release> {
+    let releases = Release::all(&registry.namespace)?;
+    let known: Vec<_> = releases.iter().map(|release| release.version.to_string()).collect();
+    releases.into_iter().find(|release| release.version == *version).ok_or_else(|| {
+        CommandError::NotFound(format!(
+            "this machine does not have {version}, only [{}]; deploy it here, or choose one with --version",
+            known.join(", ")
+        ))
+    })
+}
+
+/// Returns what a rollback would do, and changes nothing.
+pub(super) async fn plan(registry: &Registry, history: &History) -> Result<Plan> {
+    match history.rollouts.first().filter(|rollout| rollout.state.is_active()) {
+        // Another machine is rolling back.
+        Some(active) if registry.is_rollback(active).await? => Ok(Plan::Start(active.to.clone())),
+        Some(active) => Ok(Plan::EndCanary(active.clone().into())),
+        None => history.plan().ok_or_else(|| {
+            CommandError::NotFound(format!(
+                "this machine has no earlier version of {} that worked",
+                registry.namespace
+            ))
+        }),
+    }
+}
+
+/// Ends a rollout, and stops its canary. Returns the stable version if it has to be started first.
+async fn end_canary(registry: &Registry, rollout: &Rollout) -> Result<Option<ServiceVersion>> {
+    let Rollout { from, to, .. } = rollout;
+    if rollout.state.is_active() {
+        registry.abort().await?;
+    }
+    if registry.serving().await?.is_empty() {
+        return Ok(Some(from.clone()));
+    }
+
+    stop_losers(registry, None).await?;
+    warn_of_overwritten_files(registry, to).await?;
+    show_difference(registry, to, from);
+    // So that the next rollback goes further back.
+    if let Ok(canary) = find(registry, to) {
+        canary.remove().await?;
+    }
+    say(&format!("{} is rolled back; {} gets all requests", to.label(), from.label()));
+    Ok(None)
+}

@@ -1,0 +1,353 @@
+//! Combines the command line with the previous or the recovered version into the definition of a new one.
+
+use std::env;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, FromArgMatches};
+use kenger_types::HealthPath;
+use kenger_types::inventory::SettingsDifference;
+
+use super::cleanup::RELEASES_KEPT;
+use super::definition::{Definition, Invocation, PORT_FLAGS};
+use super::environment::{self, Variable};
+use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
+use super::recovery::{RecoveredVersion, Recovery};
+use super::release::Release;
+use super::unit::Unit;
+use super::{expansion, installed, names, resolve};
+use crate::driver::registry::Registry;
+use crate::machine::layout::Layout;
+use crate::process::terminal::{say, warn};
+use crate::{CommandError, Result};
+
+#[derive(Args, Default)]
+pub(super) struct Settings {
+    /// Directory in which the program runs [default: the current one]
+    #[arg(long, value_name = "DIR")]
+    pub(super) dir: Option<PathBuf>,
+    /// Set a variable; NAME alone takes the value from this shell. The flag can be repeated
+    #[arg(long, short, value_name = "NAME[=VALUE]")]
+    pub(super) env: Vec<String>,
+    #[command(flatten)]
+    pub(super) variables: VariableFlags,
+    /// Run the program as this user [default: a new user for the namespace]
+    #[arg(long, value_name = "NAME")]
+    pub(super) user: Option<String>,
+    /// Path of the health check [default: /, unless the namespace has another one]
+    #[arg(long, value_name = "PATH")]
+    pub(super) health_path: Option<HealthPath>,
+    /// Directory of an earlier version of `kenger files` that this machine has not run. `kenger restore` prints it
+    #[arg(long, value_name = "DIR")]
+    pub(super) assets_from: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(super) commands: CommandFlags,
+    #[command(flatten)]
+    pub(super) lifecycle: LifecycleFlags,
+    /// The program and its arguments. It must listen on the port in the variable PORT. Without it, the command, variables and
+    /// settings of the current version are reused. A first version may have only workers
+    #[arg(value_name = "PROGRAM", last = true)]
+    pub(super) program: Vec<OsString>,
+}
+
+#[derive(Args, Default)]
+pub(super) struct VariableFlags {
+    /// Set the variables in a file of NAME=VALUE lines. The flag can be repeated
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+    /// Replace `$NAME` and `${NAME}` in the given values by earlier variables, or by the state and cache directories
+    #[arg(long)]
+    expand_env: bool,
+    /// Remove a variable. The flag can be repeated
+    #[arg(long, value_name = "NAME")]
+    unset: Vec<String>,
+}
+
+impl VariableFlags {
+    pub(super) fn can_change(&self, names: &[&str]) -> bool {
+        !self.env_file.is_empty() || self.unset.iter().any(|name| names.contains(&name.as_str()))
+    }
+}
+
+impl Settings {
+    pub(super) async fn resolve(
+        &self,
+        unit: Unit,
+        previous: Option<&Release>,
+        registry: &Registry,
+    ) -> Result<Definition> {
+        let directory = resolve::directory(self.dir.as_deref())?;
+        let mut definition = match (self.program.split_first(), previous) {
+            (None, Some(previous)) => reuse(installed::definition(previous, registry)?, unit, directory)?,
+            (words, _) => Definition {
+                unit,
+                invocation: Invocation {
+                    program: words
+                        .map(|(program, _)| resolve::find_program(program, &directory))
+                        .transpose()?,
+                    arguments: words.map(|(_, arguments)| arguments.to_vec()).unwrap_or_default(),
+                    search_path: env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into()),
+                    user: None,
+                    assets_from: Vec::new(),
+                    health_path: registry.default_health_path().await?.filter(|_| words.is_some()),
+                },
+                directory,
+                variables: Vec::new(),
+                endpoints: registry.endpoints(),
+                lifecycle: Lifecycle::default(),
+            },
+        };
+
+        // Always kept, because two instances could corrupt the data.
+        definition.lifecycle.stop_first = previous.is_some_and(|previous| previous.lifecycle.stop_first);
+        if !self.program.is_empty() || (previous.is_none() && self.commands.adds_worker()) {
+            self.inherit_after_restore(&mut definition)?;
+        }
+        self.apply(&mut definition)?;
+        definition.check()?;
+        definition.invocation.assets_from = self.earlier_directories(&definition)?;
+
+        // A unit that cannot be read must not prevent its replacement.
+        if let Some(previous) = previous.and_then(|previous| installed::definition(previous, registry).ok()) {
+            self.warn_of_differences(&previous, &definition);
+        }
+        if self.program.is_empty() {
+            warn_of_earlier_directories(&definition)?;
+        }
+        Ok(definition)
+    }
+
+    /// A new command usually starts from nothing. After a restore, that would drop the only copy of the variables from backups.
+    fn inherit_after_restore(&self, definition: &mut Definition) -> Result<()> {
+        let Unit { namespace, version, .. } = &definition.unit;
+        let has_served = |release: &Release| release.version != *version && release.outcome.is_good();
+        let is_first = !Release::all(namespace)?.iter().any(has_served);
+        let recovery = Recovery { layout: &Layout::System, namespace };
+        let Some(recovered) = recovery.find(version, is_first)? else { return Ok(()) };
+
+        say(&format!(
+            "keeping the recovered variables and settings of {}, unless a flag such as --unset changes them",
+            recovered.version
+        ));
+        self.inherit(recovered, definition)
+    }
+
+    fn inherit(&self, recovered: RecoveredVersion, definition: &mut Definition) -> Result<()> {
+        let applies =
+            |flag: &&String| definition.has_port() || !PORT_FLAGS.iter().any(|name| flag.starts_with(name));
+        let settings = Self::from_flags(recovered.flags.iter().filter(applies)).map_err(|error| {
+            CommandError::Other(format!(
+                "cannot read the recovered settings of {}: {error}",
+                recovered.version
+            ))
+        })?;
+
+        // The admin of one namespace has stored the flags, and must not gain another user's rights on this machine.
+        if let (Some(user), None) = (&settings.user, &self.user) {
+            warn(&format!("{} ran as {user:?}; to keep that, add --user", recovered.version));
+        }
+
+        definition.variables = recovered.variables;
+        definition.invocation.health_path = settings.health_path.or(definition.invocation.health_path.take());
+        settings.lifecycle.apply(&mut definition.lifecycle);
+        settings.commands.apply(&mut definition.lifecycle)
+    }
+
+    fn from_flags(flags: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
+        let parser = Self::augment_args(clap::Command::new("kenger deploy").no_binary_name(true));
+        Self::from_arg_matches(&parser.try_get_matches_from(flags)?)
+    }
+
+    /// Returns the directories of the versions that have served, here or on a lost server.
+    fn earlier_directories(&self, definition: &Definition) -> Result<Vec<PathBuf>> {
+        if !definition.is_file_server() {
+            let problem = CommandError::Usage("--assets-from applies only to `kenger files`".to_owned());
+            return if self.assets_from.is_empty() { Ok(Vec::new()) } else { Err(problem) };
+        }
+
+        let served =
+            Release::all(&definition.unit.namespace)?.into_iter().filter(|release| release.outcome.is_good());
+        let named = self.assets_from.iter().chain(&definition.invocation.assets_from).cloned();
+        let mut directories = Vec::new();
+        for path in served.map(|release| release.directory).chain(named) {
+            if path != definition.directory && !directories.contains(&path) {
+                directories.push(resolve::check_path(std::path::absolute(path)?)?);
+            }
+        }
+        directories.truncate(RELEASES_KEPT);
+        Ok(directories)
+    }
+
+    /// Returns the inherited variables, followed by the given ones.
+    fn read_variables(&self, definition: &Definition) -> Result<Vec<Variable>> {
+        let mut given = Vec::new();
+        for file in &self.variables.env_file {
+            given.extend(environment::read(file)?);
+        }
+        for flag in &self.env {
+            given.push(Variable { may_expand: flag.contains('='), ..Variable::from_flag(flag)? });
+        }
+        if given.is_empty() && self.variables.expand_env {
+            return Err(CommandError::Usage("--expand-env needs variables; add --env-file".to_owned()));
+        }
+
+        let provided = [
+            format!("STATE_DIRECTORY={}", names::state_directory(&definition.unit.namespace).display()),
+            format!("CACHE_DIRECTORY={}", names::cache_directory(&definition.unit.namespace).display()),
+            format!("PATH={}", definition.invocation.search_path.display()),
+        ];
+        let mut known =
+            provided.iter().map(|flag| Variable::from_flag(flag)).collect::<Result<Vec<_>, _>>()?;
+        known.extend(definition.variables.clone());
+        for mut variable in given {
+            let may_expand = std::mem::take(&mut variable.may_expand);
+            if may_expand && self.variables.expand_env {
+                variable.value = expansion::expand(&variable, &known).map_err(CommandError::Usage)?;
+            } else if may_expand && !expansion::references(&variable.value, &known).is_empty() {
+                warn(&format!(
+                    "$… in the value of {} is not substituted without --expand-env",
+                    variable.name
+                ));
+            }
+            known.push(variable);
+        }
+        Ok(known.split_off(provided.len()))
+    }
+
+    fn apply(&self, definition: &mut Definition) -> Result<()> {
+        let mut variables = self.read_variables(definition)?;
+        for name in &self.variables.unset {
+            if variables.extract_if(.., |variable| variable.name == *name).count() == 0 {
+                warn(&format!("--unset: there is no variable {name:?}"));
+            }
+        }
+        definition.variables = environment::merge(variables);
+
+        if let Some(user) = &self.user {
+            definition.invocation.user = Some(resolve::unprivileged_user(user)?);
+        }
+        definition.invocation.health_path =
+            self.health_path.clone().or(definition.invocation.health_path.take());
+        self.lifecycle.apply(&mut definition.lifecycle);
+        self.commands.apply(&mut definition.lifecycle)
+    }
+
+    fn warn_of_differences(&self, old: &Definition, new: &Definition) {
+        let version = &old.unit.version;
+        let dropped = SettingsDifference::between(&old.settings(), &new.settings()).removed;
+        if !dropped.is_empty() && !self.program.is_empty() {
+            warn(&format!(
+                "this drops {} of {version}; a deployment without `-- PROGRAM` keeps them",
+                dropped.join(", ")
+            ));
+        }
+    }
+}
+
+/// Reused settings keep naming a directory that will be deleted.
+fn warn_of_earlier_directories(new: &Definition) -> Result<()> {
+    let remedy = if new.is_file_server() { "; --immutable serves earlier assets automatically" } else { "" };
+    for Release { directory, version, .. } in Release::all(&new.unit.namespace)? {
+        let sibling = Path::new("..").join(directory.file_name().unwrap_or_default());
+        for (name, text) in new.settings() {
+            if !new.directory.starts_with(&directory)
+                && (mentions(&text, &directory) || mentions(&text, &sibling))
+            {
+                warn(&format!(
+                    "{name} still refers to {}, the directory of {version}{remedy}",
+                    directory.display()
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if the text has this directory, or a path in it.
+fn mentions(text: &str, directory: &Path) -> bool {
+    let continues_name = |char: char| char.is_alphanumeric() || "._-".contains(char);
+    text.match_indices(&*directory.to_string_lossy()).any(|(start, found)| {
+        !text[..start].ends_with(continues_name) && !text[start + found.len()..].starts_with(continues_name)
+    })
+}
+
+/// The program and entries of `PATH` in the previous directory, such as those of `.venv/bin`, move to the new one.
+fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definition> {
+    // Such a path may be code, which must move, or data, which must not. A common parent is neither version's own.
+    let arguments = previous.invocation.arguments.join(" ".as_ref());
+    if !directory.starts_with(&previous.directory)
+        && mentions(&arguments.to_string_lossy(), &previous.directory)
+    {
+        return Err(CommandError::Usage(format!(
+            "the command of {} names its own directory, and would use the old files: {}\nRepeat it after `--` with \
+             relative paths, and with its variables and workers",
+            previous.unit.version,
+            previous.command()
+        )));
+    }
+
+    let moved = |path: &Path| match path.strip_prefix(&previous.directory) {
+        Ok(relative) if previous.directory.parent().is_some() => directory.join(relative),
+        _ => path.to_owned(),
+    };
+    let program = previous.invocation.program.as_deref().map(moved);
+    let program =
+        program.map(|program| resolve::find_program(program.as_os_str(), &directory)).transpose()?;
+    let search_path =
+        env::join_paths(env::split_paths(&previous.invocation.search_path).map(|entry| moved(&entry)));
+    let search_path = search_path.unwrap_or(previous.invocation.search_path);
+
+    let invocation = Invocation { program, search_path, ..previous.invocation };
+    let definition = Definition { unit, directory, invocation, ..previous };
+    say(&format!(
+        "reusing the command and variables of {} in {}: {}",
+        previous.unit.version,
+        definition.directory.display(),
+        definition.command()
+    ));
+    Ok(definition)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the settings that a backup gets from a deployment with these flags, after a restore.
+    fn after_restore(flags: &str) -> String {
+        let recovered = RecoveredVersion {
+            version: "v1".parse().unwrap(),
+            flags: [
+                "--before=migrate",
+                "--worker=jobs=rq",
+                "--stop-first=true",
+                "--env=PATH",
+                "--user=nobody",
+            ]
+            .map(str::to_owned)
+            .into(),
+            variables: ["A=1", "B=$A"].map(|flag| Variable::from_flag(flag).unwrap()).into(),
+        };
+        let mut definition = Definition {
+            unit: Unit::new(&"shop".parse().unwrap(), &"v2".parse().unwrap()),
+            directory: "/srv".into(),
+            invocation: Invocation { program: Some("app".into()), ..Invocation::default() },
+            variables: Vec::new(),
+            endpoints: Vec::new(),
+            lifecycle: Lifecycle::default(),
+        };
+
+        let settings = Settings::from_flags(flags.split_whitespace()).unwrap();
+        settings.inherit(recovered, &mut definition).unwrap();
+        settings.apply(&mut definition).unwrap();
+        let recorded = definition.record().settings.into_iter().filter(|(name, _)| name != "-- PROGRAM");
+        Vec::from_iter(recorded.map(|(name, value)| format!("{name}: {value}"))).join(", ")
+    }
+
+    #[test]
+    fn only_a_flag_drops_what_a_restore_has_recovered() {
+        let flags = "--before: migrate, --stop-first: true, --worker jobs: jobs=rq";
+        assert_eq!(after_restore(""), format!("{flags}, A: 1, B: $A"));
+        assert_eq!(after_restore("-e A=2 -e C=3"), format!("{flags}, A: 2, B: $A, C: 3"));
+        assert_eq!(after_restore("--unset B --before= --worker jobs= --stop-first=false"), "A: 1");
+    }
+}

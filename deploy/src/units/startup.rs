@@ -1,0 +1,168 @@
+//! Waits for a program and its workers to start, and explains why they have not.
+
+use std::time::Duration;
+
+use kenger_types::text;
+use tokio::time::{Instant, sleep};
+
+use super::names;
+use super::release::Release;
+use super::unit::{STATE_INTERVAL, Unit, UnitState};
+use crate::machine::systemd;
+use crate::process::terminal::remark;
+use crate::run::short_runs::{RUN_MIN, SHORT_RUNS_MAX};
+use crate::{CommandError, Result};
+
+/// How long a process must keep running if no rollout judges it: a worker, or a program of `--stop-first`.
+const PROBATION: Duration = RUN_MIN;
+/// Enough for the short runs of a worker to count as a crash, with the pauses before its restarts.
+const EXTENDED_PROBATION: Duration = RUN_MIN.saturating_mul(2 * SHORT_RUNS_MAX);
+
+pub(super) struct Failure {
+    /// The unit whose log has the details.
+    pub(super) unit: Unit,
+    /// Continues a sentence about the version.
+    pub(super) problem: String,
+}
+
+impl Failure {
+    /// `since` is the start of the log, in Unix seconds.
+    pub(super) async fn to_error(&self, since: u64) -> CommandError {
+        let Unit { namespace, version, .. } = &self.unit;
+        let log = systemd::log_tail(&self.unit.to_string(), since).await;
+        CommandError::RolloutFailed(format!(
+            "{namespace} {version} {}\nThe end of its log (`kenger app logs {namespace}`):{log}",
+            self.problem
+        ))
+    }
+}
+
+/// How long a unit was seen to run without a restart.
+#[derive(Default)]
+struct Uptime {
+    /// The id of the run, and when it was first seen.
+    run: Option<(String, Instant)>,
+    duration: Duration,
+}
+
+impl Uptime {
+    fn observe(&mut self, run: Option<String>, now: Instant) {
+        let continued = self.run.take().filter(|(id, _)| Some(id) == run.as_ref());
+        self.run = continued.or(run.map(|id| (id, now)));
+        self.duration = self.run.as_ref().map_or(Duration::ZERO, |(_, since)| now - *since);
+    }
+}
+
+/// Waits for the program, and for the workers of a version that has just been started. If it `is_last_check`, as no rollout
+/// will judge the version, also waits until each worker has had a run that was not short.
+pub(super) async fn await_version(
+    release: &Release,
+    is_new: bool,
+    is_last_check: bool,
+) -> Result<Option<Failure>> {
+    let mut failure = await_program(&release.unit(), release).await?;
+
+    let lifecycle = &release.lifecycle;
+    let has_probation = is_new && (lifecycle.stop_first || !lifecycle.workers.is_empty());
+    let names = lifecycle.workers.keys().filter(|_| is_last_check);
+    let mut unproven: Vec<_> = names.map(|name| (release.unit().worker(name), Uptime::default())).collect();
+
+    let started = Instant::now();
+    while failure.is_none() && has_probation {
+        for (worker, uptime) in &mut unproven {
+            uptime.observe(worker.current_run().await?, Instant::now());
+        }
+        unproven.retain(|(_, uptime)| uptime.duration < RUN_MIN);
+        if started.elapsed() >= if unproven.is_empty() { PROBATION } else { EXTENDED_PROBATION } {
+            break;
+        }
+
+        sleep(STATE_INTERVAL).await;
+        let unit = release.unit();
+        failure = if lifecycle.stop_first && !matches!(unit.state().await?, UnitState::Ready) {
+            Some(Failure { unit, problem: "exited just after it passed its health check".to_owned() })
+        } else {
+            crashed_worker(release).await?
+        };
+    }
+    Ok(failure)
+}
+
+pub(super) async fn crashed_worker(release: &Release) -> Result<Option<Failure>> {
+    for name in release.lifecycle.workers.keys() {
+        let unit = release.unit().worker(name);
+        if unit.has_crashed().await? {
+            return Ok(Some(Failure { unit, problem: format!("failed, because its worker {name} crashed") }));
+        }
+    }
+    Ok(None)
+}
+
+/// Waits until the program has passed its health check and is registered.
+pub(super) async fn await_program(unit: &Unit, release: &Release) -> Result<Option<Failure>> {
+    let Release { user, directory, namespace, lifecycle, .. } = release;
+    let Some(problem) = start_problem(unit, lifecycle.start_timeout()).await? else { return Ok(None) };
+
+    let sandbox =
+        if *user == names::user(namespace) { ", and saw nothing else of /home and /root" } else { "" };
+    let mut problem = format!("{problem}\nIt ran as {user} in {}{sandbox}.", directory.display());
+    if let Some(other) = running_beside(unit).await?.first() {
+        problem += &format!(
+            "\nIf it cannot run beside {}, which may lock its data or a port, add --stop-first.",
+            other.version
+        );
+    }
+    Ok(Some(Failure { unit: unit.clone(), problem }))
+}
+
+/// Returns the application's other running versions.
+pub(super) async fn running_beside(unit: &Unit) -> Result<Vec<Release>> {
+    let mut running = Vec::new();
+    for release in Release::all(&unit.namespace)? {
+        if release.unit().stem != unit.stem && release.unit().is_running().await? {
+            running.push(release);
+        }
+    }
+    Ok(running)
+}
+
+async fn start_problem(unit: &Unit, timeout: Duration) -> Result<Option<String>> {
+    let deadline = Instant::now() + timeout;
+    let mut shown = String::new();
+    loop {
+        match unit.state().await? {
+            UnitState::Ready => return Ok(None),
+            UnitState::Stopped => return Ok(Some("exited before it passed its health check".to_owned())),
+            UnitState::Starting(problem) if Instant::now() >= deadline => {
+                let timeout = text::age(timeout.as_secs());
+                let problem = if problem.is_empty() { "it has not registered" } else { &problem };
+                return Ok(Some(format!(
+                    "was not healthy within {timeout}: {problem}\nIt must listen on $PORT. If it was still starting, raise --start-timeout, or move \
+                     a migration into --before COMMAND. A program without a port is a --worker."
+                )));
+            }
+            UnitState::Starting(problem) if problem != shown && !problem.is_empty() => {
+                remark(&format!("  waiting: {problem}"));
+                shown = problem;
+            }
+            UnitState::Starting(_) | UnitState::Stopping => sleep(STATE_INTERVAL).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_begins_a_new_uptime() {
+        let start = Instant::now();
+        let mut uptime = Uptime::default();
+        for (second, run, expected) in
+            [(0, Some("a"), 0), (4, Some("a"), 4), (6, Some("b"), 0), (7, None, 0), (20, None, 0)]
+        {
+            uptime.observe(run.map(str::to_owned), start + Duration::from_secs(second));
+            assert_eq!(uptime.duration.as_secs(), expected, "after {second} s");
+        }
+    }
+}
