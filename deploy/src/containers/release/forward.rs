@@ -3,17 +3,17 @@
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{NodeStatus, Share};
 
-use super::companions::{self, Companions};
-use super::definition::Order;
+use super::backend::{carry_out, neighbors, withdraw};
 use super::flags::RolloutFlags;
-use super::jobs::Jobs;
-use super::order::Hazards;
-use super::plan::{Plan, Source};
-use super::records::Records;
-use super::replacement::{carry_out, withdraw};
-use super::service::{LOCAL_IMAGE, Service, are_alike, replicas_of};
-use super::site::Site;
-use super::{images, neighbors, preflight, sample};
+use super::parts::companions::{self, Companions};
+use super::parts::jobs::Jobs;
+use super::plan::order::Hazards;
+use super::plan::{Plan, Source, preflight};
+use super::project::definition::Order;
+use super::project::sample;
+use super::project::service::{LOCAL_IMAGE, Service, are_alike, replicas_of};
+use super::records::{Records, images};
+use super::traffic::site::Site;
 use crate::containers::container::Container;
 use crate::containers::metadata;
 use crate::driver::{Options, Tool, conflict};

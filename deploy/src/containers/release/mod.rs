@@ -1,52 +1,33 @@
 //! `kenger compose release`: the program behind the script `kenger-release`.
 //!
-//! [`forward`] and [`rollback`] make a [`plan`], and the [`driver`] carries it out with [`replacement`] as its back end. The agent
-//! registers the containers, and the leader decides the rollout. The command reads its progress from the engine, the registry and its
-//! [`records`], so an interrupted release continues when it is run again.
+//! [`forward`] and [`rollback`] make a plan, and the [`driver`] carries it out. The agent registers the containers, and the leader decides
+//! the rollout. The command reads its progress from the engine, the registry and its records, so an interrupted release continues when it
+//! is run again.
 //!
-//! Two pure functions make the decisions: [`order`] chooses the mode, and [`reaction`] says what becomes of a version that fails.
+//! Each folder uses only those below it:
 //!
-//! Modules use each other in one direction: [`archive`], [`definition`], [`drain`], [`flags`], [`holds`], [`host`], [`visitors`] ←
-//! [`dry_run`], [`engine`], [`project`], [`reaction`] ← [`service`] ← [`hooks`], [`images`], [`jobs`], [`order`], [`previous`],
-//! [`sample`], [`site`] ← [`checks`], [`companions`], [`pause`], [`readiness`] ← [`crashes`], [`neighbors`], [`plan`], [`records`] ←
-//! [`attempt`], [`preflight`], [`way_back`] ← [`report`], [`start_first`], [`stop_first`] ← [`replacement`] ← [`forward`] ← [`rollback`].
+//! | folder | question |
+//! |---|---|
+//! | [`backend`] | in which steps are the containers replaced, and put back? |
+//! | [`plan`] | may the versions overlap, and may the release begin? |
+//! | [`judging`] | has the new version failed, and what becomes of it then? |
+//! | [`parts`] | which other services change with it, and which run before it? |
+//! | [`records`] | what must be remembered to go back? |
+//! | [`traffic`] | how do requests wait, and leave a container? |
+//! | [`project`] | what does the Compose file say, and which containers has a service? |
+//! | [`docker`] | how does this command reach Compose and the engine? |
 
-mod archive;
-mod attempt;
-mod checks;
-mod companions;
-mod crashes;
-mod definition;
-mod drain;
-mod dry_run;
-mod engine;
+mod backend;
+mod docker;
 mod flags;
 mod forward;
-mod holds;
-mod hooks;
-mod host;
-mod images;
-mod jobs;
-mod neighbors;
-mod order;
-mod pause;
+mod judging;
+mod parts;
 mod plan;
-mod preflight;
-mod previous;
 mod project;
-mod reaction;
-mod readiness;
 mod records;
-mod replacement;
-mod report;
 mod rollback;
-mod sample;
-mod service;
-mod site;
-mod start_first;
-mod stop_first;
-mod visitors;
-mod way_back;
+mod traffic;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -59,14 +40,14 @@ use crate::driver::registry::Registry;
 use crate::process::signals::StopSignals;
 use crate::process::terminal::warn;
 use crate::{CommandError, Result, block_on, driver};
-pub use archive::filter_archive;
+use backend::interrupted;
+use docker::host::Host;
 use flags::{ComposeFlags, RolloutFlags};
-use holds::Holds;
-use host::Host;
+use project::service::Service;
 use records::Records;
-use replacement::interrupted;
-use service::Service;
-use site::Site;
+pub use records::archive::filter_archive;
+use traffic::holds::Holds;
+use traffic::site::Site;
 
 /// After the script was killed, time to give the requests back to containers that it has not stopped.
 const UNDRAIN_TIME: Duration = Duration::from_secs(1);

@@ -4,17 +4,17 @@
 
 use kenger_types::ServiceVersion;
 
-use super::companions::{self, Companions};
-use super::definition::Order;
+use super::backend::carry_out;
 use super::forward::has_failed;
-use super::jobs::{self, Jobs};
-use super::order::Hazards;
+use super::parts::companions::{self, Companions};
+use super::parts::jobs::{self, Jobs};
+use super::plan::order::Hazards;
 use super::plan::{Plan, Source};
-use super::previous::Previous;
+use super::project::definition::Order;
+use super::project::service::replicas_of;
 use super::records::Records;
-use super::replacement::carry_out;
-use super::service::replicas_of;
-use super::site::Site;
+use super::records::previous::Previous;
+use super::traffic::site::Site;
 use crate::containers::container::Container;
 use crate::containers::labels;
 use crate::driver::Options;

@@ -1,0 +1,127 @@
+//! The state of a release or rollback that is being carried out, and the steps in which its two modes differ.
+
+use std::time::Duration;
+
+use crate::Result;
+use crate::containers::release::judging::crashes::Watch;
+use crate::containers::release::judging::reaction::{Caution, Progress};
+use crate::containers::release::judging::readiness::{self, Restarts, Startup};
+use crate::containers::release::parts::companions;
+use crate::containers::release::plan::{Plan, Source};
+use crate::containers::release::project::service::Failure;
+use crate::containers::release::records::previous::Previous;
+use crate::containers::release::records::{Records, Unfinished};
+use crate::containers::release::traffic::pause::Pause;
+use crate::containers::release::traffic::site::Site;
+
+/// The methods are those of the driver's [`Backend`](crate::driver::Backend).
+pub(super) trait Mode {
+    fn stops_first(attempt: &Attempt<'_>) -> bool;
+
+    async fn stop_others(&mut self, attempt: &mut Attempt<'_>) -> Result<()>;
+
+    /// Runs the `pre_start` hooks, unless Compose will.
+    async fn run_hooks(attempt: &Attempt<'_>) -> Result<Option<Failure>>;
+
+    async fn start(attempt: &Attempt<'_>) -> Result<()>;
+
+    /// Returns the workers that get the new version only after [`Self::await_ready`] has found it ready.
+    fn late_workers(attempt: &Attempt<'_>) -> Vec<String>;
+
+    async fn await_ready(&mut self, attempt: &mut Attempt<'_>) -> Result<Option<Failure>>;
+
+    async fn clean_up(attempt: &mut Attempt<'_>) -> Result<()>;
+
+    async fn stop(attempt: &mut Attempt<'_>) -> Result<()>;
+
+    /// Returns false if there is no other version to serve, so that the new containers stay.
+    async fn restore_others(attempt: &Attempt<'_>) -> Result<bool>;
+}
+
+pub(super) struct Attempt<'a> {
+    pub(super) site: &'a Site<'a>,
+    pub(super) records: &'a mut Records,
+    pub(super) plan: Plan,
+    /// False if an earlier command has started the version.
+    pub(super) is_new: bool,
+    pub(super) way_back: Option<Unfinished>,
+    pub(super) caution: Caution,
+    pub(super) progress: Progress,
+    dependants: Option<Pause>,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(site: &'a Site<'a>, records: &'a mut Records, plan: Plan) -> Self {
+        let (way_back, pauses) = match plan.source {
+            Source::File => (records.unfinished.get().clone(), site.service.definition.pauses_on_failure()),
+            Source::Record(_) => (None, false),
+        };
+        let caution = match plan.has_data(&site.service) {
+            _ if pauses => Caution::Pause,
+            true => Caution::Data,
+            false => Caution::None,
+        };
+        let is_new = plan.needs_start();
+        let progress = if is_new { Progress::Untouched } else { Progress::Starting };
+        Self { site, records, plan, is_new, way_back, caution, progress, dependants: None }
+    }
+
+    /// False for a first start, and for one of unchanged containers.
+    pub(super) fn replaces_containers(&self) -> bool {
+        !self.plan.old.is_empty() || self.way_back.is_some()
+    }
+
+    /// Returns how long requests may have to wait.
+    pub(super) fn gap(&self) -> Duration {
+        let has_jobs = self.plan.jobs.has_work() || !self.site.service.definition.pre_start.is_empty();
+        readiness::gap(self.site, &self.plan.old, &self.plan.model, has_jobs)
+    }
+
+    pub(super) fn startup(&self) -> Startup<'_> {
+        let restarts = Restarts::at_start(self.plan.order, self.caution);
+        Startup { site: self.site, containers: &self.plan.new, restarts }
+    }
+
+    /// Waits until the new containers are ready.
+    pub(super) async fn until_ready(&mut self) -> Result<Option<Failure>> {
+        let failure = self.startup().until_ready(Duration::ZERO).await?;
+        if failure.is_none() {
+            self.progress = Progress::Ready;
+        }
+        Ok(failure)
+    }
+
+    /// Gives these companions the new version.
+    pub(super) async fn bring_along(&self, names: &[String]) -> Result<()> {
+        let service = &self.site.service;
+        match &self.plan.source {
+            Source::File => companions::update(service, names).await?,
+            Source::Record(record) => companions::restore(service, names, &record.companions).await,
+        }
+        Ok(())
+    }
+
+    /// Returns those of the companions that were running with the old version. The failure of another one says nothing about the new.
+    pub(super) fn working(&self, names: &[String]) -> Vec<String> {
+        let record = |name: &String| self.way_back.as_ref()?.previous.companions.get(name)?.as_ref();
+        let was_running = |record: &Previous| record.model().is_ok_and(|model| model.is_running());
+        names.iter().filter(|name| record(name).is_some_and(was_running)).cloned().collect()
+    }
+
+    pub(super) async fn watch_companions(&self) -> Result<Watch> {
+        let names = if self.plan.judges { self.working(&self.plan.companions.all()) } else { Vec::new() };
+        Watch::begin(&self.site.service, names).await
+    }
+
+    pub(super) async fn pause_dependants(&mut self) {
+        if self.dependants.is_none() {
+            self.dependants = Some(Pause::begin(self.site, self.plan.order, self.gap()).await);
+        }
+    }
+
+    pub(super) async fn resume_dependants(&mut self) {
+        if let Some(pause) = self.dependants.take() {
+            pause.end().await;
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! The driver's back end for containers: carries out a [`Plan`] in one of the two [`Mode`]s.
+//!
+//! An [`attempt`] has the state that [`start_first`] and [`stop_first`] share. [`way_back`] secures and takes the return to the old
+//! containers, [`neighbors`] looks after the services that keep theirs, and [`report`] names what is left to do.
+
+mod attempt;
+pub(super) mod neighbors;
+mod report;
+mod start_first;
+mod stop_first;
+mod way_back;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kenger_types::rollout::Rollout;
+use kenger_types::{Host, Node, ServiceVersion};
+use tokio_util::sync::CancellationToken;
+
+use self::attempt::{Attempt, Mode};
+use self::start_first::StartFirst;
+use self::stop_first::StopFirst;
+use super::docker::host::POLL_INTERVAL;
+use super::judging::reaction::{Caution, Progress, Reaction, react};
+use super::judging::readiness::{Restarts, Startup};
+use super::plan::{Plan, Source};
+use super::project::definition::Order;
+use super::project::service::{Failure, Service, names};
+use super::records::previous::Previous;
+use super::records::{Records, Unfinished, images};
+use super::traffic::site::{Site, is_node_of};
+use crate::containers::container::Container;
+use crate::containers::{labels, metadata};
+use crate::driver::{Backend, Deployment, Options, Tool, verdict};
+use crate::process::terminal::{remark, say, warn};
+use crate::{CommandError, Result};
+
+struct Replacement<'a, M> {
+    attempt: Attempt<'a>,
+    mode: M,
+}
+
+/// Takes a plan from its beginning to its end.
+pub(super) async fn carry_out(
+    site: &Site<'_>,
+    records: &mut Records,
+    plan: Plan,
+    options: Options,
+) -> Result<()> {
+    let attempt = Attempt::new(site, records, plan);
+    match attempt.plan.order {
+        Order::StartFirst => Box::pin(deploy(Replacement { attempt, mode: StartFirst }, options)).await,
+        Order::StopFirst => {
+            Box::pin(deploy(Replacement { attempt, mode: StopFirst::default() }, options)).await
+        }
+    }
+}
+
+async fn deploy<M: Mode>(replacement: Replacement<'_, M>, options: Options) -> Result<()> {
+    let site = replacement.attempt.site;
+    let mut deployment = Deployment::new(&site.registry, replacement, options).await?;
+    let steps = async {
+        // A release starts its rollout before its containers, so that it learns of an obstacle before anything runs.
+        deployment.begin(false, &site.service.host.closed).await?;
+        let stage = deployment.establish().await?;
+        deployment.conclude(stage).await
+    };
+    let result = steps.await;
+    deployment.backend.attempt.resume_dependants().await;
+    result
+}
+
+/// Removes a canary that has `lost` its rollout while no command was watching.
+pub(super) async fn withdraw(
+    site: &Site<'_>,
+    records: &mut Records,
+    plan: Plan,
+    options: Options,
+    lost: &Rollout,
+) -> Result<()> {
+    let mut attempt = Attempt::new(site, records, plan);
+    attempt.progress = Progress::Ready;
+    let mut deployment =
+        Deployment::new(&site.registry, Replacement { attempt, mode: StartFirst }, options).await?;
+    Err(deployment.fail(&verdict::failure(&site.registry, lost).await).await)
+}
+
+impl<M: Mode> Replacement<'_, M> {
+    fn service(&self) -> &Service<'_> {
+        &self.attempt.site.service
+    }
+
+    /// Says how the operator gets the other version.
+    fn way_back(&self) -> String {
+        let service = self.service();
+        match (&self.attempt.plan.source, &self.attempt.way_back) {
+            (Source::Record(_), _) => {
+                format!(
+                    "To return to the file's version: {}",
+                    service.flags.release_line(&[service.name, "--again"])
+                )
+            }
+            (Source::File, Some(way_back)) => {
+                format!("To go back to {}: {}", way_back.previous.version, self.rollback_command())
+            }
+            (Source::File, None) => "There is no version to go back to".to_owned(),
+        }
+    }
+}
+
+impl<M: Mode> Backend for Replacement<'_, M> {
+    type Failure = Failure;
+
+    const TOOL: Tool = Tool::Release;
+    const WATCH_INTERVAL: Duration = POLL_INTERVAL;
+
+    fn names_machine(node: &Node) -> bool {
+        node.metadata.get(metadata::AGENT).is_some() && node.host.address().is_some()
+    }
+
+    fn version(&self) -> &ServiceVersion {
+        &self.attempt.plan.version
+    }
+
+    fn is_new(&self) -> bool {
+        self.attempt.is_new
+    }
+
+    fn was_complete(&self) -> bool {
+        !self.attempt.is_new && !self.attempt.replaces_containers()
+    }
+
+    fn uses_registry(&self) -> bool {
+        labels::has_any(&self.attempt.plan.model.config.labels)
+    }
+
+    /// Labels say that. A suggested route could bypass the password of a proxy, or of a route that the agent withholds.
+    fn expects_route(&self) -> bool {
+        false
+    }
+
+    fn stops_first(&self) -> bool {
+        M::stops_first(&self.attempt)
+    }
+
+    fn rollback_command(&self) -> String {
+        self.service().flags.release_line(&[self.service().name, "--rollback"])
+    }
+
+    fn detached(&self) -> CommandError {
+        interrupted()
+    }
+
+    async fn install(&mut self) -> Result<()> {
+        let stops_first = self.stops_first();
+        let Attempt { site, records, plan, way_back, .. } = &mut self.attempt;
+        if let Source::Record(_) = plan.source {
+            // The records keep naming the target, so that an interrupted rollback can be repeated. Visitors may be failing, so no
+            // image is saved.
+            if stops_first && plan.old.iter().any(Container::is_running) {
+                *way_back = way_back::secure(site, plan, None, None).await?;
+            }
+            return Ok(());
+        }
+
+        let earlier = way_back.clone();
+        *way_back = way_back::secure(site, plan, earlier.clone(), Some(&mut records.saved)).await?;
+        let next = way_back.as_ref().map(|next| next.previous.model()).transpose()?;
+        if let Some(Unfinished { previous, .. }) = earlier
+            && next.is_none_or(|next| !previous.describes(&next))
+        {
+            // The version of an unfinished release has served. If this one fails too, `--rollback` must still reach the one before.
+            keep_images(&site.service, &previous, images::PREVIOUS).await?;
+            records.previous.set(Some(previous))?;
+        }
+        records.unfinished.set(way_back.clone())?;
+        if let Some(Unfinished { previous, .. }) = way_back {
+            keep_images(&site.service, previous, images::CURRENT).await?;
+            if let Some(addition) = site.service.addition() {
+                warn(&format!(
+                    "once this release has succeeded, --rollback cannot restore {addition}; to go back, release the old file"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn stop_others(&mut self) -> Result<()> {
+        self.mode.stop_others(&mut self.attempt).await
+    }
+
+    async fn run_jobs(&mut self, _: &CancellationToken) -> Result<Option<Failure>> {
+        self.attempt.progress = Progress::Starting;
+        match self.attempt.plan.jobs.run(self.service()).await? {
+            Some(failure) => Ok(Some(Failure {
+                problem: format!("was not started, because {}", failure.problem),
+                ..failure
+            })),
+            None => M::run_hooks(&self.attempt).await,
+        }
+    }
+
+    async fn start(&mut self) -> Result<Option<Failure>> {
+        say(&format!("starting {} {}", self.attempt.site.registry.namespace, self.version()));
+        self.attempt.progress = Progress::Starting;
+        let started = M::start(&self.attempt).await;
+
+        let mut new = self.service().containers().await?;
+        let plan = &mut self.attempt.plan;
+        new.retain(|container| plan.is_new(container));
+        for container in &mut new {
+            let before = plan.new.iter().find(|before| before.id() == container.id() && before.is_active());
+            container.restart_count = before.map_or(0, |before| before.restart_count);
+        }
+        plan.new = new;
+
+        Ok(match started {
+            Err(error) => Some(self.failure(&format!("did not start: {}", error.describe().0)).await),
+            Ok(()) if plan.new.is_empty() => Some(Failure::new("has no container".to_owned())),
+            Ok(()) => None,
+        })
+    }
+
+    async fn await_ready(&mut self, _: &BTreeSet<Host>) -> Result<Option<Failure>> {
+        let failure = self.mode.await_ready(&mut self.attempt).await?;
+        if failure.as_ref().is_some_and(|failure| failure.has_ended) {
+            self.attempt.progress = Progress::Ended;
+        }
+        Ok(failure)
+    }
+
+    async fn find_crash(&self) -> Result<Option<Failure>> {
+        let startup = Startup { restarts: Restarts::None, ..self.attempt.startup() };
+        Ok(startup.find_exits().await?.into_iter().next())
+    }
+
+    async fn leave_paused(&self) -> Result<()> {
+        say("Once the rollout has ended, run this command here again to remove the losing containers");
+        Ok(())
+    }
+
+    async fn confirm(&mut self) -> Result<()> {
+        let Attempt { site, records, plan, way_back, .. } = &mut self.attempt;
+        records.set_undone(&plan.version, false)?;
+        let is_release = matches!(plan.source, Source::File);
+
+        if is_release && let Some(Unfinished { previous, .. }) = way_back {
+            keep_images(&site.service, previous, images::PREVIOUS).await?;
+            records.previous.set(Some(previous.clone()))?;
+        }
+        images::keep(&site.service, plan.new.first().unwrap_or(&plan.model), images::CURRENT).await;
+        if is_release {
+            records.failed.set(false)?;
+        }
+        Ok(())
+    }
+
+    async fn clean_up(&mut self, _: &BTreeSet<Host>) -> Result<()> {
+        M::clean_up(&mut self.attempt).await?;
+        self.attempt.records.unfinished.set(None)?;
+
+        for name in self.attempt.plan.companions.names() {
+            let companion = self.service().other(name);
+            if let Some(container) = companion.containers().await?.first() {
+                images::keep(&companion, container, images::CURRENT).await;
+            }
+        }
+        if let Err(error) = report::name_what_is_left(&self.attempt).await {
+            warn(&error.describe().0);
+        }
+        Ok(())
+    }
+
+    async fn failure(&self, problem: &str) -> Failure {
+        Failure { culprit: self.attempt.plan.new.first().cloned(), ..Failure::new(problem.to_owned()) }
+    }
+
+    async fn explain(&self, failure: &Failure) -> CommandError {
+        let Attempt { site, plan, progress, .. } = &self.attempt;
+        if let Some(container) = &failure.culprit {
+            remark(&site.service.last_log_lines(container).await);
+        }
+        let data = match *progress != Progress::Untouched && plan.has_data(&site.service) {
+            true => "\nData may have changed, and going back does not undo that.",
+            false => "",
+        };
+        CommandError::RolloutFailed(format!(
+            "{} {} {}{data}",
+            site.registry.namespace, plan.version, failure.problem
+        ))
+    }
+
+    async fn must_keep_running(&mut self) -> Result<Option<String>> {
+        let late = M::late_workers(&self.attempt);
+        let Attempt { site, plan, caution, progress, .. } = &mut self.attempt;
+        let is_active = site.service.refresh(&plan.new).await?.iter().any(Container::is_active);
+        *progress = match (*progress, is_active) {
+            (Progress::Untouched, true) => Progress::Starting,
+            (Progress::Starting | Progress::Ready, false) => Progress::Ended,
+            (known, _) => known,
+        };
+
+        let advice = match (react(plan.order, *caution, *progress), *progress) {
+            (Reaction::GoBack, _) => return Ok(None),
+            (Reaction::KeepRunning, Progress::Starting) if !late.is_empty() => &format!(
+                "It keeps running. Run this command again to wait for it, and to update {}",
+                late.join(", ")
+            ),
+            (Reaction::KeepRunning, Progress::Starting) => {
+                "It keeps running. Run this command again to wait for it"
+            }
+            (Reaction::KeepRunning, _) => {
+                "It keeps running, because the old version may not work with its data. Release a fixed version"
+            }
+            (Reaction::StayDown, _) => {
+                "Nothing serves, because the file says `failure_action: pause`. Release a fixed version"
+            }
+        };
+        Ok(Some(format!("{advice}. {}", self.way_back())))
+    }
+
+    async fn stop(&mut self) -> Result<()> {
+        M::stop(&mut self.attempt).await
+    }
+
+    fn is_leftover(&self, node: &Node) -> bool {
+        self.attempt.plan.new.iter().any(|container| is_node_of(node, container))
+    }
+
+    async fn restore_others(&mut self) -> Result<()> {
+        let is_restored = M::restore_others(&self.attempt).await?;
+        let Attempt { records, plan, .. } = &mut self.attempt;
+        match plan.source {
+            _ if !is_restored && !plan.new.is_empty() => {
+                warn(&format!("keeping {}, because no other container serves", names(&plan.new)));
+                Ok(())
+            }
+            Source::File => records.unfinished.set(None),
+            Source::Record(_) => Ok(()),
+        }
+    }
+
+    fn way_forward(&self) -> Option<String> {
+        let advice = "The old version did not come back, and may not work with this data. Go forward: fix the new version, \
+                      and release it";
+        (self.attempt.caution != Caution::None).then(|| advice.to_owned())
+    }
+}
+
+async fn keep_images(service: &Service<'_>, previous: &Previous, role: &str) -> Result<()> {
+    for (name, record) in previous.with_companions(service.name) {
+        images::keep(&service.other(name), &record.model()?, role).await;
+    }
+    Ok(())
+}
+
+pub(super) fn interrupted() -> CommandError {
+    CommandError::Unconfirmed(
+        "interrupted; jobs, containers and a rollout keep running until you run this command again"
+            .to_owned(),
+    )
+}

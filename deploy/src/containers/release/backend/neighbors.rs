@@ -1,0 +1,101 @@
+//! Looks after the project's services that keep their containers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::containers::container::Container;
+use crate::containers::labels::Labels;
+use crate::containers::release::judging::readiness::{self, Restarts, Startup};
+use crate::containers::release::parts::companions::Companions;
+use crate::containers::release::project::service::Service;
+use crate::containers::release::traffic::site::Site;
+use crate::process::terminal::{say, warn};
+use crate::{CommandError, Result};
+
+/// Returns the dependants that have `restart: true`, and do not get new containers anyway.
+pub(crate) fn restarted_dependants<'a>(service: &'a Service<'_>, companions: &Companions) -> Vec<&'a str> {
+    let restarted = service
+        .dependants()
+        .filter(|(name, dependency)| dependency.restart && !companions.names().contains(name));
+    restarted.map(|(name, _)| name).collect()
+}
+
+/// Their failure is not that of the release.
+pub(crate) async fn restart_dependants(site: &Site<'_>, companions: &Companions) {
+    for name in restarted_dependants(&site.service, companions) {
+        if let Err(error) = restart(site, name).await {
+            warn(&format!("cannot restart {name}: {}", error.describe().0));
+        }
+    }
+}
+
+async fn restart(site: &Site<'_>, name: &str) -> Result<()> {
+    let containers = site.service.running_at_start(name);
+    let Some(first) = containers.first() else { return Ok(()) };
+    let restart = async || site.service.compose(&["--progress=quiet", "restart", "--no-deps", name]).await;
+
+    say(&format!("restarting {name}"));
+    let Ok(Some(labels)) = Labels::parse(&first.config.labels, &BTreeMap::new()) else {
+        return restart().await;
+    };
+    let site = &site.other(name, labels);
+    let (nodes, _) = site.partition_nodes(&containers).await?;
+    site.holds.raise(&site.registry, readiness::gap(site, &containers, first, false)).await;
+    site.drain_before_gap(&containers).await?;
+    restart().await?;
+    if nodes.is_empty() {
+        return Ok(());
+    }
+
+    // Its requests wait only while this command runs.
+    let startup = Startup { site, containers: &containers, restarts: Restarts::One };
+    match startup.until_ready(Duration::ZERO).await? {
+        Some(failure) => Err(CommandError::Unavailable(format!("it {}", failure.problem))),
+        None => Ok(()),
+    }
+}
+
+/// Names the dependants that may have resolved an address which the service no longer has, as nginx does at its start.
+pub(crate) async fn warn_of_moved_addresses(
+    service: &Service<'_>,
+    before: &[Container],
+    companions: &Companions,
+) -> Result<()> {
+    let after = service.containers().await?;
+    let has_moved = |network: &String| {
+        let address = |container: &Container| container.network_settings.networks.get(network)?.address();
+        before.iter().filter_map(address).any(|old| !after.iter().any(|new| address(new) == Some(old)))
+    };
+
+    for (name, _) in service
+        .dependants()
+        .filter(|(name, dependency)| !dependency.restart && !companions.names().contains(name))
+    {
+        let containers = service.running_at_start(name);
+        if containers.iter().flat_map(|container| container.network_settings.networks.keys()).any(has_moved) {
+            warn(&format!(
+                "the address of {} has changed. If {name} keeps the old one, run `{}`, and add `restart: true` to its depends_on",
+                service.name,
+                service.flags.compose_line(&["restart", "--no-deps", name])
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Names the services that `docker compose up` would replace, but this release does not, such as an edited database.
+pub(crate) async fn warn_of_outdated(service: &Service<'_>, companions: &Companions) {
+    for (name, definition) in service.project.services.iter().filter(|(name, _)| *name != service.name) {
+        if companions.names().contains(&name.as_str())
+            || !service.had_containers(name)
+            || service.would_recreate(name, None).await != Some(true)
+        {
+            continue;
+        }
+        let command = match Labels::parse(&definition.labels, &BTreeMap::new()) {
+            Ok(Some(_)) => service.flags.release_line(&[name]),
+            _ => service.flags.compose_line(&["up", "-d", "--no-deps", name]),
+        };
+        warn(&format!("{name} is outdated, and stays as it is; to update it: {command}"));
+    }
+}

@@ -1,0 +1,227 @@
+//! The mode in which requests wait while Compose replaces the containers:
+//!
+//! 1. The workers stop, while the old version still serves.
+//! 2. The old containers finish their requests, and stop together with their sidecars.
+//! 3. The jobs run, the new containers start, and the companions follow.
+//! 4. A probation stands in for the rollout.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kenger_types::gateway::VersionTraffic;
+
+use super::attempt::{Attempt, Mode};
+use super::{neighbors, way_back};
+use crate::containers::container::Container;
+use crate::containers::release::judging::{checks, crashes, visitors};
+use crate::containers::release::parts::{companions, hooks};
+use crate::containers::release::plan::{Plan, Source};
+use crate::containers::release::project::service::{Failure, names};
+use crate::process::terminal::{say, warn};
+use crate::run::short_runs::RUN_MIN;
+use crate::{CommandError, Result};
+
+/// How long a version must stay ready.
+const PROBATION: Duration = RUN_MIN;
+
+#[derive(Default)]
+pub(super) struct StopFirst {
+    /// The requests that the new version has had before this command.
+    earlier_traffic: Option<VersionTraffic>,
+}
+
+impl Mode for StopFirst {
+    fn stops_first(attempt: &Attempt<'_>) -> bool {
+        attempt.replaces_containers()
+    }
+
+    async fn stop_others(&mut self, attempt: &mut Attempt<'_>) -> Result<()> {
+        let site = attempt.site;
+        let service = &site.service;
+        service.host.defer_signals().await?;
+        let workers = &attempt.plan.companions.workers;
+        // In a rollback, they stay until the last visitor has left, because only they know the tasks of their version.
+        if !workers.is_empty() && !attempt.plan.old.is_empty() && matches!(attempt.plan.source, Source::File)
+        {
+            say(&format!("stopping {} before {}", workers.join(", "), service.name));
+            companions::stop(service, workers).await?;
+        }
+
+        self.hold_requests(attempt).await;
+        if attempt.plan.old.is_empty() {
+            return Ok(());
+        }
+        say(&format!("stopping {} first", names(&attempt.plan.old)));
+        site.drain_before_gap(&attempt.plan.old).await?;
+        attempt.pause_dependants().await;
+
+        let Plan { old, companions, jobs, source, .. } = &attempt.plan;
+        companions::stop(service, &companions.sidecars).await?;
+        // Otherwise Compose stops them as it replaces them. That is the shortest gap for callers that bypass the gateways.
+        if jobs.has_work() || matches!(source, Source::Record(_)) {
+            service.apply("stop", old).await?;
+        }
+        Ok(())
+    }
+
+    async fn run_hooks(_: &Attempt<'_>) -> Result<Option<Failure>> {
+        Ok(None)
+    }
+
+    async fn start(attempt: &Attempt<'_>) -> Result<()> {
+        let service = &attempt.site.service;
+        let Plan { old, replicas, source, .. } = &attempt.plan;
+        match source {
+            Source::File => service.replace(old, *replicas).await,
+            Source::Record(record) => {
+                record.take_over(service).await?;
+                hooks::start(service, &service.containers().await?).await.map(drop)
+            }
+        }
+    }
+
+    /// While Compose waits for the service's health, this command would notice neither its exit nor `--start-timeout`.
+    fn late_workers(attempt: &Attempt<'_>) -> Vec<String> {
+        attempt.plan.companions.awaiting_health(&attempt.site.service)
+    }
+
+    async fn await_ready(&mut self, attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
+        let site = attempt.site;
+        let service = &site.service;
+        if !attempt.is_new && attempt.replaces_containers() {
+            self.hold_requests(attempt).await;
+        }
+
+        // The service may need them to become ready. What has not started now gets a second chance once it is.
+        let all = attempt.plan.companions.all();
+        let late = Self::late_workers(attempt);
+        if attempt.plan.new.iter().any(Container::is_active) {
+            try_to_bring_along(
+                attempt,
+                &Vec::from_iter(all.iter().filter(|name| !late.contains(name)).cloned()),
+            )
+            .await;
+        }
+        if let Some(failure) = attempt.until_ready().await? {
+            return Ok(Some(blame_sidecar(attempt, failure).await?));
+        }
+        if !attempt.replaces_containers() {
+            try_to_bring_along(attempt, &late).await;
+            return Ok(None);
+        }
+
+        neighbors::restart_dependants(site, &attempt.plan.companions).await;
+        attempt.resume_dependants().await;
+        try_to_bring_along(attempt, &late).await;
+        if let Err(error) = crashes::revive(service, &attempt.working(&all)).await {
+            warn(&error.describe().0);
+        }
+        self.judge(attempt).await
+    }
+
+    async fn clean_up(_: &mut Attempt<'_>) -> Result<()> {
+        Ok(())
+    }
+
+    /// The workers stop only when the old ones replace them, so that no visitor waits for them.
+    async fn stop(attempt: &mut Attempt<'_>) -> Result<()> {
+        if attempt.way_back.is_none() {
+            return Ok(());
+        }
+
+        let site = attempt.site;
+        let service = &site.service;
+        service.host.defer_signals().await?;
+        let new = service.refresh(&attempt.plan.new).await?;
+        let drained = site.drain_before_gap(&new).await;
+        attempt.pause_dependants().await;
+        let sidecars = companions::stop(service, &attempt.plan.companions.sidecars).await;
+        service.apply("stop", &new).await.and(sidecars).and(drained)
+    }
+
+    async fn restore_others(attempt: &Attempt<'_>) -> Result<bool> {
+        let site = attempt.site;
+        if let Some(way_back) = &attempt.way_back {
+            return way_back::take(site, &way_back.previous).await.map(|()| true);
+        }
+
+        // Without a record, only containers that still exist can return.
+        let running = Vec::from_iter(attempt.plan.old.iter().filter(|old| old.is_running()).cloned());
+        if running.is_empty() {
+            return Ok(false);
+        }
+        let remaining = site.service.refresh(&running).await?;
+        if remaining.is_empty() {
+            return Err(CommandError::NotFound(format!("there is no way back to {}", names(&running))));
+        }
+        way_back::resume(site, &remaining, &attempt.plan.companions, &BTreeMap::new()).await.map(|()| true)
+    }
+}
+
+impl StopFirst {
+    async fn hold_requests(&mut self, attempt: &Attempt<'_>) {
+        let site = attempt.site;
+        site.holds.raise(&site.registry, attempt.gap()).await;
+        if attempt.plan.judges {
+            self.earlier_traffic = visitors::traffic(&site.registry, &attempt.plan.version).await.ok();
+        }
+    }
+
+    async fn judge(&self, attempt: &Attempt<'_>) -> Result<Option<Failure>> {
+        let site = attempt.site;
+        let service = &site.service;
+        let way_back = attempt.way_back.as_ref().filter(|_| attempt.plan.judges);
+        let watch = attempt.watch_companions().await?;
+
+        let watch_visitors = async {
+            let baseline = way_back?.traffic.as_ref()?;
+            let version = &attempt.plan.version;
+            visitors::find_regression(
+                &site.registry,
+                version,
+                baseline,
+                self.earlier_traffic.as_ref()?,
+                PROBATION,
+            )
+            .await
+        };
+        let startup = attempt.startup();
+        let (failure, visitors) = tokio::join!(startup.until_ready(PROBATION), watch_visitors);
+        if let Some(failure) = failure? {
+            return Ok(Some(failure));
+        }
+
+        let intended = |problem| format!("{problem}; if that is intended, add --now");
+        let current = service.refresh(&attempt.plan.new).await?;
+        let Some(container) = current.first() else { return Ok(None) };
+        if let Some(before) = way_back.and_then(|way_back| way_back.findings.as_ref())
+            && let Some(finding) = checks::find_regression(site, container, before).await?
+        {
+            return Ok(Some(Failure::of(container, intended(format!("fails a check: {finding}")))));
+        }
+        if let Some(finding) = visitors {
+            return Ok(Some(Failure::of(container, intended(format!("fails its visitors: {finding}")))));
+        }
+        let failure = watch.finish(service).await?;
+        Ok(failure
+            .map(|failure| Failure { problem: intended(format!("failed: {}", failure.problem)), ..failure }))
+    }
+}
+
+async fn try_to_bring_along(attempt: &Attempt<'_>, names: &[String]) {
+    if let Err(error) = attempt.bring_along(names).await {
+        warn(&format!("{} did not start: {}", names.join(", "), error.describe().0));
+    }
+}
+
+/// The server may be a sidecar, whose log then has the cause.
+async fn blame_sidecar(attempt: &Attempt<'_>, failure: Failure) -> Result<Failure> {
+    if failure.has_ended {
+        return Ok(failure);
+    }
+    let sidecars = attempt.working(&attempt.plan.companions.sidecars);
+    Ok(match crashes::find_failure(&attempt.site.service, &sidecars).await? {
+        Some(own) => Failure { problem: format!("did not become ready, and {}", own.problem), ..own },
+        None => failure,
+    })
+}

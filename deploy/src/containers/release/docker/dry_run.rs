@@ -1,0 +1,29 @@
+//! Asks Compose what `up` would do. It decides by hashes that are internal to it, so only its dry run tells.
+
+use super::host::Host;
+use crate::Result;
+use crate::containers::release::flags::ComposeFlags;
+
+pub(crate) struct DryRun {
+    /// If not, the events are incomplete.
+    pub(crate) has_succeeded: bool,
+    words: Vec<String>,
+}
+
+impl DryRun {
+    pub(crate) async fn of_up(host: &Host, project: &ComposeFlags, arguments: &[&str]) -> Result<Self> {
+        let command =
+            [&["--dry-run", "--progress=plain", "--ansi=never", "up", "--no-start"], arguments].concat();
+        let (code, output) = host.exchange("capture", &project.command(&command), "").await?;
+        Ok(Self { has_succeeded: code == "0", words: output.split_whitespace().map(str::to_owned).collect() })
+    }
+
+    /// Returns the names of the containers with one of these events, such as `Stopping`.
+    pub(crate) fn containers(&self, events: &'static [&'static str]) -> impl Iterator<Item = &str> {
+        let lines = self
+            .words
+            .windows(3)
+            .filter(move |words| words[0] == "Container" && events.contains(&&*words[2]));
+        lines.map(|words| words[1].as_str())
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads and creates containers through the [`Host`].
+//!
+//! It uses the engine's API where no command will do: none creates a container from another one's description, and arguments would
+//! show the values of variables to all users of the machine.
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::host::{Host, POLL_INTERVAL, decode};
+use crate::containers::container::{Container, Image};
+use crate::{CommandError, Result, eventually};
+
+impl Host {
+    /// Returns the containers that match all filters of `docker ps`, including the stopped ones, by their replica numbers.
+    pub(crate) async fn containers(&self, filters: &[String]) -> Result<Vec<Container>> {
+        let mut list = vec!["ps", "--all", "--quiet"];
+        list.extend(filters.iter().flat_map(|filter| ["--filter", filter]));
+
+        // One may be removed between the two commands.
+        let read = async || self.inspect(self.docker(&list).await?.lines()).await;
+        let mut containers: Vec<Container> = eventually(POLL_INTERVAL, read).await?;
+        containers.sort_by_key(Container::number);
+        Ok(containers)
+    }
+
+    pub(crate) async fn has_container(&self, id: &str) -> Result<bool> {
+        Ok(!self.docker(&["ps", "--all", "--quiet", "--filter", &format!("id={id}")]).await?.is_empty())
+    }
+
+    pub(crate) async fn inspect<T: DeserializeOwned>(
+        &self,
+        ids: impl Iterator<Item = &str>,
+    ) -> Result<Vec<T>> {
+        let ids = Vec::from_iter(ids);
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        decode(&self.docker(&[&["container", "inspect"], ids.as_slice()].concat()).await?)
+    }
+
+    pub(crate) async fn image(&self, name: &str) -> Result<Image> {
+        let [image] = decode(&self.docker_quietly(&["image", "inspect", name]).await?)?;
+        Ok(image)
+    }
+
+    /// Creates a container. `networks` has their names and `EndpointSettings`.
+    pub(crate) async fn create(
+        &self,
+        name: &str,
+        mut config: Value,
+        mut networks: Vec<(String, Value)>,
+    ) -> Result<()> {
+        // Before API 1.44, a container is created with only one network.
+        networks.sort_by_key(|(network, _)| config["HostConfig"]["NetworkMode"] != *network);
+        if let Some((first, endpoint)) = networks.first() {
+            config["NetworkingConfig"] = json!({"EndpointsConfig": {first: endpoint}});
+        }
+        self.call("POST", &format!("/containers/create?name={name}"), Some(&config)).await?;
+
+        for (network, endpoint) in networks.iter().skip(1) {
+            self.attach(name, network, endpoint).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn attach(&self, container: &str, network: &str, endpoint: &Value) -> Result<()> {
+        let path = format!("/networks/{}/connect", utf8_percent_encode(network, NON_ALPHANUMERIC));
+        self.call("POST", &path, Some(&json!({"Container": container, "EndpointConfig": endpoint})))
+            .await
+            .map(drop)
+    }
+
+    /// Runs a command in a container, and waits for its success.
+    pub(crate) async fn exec(&self, container: &str, config: &Value) -> Result<()> {
+        let created: Value =
+            decode(&self.call("POST", &format!("/containers/{container}/exec"), Some(config)).await?)?;
+        let id = created["Id"].as_str().unwrap_or_default();
+        self.call("POST", &format!("/exec/{id}/start"), Some(&json!({"Detach": true}))).await?;
+
+        loop {
+            let state: Value = decode(&self.call("GET", &format!("/exec/{id}/json"), None).await?)?;
+            match state["ExitCode"].as_i64() {
+                None => sleep(POLL_INTERVAL).await,
+                Some(0) => return Ok(()),
+                Some(code) => return Err(CommandError::Other(format!("it exited with code {code}"))),
+            }
+        }
+    }
+
+    /// Returns the body of the response, which is one line.
+    async fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<String> {
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let head =
+            format!("Host: docker\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+        let request = format!("{method} {path} HTTP/1.0\r\n{head}\r\n\r\n{body}");
+        let response = self.request("pipe", &["system", "dial-stdio"], &request).await?;
+
+        let body = response.lines().last().unwrap_or_default();
+        match response.split(' ').nth(1) {
+            Some("200" | "201") => Ok(body.to_owned()),
+            _ => Err(CommandError::Other(format!("the engine rejects {path}: {body}"))),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Runs `docker` on the host, through the script `kenger-release`. So this container needs no socket, and Compose sees the user's
+//! files, variables and registry logins.
+//!
+//! A request is a line on standard output: a mode and the arguments, each after a [`SEPARATOR`]. The script prints all other lines.
+//! Its reply on standard input is the exit code and the output, each before a NUL.
+
+use std::io::{BufRead, Read, Write, stdin, stdout};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use tokio::sync::{Mutex, mpsc};
+use tokio_util::sync::CancellationToken;
+
+use crate::process::terminal::warn;
+use crate::{CommandError, Result};
+
+/// Messages cannot contain it, because their control characters are escaped.
+const SEPARATOR: &str = "\x1f";
+const REPLY_MAX_BYTES: u64 = 32 << 20;
+/// A look at containers runs `docker` twice.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const OLD_SCRIPT: &str = "the script kenger-release is older than Kenger's image; update it";
+
+pub(crate) struct Host {
+    replies: Mutex<mpsc::Receiver<String>>,
+    /// The script has ended.
+    pub(crate) closed: CancellationToken,
+    /// That of release 0.7 lacks the modes `create`, `defer` and `snapshot`.
+    pub(crate) is_old_script: bool,
+    is_deferring: AtomicBool,
+}
+
+impl Host {
+    pub(crate) fn connect(script_version: u32) -> Self {
+        let (sender, replies) = mpsc::channel(2);
+        let closed = CancellationToken::new();
+        let guard = closed.clone().drop_guard();
+        // A read by tokio would keep its runtime from shutting down.
+        std::thread::spawn(move || {
+            while read_field().is_some_and(|field| sender.blocking_send(field).is_ok()) {}
+            drop(guard);
+        });
+        Self {
+            replies: Mutex::new(replies),
+            closed,
+            is_old_script: script_version < 2,
+            is_deferring: AtomicBool::new(false),
+        }
+    }
+
+    /// From now on, neither Ctrl-C nor a lost terminal ends the command.
+    pub(crate) async fn defer_signals(&self) -> Result<()> {
+        match self.is_deferring.swap(true, Ordering::Relaxed) {
+            true => {}
+            false if self.is_old_script => warn(&format!("do not interrupt this command: {OLD_SCRIPT}")),
+            false => drop(self.request("defer", &[], "").await?),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_deferring(&self) -> bool {
+        self.is_deferring.load(Ordering::Relaxed)
+    }
+
+    /// As [`Self::docker_unchecked`], but ends the command once the container exists.
+    pub(crate) async fn docker_until_created(&self, container: &str, arguments: &[&str]) -> Result<String> {
+        Ok(self.exchange("create", &[&[container], arguments].concat(), "").await?.1)
+    }
+
+    /// Makes an image of a container's files, without its volumes. Returns the image's id. `filter` is a command of `docker` that
+    /// edits the archive. The script of release 0.8 ignores it.
+    pub(crate) async fn snapshot(&self, container: &str, filter: &[&str]) -> Result<String> {
+        if self.is_old_script {
+            return Err(CommandError::Other(OLD_SCRIPT.to_owned()));
+        }
+        let failed =
+            |_| CommandError::Other(format!("`docker export {container} | docker import -` has failed"));
+        self.request("snapshot", &[&[container], filter].concat(), "").await.map_err(failed)
+    }
+
+    /// Returns the standard output. The user sees the standard error.
+    pub(crate) async fn docker(&self, arguments: &[&str]) -> Result<String> {
+        self.request("show", arguments, "").await
+    }
+
+    /// Returns both outputs.
+    pub(crate) async fn docker_quietly(&self, arguments: &[&str]) -> Result<String> {
+        self.request("capture", arguments, "").await
+    }
+
+    /// Returns both outputs, also of a command that has failed.
+    pub(crate) async fn docker_unchecked(&self, arguments: &[&str]) -> Result<String> {
+        Ok(self.exchange("capture", arguments, "").await?.1)
+    }
+
+    pub(crate) async fn request(&self, mode: &str, arguments: &[&str], input: &str) -> Result<String> {
+        let (code, output) = self.exchange(mode, arguments, input).await?;
+        if code != "0" {
+            return Err(CommandError::Other(format!(
+                "`docker {}` exited with code {code}",
+                arguments.join(" ")
+            )));
+        }
+        Ok(output)
+    }
+
+    /// Returns the exit code and the output.
+    pub(crate) async fn exchange(
+        &self,
+        mode: &str,
+        arguments: &[&str],
+        input: &str,
+    ) -> Result<(String, String)> {
+        if let Some(argument) = arguments.iter().find(|argument| argument.contains(char::is_control)) {
+            return Err(CommandError::Usage(format!("{argument:?} must not contain control characters")));
+        }
+
+        let mut replies = self.replies.lock().await;
+        write!(stdout(), "{SEPARATOR}{mode}{SEPARATOR}{}\n{input}", arguments.join(SEPARATOR))?;
+        stdout().flush()?;
+        match (replies.recv().await, replies.recv().await) {
+            (Some(code), Some(output)) => Ok((code, output)),
+            // The command ends without taking this for a failure of the version.
+            _ => std::future::pending().await,
+        }
+    }
+}
+
+fn read_field() -> Option<String> {
+    let mut field = Vec::new();
+    stdin().lock().take(REPLY_MAX_BYTES).read_until(0, &mut field).ok()?;
+    Some(String::from_utf8_lossy(field.strip_suffix(&[0])?).into_owned())
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(json: &str) -> Result<T> {
+    serde_json::from_str(json)
+        .map_err(|error| CommandError::Other(format!("cannot read the output of docker: {error}")))
+}

@@ -1,0 +1,158 @@
+//! Finds the companions that fail with a new version. They get no requests, so only their exits tell.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::Result;
+use crate::containers::container::Container;
+use crate::containers::release::docker::host::POLL_INTERVAL;
+use crate::containers::release::parts::companions::{containers, start};
+use crate::containers::release::project::service::{Failure, Service};
+
+/// A worker may load its code for many seconds before it finds a fault.
+const WATCH_TIME: Duration = Duration::from_secs(15);
+/// For one whose earlier runs have taken longer to crash.
+const WATCH_TIME_MAX: Duration = Duration::from_secs(120);
+/// The first may be that of a run which has begun before the migration ended.
+const CRASHES_MAX: u64 = 2;
+
+pub(crate) struct Watch {
+    names: Vec<String>,
+    last_seen: Vec<Container>,
+    deadline: Instant,
+}
+
+impl Watch {
+    pub(crate) async fn begin(service: &Service<'_>, names: Vec<String>) -> Result<Self> {
+        let last_seen = containers(service, &names).await?;
+        let mut time = WATCH_TIME;
+        for container in last_seen.iter().filter(|container| container.restart_count > 0) {
+            if !has_ended_cleanly(service, container).await {
+                time = time.max(time_after_crash(container));
+            }
+        }
+        Ok(Self { names, last_seen, deadline: Instant::now() + time })
+    }
+
+    /// Returns a container that is down with an error, or that the engine keeps restarting after errors. Its first crash extends the watch.
+    pub(crate) async fn finish(mut self, service: &Service<'_>) -> Result<Option<Failure>> {
+        let mut crashes = BTreeMap::<String, u64>::new();
+        while !self.names.is_empty() {
+            let is_over = Instant::now() >= self.deadline;
+            let current = containers(service, &self.names).await?;
+            if let Some(failure) =
+                current.iter().filter(|container| !container.is_active()).find_map(failure_of)
+            {
+                return Ok(Some(failure));
+            }
+
+            let mut has_crashed = false;
+            for container in &current {
+                let before = self.last_seen.iter().find(|before| before.id() == container.id());
+                let restarts =
+                    before.map_or(0, |before| container.restart_count.saturating_sub(before.restart_count));
+                // Some workers end with 0 after a number of tasks, and rely on their restart policy.
+                if restarts == 0 || has_ended_cleanly(service, container).await {
+                    continue;
+                }
+
+                let count = crashes.entry(container.id().to_owned()).or_default();
+                *count += restarts;
+                if *count >= CRASHES_MAX {
+                    return Ok(Some(Failure::of(container, format!("{} keeps crashing", container.name()))));
+                }
+                self.deadline = self.deadline.max(Instant::now() + time_after_crash(container));
+                has_crashed = true;
+            }
+
+            if is_over && !has_crashed {
+                return Ok(current.iter().find_map(failure_of));
+            }
+            self.last_seen = current;
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(None)
+    }
+}
+
+/// Returns how long a restarted container must run to show that it has recovered: twice as long as its earlier runs, on average.
+fn time_after_crash(container: &Container) -> Duration {
+    let [created, started] =
+        [&container.created, &container.state.started_at].map(|time| humantime::parse_rfc3339(time).ok());
+    let earlier = created.zip(started).and_then(|(created, started)| started.duration_since(created).ok());
+    let runs = u32::try_from(container.restart_count).unwrap_or(u32::MAX).max(1);
+    (2 * earlier.unwrap_or_default() / runs).clamp(WATCH_TIME, WATCH_TIME_MAX)
+}
+
+/// A restart resets the exit code, so only the engine's recent events have it.
+async fn has_ended_cleanly(service: &Service<'_>, container: &Container) -> bool {
+    let own = format!("--filter=container={}", container.id());
+    let format = "--format={{.Actor.Attributes.exitCode}}";
+    let command = ["events", "--since=1h", "--until=0s", "--filter=event=die", &own, format];
+    match service.host.docker_quietly(&command).await {
+        // They may have been displaced by those of other containers. An unknown exit is no evidence against the version.
+        Ok(codes) => codes.lines().last().is_none_or(|code| code == "0"),
+        Err(_) => true,
+    }
+}
+
+/// Gives a second chance to those that have failed while the service was starting, for example on a schema that it had not migrated yet.
+pub(crate) async fn revive(service: &Service<'_>, names: &[String]) -> Result<()> {
+    for name in names {
+        let (started, unstarted): (Vec<_>, Vec<_>) =
+            service.containers_of(name).await?.into_iter().partition(Container::has_started);
+        if !unstarted.is_empty() {
+            start(service, std::slice::from_ref(name)).await?;
+        }
+        // Unlike a start, this also ends the engine's pause between two restarts.
+        service.apply("restart", &Vec::from_iter(started.into_iter().filter(has_failed))).await?;
+    }
+    Ok(())
+}
+
+/// Finds a container that is down with an error now.
+pub(crate) async fn find_failure(service: &Service<'_>, names: &[String]) -> Result<Option<Failure>> {
+    Ok(containers(service, names).await?.iter().find_map(failure_of))
+}
+
+fn failure_of(container: &Container) -> Option<Failure> {
+    let event = match container.state.exit_code {
+        _ if !container.has_started() => "did not start".to_owned(),
+        code if has_failed(container) => format!("exited with code {code}"),
+        _ => return None,
+    };
+    Some(Failure::of(container, format!("{} {event}", container.name())))
+}
+
+fn has_failed(container: &Container) -> bool {
+    !container.is_running() && container.state.exit_code != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_slow_crash_is_awaited_longer() {
+        for (started, restarts, seconds) in [
+            ("00:00:04", 1, 15),
+            ("00:01:30", 3, 60),
+            ("00:01:30", 30, 15),
+            ("05:00:00", 1, 120),
+            ("unknown", 1, 15),
+        ] {
+            let state = json!({"StartedAt": format!("2027-01-01T{started}.123456789Z")});
+            let container =
+                json!({"Created": "2027-01-01T00:00:00.1Z", "RestartCount": restarts, "State": state});
+            assert_eq!(
+                time_after_crash(&from_value(container).unwrap()).as_secs(),
+                seconds,
+                "{started} {restarts}"
+            );
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Finds out whether a new version has failed: by its [`readiness`], the policy's [`checks`], its [`visitors`], and the [`crashes`] of
+//! its companions. The [`reaction`] to a failure is a pure function.
+
+pub(super) mod checks;
+pub(super) mod crashes;
+pub(super) mod reaction;
+pub(super) mod readiness;
+pub(super) mod visitors;

@@ -1,0 +1,146 @@
+//! Does for a service's dependencies what `docker compose up` would: runs the jobs, and starts the servers that do not run.
+//!
+//! Unlike `up`, it never recreates a server, which may be a database. A job has no timeout and is never killed, because it may be
+//! migrating.
+
+use tokio::time::sleep;
+
+use crate::containers::container::{Container, HealthStatus};
+use crate::containers::release::docker::host::POLL_INTERVAL;
+use crate::containers::release::project::definition::Dependency;
+use crate::containers::release::project::service::{Failure, Service};
+use crate::process::terminal::{say, warn};
+use crate::{CommandError, Result};
+
+/// With `restart: on-failure`, a broken job would be retried for ever. The engine's backoff makes this nearly a minute.
+const RESTARTS_MAX: u64 = 10;
+
+struct Step {
+    name: String,
+    dependency: Dependency,
+    /// False for a server that runs, and for a job that has just finished.
+    needs_start: bool,
+}
+
+/// In the order of their dependencies.
+#[derive(Default)]
+pub(crate) struct Jobs(Vec<Step>);
+
+impl Jobs {
+    /// Creates the containers, so that images are pulled and built while the old version still serves. `companions` are the services
+    /// that change with this one.
+    pub(crate) async fn prepare(service: &Service<'_>, companions: &[&str]) -> Result<Self> {
+        let finished = await_running(service, companions).await?;
+
+        let mut steps = Vec::new();
+        for (name, dependency) in dependencies(service, companions) {
+            let mut needs_start = !service.containers_of(&name).await?.iter().any(Container::is_active);
+            if needs_start {
+                let keep = (!service.is_job(&name, &dependency)).then_some("--no-recreate");
+                if let Err(error) = service.create_containers(&name, keep.as_slice()).await
+                    && dependency.is_required()
+                {
+                    let cause = error.describe().0;
+                    return Err(CommandError::RolloutFailed(format!(
+                        "cannot create a container of {name}: {cause}"
+                    )));
+                }
+
+                let containers = service.containers_of(&name).await?;
+                needs_start = !containers.iter().any(|job| job.is_in(&finished) && job.state.exit_code == 0);
+            }
+            steps.push(Step { name, dependency, needs_start });
+        }
+        Ok(Self(steps))
+    }
+
+    pub(crate) fn has_work(&self) -> bool {
+        self.0.iter().any(|step| step.needs_start)
+    }
+
+    /// The problem of a failure is a whole clause, such as `migrate exited with code 1`.
+    pub(crate) async fn run(&self, service: &Service<'_>) -> Result<Option<Failure>> {
+        for step in &self.0 {
+            match step.run(service).await? {
+                Some(failure) if step.dependency.is_required() => return Ok(Some(failure)),
+                Some(_) => warn(&format!("the optional dependency {} has failed", step.name)),
+                None => {}
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Step {
+    async fn run(&self, service: &Service<'_>) -> Result<Option<Failure>> {
+        let name = &self.name;
+        if self.needs_start {
+            say(&format!("running {name}"));
+            if let Err(error) = service.up(name, &["--detach", "--no-recreate"]).await {
+                let cause = error.describe().0;
+                return Ok(Some(Failure::new(format!("{name} did not start: {cause}"))));
+            }
+        }
+
+        loop {
+            let containers = service.containers_of(name).await?;
+            if let Some((failed, problem)) = containers.iter().find_map(|one| Some((one, self.problem(one)?)))
+            {
+                if self.dependency.is_job() && failed.is_active() {
+                    service.apply("stop", std::slice::from_ref(failed)).await?;
+                }
+                return Ok(Some(Failure::of(failed, format!("{name} {problem}"))));
+            }
+            if !containers.iter().any(|container| self.is_awaited(container)) {
+                return Ok(None);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn problem(&self, container: &Container) -> Option<String> {
+        let code = container.state.exit_code;
+        let has_ended = has_ended(container);
+        if self.dependency.is_job() {
+            return (has_ended && code != 0).then(|| format!("exited with code {code}"));
+        }
+        let is_down = has_ended || container.state.health.status == HealthStatus::Unhealthy;
+        (self.dependency.needs_health() && is_down).then(|| "is unhealthy".to_owned())
+    }
+
+    fn is_awaited(&self, container: &Container) -> bool {
+        (self.dependency.is_job() && !has_ended(container))
+            || (self.dependency.needs_health() && container.state.health.status == HealthStatus::Starting)
+    }
+}
+
+fn dependencies(service: &Service<'_>, companions: &[&str]) -> Vec<(String, Dependency)> {
+    service.project.dependencies_of_all(&[&[service.name], companions].concat())
+}
+
+fn has_ended(container: &Container) -> bool {
+    !container.is_active() || (!container.is_running() && container.restart_count >= RESTARTS_MAX)
+}
+
+/// Waits for the jobs and hooks that an interrupted command has left running, and returns their containers.
+pub(crate) async fn await_running(service: &Service<'_>, companions: &[&str]) -> Result<Vec<Container>> {
+    let mut awaited = Vec::new();
+    loop {
+        let mut running = service.hook_containers().await?;
+        for (name, _) in dependencies(service, companions).iter().filter(|(_, needed)| needed.is_job()) {
+            running.extend(service.containers_of(name).await?);
+        }
+        running.retain(|container| !has_ended(container));
+        if running.is_empty() {
+            return Ok(awaited);
+        }
+
+        for container in running {
+            if !container.is_in(&awaited) {
+                say(&format!("waiting for the job {0}; to end it: docker stop {0}", container.name()));
+                awaited.push(container);
+            }
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}

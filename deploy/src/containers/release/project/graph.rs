@@ -1,0 +1,197 @@
+//! The services of a project, and how they depend on each other.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::definition::{Definition, Dependency};
+use crate::Result;
+use crate::containers::labels;
+use crate::containers::release::docker::host::decode;
+
+#[derive(Clone, Deserialize)]
+pub(crate) struct Project {
+    pub(crate) name: String,
+    pub(crate) services: BTreeMap<String, Definition>,
+    #[serde(default)]
+    configs: BTreeMap<String, FileSource>,
+    #[serde(default)]
+    secrets: BTreeMap<String, FileSource>,
+}
+
+#[derive(Clone, Deserialize)]
+struct FileSource {
+    /// Only a file is mounted. Compose copies a `content` or an `environment` into each container.
+    file: Option<String>,
+}
+
+impl Project {
+    /// Reads the output of `docker compose config --format json`, which doubles each `$`.
+    pub(crate) fn parse(json: &str) -> Result<Self> {
+        decode(&json.replace("$$", "$"))
+    }
+
+    /// Adds what it lacks. Compose prints only the configs and secrets of the services that it was asked for.
+    pub(crate) fn merge(&mut self, mut other: Self) {
+        other.services.append(&mut self.services);
+        self.services = other.services;
+        self.configs.append(&mut other.configs);
+        self.secrets.append(&mut other.secrets);
+    }
+
+    pub(crate) fn image_of(&self, service: &str) -> String {
+        let named = self.services.get(service).and_then(|definition| definition.image.clone());
+        named.unwrap_or_else(|| format!("{}-{service}", self.name))
+    }
+
+    /// Returns true if two services have the same image, or build theirs from the same Dockerfile.
+    pub(crate) fn share_code(&self, one: &str, other: &str) -> bool {
+        let build = |name| self.services.get(name).and_then(|definition| definition.build.as_ref());
+        self.image_of(one) == self.image_of(other) || (build(one).is_some() && build(one) == build(other))
+    }
+
+    /// Returns all that a service needs, directly or not, each after what it needs itself. Compose has rejected cycles.
+    pub(crate) fn dependencies_of(&self, service: &str) -> Vec<(String, Dependency)> {
+        let mut found = Vec::new();
+        self.collect_dependencies(service, &mut found);
+        found
+    }
+
+    /// As [`Self::dependencies_of`], for a service and its companions. It leaves out what cannot run before they do.
+    pub(crate) fn dependencies_of_all(&self, group: &[&str]) -> Vec<(String, Dependency)> {
+        let mut found = Vec::new();
+        for service in group {
+            self.collect_dependencies(service, &mut found);
+        }
+        found.retain(|(name, _)| !group.iter().any(|member| name == member || self.depends_on(name, member)));
+        found
+    }
+
+    /// Also true for an indirect dependency.
+    pub(crate) fn depends_on(&self, service: &str, dependency: &str) -> bool {
+        self.dependencies_of(service).iter().any(|(name, _)| name == dependency)
+    }
+
+    /// Returns the services that live in a service's kernel namespaces, directly or not, each after its host.
+    pub(crate) fn sidecars_of(&self, host: &str) -> Vec<String> {
+        let mut found = Vec::new();
+        for (name, definition) in &self.services {
+            if definition.has_containers() && definition.joined_services().any(|(_, joined)| joined == host) {
+                let family = Vec::from_iter([name.clone()].into_iter().chain(self.sidecars_of(name)));
+                found.retain(|earlier| !family.contains(earlier));
+                found.extend(family);
+            }
+        }
+        found
+    }
+
+    /// Returns true if a service has the code of another one, and is neither reached from outside nor needed by it.
+    pub(crate) fn may_be_worker_of(&self, name: &str, service: &str) -> bool {
+        let is_inner =
+            |own: &Definition| own.has_containers() && !own.publishes_port() && !labels::has_any(&own.labels);
+        name != service
+            && self.services.get(name).is_some_and(is_inner)
+            && self.share_code(name, service)
+            && !self.depends_on(service, name)
+    }
+
+    fn collect_dependencies(&self, service: &str, found: &mut Vec<(String, Dependency)>) {
+        for (name, dependency) in self.services.get(service).into_iter().flat_map(|own| &own.depends_on) {
+            if let Some((_, known)) = found.iter_mut().find(|(known, _)| known == name) {
+                known.tighten(dependency);
+            } else if self.services.get(name).is_some_and(Definition::has_containers) {
+                self.collect_dependencies(name, found);
+                found.push((name.clone(), dependency.clone()));
+            }
+        }
+    }
+
+    /// Names a file that Compose copies into a service's containers, and of which the engine knows nothing.
+    pub(crate) fn copied_file(&self, service: &Definition) -> Option<String> {
+        for (kind, references, sources) in
+            [("config", &service.configs, &self.configs), ("secret", &service.secrets, &self.secrets)]
+        {
+            let mut names = references.iter().map(|reference| &reference.source);
+            if let Some(name) =
+                names.find(|name| sources.get(*name).is_some_and(|source| source.file.is_none()))
+            {
+                return Some(format!("the {kind} {name}"));
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_dependency_comes_once_and_after_its_own() {
+        let job = json!({"condition": "service_completed_successfully"});
+        let services = json!({
+            "web": {"depends_on": {"db": {}, "fixtures": job, "migrate": {}, "off": {}, "disabled": {}}},
+            "fixtures": {"depends_on": {"migrate": job}},
+            "migrate": {"depends_on": {"db": {"condition": "service_healthy"}}},
+            "db": {},
+            "off": {"scale": 0},
+        });
+        let project = Project::parse(&json!({"name": "shop", "services": services}).to_string()).unwrap();
+
+        let found = project.dependencies_of("web");
+        let found =
+            found.iter().map(|(name, needed)| (name.as_str(), needed.is_job(), needed.needs_health()));
+        assert_eq!(
+            Vec::from_iter(found),
+            [("db", false, true), ("migrate", true, false), ("fixtures", true, false)]
+        );
+    }
+
+    fn project(services: &serde_json::Value) -> Project {
+        Project::parse(&json!({"name": "shop", "services": services}).to_string()).unwrap()
+    }
+
+    #[test]
+    fn a_worker_has_the_code_of_the_service_and_nothing_else_in_common() {
+        let web = json!({"image": "shop", "build": {"context": "."}, "depends_on": {"queue": {}}});
+        for (name, other, is_worker) in [
+            ("worker", json!({"image": "shop"}), true),
+            ("worker", json!({"build": {"context": "."}}), true),
+            ("worker", json!({"image": "shop", "depends_on": {"web": {}}}), true),
+            ("worker", json!({"image": "other"}), false),
+            ("worker", json!({"build": {"context": "other"}}), false),
+            ("worker", json!({"image": "shop", "scale": 0}), false),
+            ("flower", json!({"image": "shop", "ports": [{"target": 5555}]}), false),
+            ("admin", json!({"image": "shop", "labels": {"kenger.ns": "admin"}}), false),
+            ("queue", json!({"image": "shop"}), false),
+        ] {
+            let project = project(&json!({"web": web, name: other}));
+            assert_eq!(project.may_be_worker_of(name, "web"), is_worker, "{name}: {other}");
+        }
+    }
+
+    #[test]
+    fn a_sidecar_comes_after_all_its_hosts() {
+        let project = project(&json!({
+            "vpn": {},
+            "debugger": {"network_mode": "service:vpn", "pid": "service:server"},
+            "server": {"network_mode": "service:vpn"},
+            "off": {"network_mode": "service:vpn", "scale": 0},
+        }));
+        assert_eq!(project.sidecars_of("vpn"), ["server", "debugger"]);
+    }
+
+    #[test]
+    fn the_job_of_a_worker_runs_unless_it_needs_the_service() {
+        let project = project(&json!({
+            "web": {},
+            "worker": {"depends_on": {"web": {}, "migrate": {}, "seed": {}}},
+            "migrate": {},
+            "seed": {"depends_on": {"web": {}}},
+        }));
+        let found = project.dependencies_of_all(&["web", "worker"]);
+        assert_eq!(Vec::from_iter(found.iter().map(|(name, _)| name)), ["migrate"]);
+    }
+}

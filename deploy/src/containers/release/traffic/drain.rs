@@ -1,0 +1,92 @@
+//! Takes requests away from nodes before their containers stop, and gives them back.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use kenger_sdk::Client;
+use kenger_types::api::{NodeDrain, NodeRegister};
+use kenger_types::gateway::DrainProgress;
+use kenger_types::{Node, Wait, text};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::containers::metadata;
+use crate::driver::verdict::PATIENCE;
+use crate::process::terminal::{say, warn};
+use crate::{POLL_INTERVAL, Result, eventually};
+
+/// The length of one request that waits for a drain, and the time that [`Streams::Close`] gives.
+const WAIT: Duration = Duration::from_secs(2);
+/// What outlasts this is named.
+const QUIET_TIME: Duration = Duration::from_secs(5);
+
+/// What a drain does about WebSockets, event streams and TCP connections, which may never end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Streams {
+    Await,
+    Close,
+}
+
+/// Returns when the nodes have no request in flight, or after `limit`.
+pub(crate) async fn drain(client: &Client, nodes: &[Node], limit: Duration, streams: Streams) -> Result<()> {
+    match timeout(limit, try_join_all(nodes.iter().map(|node| drain_node(client, node, limit, streams))))
+        .await
+    {
+        Ok(drained) => drop(drained?),
+        Err(_) => warn(&format!("requests may still be in flight after {limit:?} (--drain-timeout)")),
+    }
+    Ok(())
+}
+
+async fn drain_node(client: &Client, node: &Node, limit: Duration, streams: Streams) -> Result<()> {
+    let request = NodeDrain::new(node.ns.clone(), node.host.clone(), node.port, Some(Wait::at_most(WAIT)));
+    let unfinished = async || match client.drain(&request).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        progress => Ok(Some(progress?).filter(|progress| !progress.drained)),
+    };
+    let container = node.metadata.get(metadata::CONTAINER_NAME).unwrap_or_default();
+
+    let mut quiet_until = Some(Instant::now() + QUIET_TIME);
+    while let Some(progress) = eventually(PATIENCE, &unfinished).await? {
+        if streams == Streams::Close && has_only_streams(client, &progress).await.unwrap_or(false) {
+            say(&format!("closing the streams of {container}; to wait for them, set --drain-timeout"));
+            break;
+        }
+        if let Some(delay) = progress.waiting_for.first()
+            && quiet_until.take_if(|until| *until <= Instant::now()).is_some()
+        {
+            say(&format!(
+                "waiting for {container} (gateway {}: {}). What is still open is closed after {} (--drain-timeout)",
+                delay.gateway,
+                delay.reason,
+                text::age(limit.as_secs())
+            ));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Gateways before release 0.9 do not tell streams apart.
+async fn has_only_streams(client: &Client, progress: &DrainProgress) -> Result<bool> {
+    client.refreshed_gateways().await?;
+    let mut gateways = client.gateways_with_diagnostics().await?;
+    gateways.retain(|gateway| gateway.diagnostics.streaming_nodes.contains(&progress.node.id));
+    Ok(progress.waiting_for.iter().all(|delay| gateways.iter().any(|gateway| gateway.name == delay.gateway)))
+}
+
+/// Ends the drains of nodes that are wanted again.
+pub(crate) async fn end(client: &Client, nodes: Vec<Node>) -> Result<()> {
+    for node in nodes.into_iter().filter(|node| node.draining_weight.is_some()) {
+        let Node { ns, host, port, health_path, metadata, ttl_seconds, mod_revision, .. } = node;
+        let if_revision = Some(mod_revision);
+        let again = NodeRegister {
+            health_path,
+            metadata,
+            ttl_seconds,
+            if_revision,
+            ..NodeRegister::new(ns, host, port)
+        };
+        client.register(&again).await?;
+    }
+    Ok(())
+}
