@@ -14,6 +14,7 @@ from pathlib import Path
 import acme
 import consul_kv
 import deployments
+import ended_nodes
 import front_door
 import history
 import interface
@@ -94,6 +95,16 @@ def record_gateway(member: Member, host: str, output: Path) -> None:
     shutil.copyfile(f"{cache}.history", output / "gateway.cache.history")
 
 
+def record_stores(kenger: Path, output: Path) -> None:
+    front_door.self_signed(output / "uploaded.pem", f"DNS:{front_door.UPLOADED_HOST}")
+    front_door.self_signed(output / "acme-server.pem", f"IP:{acme.CA_HOST}")
+
+    flags = [*SNAPSHOT_FLAGS, *front_door.MEMBER_FLAGS]
+    for engine in ENGINES:
+        with temporary_directory() as directory, Member(directory, *flags, engine=engine, kenger=kenger) as member:
+            record_cluster(member, output)
+
+
 def record_machine(kenger: Path, output: Path) -> None:
     with temporary_directory() as directory, machine.Machine(directory, kenger) as first:
         first.boot()
@@ -117,6 +128,7 @@ def main() -> None:
     parser.add_argument("release", help="such as 0.3")
     parser.add_argument("source", type=Path, help="source tree of the release")
     parser.add_argument("kenger", type=Path, help="its `kenger`, with `kengerctl` in the same directory")
+    parser.add_argument("--same-format", action="store_true", help="leave out what the previous release has recorded")
     arguments = parser.parse_args()
     kenger = arguments.kenger.absolute()
 
@@ -124,15 +136,11 @@ def main() -> None:
     output = RELEASES / arguments.release
     output.mkdir(parents=True)
 
-    front_door.self_signed(output / "uploaded.pem", f"DNS:{front_door.UPLOADED_HOST}")
-    front_door.self_signed(output / "acme-server.pem", f"IP:{acme.CA_HOST}")
-
-    flags = [*SNAPSHOT_FLAGS, *front_door.MEMBER_FLAGS]
-    for engine in ENGINES:
-        with temporary_directory() as directory, Member(directory, *flags, engine=engine, kenger=kenger) as member:
-            record_cluster(member, output)
-
-    record_machine(kenger, output)
+    if not arguments.same_format:
+        record_stores(kenger, output)
+        record_machine(kenger, output)
+    with temporary_directory() as directory, Member(directory, kenger=kenger) as member:
+        ended_nodes.record(member, output / "ended.cache")
     record_interface(kenger, arguments.source, output)
 
 

@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 import acme
 import consul_kv
 import deployments
+import ended_nodes
 import front_door
 import history
 import interface
@@ -213,6 +214,11 @@ def test_gateway_starts_from_cache_without_registry(recording, tmp_path):
                 wait_until("the gateway reports the outage", lambda: "registry_unreachable" in json.dumps(messages))
         if is_since(recording, 0, 6):
             history.assert_kept(gateway, member.cache_file(host).with_suffix(".cache.history"))
+
+
+@recordings("ended.cache")
+def test_gateway_remembers_a_node_that_has_ended(recording, tmp_path):
+    ended_nodes.assert_another_program_gets_nothing(recording, tmp_path)
 
 
 def test_interface_only_grows(tmp_path):

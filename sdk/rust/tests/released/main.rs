@@ -14,6 +14,8 @@ mod v0_6;
 mod v0_7;
 #[rustfmt::skip]
 mod v0_8;
+#[rustfmt::skip]
+mod v0_9;
 
 use std::any::TypeId;
 
