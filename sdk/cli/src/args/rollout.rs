@@ -45,7 +45,7 @@ pub(crate) enum RolloutCommand {
     },
     /// Advance to the next step now; in the last step, finish the rollout
     Promote(RolloutPromoteArgs),
-    /// Accept the changed paths that hold a rollout, such as moved or removed pages
+    /// Accept the changed paths that block a rollout, such as moved or removed pages
     #[command(
         after_help = "Examples:\n  kengerctl rollout accept web\n  kengerctl rollout accept web /old 'POST /orders/*'"
     )]
