@@ -1,15 +1,27 @@
 """Replicated configuration."""
 
+import sys
 from typing import Any, Callable, Optional
 
 from .config_watch import ConfigUpdate, ConfigWatch
-from .exceptions import ValidationError
+from .exceptions import KengerKitError, ValidationError
 from .http import HttpClient
 
 #: Entries of one page when a key is looked up.
 LOOKUP_PAGE = 100
 #: The most pages that are read when a key is looked up.
 LOOKUP_PAGES_MAX = 100
+#: `set_or_update` starts again at most this often, if other clients change the entry meanwhile.
+RESTARTS_MAX = 5
+#: With these errors, another client was faster, and the registry has done nothing.
+LOST_RACE = ("config_exists", "config_not_found", "revision_mismatch")
+
+
+class _UnnamedType(str):
+    """Reads as the default of 0.2.1, but shows that the caller has named no type."""
+
+
+_UNNAMED_TYPE = _UnnamedType("str")
 
 
 class ConfigClient:
@@ -51,8 +63,7 @@ class ConfigClient:
         description: Optional[str] = None,
     ) -> dict[str, Any]:
         """Changes the given fields and returns the entry."""
-        changes = {"value": value, "value_type": value_type, "description": description}
-        given = {name: change for name, change in changes.items() if change is not None}
+        given = _given(value=value, value_type=value_type, description=description)
         return self._change("update", {"id": config_id, **given})
 
     def update_by_key(
@@ -86,17 +97,43 @@ class ConfigClient:
         return answer.get("data") or {}
 
     def set_or_update(
-        self, key: str, value: Any, value_type: str = "str", description: Optional[str] = None
+        self, key: str, value: Any, value_type: str = _UNNAMED_TYPE, description: Optional[str] = None
     ) -> dict[str, Any]:
-        """Adds the key, or changes it if it exists. Returns its entry."""
-        detail = self.get_detail(key)
-        if detail is None:
-            return self.set(key, value, value_type, description)
-        return self.update(detail["id"], value, value_type, description)
+        """Adds the key, or changes it if it exists. Returns its entry.
+
+        Without `value_type`, an entry keeps its type if the value is no string and fits that type. Otherwise the type
+        is `str`.
+        """
+        for _ in range(RESTARTS_MAX):
+            try:
+                return self._put(key, value, value_type, description, is_conditional=True)
+            except KengerKitError as error:
+                if error.error not in LOST_RACE:
+                    raise
+        # An entry that changes all the time must not make the call fail.
+        return self._put(key, value, value_type, description, is_conditional=False)
 
     def watch(self, prefix: str = "", on_change: Optional[Callable[[ConfigUpdate], object]] = None) -> ConfigWatch:
         """Follows the keys that start with `prefix` in a background thread, which also calls `on_change`."""
         return ConfigWatch(self._http, prefix, on_change)
+
+    def _put(
+        self, key: str, value: Any, value_type: str, description: Optional[str], *, is_conditional: bool
+    ) -> dict[str, Any]:
+        detail = self.get_detail(key)
+        if detail is None:
+            return self.set(key, value, value_type, description)
+        if value_type is not _UNNAMED_TYPE or isinstance(value, str):
+            return self.update(detail["id"], value, value_type, description)
+
+        if _fits(value, detail.get("value_type")):
+            body = {"value": value, "value_type": detail["value_type"]}
+        else:
+            body = _given(value=value, value_type=value_type)
+        # The new type depends on the one that was read.
+        condition = detail.get("mod_revision") if is_conditional else None
+        body.update(_given(description=description, if_revision=condition))
+        return self._change("update", {"id": detail["id"], **body})
 
     def _id(self, key: str) -> int:
         detail = self.get_detail(key)
@@ -107,3 +144,21 @@ class ConfigClient:
     def _change(self, action: str, body: dict[str, Any]) -> dict[str, Any]:
         answer = self._http.post(f"/api/config/{action}", json=body)
         return answer.get("data") or {}
+
+
+def _given(**fields: Any) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def _fits(value: Any, value_type: Optional[str]) -> bool:
+    """Returns whether the type holds a value that is no string, without loss."""
+    if value_type == "json":
+        return True
+    # In Python, a bool is also an int.
+    if isinstance(value, bool):
+        return value_type == "bool"
+    if isinstance(value, int) and value_type == "int":
+        return -(2**63) <= value < 2**63
+    if isinstance(value, (int, float)) and value_type == "float":
+        return abs(value) <= sys.float_info.max and float(value) == value
+    return False

@@ -1,0 +1,152 @@
+"""The configuration of a real cluster."""
+
+import enum
+import uuid
+
+import pytest
+from conftest import LIMIT, TOKEN
+
+from kengerkit import KengerClient, KengerKitError, ValidationError
+
+pytestmark = pytest.mark.xdist_group("config")
+
+FIRST_VALUES = {"str": "text", "int": 1, "float": 1.5, "bool": True, "json": {"a": 1}}
+
+
+class Level(enum.IntEnum):
+    HIGH = 3
+
+
+def connect(cluster, token=TOKEN):
+    return KengerClient(cluster.urls, token, LIMIT).config
+
+
+def stored(config, key):
+    """Compares as text, because in Python `1 == 1.0 == True`."""
+    entry = config.get_detail(key)
+    return entry["value_type"], repr(entry["value"])
+
+
+@pytest.fixture
+def config(cluster):
+    return connect(cluster)
+
+
+@pytest.fixture
+def key():
+    return f"shop.{uuid.uuid4()}"
+
+
+@pytest.mark.parametrize(
+    ("value_type", "value", "expected"),
+    [
+        ("bool", False, False),
+        ("int", 0, 0),
+        ("int", -(2**63), -(2**63)),
+        ("int", Level.HIGH, 3),
+        ("float", 0.25, 0.25),
+        ("float", 2, 2.0),
+        ("json", {"b": [None]}, {"b": [None]}),
+        ("json", (1, 2), [1, 2]),
+        ("json", False, False),
+        ("json", 5, 5),
+        ("json", None, None),
+    ],
+)
+def test_an_entry_keeps_a_type_that_the_value_fits(config, key, value_type, value, expected):
+    config.set(key, FIRST_VALUES[value_type], value_type, "the purpose")
+    entry = config.set_or_update(key, value)
+    assert stored(config, key) == (value_type, repr(expected))
+    assert entry["description"] == "the purpose"
+    assert config.set_or_update(key, value, description="another")["description"] == "another"
+
+
+@pytest.mark.parametrize(
+    ("value_type", "arguments", "expected"),
+    [
+        (None, [False], "false"),
+        (None, [5], "5"),
+        ("str", [5], "5"),
+        ("bool", ["false"], "false"),
+        ("int", ["5"], "5"),
+        ("json", ["text"], "text"),
+        ("bool", [0], "0"),
+        ("int", [True], "true"),
+        ("int", [2.5], "2.5"),
+        ("int", [2**63], str(2**63)),
+        ("int", [None], "1"),
+        ("float", [True], "true"),
+        ("float", [2**53 + 1], str(2**53 + 1)),
+        ("bool", [False, "str"], "false"),
+    ],
+)
+def test_any_other_value_becomes_a_string_as_in_0_2_1(config, key, value_type, arguments, expected):
+    if value_type:
+        config.set(key, FIRST_VALUES[value_type], value_type)
+    config.set_or_update(key, *arguments)
+    assert stored(config, key) == ("str", repr(expected))
+
+
+def test_a_named_type_replaces_the_stored_one(config, key):
+    config.set(key, 1, "int")
+    config.set_or_update(key, 2, "float")
+    assert stored(config, key) == ("float", "2.0")
+
+
+def test_a_list_does_not_replace_a_number(config, key):
+    config.set(key, 1, "int")
+    with pytest.raises(ValidationError):
+        config.set_or_update(key, [2])
+    assert stored(config, key) == ("int", "1")
+
+
+def interrupt(config, interruptions):
+    """Calls one of the functions after each lookup of `config`."""
+    get_detail = config.get_detail
+
+    def interrupted(key):
+        detail = get_detail(key)
+        next(interruptions, lambda: None)()
+        return detail
+
+    config.get_detail = interrupted
+
+
+@pytest.mark.parametrize(
+    ("before", "meanwhile", "expected"),
+    [
+        ("str", "bool", ("bool", "False")),
+        ("bool", "json", ("json", "False")),
+        (None, "bool", ("bool", "False")),
+        ("bool", None, ("str", "'false'")),
+    ],
+)
+def test_the_type_is_that_after_a_concurrent_change(cluster, config, key, before, meanwhile, expected):
+    other = connect(cluster)
+
+    def change(value_type):
+        other.set_or_update(key, FIRST_VALUES[value_type], value_type) if value_type else other.delete_by_key(key)
+
+    if before:
+        change(before)
+    interrupt(config, iter([lambda: change(meanwhile)]))
+    config.set_or_update(key, False)
+    assert stored(other, key) == expected
+
+
+def test_an_entry_that_changes_all_the_time_is_set(cluster, config, key):
+    other = connect(cluster)
+    other.set(key, 0, "int")
+    interrupt(config, (lambda count=count: other.update_by_key(key, count) for count in range(1, 100)))
+    config.set_or_update(key, -1)
+    assert stored(other, key) == ("int", "-1")
+
+
+def test_the_type_is_kept_with_a_token_for_a_prefix(cluster, config, key):
+    config.set(key, True, "bool")
+    reader = connect(cluster, cluster.token("type-reader", "read", "--read-config", "shop."))
+    with pytest.raises(KengerKitError, match="may not write"):
+        reader.set_or_update(key, False)
+
+    connect(cluster, cluster.token("type-writer", "read", "--write-config", "shop.")).set_or_update(key, False)
+    assert stored(config, key) == ("bool", "False")
