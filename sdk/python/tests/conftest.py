@@ -74,6 +74,8 @@ class FakeRegistry:
 
     def answer(self, path: str, body: dict[str, Any]) -> tuple[int, Any]:
         name = path.partition("?")[0].rpartition("/")[2]
+        if name == "register" and body.get("if_revision"):
+            return error(409, "revision_mismatch")
         self.requests.append((name, body, time.monotonic()))
         if name in self.answers:
             return self.answers[name]

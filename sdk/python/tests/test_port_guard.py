@@ -35,9 +35,10 @@ class Program:
             assert self.process.stdout.readline() == "done\n", self.log()
         return self
 
-    def fail(self, step):
+    def fail(self, step, error="Address already in use"):
         self.process.communicate(f"{step}\n", LIMIT)
-        assert "Address already in use" in self.log()
+        assert error in self.log()
+        return self
 
     def log(self):
         return self._log.read_text()
@@ -212,7 +213,9 @@ def test_one_server_registers_in_several_namespaces(registry, program, port, lis
     assert (namespaces(registry), command.log()) == ({"shop", "blog"}, ""), "as for `flask routes`"
 
 
-def test_several_applications_register_the_port_of_one_nginx(registry, program, processes):
+@pytest.fixture
+def host(processes):
+    """An address at whose port 8000 nginx listens."""
     nginx = shutil.which("nginx") or pytest.skip("needs nginx")
     host = new_host()
     settings = processes.directory / "nginx.conf"
@@ -220,7 +223,10 @@ def test_several_applications_register_the_port_of_one_nginx(registry, program, 
     settings.write_text(f"daemon off; pid nginx.pid; error_log stderr; events {{}} http {{ access_log off; {server} }}")
     processes.spawn("nginx", nginx, "-p", processes.directory, "-c", settings)
     eventually(lambda: get(f"{host}:8000"), "nginx")
+    return host
 
+
+def test_several_applications_register_the_port_of_one_nginx(registry, program, processes, host):
     # No timeout helps them.
     unix = f"listen_unix {processes.directory}/wiki.sock"
     program("limits 600 600", f"start shop {host} 8000", f"serve shop {host} 8001")
@@ -230,6 +236,66 @@ def test_several_applications_register_the_port_of_one_nginx(registry, program, 
 
     assert program(f"serve bank {host} 8003", f"start bank {host} 8000").log() == ""
     assert "bank" in namespaces(registry), "it listened before start()"
+
+
+def nodes_at(cluster, host):
+    return {node["ns"] for node in cluster.call("upstream/node/list") if node["host"] == host}
+
+
+@pytest.mark.xdist_group("port guard")
+@pytest.mark.parametrize(
+    ("rights", "health_path", "cause"),
+    [
+        (None, "/", "AuthenticationError"),
+        (["register", "--ns", "other"], "/", "is not valid for the namespace"),
+        (["read"], "/", "needs the role register"),
+        (["read", "--ns", "shop"], "/", "needs the role register"),
+        (["register", "--ns", "shop"], "no-slash", "health_path"),
+    ],
+)
+def test_start_raises_behind_nginx_if_the_registry_rejects_it(cluster, processes, host, rights, health_path, cause):
+    cluster.call("upstream/node/register-static", {"ns": "wiki", "host": host, "port": 8000})
+    token = cluster.token(f"rejected-{host}", *rights) if rights else "wrong"
+
+    service = Program(processes, ",".join(cluster.urls), token)
+    service.fail(f"start shop {host} 8000 {health_path}", "RuntimeError: the registry refuses")
+    assert cause in service.log()
+    assert "free port" not in service.log()
+
+
+def test_start_raises_for_a_wrong_token_if_another_service_has_the_port(registry, program, processes, port):
+    program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
+    Program(processes, registry.url, "wrong").fail(f"start public {HOST} {port}", "RuntimeError: the registry refuses")
+
+
+def test_a_service_behind_nginx_starts_while_the_registry_is_down(processes, host):
+    Program(processes, f"127.0.0.1:{free_port()}").do(f"start shop {host} 8000")
+
+
+@pytest.mark.xdist_group("port guard")
+@pytest.mark.parametrize("is_limited", [True, False])
+def test_a_service_behind_nginx_registers_without_a_warning(cluster, processes, host, is_limited):
+    namespace = f"shop-{host}"
+    cluster.call("upstream/node/register-static", {"ns": "wiki", "host": host, "port": 8000})
+    token = cluster.token(namespace, "register", "--ns", namespace) if is_limited else TOKEN
+
+    service = Program(processes, ",".join(cluster.urls), token)
+    service.do("limits 600 600", "warn_after 600", f"start {namespace} {host} 8000")
+    time.sleep(LOADING)
+    assert namespace not in [found["name"] for found in cluster.call("upstream/namespace/list")]
+
+    service.do(f"serve shop {host} 8001")
+    eventually(lambda: nodes_at(cluster, host), {"wiki", namespace})
+    service.process.communicate(timeout=LIMIT)
+    assert service.log() == ""
+
+
+def test_a_wait_that_lasts_is_logged_once(registry, program, host):
+    add_node(registry, "wiki", host, 8000)
+    service = program("limits 600 600", f"warn_after {LOADING}", f"start shop {host} 8000")
+    eventually(lambda: "free port" in service.log())
+    service.process.communicate(timeout=LIMIT)
+    assert service.log().count("free port") == 1
 
 
 @pytest.mark.parametrize("mapped_from", ["192.0.2.1", "127.0.0.2"])

@@ -92,6 +92,8 @@ class KeepAlive:
         self._deregisters = deregisters
         self._processes = processes
         self._is_first = False
+        #: Whether the registry is known to accept the registration that waits for its port.
+        self._is_checked = False
         self._is_ending = False
         self._failures = 0
         self._last_error: Optional[Exception] = None
@@ -171,6 +173,9 @@ class KeepAlive:
                 if self._guard.look() or time.monotonic() >= next_step:
                     next_step = self._step() + time.monotonic()
         self._is_ending = True
+        if self._deregisters:
+            # The program may be failing because its port is taken.
+            self._guard.warn()
         # If the members hang, the program still gets its signal before `docker stop` kills it.
         limit = threading.Timer(self._drain_timeout + END_MARGIN, self._release)
         limit.daemon = True
@@ -236,9 +241,14 @@ class KeepAlive:
 
         if self._is_first:
             # The port was free when this process registered it, but the other service has loaded faster.
+            self._guard.warn()
             self._node.deregister()
             self._ownership.close()
             self._processes.change(State.LEFT)
+        elif not self._is_checked:
+            # `start` must raise for a wrong token, however long the registration waits.
+            self._node.check_registration()
+        self._is_checked = True
         self._is_first = self._node.is_registered = False
         return True
 

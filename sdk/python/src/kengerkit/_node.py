@@ -23,6 +23,8 @@ DRAIN_RETRY = 0.2
 NOT_REGISTERED = ("node_not_found", "namespace_not_found")
 #: A namespace that no token names, so that only a token for all namespaces may read it.
 UNNAMED_NAMESPACE = "kengerkit-any-namespace"
+#: No node has this revision, so a registration that requires it changes nothing.
+IMPOSSIBLE_REVISION = 2**63 - 1
 
 
 class Node:
@@ -48,6 +50,14 @@ class Node:
         self.is_registered = True
         if (answer.get("data") or {}).get("held"):
             log.warning("the node gets no requests until a rollout or a split gives its version a share")
+
+    def check_registration(self) -> None:
+        """Raises the error with which the registry would reject the token or the settings. Registers nothing."""
+        try:
+            self._post("node/register", {**self._describe(), "if_revision": IMPOSSIBLE_REVISION})
+        except KengerKitError as error:
+            if error.error != "revision_mismatch":
+                raise
 
     def heartbeat(self) -> Optional[float]:
         """Returns the seconds that the node stays online without another heartbeat."""

@@ -29,6 +29,8 @@ IDLE_TIMEOUT = 10.0
 BUSY_CPU_TIME = 1.0
 #: The longest delay in seconds.
 DELAY_MAX = 300.0
+#: Seconds of waiting after which the reason is a warning. An application behind nginx usually listens sooner.
+WARN_AFTER = 10.0
 
 #: The namespaces that this process registers in, by port. They do not compete with each other.
 _own_namespaces: dict[str, set[str]] = {}
@@ -45,6 +47,8 @@ class PortGuard:
         self.is_watching = not node.is_registered
         #: Whether the node must not be registered now.
         self.objects = False
+        #: The reason of the objection, until it has been logged as a warning.
+        self._pending_warning: Optional[str] = None
         #: The sockets of other programs that get the node's connections.
         self._others: list[Listener] = []
         self._has_asked = False
@@ -63,6 +67,8 @@ class PortGuard:
 
         objected = self.objects
         self._note_progress()
+        if time.monotonic() - self._started >= WARN_AFTER:
+            self.warn()
         if self._node.is_requested or self._is_decided():
             self.is_watching = self.objects = False
         # The looks themselves are no sign of loading.
@@ -79,6 +85,17 @@ class PortGuard:
             elif self._node.has_limited_token():
                 self._object("another program listens on its port, and this token cannot see whose it is")
         self._has_asked = True
+
+    def warn(self) -> None:
+        """Logs once why the registration waits, if it does."""
+        if self.objects and self._pending_warning:
+            log.warning(
+                "%s is not registered yet: %s. Give this service a free port; "
+                "or, if that program is meant to get its requests, call register() before start()",
+                self._address,
+                self._pending_warning,
+            )
+            self._pending_warning = None
 
     def _is_decided(self) -> bool:
         listeners = list(tcp_listeners())
@@ -104,12 +121,8 @@ class PortGuard:
 
     def _object(self, reason: str) -> None:
         self.objects = True
-        log.warning(
-            "%s is not registered yet: %s. Give this service a free port; "
-            "or, if that program is meant to get its requests, call register() before start()",
-            self._address,
-            reason,
-        )
+        self._pending_warning = reason
+        log.info("%s is registered once this process listens: %s", self._address, reason)
 
     def _note_progress(self) -> None:
         # On a busy machine, a process that is loading gets little CPU time, but keeps waiting for it.

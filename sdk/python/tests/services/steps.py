@@ -16,8 +16,8 @@ client = KengerClient(sys.argv[1].split(","), sys.argv[2])
 kept = []
 
 
-def start(namespace, host, port):
-    ServiceRegistry(client, namespace, int(port), host).start()
+def start(namespace, host, port, health_path=None):
+    ServiceRegistry(client, namespace, int(port), host, health_path=health_path).start()
 
 
 def register_and_start(namespace, host, port):
@@ -56,6 +56,12 @@ def limits(idle_timeout, delay_max, busy_divisor=100):
     _port_guard.IDLE_TIMEOUT = float(idle_timeout)
     _port_guard.BUSY_CPU_TIME = float(idle_timeout) / float(busy_divisor)
     _port_guard.DELAY_MAX = float(delay_max)
+
+
+def warn_after(seconds):
+    from kengerkit import _port_guard
+
+    _port_guard.WARN_AFTER = float(seconds)
 
 
 def start_manager():
