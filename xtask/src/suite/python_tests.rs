@@ -38,9 +38,10 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/releases/", "releases of real sites"),
 ];
 
-/// Their steps are in the default tier, but they need network namespaces or nginx.
-const CI: [&str; 3] = [
+/// Their steps are in the default tier, but they need network namespaces or nginx, or wait for timeouts.
+const CI: [&str; 4] = [
     "sdk/python/tests/test_address.py",
+    "sdk/python/tests/test_frozen_members.py",
     "sdk/python/tests/test_port_guard.py",
     "tests/compatibility/test_machines.py",
 ];

@@ -3,8 +3,8 @@
 One thread sends all these requests in order, so that no heartbeat or registration arrives after the deregistration.
 """
 
-import contextlib
 import logging
+import math
 import os
 import queue
 import random
@@ -16,7 +16,7 @@ from typing import Callable, Optional, Protocol
 import requests
 
 from . import _signals
-from ._node import Node, is_temporary
+from ._node import DEREGISTER_TIMEOUT, LAST_CHANCE, Node, is_temporary
 from ._ownership import Ownership
 from ._port_guard import LOOK_INTERVAL, PortGuard
 from ._processes import Processes, State
@@ -42,10 +42,12 @@ REPLACEMENT_TIMEOUT = 20.0
 STOP_WINDOW = 1.0
 #: Seconds between two looks at the other workers meanwhile.
 STOP_INTERVAL = 0.1
-#: Seconds after the time to drain, after which the program gets its signal in any case.
+#: Seconds after the time to drain, after which the program gets its signal in any case. Both count from the signal.
 END_MARGIN = 2.0
-#: Seconds that `stop` waits for the deregistration, after the time to drain.
-DEREGISTER_TIMEOUT = 5.0
+#: A drain that starts late still leaves this many of those seconds to the deregistration.
+DEREGISTER_RESERVE = 1.0
+#: An exiting master does not try the deregistration that a worker has given up this many seconds ago.
+WORKER_GAVE_UP_WITHIN = 10.0
 
 #: The caller of the current hook. A master calls hooks in its main thread.
 caller: ContextVar[Optional["KeepAlive"]] = ContextVar("kengerkit", default=None)
@@ -76,6 +78,8 @@ class KeepAlive:
     ) -> None:
         # A subclass that is older than gevent's monkey patch could not be joined.
         self._thread = threading.Thread(target=self._run, name="kengerkit", daemon=True)
+        # Started in advance, because a signal handler cannot start it, and the other thread may be in a request then.
+        self._watchdog = threading.Thread(target=self._limit_end, name="kengerkit-watchdog", daemon=True)
         self._context = Context()
         self._context.run(caller.set, self)
         self.hooks = hooks
@@ -98,11 +102,17 @@ class KeepAlive:
         self._failures = 0
         self._last_error: Optional[Exception] = None
         self._is_abandoned = False
+        self._stop_requested_at = math.inf
+        #: Seconds from then until the program may end.
+        self._end_timeout = drain_timeout + END_MARGIN
         # Signal handlers may put into a SimpleQueue. Setting an Event there could wait for the interrupted code.
         self._stops: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        #: Tells the watchdog of each request to stop with False, and of the end with True.
+        self._has_ended: queue.SimpleQueue[bool] = queue.SimpleQueue()
         self._first_result: queue.SimpleQueue[Optional[Exception]] = queue.SimpleQueue()
 
     def start(self) -> None:
+        self._watchdog.start()
         self._thread.start()
 
     def is_alive(self) -> bool:
@@ -143,15 +153,21 @@ class KeepAlive:
 
     def stop(self, exits: bool) -> None:
         """Ends the registration and waits for that. `exits` says that this process does not serve any more."""
-        self._stops.put(exits)
+        self.request_stop(exits)
         if self._thread.ident is None:
-            self._finish(exits)
+            self._finish_without_thread(exits)
         # A hook may stop the registration from this thread.
         elif not self._is_abandoned and caller.get() is not self:
-            self._thread.join(self._drain_timeout + DEREGISTER_TIMEOUT)
+            self._thread.join(LAST_CHANCE)
+            if not self._node.is_hopeless():
+                deadline = self._stop_requested_at + max(self._end_timeout, DEREGISTER_TIMEOUT)
+                self._thread.join(max(deadline - time.monotonic(), 0))
+            self._give_up()
 
-    def request_stop(self) -> None:
-        self._stops.put(False)
+    def request_stop(self, exits: bool = False) -> None:
+        self._stop_requested_at = min(self._stop_requested_at, time.monotonic())
+        self._stops.put(exits)
+        self._has_ended.put(False)
 
     def abandon(self) -> None:
         self._is_abandoned = True
@@ -176,28 +192,54 @@ class KeepAlive:
         if self._deregisters:
             # The program may be failing because its port is taken.
             self._guard.warn()
-        # If the members hang, the program still gets its signal before `docker stop` kills it.
-        limit = threading.Timer(self._drain_timeout + END_MARGIN, self._release)
-        limit.daemon = True
-        with contextlib.suppress(RuntimeError):
-            # No thread can be started while the interpreter ends, and then there is no signal to send.
-            limit.start()
         self._finish(exits)
-        limit.cancel()
+
+    def _limit_end(self) -> None:
+        """If the members hang, the program still gets its signal before `docker stop` kills it."""
+        pid = os.getpid()
+        try:
+            has_ended = self._has_ended.get()
+            while not has_ended:
+                has_ended = self._has_ended.get(timeout=max(self._time_to_end(), 0))
+        except queue.Empty:
+            # A greenlet survives a fork.
+            if os.getpid() == pid:
+                self._give_up()
+
+    def _time_to_end(self) -> float:
+        return self._stop_requested_at + self._end_timeout - time.monotonic()
+
+    def _finish_without_thread(self, exits: bool) -> None:
+        if exits and self._processes.was_given_up(within=WORKER_GAVE_UP_WITHIN):
+            self._deregisters = False
+        if self._node.is_hopeless():
+            self._end_timeout = LAST_CHANCE
+        self._node.deadline = self._stop_requested_at + self._end_timeout
+        self._finish(exits)
+        self._node.deadline = math.inf
 
     def _finish(self, exits: bool) -> None:
         try:
             self._end(exits)
         except Exception as error:
             log.warning("%s was not deregistered: %s", self._address, error)
+            if is_temporary(error):
+                self._node.give_up(self._stop_requested_at)
+                self._processes.give_up()
         finally:
+            self._has_ended.put(True)
             self._ownership.close()
             self._processes.change(State.LEFT)
             _signals.release(self)
 
-    def _release(self) -> None:
-        log.warning("%s is not deregistered yet, because the registry does not respond", self._address)
-        self.abandon()
+    def _give_up(self) -> None:
+        """Lets the program end, although the thread may still be at work."""
+        if self._thread.is_alive():
+            if not self._is_abandoned:
+                log.warning("%s is not deregistered yet, because the registry does not respond", self._address)
+            self.abandon()
+            self._node.give_up(self._stop_requested_at)
+            self._processes.give_up()
         _signals.release(self)
 
     def _step(self) -> float:
@@ -306,8 +348,9 @@ class KeepAlive:
             # The server starts another worker, whose registration ends the mark. If it does not, the node expires.
             self._node.drain(0)
             return
-        deadline = time.monotonic() + self._drain_timeout
-        must_wait = self._node.is_registered and not self._node.drain(self._drain_timeout)
+        drain_timeout = max(min(self._drain_timeout, self._time_to_end() - DEREGISTER_RESERVE), 0)
+        deadline = time.monotonic() + drain_timeout
+        must_wait = self._node.is_registered and not self._node.drain(drain_timeout)
         if State.SERVES in self._processes.others():
             return
         try:

@@ -2,6 +2,7 @@
 
 import contextlib
 import logging
+import math
 import time
 from http import HTTPStatus
 from typing import Any, Callable, Optional
@@ -19,12 +20,23 @@ ANSWER_TIMEOUT = 3.0
 DRAIN_STEP = 1.0
 #: Seconds between two requests to drain.
 DRAIN_RETRY = 0.2
+#: Seconds that a caller waits for a deregistration, with all members together.
+DEREGISTER_TIMEOUT = 5.0
+#: For this many seconds after a node has waited in vain for its deregistration, others wait only `LAST_CHANCE` seconds
+#: for a response of the same members. Otherwise their waits would add up beyond the 10 seconds of `docker stop`.
+GIVEN_UP_FOR = 3.0
+LAST_CHANCE = 0.25
+#: A deregistration that fails within fewer seconds does not count for this.
+FAILS_FAST_WITHIN = 1.0
 #: Errors that mean that there is nothing to drain. Other 404 are from registries that cannot drain nodes.
 NOT_REGISTERED = ("node_not_found", "namespace_not_found")
 #: A namespace that no token names, so that only a token for all namespaces may read it.
 UNNAMED_NAMESPACE = "kengerkit-any-namespace"
 #: No node has this revision, so a registration that requires it changes nothing.
 IMPOSSIBLE_REVISION = 2**63 - 1
+
+#: When a node last gave up on these members, unless they have accepted a request since.
+_given_up_at: dict[frozenset[str], float] = {}
 
 
 class Node:
@@ -35,6 +47,7 @@ class Node:
 
     def __init__(self, http: HttpClient, describe: Callable[[], dict[str, Any]]) -> None:
         self._http = http
+        self._members = frozenset(http.members)
         self._describe = describe
         #: Whether this process or another one on this machine has registered the node.
         self.is_registered = False
@@ -44,6 +57,8 @@ class Node:
         self.is_withdrawn = False
         #: The TTL in seconds, from the last heartbeat response.
         self.ttl: Optional[float] = None
+        #: Ends each request that changes the node, as a value of `time.monotonic`.
+        self.deadline = math.inf
 
     def register(self) -> None:
         answer = self._post("node/register", self._describe())
@@ -70,9 +85,24 @@ class Node:
         return self.ttl
 
     def deregister(self) -> None:
-        with contextlib.suppress(NotFoundError):
-            self._post("node/deregister", self.address())
+        started = time.monotonic()
+        deadline = started + (LAST_CHANCE if self.is_hopeless() else DEREGISTER_TIMEOUT)
+        try:
+            with contextlib.suppress(NotFoundError):
+                self._post("node/deregister", self.address(), deadline=deadline)
+        except (ServerError, requests.RequestException):
+            self.give_up(started)
+            raise
         self.is_registered = False
+
+    def give_up(self, waiting_since: float) -> None:
+        """Records that the node was not deregistered, if that has cost time."""
+        if time.monotonic() - waiting_since >= FAILS_FAST_WITHIN:
+            _given_up_at[self._members] = time.monotonic()
+
+    def is_hopeless(self) -> bool:
+        """Returns whether a node of this process has just waited in vain for the same members."""
+        return time.monotonic() - _given_up_at.get(self._members, -math.inf) < GIVEN_UP_FOR
 
     def find_online(self) -> Optional[dict[str, Any]]:
         """Returns the registry's record of the node, if it is online."""
@@ -136,8 +166,15 @@ class Node:
             return []
         return nodes if isinstance(nodes, list) else []
 
-    def _post(self, path: str, body: dict[str, Any], timeout: float = ANSWER_TIMEOUT) -> dict[str, Any]:
-        return self._http.post(f"/api/upstream/{path}", json=body, repeatable=True, timeout=timeout)
+    def _post(
+        self, path: str, body: dict[str, Any], timeout: float = ANSWER_TIMEOUT, deadline: float = math.inf
+    ) -> dict[str, Any]:
+        url = f"/api/upstream/{path}"
+        answer = self._http.post(
+            url, json=body, repeatable=True, timeout=timeout, deadline=min(deadline, self.deadline)
+        )
+        _given_up_at.pop(self._members, None)
+        return answer
 
 
 def is_temporary(error: Exception) -> bool:

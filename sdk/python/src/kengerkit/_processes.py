@@ -13,6 +13,7 @@ import multiprocessing
 import os
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Callable, Optional, TypeVar
@@ -84,6 +85,23 @@ class Processes:
                 table[self._pid] = (table[self._pid][0], state)
 
         self._update(change)
+
+    def give_up(self) -> None:
+        """Leaves without a deregistration, so that neither workers nor their master wait for the registry again."""
+        self.change(State.LEFT)
+        if fcntl is not None:
+            with contextlib.suppress(OSError):
+                self._given_up_file().touch()
+
+    def was_given_up(self, within: float) -> bool:
+        """Returns whether a process has given up in the last seconds. The table forgets those that have ended."""
+        if fcntl is not None:
+            with contextlib.suppress(OSError):
+                return 0 <= time.time() - self._given_up_file().stat().st_mtime < within
+        return False
+
+    def _given_up_file(self) -> Path:
+        return _folder() / f"{self._name}.given-up"
 
     def others(self) -> set[State]:
         """Returns the states of the other processes that have not left."""

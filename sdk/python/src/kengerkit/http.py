@@ -3,6 +3,7 @@
 import contextlib
 import copy
 import ipaddress
+import math
 import os
 import socket
 import time
@@ -30,6 +31,8 @@ CONNECT_TIMEOUT = 2.0
 PATIENCE_MIN = 1.5
 #: The same for a health check, which needs no leader.
 PROBE_TIMEOUT = 1.0
+#: Seconds that a request gets even if its deadline is closer.
+TIMEOUT_MIN = 0.05
 #: Asks for comments on an idle stream. The response has their interval, unless the member is older than release 0.7.
 KEEPALIVE_HEADER = "X-Kenger-Keepalive-Ms"
 #: A stream has failed after this many of these intervals without data.
@@ -108,13 +111,16 @@ class HttpClient:
         *,
         repeatable: bool = False,
         timeout: Optional[float] = None,
+        deadline: float = math.inf,
     ) -> dict[str, Any]:
         """Sends a request that changes something.
 
         `repeatable` says that it does no harm if two members carry it out. Otherwise, another member gets it only if
-        the first one has done nothing.
+        the first one has done nothing. `timeout` applies to each member, and `deadline`, a value of `time.monotonic`,
+        to all together.
         """
-        return self._request("POST", path, repeatable=repeatable, timeout=timeout or self.timeout, json=json)
+        timeout = timeout or self.timeout
+        return self._request("POST", path, repeatable=repeatable, timeout=timeout, deadline=deadline, json=json)
 
     @contextlib.contextmanager
     def stream(
@@ -142,7 +148,7 @@ class HttpClient:
         return _parse(response)
 
     def _send(
-        self, method: str, path: str, *, repeatable: bool, timeout: float, **body: Any
+        self, method: str, path: str, *, repeatable: bool, timeout: float, deadline: float = math.inf, **body: Any
     ) -> tuple[str, requests.Response]:
         """Returns the member that responded last, and its response.
 
@@ -153,15 +159,22 @@ class HttpClient:
         connect_timeout = CONNECT_TIMEOUT
         while True:
             try:
-                return self._try_members(method, path, repeatable, timeout, connect_timeout, **body)
+                return self._try_members(method, path, repeatable, timeout, connect_timeout, deadline, **body)
             except requests.RequestException as error:
                 left = started_at + timeout - time.monotonic() if isinstance(timeout, (int, float)) else 0
-                if left <= 0 or not _is_late_handshake(error):
+                if left <= 0 or time.monotonic() >= deadline or not _is_late_handshake(error):
                     raise
                 connect_timeout = min(left, CONNECT_TIMEOUT)
 
     def _try_members(
-        self, method: str, path: str, repeatable: bool, timeout: float, connect_timeout: float, **body: Any
+        self,
+        method: str,
+        path: str,
+        repeatable: bool,
+        timeout: float,
+        connect_timeout: float,
+        deadline: float,
+        **body: Any,
     ) -> tuple[str, requests.Response]:
         """A member that is late goes to the end of the queue, where it gets the whole timeout."""
         if self._pid != os.getpid():
@@ -177,6 +190,8 @@ class HttpClient:
         errors: list[requests.RequestException] = []
         answer: Optional[tuple[str, requests.Response]] = None
         while allowed := [member for member in queue if not self._is_downgrade(member)]:
+            if (answer or errors) and time.monotonic() >= deadline:
+                break
             member = allowed[0]
             queue.remove(member)
 
@@ -184,7 +199,7 @@ class HttpClient:
             can_defer = len(allowed) > 1 and member not in late
             is_hurried = can_defer and repeatable and not (asks_to_wait or late)
             needs_probe = answer is not None or (can_defer and not is_hurried)
-            if needs_probe and self._fails_probe(member, timeout, is_strict=member not in late):
+            if needs_probe and self._fails_probe(member, _until(deadline, timeout), is_strict=member not in late):
                 if member not in late:
                     late.add(member)
                     queue.append(member)
@@ -192,7 +207,7 @@ class HttpClient:
 
             limit = _at_most(timeout, self._patience) if is_hurried else timeout
             try:
-                response = self._exchange(method, member, path, limit, connect_timeout, **body)
+                response = self._exchange(method, member, path, _until(deadline, limit), connect_timeout, **body)
             except requests.RequestException as error:
                 if not (repeatable or _was_not_sent(error)):
                     raise
@@ -292,6 +307,11 @@ def _is_foreign(response: requests.Response, *, is_stream: bool) -> bool:
 
 def _at_most(timeout: object, limit: float) -> float:
     return min(timeout, limit) if isinstance(timeout, (int, float)) else limit
+
+
+def _until(deadline: float, timeout: float) -> float:
+    """Shortens a timeout so that it ends at the deadline."""
+    return timeout if deadline == math.inf else _at_most(timeout, max(deadline - time.monotonic(), TIMEOUT_MIN))
 
 
 def _limit_silence(stream: requests.Response, timeout: float) -> None:
