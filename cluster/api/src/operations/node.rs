@@ -17,8 +17,8 @@ use kenger_types::api::{
 use kenger_types::gateway::DrainProgress;
 use kenger_types::log::THROTTLED;
 use kenger_types::{
-    Extended, Host, Metadata, NamespaceName, Node, NodeExtension, NodeId, NodeStatus, Timestamp, Weight,
-    parse,
+    Extended, Host, Metadata, NamespaceName, Node, NodeExtension, NodeId, NodeStatus, Revision, Timestamp,
+    Weight, parse,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -227,7 +227,10 @@ async fn put(
         Some(zone) if api.member().supports(Schema::V2).await => Some(zone),
         _ => None,
     };
-    api.member().hold_new_versions(&ns, metadata.version().unwrap_or_default().parse().ok()).await?;
+    // A request that expects an existing node brings no first version, and must leave no trace if it fails.
+    let may_be_first = if_revision.is_none_or(|revision| revision == Revision(0));
+    let first = metadata.version().unwrap_or_default().parse().ok().filter(|_| may_be_first);
+    api.member().hold_new_versions(&ns, first).await?;
 
     let claim = address_claim(api, caller, &host).await?;
     let key = NodeAddress { ns, host, port };

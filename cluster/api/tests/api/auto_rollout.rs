@@ -254,3 +254,17 @@ async fn the_pace_follows_the_traffic_unless_one_is_given() {
     assert_eq!(pace(start(json!({})).await.data()), json!([[25, 50, 100], 60, 600]));
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_registration_whose_condition_fails_does_not_choose_the_stable_version() {
+    let server = one(options()).await;
+    set_policy(&server, manual_policy()).await;
+
+    // The Python SDK checks its token this way while it waits for its port.
+    let node =
+        json!({"host": "127.0.0.1", "port": 9, "metadata": {"version": "v9"}, "if_revision": i64::MAX});
+    assert_eq!(post(&server, "node/register", node).await.json["error"], "revision_mismatch");
+
+    register(&server, 1).await;
+    assert_eq!(shares(&server).await, json!({"v1": 100}));
+}
