@@ -44,8 +44,8 @@ const JITTER_MAX: f64 = 0.5;
 const DRAIN_RETRY: Duration = Duration::from_millis(200);
 /// Default of [`KeepOptions::drain_timeout`]. `docker stop` kills a service ten seconds after SIGTERM.
 const DRAIN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
-/// Default of [`KeepOptions::stop_timeout`].
-const STOP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+/// Default of [`KeepOptions::stop_timeout`]. If the members hang, both timeouts pass, which leaves the service three seconds.
+const STOP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
 /// Options for [`Client::register_and_keep`].
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -57,7 +57,7 @@ pub struct KeepOptions {
     /// The time that [`Registration::stop`](super::Registration::stop) waits at most until no gateway has a request in
     /// flight to the node. Zero: it does not wait. Default: 5 s.
     pub drain_timeout: Duration,
-    /// The time limit of the deregistration that follows. Default: 5 s.
+    /// The time limit of the deregistration that follows, in addition to what the drain has left of its own. Default: 2 s.
     pub stop_timeout: Duration,
     /// Seeds the random deviations, for reproducible tests.
     pub seed: Option<u64>,

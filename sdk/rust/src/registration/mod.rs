@@ -79,7 +79,7 @@ impl Registration {
     }
 
     /// Waits until no gateway has a request in flight to the node, for at most [`KeepOptions::drain_timeout`], and
-    /// deregisters it. Serve requests until this returns.
+    /// deregisters it. Serve requests until this returns. Stop several registrations concurrently, or their timeouts add up.
     ///
     /// # Errors
     /// The node could not be deregistered within [`KeepOptions::stop_timeout`]. It goes offline when its time

@@ -339,7 +339,7 @@ async fn stop_gives_up_after_its_timeout_if_the_registry_hangs() {
     let before = Instant::now();
     let error = registration.stop().await.unwrap_err();
     assert!(matches!(error, Error::StopTimedOut(_)), "{error}");
-    assert_eq!(before.elapsed(), Duration::from_secs(10), "five seconds for each request");
+    assert_eq!(before.elapsed(), Duration::from_secs(7), "`docker stop` kills the service after ten");
 }
 
 #[tokio::test(start_paused = true)]
