@@ -3,6 +3,20 @@
 #
 # critical: requests or writes fail, or one more fault makes them fail. warning: can wait for office hours.
 groups:
+  - name: kenger-problems
+    rules:
+      - alert: KengerProblem
+        # Names no codes, so that it also covers those of later releases. The rules below fire sooner or say more,
+        # but see only the members and gateways that are scraped.
+        expr: max by (cluster, code) (kenger_problems_by_code) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The cluster has had the problem {{ $labels.code }} for 10 minutes
+          description: >-
+            `kengerctl cluster status` says what it concerns, and has the remedy. Problems of tokens and
+            webhooks need an admin's token.
+
   - name: kenger-members
     rules:
       - alert: KengerMemberDown
@@ -150,7 +164,7 @@ groups:
             has the error; check its token and the network to the members.
 
       - alert: KengerNoRoutableNodes
-        expr: kenger_gateway_routable_nodes == 0
+        expr: kenger_gateway_routable_nodes == 0 unless kenger_gateway_maintenance == 1
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -160,7 +174,7 @@ groups:
             Start the service, or delete its routes.
 
       - alert: KengerNodesUnhealthy
-        expr: kenger_gateway_panic == 1
+        expr: kenger_gateway_panic == 1 unless kenger_gateway_maintenance == 1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -170,11 +184,19 @@ groups:
             reasons; fix the service or its health path.
 
       - alert: KengerGatewayErrorRate
-        # The second condition ignores a few errors on an idle site.
+        # The 503 of a route in maintenance counts neither as an error nor as a response. The second condition
+        # ignores a few errors on an idle site.
         expr: >-
-          sum by (cluster, instance) (rate(kenger_gateway_requests_total{class="5xx"}[5m]))
-          / sum by (cluster, instance) (rate(kenger_gateway_requests_total[5m])) > 0.05
-          and sum by (cluster, instance) (increase(kenger_gateway_requests_total{class="5xx"}[5m])) > 10
+          sum by (cluster, instance) (
+            rate(kenger_gateway_requests_total{class="5xx"}[5m])
+            or -rate(kenger_gateway_errors_total{code="maintenance"}[5m])
+          ) / sum by (cluster, instance) (
+            rate(kenger_gateway_requests_total[5m]) or -rate(kenger_gateway_errors_total{code="maintenance"}[5m])
+          ) > 0.05
+          and sum by (cluster, instance) (
+            increase(kenger_gateway_requests_total{class="5xx"}[5m])
+            or -increase(kenger_gateway_errors_total{code="maintenance"}[5m])
+          ) > 10
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -191,6 +213,7 @@ groups:
           and sum by (cluster, namespace) (
             increase(kenger_gateway_version_errors_total[5m]) + increase(kenger_gateway_version_failures_total[5m])
           ) > 10
+          unless min by (cluster, namespace) (kenger_gateway_maintenance) == 1
         for: 10m
         labels: { severity: warning }
         annotations:

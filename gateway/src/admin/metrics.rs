@@ -2,14 +2,16 @@
 
 mod tls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use kenger_types::NamespaceName;
 use kenger_types::exposition::prometheus_text;
 use kenger_types::gateway::{NamespaceTraffic, VersionTraffic};
 use kenger_types::latency::{self, Latencies};
+use kenger_types::route::namespaces_in_maintenance;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
@@ -191,9 +193,24 @@ impl Sources {
         let help = "Revision of the registry that the routing table was built from";
         by_namespace("table_revision", help, |table| table.revision.0)?;
 
+        let in_maintenance = self.in_maintenance();
+        let mut metric =
+            gauge(encoder, "maintenance", "1: only routes in maintenance lead to the namespace")?;
+        for name in shared.keys() {
+            set(&mut metric, &[("namespace", name.as_str())], u64::from(in_maintenance.contains(name)))?;
+        }
+
         let mut metric = counter(encoder, "health_checks", "Health checks by result")?;
         add(&mut metric, &[("result", "good")], self.health.good.get())?;
         add(&mut metric, &[("result", "bad")], self.health.bad.get())
+    }
+
+    /// A listener for a namespace has no maintenance.
+    fn in_maintenance(&self) -> BTreeSet<NamespaceName> {
+        let routes = self.router.routes().and_then(|current| current.routes.load_full());
+        let specs =
+            routes.iter().flat_map(|it| it.resolver.table().iter()).map(|(_, (_, route))| &route.spec);
+        &namespaces_in_maintenance(specs) - &self.router.fixed_namespaces()
     }
 
     /// At most nine versions of a namespace have metrics of their own.

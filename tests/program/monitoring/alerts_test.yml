@@ -2,6 +2,60 @@
 rule_files: [../../../docs/monitoring/alerts.yml]
 
 tests:
+  - name: an expired token lasts, and a rejected client does not
+    interval: 1m
+    input_series:
+      - { series: 'kenger_problems_by_code{instance="a",code="token_expired"}', values: "1x4 stale" }
+      - { series: 'kenger_problems_by_code{instance="b",code="token_expired"}', values: "1x10" }
+      - { series: 'kenger_problems_by_code{instance="b",code="client_rejected"}', values: "1x5 stale" }
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: KengerProblem
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: KengerProblem
+        exp_alerts:
+          - exp_labels: { severity: warning, code: token_expired }
+            exp_annotations:
+              summary: The cluster has had the problem token_expired for 10 minutes
+              description: >-
+                `kengerctl cluster status` says what it concerns, and has the remedy. Problems of tokens and
+                webhooks need an admin's token.
+
+  - name: services are stopped or broken during maintenance, and the operators try them
+    interval: 1m
+    input_series:
+      - { series: 'kenger_gateway_requests_total{instance="a",class="5xx"}', values: "0+1000x30" }
+      - { series: 'kenger_gateway_errors_total{instance="a",code="maintenance"}', values: "0+1000x30" }
+      - { series: 'kenger_gateway_maintenance{instance="a",namespace="shop"}', values: "1x30" }
+      - { series: 'kenger_gateway_routable_nodes{instance="a",namespace="shop"}', values: "0x30" }
+      - { series: 'kenger_gateway_maintenance{instance="a",namespace="blog"}', values: "1x30" }
+      - { series: 'kenger_gateway_panic{instance="a",namespace="blog"}', values: "1x30" }
+      - { series: 'kenger_gateway_version_errors_total{instance="b",namespace="blog"}', values: "0+20x30" }
+      - { series: 'kenger_gateway_version_failures_total{instance="b",namespace="blog"}', values: "0x30" }
+      - { series: 'kenger_gateway_version_requests_total{instance="b",namespace="blog"}', values: "0+20x30" }
+    promql_expr_test:
+      - { expr: "count_over_time(ALERTS[30m])", eval_time: 30m, exp_samples: [] }
+
+  - name: maintenance hides no failure of another site, nor its own service's once it is over
+    interval: 1m
+    input_series:
+      - { series: 'kenger_gateway_requests_total{instance="a",class="5xx"}', values: "0+10010x15" }
+      - { series: 'kenger_gateway_requests_total{instance="a",class="2xx"}', values: "0+90x15" }
+      - { series: 'kenger_gateway_errors_total{instance="a",code="maintenance"}', values: "0+10000x15" }
+      - { series: 'kenger_gateway_maintenance{instance="a",namespace="wiki"}', values: "1x15" }
+      - { series: 'kenger_gateway_maintenance{instance="a",namespace="shop"}', values: "1x5 0x10" }
+      - { series: 'kenger_gateway_routable_nodes{instance="a",namespace="shop"}', values: "0x15" }
+      - { series: 'kenger_gateway_maintenance{instance="a",namespace="blog"}', values: "0x15" }
+      - { series: 'kenger_gateway_panic{instance="a",namespace="blog"}', values: "1x15" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="KengerGatewayErrorRate"}', value: 1 }
+          - { labels: '{alertname="KengerNoRoutableNodes"}', value: 1 }
+          - { labels: '{alertname="KengerNodesUnhealthy"}', value: 1 }
+
   - name: a member is down; another one restarts
     interval: 1m
     input_series:

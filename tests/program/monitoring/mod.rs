@@ -11,7 +11,7 @@ use std::process::Command;
 use kenger_harness::http_client;
 use serde_json::{Value, json};
 
-use crate::support::{Pebble, skip, text};
+use crate::support::{Pebble, eventually, skip, text};
 use prometheus::Prometheus;
 use system::{BAD_VERSION, System};
 
@@ -43,6 +43,72 @@ fn the_alert_rules_pass_their_unit_tests() {
         let output = Command::new("promtool").args([task, "rules"]).arg(path(file)).output().unwrap();
         assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
     }
+}
+
+/// Returns the codes in the first column of `docs/problems.md`.
+fn problem_codes() -> Vec<String> {
+    let page = read("docs/problems.md");
+    let cells = page.lines().filter_map(|line| line.strip_prefix("| ")?.split('|').next());
+    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(str::to_owned).collect()
+}
+
+#[test]
+fn each_problem_that_lasts_raises_an_alert() {
+    if !is_installed("promtool") {
+        return;
+    }
+    let mut codes = problem_codes();
+    assert!(codes.iter().any(|code| code == "token_expired"), "{codes:?}");
+    codes.push("of_a_later_release".to_owned());
+
+    // Each problem is in a cluster with its name. No gateway is scraped, so no rule about them helps.
+    let series = |code: &String| json!({"series": format!("kenger_problems_by_code{{cluster={code:?},code={code:?}}}"), "values": "1x10"});
+    let alert = |code: &String| json!({"labels": format!("{{cluster={code:?}}}"), "value": 1});
+    let test = json!({
+        "interval": "1m",
+        "input_series": Vec::from_iter(codes.iter().map(series)),
+        "promql_expr_test": [{
+            "expr": r#"group by (cluster) (ALERTS{alertstate="firing"})"#,
+            "eval_time": "10m",
+            "exp_samples": Vec::from_iter(codes.iter().map(alert)),
+        }],
+    });
+    let tests = json!({"rule_files": [path(RULES)], "tests": [test]});
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, tests.to_string()).unwrap();
+
+    let output = Command::new("promtool").args(["test", "rules"]).arg(file.path()).output().unwrap();
+    assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn planned_maintenance_raises_no_alert_and_an_expired_token_does() {
+    if !is_installed("prometheus") {
+        return;
+    }
+    let system = System::start().await;
+    let cluster = &system.cluster;
+    cluster.json("route delete billing.test").await;
+    cluster.json("route set empty.test empty --maintenance").await;
+    // Its only node stops without deregistering.
+    cluster.json("node register empty 127.0.0.1:2 --ttl 1").await;
+    cluster.json("token create short --role read --ttl 1s").await;
+    let is_offline = async || cluster.json("node list empty").await[0]["status"] == "offline";
+    eventually("the node is offline", is_offline).await;
+
+    let prometheus = Prometheus::start(&system.cluster, system.admin).await;
+    prometheus
+        .wait_for_alert("KengerProblem", "The cluster has had the problem token_expired for 10 minutes")
+        .await;
+    let alerts = r#"ALERTS{alertname=~"Kenger(Gateway.*|NoRoutableNodes|NodesUnhealthy|ServiceErrorRate)"}
+        or ALERTS{code=~"namespace_unserved|version_lost|heartbeats_stopped"}"#;
+    let visitors = r#"sum(increase(kenger_gateway_errors_total{code="maintenance"}[5m])) > 100"#;
+    prometheus.wait_for(&format!("{visitors} and absent({alerts})")).await;
+
+    // One open route is enough for the outage to matter.
+    system.cluster.json("route set empty.test/api empty --allow-http").await;
+    prometheus.wait_for(r#"ALERTS{alertname="KengerProblem", code="namespace_unserved"}"#).await;
+    prometheus.wait_for(r#"kenger_gateway_maintenance{namespace="empty"} == 0"#).await;
 }
 
 #[test]
@@ -80,6 +146,7 @@ async fn prometheus_has_data_for_every_panel_and_alert() {
     let admin = system.admin;
     for (name, summary) in [
         ("KengerRolloutRolledBack", format!("Version {BAD_VERSION} of shop was rolled back")),
+        ("KengerProblem", "The cluster has had the problem namespace_unserved for 10 minutes".to_owned()),
         ("KengerRolloutBlocked", "The rollout of billing to v2 is blocked".to_owned()),
         ("KengerNoRoutableNodes", format!("Gateway {admin} has no node for empty")),
         (

@@ -66,6 +66,7 @@ impl Sources {
         found.extend(
             state.namespaces().filter_map(|namespace| heartbeats::problem(&state, namespace, ttl, now)),
         );
+        rules::drop_planned_outages(&mut found, &state, gateways);
         found.extend(crashes::problems(&state, now));
         found.extend(containers::problems(&state, now));
         found.extend(rules::of_hosts(&state, gateways, now));

@@ -12,7 +12,7 @@ use kenger_types::metadata::CONTAINER_ID_KEY;
 use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason::{self, Reason, code};
 use kenger_types::resource::Kind;
-use kenger_types::route::Route;
+use kenger_types::route::{Route, namespaces_in_maintenance};
 use kenger_types::text::shell_word;
 use kenger_types::{NamespaceName, NodeStatus, Timestamp};
 
@@ -27,6 +27,10 @@ pub(crate) const API_CERTIFICATE_WARNING_MS: u64 = 7 * 24 * HOUR_MS;
 const TOKEN_EXPIRED_MIN_MS: u64 = 24 * HOUR_MS;
 /// A renewal without an error is a problem if it takes longer.
 const RENEWAL_MAX_MS: u64 = HOUR_MS;
+
+/// The problems of a namespace that follow from stopping its nodes.
+const OUTAGES: [&str; 4] =
+    [code::namespace_unserved, code::heartbeats_stopped, code::version_lost, code::address_failing];
 
 pub(super) type Gateways = [WithDiagnostics<Gateway>];
 
@@ -106,9 +110,6 @@ pub(super) fn of_namespaces(state: &State, gateways: &Gateways) -> Vec<Problem> 
         .iter()
         .filter(|it| it.version.is_some())
         .partition(|it| it.status == GatewayStatus::Reporting);
-    // Without routes, the list of a routing gateway may be that of its token.
-    let listened =
-        reporting.iter().filter(|it| it.diagnostics.ingress.is_none()).flat_map(|it| it.namespaces.keys());
     let routed = state.resource_records(Route::NAME).filter_map(|route| route.ns.as_ref());
 
     let problem = |ns: &NamespaceName| {
@@ -121,7 +122,32 @@ pub(super) fn of_namespaces(state: &State, gateways: &Gateways) -> Vec<Problem> 
         let unserved = reason::namespace_unserved(ns, why_unserved(state, ns, &serving)?);
         Some(Problem::new(Subject::Namespace, ns, unserved, reason::start_service(ns)))
     };
-    routed.chain(listened).collect::<BTreeSet<_>>().into_iter().filter_map(problem).collect()
+    routed.chain(listened(gateways)).collect::<BTreeSet<_>>().into_iter().filter_map(problem).collect()
+}
+
+/// Returns the namespaces that the listeners of reporting gateways name.
+fn listened(gateways: &Gateways) -> impl Iterator<Item = &NamespaceName> {
+    let reporting =
+        gateways.iter().filter(|it| it.version.is_some() && it.status == GatewayStatus::Reporting);
+    // Without routes, the list of a routing gateway may be that of its token.
+    reporting.filter(|it| it.diagnostics.ingress.is_none()).flat_map(|it| it.namespaces.keys())
+}
+
+/// Removes the problems that only say that a service is down, if all of its routes are in maintenance.
+pub(super) fn drop_planned_outages(problems: &mut Vec<Problem>, state: &State, gateways: &Gateways) {
+    let is_outage = |problem: &Problem| OUTAGES.contains(&problem.reason.code());
+    if !problems.iter().any(is_outage) {
+        return;
+    }
+
+    let routes: Vec<_> = state.resources::<Route>().map(|stored| stored.value).collect();
+    let mut planned = namespaces_in_maintenance(&routes);
+    for ns in listened(gateways) {
+        planned.remove(ns);
+    }
+    problems.retain(|it| {
+        !(is_outage(it) && it.name.parse::<NamespaceName>().is_ok_and(|ns| planned.contains(&ns)))
+    });
 }
 
 /// Checks the paths that completed rollouts could not test.

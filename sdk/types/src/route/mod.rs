@@ -17,12 +17,13 @@
 //! ```
 //!
 //! Modules import each other in one direction: `host`, `path` ← `key`, `redirect` ← `table` ← `guards`, and `headers`,
-//! `values`, `password`, `redirect` ← `spec`. `resolver` uses both.
+//! `values`, `password`, `redirect` ← `spec` ← `maintenance`. `resolver` uses both.
 
 mod guards;
 mod headers;
 mod host;
 mod key;
+mod maintenance;
 mod password;
 mod path;
 mod redirect;
@@ -34,6 +35,7 @@ mod values;
 pub use headers::{HeaderEdits, HeaderName, HeaderValue};
 pub use host::HostPattern;
 pub use key::{GroupName, RouteKey};
+pub use maintenance::namespaces_in_maintenance;
 pub use password::{HashScheme, PasswordHash, UserName};
 pub use path::RoutePath;
 pub use redirect::RedirectUrl;
