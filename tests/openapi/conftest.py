@@ -24,4 +24,5 @@ def member(tmp_path: Path) -> Iterator[Cluster]:
 
 @pytest.fixture
 def document(member: Cluster) -> Any:
-    return json.loads(fetch(member.api, "/openapi.json"))
+    """The document with closed enums: a member may use and accept only the values of its own release."""
+    return json.loads(fetch(member.api, "/openapi.json").replace(b'"x-extensible-enum"', b'"enum"'))

@@ -69,6 +69,8 @@ def narrow_requests(document: Json, values: dict[str, list[object]]) -> None:
 def test_requests_outside_the_schemas_are_rejected(member: Cluster, document: Json) -> None:
     # Members accept a set with a repeated item, although that is not its canonical spelling.
     document = json.loads(json.dumps(document).replace('"uniqueItems": true', '"uniqueItems": false'))
+    # They accept all 64 bits of an unsigned integer, for which OpenAPI has no format.
+    document = json.loads(json.dumps(document).replace('"int64"', '"uint64"'))
     # They also accept null for a metadata value and for an optional field.
     metadata = document["components"]["schemas"]["Metadata"]
     metadata["additionalProperties"] = {"anyOf": [metadata["additionalProperties"], {"type": "null"}]}

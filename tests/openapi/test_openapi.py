@@ -1,13 +1,13 @@
 """Checks `/openapi.json` against the contract examples and a live member."""
 
 import json
-import re
 from typing import Any
 
 import jsonschema_rs
 import schemathesis
+from access_matrix import exchanges
 from endpoints import NOT_FUZZED
-from launcher import ROOT, Cluster, request
+from launcher import ROOT, Cluster
 
 Json = dict[str, Any]
 
@@ -35,26 +35,15 @@ def test_the_document_is_valid_and_describes_the_contract_examples(document: Jso
 
 def test_the_requests_of_the_access_matrix_and_their_responses_match(member: Cluster, document: Json) -> None:
     """Covers the successful responses that generated requests rarely reach."""
-    matrix = (ROOT / "cluster/api/tests/api/access.txt").read_text()
-    matrix = matrix.replace("$NODE", '"ns":"shop","host":"127.0.0.1","port":1')
-    matrix = matrix.replace("$CLUSTER", member.call("cluster/status")["cluster_id"])
-    matrix = matrix.replace("$PEM", (ROOT / "sdk/internal/tls/tests/shop.test.pem").read_text().replace("\n", " "))
-    revision = "0"
-    statuses = {}
-
-    for method, path, text in re.findall(r"^(GET|POST) +(/api/\S+)[\w ]+(.*)$", matrix, re.MULTILINE):
-        if path in NOT_FUZZED:
-            continue
-        operation = document["paths"][path][method.lower()]
-        body = json.loads(text.replace("$REVISION", revision)) if method == "POST" else None
+    paths = set()
+    for exchange in exchanges(member):
+        paths.add(exchange.path)
+        operation = document["paths"][exchange.path][exchange.method]
         if "requestBody" in operation:
-            validate(document, body, operation["requestBody"])
+            validate(document, exchange.body, operation["requestBody"])
 
-        with request(member.api, method, path + text if method == "GET" else path, body) as response:
-            statuses[path] = response.status
-            revision = response.getheader("x-kenger-revision", revision)
-            description = operation["responses"]["200" if response.status == 200 else "default"]
-            if "application/json" in description["content"]:
-                validate(document, json.load(response), description)
+        description = operation["responses"]["200" if exchange.status == 200 else "default"]
+        if "application/json" in description["content"]:
+            validate(document, json.loads(exchange.content), description)
 
-    assert statuses.keys() == {path for path in document["paths"] if path.startswith("/api/")} - set(NOT_FUZZED)
+    assert paths == {path for path in document["paths"] if path.startswith("/api/")} - set(NOT_FUZZED)

@@ -208,6 +208,10 @@ impl Suite {
                 find_program("go").map_or_else(|| lints::downloaded("Go", || tools::go(&suite.target)), Ok);
             program.map(|program| suite.export(TEST_GO, program)).into()
         });
+        if has_go {
+            self.check_pytest("openapi-generator", &[]);
+        }
+
         let build = self.python().map(|python| {
             let mut command = Command::new(python);
             command.args(["-B", "tests/discovery/applications.py"]).env("PYTHONPATH", "tests/support");

@@ -33,6 +33,7 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/machines/test_year.py", "accelerated year"),
     ("tests/machines/", "docker machines"),
     ("tests/openapi/test_generated_requests.py", "generated requests"),
+    ("tests/openapi/test_openapi_generator.py", "openapi-generator"),
     ("tests/openapi/", "openapi"),
     ("tests/package/", "package contents"),
     ("tests/releases/", "releases of real sites"),

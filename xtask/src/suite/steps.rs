@@ -100,6 +100,7 @@ const STEPS: &[Step] = &[
     step("python servers", All, &[PYTHON]),
     step("python sdk under real servers", All, &[PROGRAMS, SYSTEM, "python servers"]),
     step("go", All, &[]),
+    step("openapi-generator", All, &[PROGRAMS, SYSTEM, PYTHON, "java", "go"]),
     step("build of discovery applications", All, &[SYSTEM, PYTHON, "java", "go"]),
     step("discovery applications", All, &[PROGRAMS, "consul", "build of discovery applications"]),
     step("upgrade under load", All, &[PROGRAMS, SYSTEM, PYTHON, "build of the latest release"]),

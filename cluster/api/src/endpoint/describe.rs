@@ -7,12 +7,14 @@ use aide::openapi::{
 use axum::http::Method;
 use kenger_types::error::ErrorDetails;
 use kenger_types::{ApiError, Extended};
-use schemars::{JsonSchema, Schema, SchemaGenerator};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
+use super::portable;
 use crate::error::documented::{OK, Status};
 
 const JSON: &str = "application/json";
+const BINARY: &str = "application/octet-stream";
 
 /// The parameters, body and responses of an endpoint.
 pub(crate) struct Description<'a> {
@@ -27,7 +29,7 @@ pub(crate) struct Description<'a> {
 impl<'a> Description<'a> {
     pub(super) fn new(method: &'a Method, generator: &'a mut SchemaGenerator) -> Self {
         let error = Response {
-            content: content(JSON, Some(generator.subschema_for::<Extended<ApiError, ErrorDetails>>())),
+            content: content(JSON, generator.subschema_for::<Extended<ApiError, ErrorDetails>>()),
             ..response("An error. After a 500 or 504, a write may have been applied.")
         };
         let responses = Responses { default: Some(ReferenceOr::Item(error)), ..Responses::default() };
@@ -41,7 +43,7 @@ impl<'a> Description<'a> {
     /// Describes `T` as the body of a `POST`, or its fields as the parameters of a `GET`.
     pub(crate) fn request<T: JsonSchema>(&mut self) {
         if self.is_post() {
-            let content = content(JSON, Some(self.generator.subschema_for::<T>()));
+            let content = content(JSON, self.generator.subschema_for::<T>());
             let body = RequestBody { content, required: true, ..RequestBody::default() };
             self.operation.request_body = Some(ReferenceOr::Item(body));
         } else {
@@ -72,12 +74,16 @@ impl<'a> Description<'a> {
 
     /// Describes `T` as the whole body of the 200 response.
     pub(crate) fn json_response<T: JsonSchema>(&mut self) {
-        self.success.content = content(JSON, Some(self.generator.subschema_for::<T>()));
+        self.success.content = content(JSON, self.generator.subschema_for::<T>());
     }
 
-    /// Describes a 200 response that has no JSON Schema.
+    /// Describes a 200 response that is text or a file.
     pub(crate) fn opaque_response(&mut self, media_type: &str, text: &str) {
-        self.success = Response { content: content(media_type, None), ..response(text) };
+        let schema = match media_type {
+            BINARY => json_schema!({"type": "string", "format": "binary"}),
+            _ => json_schema!({"type": "string"}),
+        };
+        self.success = Response { content: content(media_type, schema), ..response(text) };
     }
 
     /// Names the schema of a server-sent event in the text of the 200 response. OpenAPI 3.1 has no field for it.
@@ -113,7 +119,8 @@ impl<'a> Description<'a> {
     }
 }
 
-pub(super) fn schema_object(json_schema: Schema) -> SchemaObject {
+pub(super) fn schema_object(mut json_schema: Schema) -> SchemaObject {
+    portable::respell(&mut json_schema);
     SchemaObject { json_schema, external_docs: None, example: None }
 }
 
@@ -121,8 +128,9 @@ fn response(text: &str) -> Response {
     Response { description: text.to_owned(), ..Response::default() }
 }
 
-fn content(media_type: &str, schema: Option<Schema>) -> Content {
-    [(media_type.to_owned(), MediaType { schema: schema.map(schema_object), ..MediaType::default() })].into()
+fn content(media_type: &str, schema: Schema) -> Content {
+    [(media_type.to_owned(), MediaType { schema: Some(schema_object(schema)), ..MediaType::default() })]
+        .into()
 }
 
 fn parameter(name: &str, purpose: Option<&str>, schema: Schema) -> ParameterData {

@@ -6,6 +6,7 @@
 mod describe;
 mod input;
 pub(crate) mod openapi;
+mod portable;
 mod reply;
 
 use std::sync::Arc;

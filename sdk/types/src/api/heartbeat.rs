@@ -1,10 +1,11 @@
 //! Heartbeats of many nodes in one request, and the answers to heartbeats.
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::node::NodeAddress;
 use crate::NodeStatus;
+use crate::schema::describe;
 
 pub(crate) mod paths {
     /// `POST` [`NodeAddress`](super::NodeAddress) for one node, [`HeartbeatBatch`](super::HeartbeatBatch) for
@@ -38,7 +39,7 @@ pub struct HeartbeatBatchAck {
 }
 
 /// The result for one node of a [`HeartbeatBatch`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub enum HeartbeatBatchItem {
     /// The heartbeat was accepted.
@@ -46,3 +47,25 @@ pub enum HeartbeatBatchItem {
     /// The registry does not know the node: it must register again.
     NodeNotFound,
 }
+
+// One object instead of a choice of two, which generated clients cannot tell apart.
+describe!(
+    HeartbeatBatchItem,
+    "The result for one node. Only `ok` has a status and a time to live.",
+    |generator| {
+        json_schema!({
+            "type": "object",
+            "properties": {
+                "result": {
+                    "oneOf": [
+                        {"const": "ok", "description": "The heartbeat was accepted."},
+                        {"const": "node_not_found", "description": "The node must register again."},
+                    ],
+                },
+                "status": generator.subschema_for::<NodeStatus>(),
+                "ttl_seconds": generator.subschema_for::<u32>(),
+            },
+            "required": ["result"],
+        })
+    }
+);
