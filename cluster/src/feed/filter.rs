@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kenger_state::{NamespaceRecord, ResourceRecord, State};
 use kenger_types::resource::{KindName, Resource, Spec};
-use kenger_types::token::KeyPrefix;
+use kenger_types::token::{KeyPrefix, ReadablePrefixes};
 use kenger_types::{ConfigKey, FeedDigest, NamespaceName};
 
 /// A set of namespaces, or the configuration. The empty set selects all namespaces.
@@ -82,6 +82,11 @@ impl FeedFilter {
     pub fn wants_key(&self, key: &ConfigKey) -> bool {
         let covers = |prefix: &KeyPrefix| prefix.covers(key.as_str());
         self.is_config && self.key_prefixes.as_ref().is_none_or(|prefixes| prefixes.iter().any(covers))
+    }
+
+    /// Returns `None` unless only a part of the configuration is selected.
+    pub fn key_prefixes(&self) -> Option<ReadablePrefixes> {
+        Some(self.key_prefixes.as_ref()?.iter().cloned().collect())
     }
 
     pub fn wants_resource(&self, record: &ResourceRecord) -> bool {

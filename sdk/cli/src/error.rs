@@ -58,6 +58,8 @@ pub enum CommandError {
     Usage(String),
     /// The namespace, node or configuration entry does not exist.
     NotFound(String),
+    /// The token does not allow this.
+    Denied(String),
     /// The name is taken.
     Conflict(String),
     /// A part of the system does not work.
@@ -87,6 +89,7 @@ impl CommandError {
             CommandError::Registry(error) => registry_exit(error),
             CommandError::Usage(_) => Exit::Usage,
             CommandError::NotFound(_) => Exit::NotFound,
+            CommandError::Denied(_) => Exit::Permission,
             CommandError::Conflict(_) => Exit::Conflict,
             CommandError::Unavailable(_) => Exit::Unavailable,
             CommandError::Unconfirmed(_) => Exit::Unknown,
@@ -109,6 +112,7 @@ impl CommandError {
             CommandError::Registry(error) => translated(error.to_string()),
             CommandError::Usage(text)
             | CommandError::NotFound(text)
+            | CommandError::Denied(text)
             | CommandError::Conflict(text)
             | CommandError::Unavailable(text)
             | CommandError::Unconfirmed(text)

@@ -1,10 +1,12 @@
 """The configuration of a real cluster."""
 
 import enum
+import logging
 import uuid
 
 import pytest
 from conftest import LIMIT, TOKEN
+from launcher import eventually
 
 from kengerkit import KengerClient, KengerKitError, ValidationError
 
@@ -150,3 +152,86 @@ def test_the_type_is_kept_with_a_token_for_a_prefix(cluster, config, key):
 
     connect(cluster, cluster.token("type-writer", "read", "--write-config", "shop.")).set_or_update(key, False)
     assert stored(config, key) == ("bool", "False")
+
+
+@pytest.fixture(scope="module")
+def shop(cluster):
+    """A client whose token covers `shop.` and `pay.`."""
+    return connect(cluster, cluster.token("shop", "read", "--write-config", "shop.", "--read-config", "pay."))
+
+
+def warnings(caplog):
+    return [text for name, level, text in caplog.record_tuples if name == "kengerkit" and level >= logging.WARNING]
+
+
+def watched(config, prefix, key):
+    with config.watch(prefix) as watch:
+        return watch.get(key)
+
+
+READS = {
+    "get": lambda config, key: config.get(key),
+    "get_detail": lambda config, key: config.get_detail(key),
+    "search": lambda config, key: config.search(key)["items"] or None,
+    "watch everything": lambda config, key: watched(config, "", key),
+    "watch the key": lambda config, key: watched(config, key, "shop.other"),
+}
+
+
+@pytest.mark.parametrize("exists", [True, False])
+@pytest.mark.parametrize("read", READS)
+def test_a_key_that_the_token_does_not_cover_is_logged_once(config, shop, caplog, read, exists):
+    key = f"common.{uuid.uuid4()}"
+    if exists:
+        config.set(key, 5, "int")
+
+    assert [READS[read](shop, key) for _ in range(3)] == [None] * 3
+    (warning,) = warnings(caplog)
+    assert "does not cover" in warning and key in warning and "pay.*, shop.*" in warning
+
+
+def test_a_key_is_logged_although_a_covered_one_contains_it(config, shop, caplog, key):
+    config.set(key, "text")
+    part = key.removeprefix("shop.")
+    assert (shop.search(part)["total"], warnings(caplog)) == (1, [])
+    assert shop.get(part) is None
+    assert len(warnings(caplog)) == 1
+
+
+@pytest.mark.parametrize("read", READS)
+def test_covered_keys_are_read_in_silence(cluster, config, shop, caplog, key, read):
+    everything = connect(cluster, cluster.token(f"all-{uuid.uuid4()}", "read", "--read-config", "*"))
+    assert [READS[read](client, key) for client in (config, shop, everything)] == [None] * 3
+    assert READS[read](config, "common.missing") is READS[read](everything, "common.missing") is None
+
+    config.set(key, "text")
+    assert shop.get(key) == watched(shop, "shop.", key) == "text"
+    assert shop.list()["items"]
+    assert warnings(caplog) == []
+
+
+def test_no_prefix_covers_the_admin_tokens(cluster, caplog):
+    assert connect(cluster, cluster.token("everything", "read", "--read-config", "*")).get("api_tokens") is None
+    assert "does not cover" in caplog.text
+
+
+def test_a_change_of_such_a_key_does_not_claim_that_it_is_missing(config, shop):
+    config.set("common.limit", 5, "int")
+    for change in lambda key: shop.update_by_key(key, 6), shop.delete_by_key:
+        for key in "common.limit", "common.missing":
+            with pytest.raises(ValidationError, match="does not cover"):
+                change(key)
+        with pytest.raises(ValidationError, match="there is no"):
+            change("shop.missing")
+
+
+def test_a_watch_gets_the_keys_of_a_new_token(cluster, config, tmp_path):
+    config.set("rotated.limit", 5, "int")
+    file = tmp_path / "token"
+    file.write_text(cluster.token("narrow", "read", "--read-config", "shop."))
+
+    with KengerClient(cluster.urls, timeout=LIMIT, token_file=file).config.watch("rotated.") as watch:
+        assert watch.values == {}
+        file.write_text(cluster.token("wide", "read", "--read-config", "shop.", "--read-config", "rotated."))
+        cluster.ctl("token", "revoke", "narrow")
+        eventually(lambda: watch.values, {"rotated.limit": 5}, LIMIT)

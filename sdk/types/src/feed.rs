@@ -43,6 +43,7 @@ use crate::cluster::MemberAddress;
 use crate::config::{ConfigChange, ConfigEntry};
 use crate::resource::{Resource, ResourceKey};
 use crate::rollout_options::RolloutOptions;
+use crate::token::ReadablePrefixes;
 use crate::{
     ClusterId, FeedDigest, Host, MemberId, Namespace, NamespaceId, NamespaceName, Node, NodeId, Port,
     Revision, ServiceVersion,
@@ -166,6 +167,9 @@ pub struct FeedExtension {
     /// Those of the event's nodes that are static, and so send no heartbeats. Since release 0.10.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub static_nodes: BTreeSet<NodeId>,
+    /// In a snapshot of the configuration, the keys to which the token limits it. Since release 0.10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readable_prefixes: Option<ReadablePrefixes>,
 }
 
 impl FeedExtension {
@@ -240,6 +244,9 @@ pub struct BookmarkExtension {
     /// As [`BookmarkEvent::digest`], for the subscribed resources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource_digest: Option<FeedDigest>,
+    /// As [`FeedExtension::readable_prefixes`], if a stream begins with this bookmark instead of a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readable_prefixes: Option<ReadablePrefixes>,
 }
 
 /// The last event of a stream: the member has lost its leader, or is not the leader any more. Connect again,

@@ -3,6 +3,7 @@
 
 // The fake members of the SDK's tests.
 mod accept;
+mod config_access;
 mod context;
 #[path = "../../../sdk/rust/tests/common/mod.rs"]
 mod fake;

@@ -8,6 +8,7 @@ use kenger_cluster::{Committed, ProposeError};
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
 use kenger_types::config::{API_TOKENS, ConfigEntry, ConfigValue, ValueType};
 use kenger_types::limits::{CONFIG_MAX_BYTES, CONFIG_MAX_ENTRIES};
+use kenger_types::token::ReadablePrefixes;
 use kenger_types::{ConfigId, ConfigKey, Description};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -44,6 +45,7 @@ pub(crate) struct Page {
     pub(crate) page: u64,
     pub(crate) page_size: u64,
     pub(crate) items: List<ConfigEntry>,
+    pub(crate) readable_prefixes: Option<ReadablePrefixes>,
 }
 
 /// Lists the entries whose key contains the text `key`, sorted by key.
@@ -62,7 +64,8 @@ pub(crate) async fn list(api: &Api, caller: &Authorized<role::Config>, query: Li
 
         let total = found.len();
         let records: Vec<_> = found.into_iter().skip(skipped).take(size).cloned().collect();
-        Page { total, page, page_size, items: List::new(records.into_iter().map(|record| record.view())) }
+        let items = List::new(records.into_iter().map(|record| record.view()));
+        Page { total, page, page_size, items, readable_prefixes: caller.config_filter().key_prefixes() }
     }))
 }
 

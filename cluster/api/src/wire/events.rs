@@ -107,6 +107,10 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
         let wanted = state.config().filter(|record| filter.wants_key(&record.key));
         list(wanted.map(|record| record.view()), &mut out);
     }
+    if let Some(prefixes) = filter.key_prefixes() {
+        out.extend_from_slice(br#","readable_prefixes":"#);
+        write_json(&prefixes, &mut out);
+    }
     out.push(b'}');
     end(out)
 }

@@ -20,9 +20,7 @@ use crate::output::{Output, Table, since};
 pub(super) async fn run(client: &Client, command: ConfigCommand, output: Output) -> Result<(), CommandError> {
     match command {
         ConfigCommand::Get { key, stale } => {
-            let answer = client.config_entry_with(&key, consistency(stale.stale)).await?;
-            remark_staleness(&answer, stale.stale, output);
-            let entry = answer.data.ok_or_else(|| not_found(&key))?;
+            let entry = find(client, &key, stale.stale, output).await?.ok_or_else(|| not_found(&key))?;
             output.value(&entry, text(&entry.value))
         }
         ConfigCommand::Set(args) => set(client, args, output).await,
@@ -49,6 +47,29 @@ pub(super) async fn run(client: &Client, command: ConfigCommand, output: Output)
     }
 }
 
+/// Returns `None` only if the entry is known not to exist.
+async fn find(
+    client: &Client,
+    key: &ConfigKey,
+    stale: bool,
+    output: Output,
+) -> Result<Option<ConfigEntry>, CommandError> {
+    // A search returns the entry with exactly this key first.
+    let query = ConfigQuery {
+        key: Some(key.to_string()),
+        page: None,
+        page_size: Some(1),
+        consistency: consistency(stale),
+    };
+    let answer = client.config_extended(&query).await?;
+    remark_staleness(&answer, stale, output);
+
+    if let Some(text) = answer.data.extension.readable_prefixes.and_then(|it| it.explain(key.as_str())) {
+        return Err(CommandError::Denied(text));
+    }
+    Ok(answer.data.inner.items.into_iter().next().filter(|entry| entry.key == *key))
+}
+
 fn not_found(key: &ConfigKey) -> CommandError {
     CommandError::NotFound(format!("there is no configuration entry {key:?}"))
 }
@@ -60,7 +81,7 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
         (None, Some(file)) => read(&file)?,
         (None, None) => return Err(CommandError::Usage("give the value or --file".to_owned())),
     };
-    let before = client.config_entry(&key).await?;
+    let before = find(client, &key, false, output).await?;
     let value_type = value_type.or(before.as_ref().map(|entry| entry.value_type)).unwrap_or(ValueType::Str);
     let value = match value_type {
         ValueType::Json => {
@@ -99,10 +120,15 @@ fn read(file: &Path) -> Result<String, CommandError> {
 async fn list(client: &Client, key: Option<String>, stale: bool, output: Output) -> Result<(), CommandError> {
     let page_size = Some(CONFIG_MAX_ENTRIES);
     let query = ConfigQuery { key, page_size, consistency: consistency(stale), ..ConfigQuery::default() };
-    let answer = client.config(&query).await?;
+    let answer = client.config_extended(&query).await?;
     remark_staleness(&answer, stale, output);
+
+    let mut if_empty = "there are no such entries; `config set KEY VALUE` adds one";
+    if let Some(prefixes) = answer.data.extension.readable_prefixes.as_ref().filter(|it| !it.covers_all()) {
+        output.remark(&format!("the token covers only the keys {prefixes}; others are not listed"));
+        if_empty = "there are no such entries among them";
+    }
     let entries = &answer.data.items;
-    let if_empty = "there are no such entries; `config set KEY VALUE` adds one";
     output.list(entries, if_empty, || table(entries, output.is_wide()))
 }
 

@@ -53,6 +53,11 @@ pub(super) async fn follow(
             WatchEvent::Connected(connected) => {
                 reported.clear();
                 output.remark(&format!("watching {}", connected.endpoint));
+                if let Some(prefixes) = watch.readable_prefixes().filter(|it| !it.covers_all()) {
+                    output.remark(&format!(
+                        "the token covers only the keys {prefixes}; others are not watched"
+                    ));
+                }
             }
             WatchEvent::Bookmark(_) => {}
             WatchEvent::ClusterReplaced { before, now } => {

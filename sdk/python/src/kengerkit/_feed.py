@@ -35,6 +35,8 @@ class Feed:
         self._params = params
         self._cluster: Optional[str] = None
         self._revision: Optional[int] = None
+        #: The configuration keys that the token covered at the last snapshot.
+        self._prefixes: Optional[list[str]] = None
         #: The number of streams in a row that timed out before any progress.
         self._stalls = 0
         self._response: Optional[requests.Response] = None
@@ -89,6 +91,11 @@ class Feed:
         revision = int(event["revision"])
         if name == "snapshot":
             self._revision = revision
+            self._prefixes = event.get("readable_prefixes")
+        elif is_first and event.get("readable_prefixes") != self._prefixes:
+            # Only a snapshot adds and removes the entries that have not changed.
+            self._revision = None
+            raise ServerError("the token now covers other configuration keys")
         # The first bookmark only identifies the member: changes up to its revision may still follow.
         elif not is_first and self._revision is not None:
             if name == "change" and revision <= self._revision:

@@ -3,6 +3,7 @@
 import sys
 from typing import Any, Callable, Optional
 
+from ._access import Access
 from .config_watch import ConfigUpdate, ConfigWatch
 from .exceptions import KengerKitError, ValidationError
 from .http import HttpClient
@@ -31,7 +32,10 @@ class ConfigClient:
         self._http = http_client
 
     def get(self, key: str) -> Optional[Any]:
-        """Returns the value of the key, or None if it does not exist."""
+        """Returns the value of the key, or None if it does not exist.
+
+        A key that the token does not cover reads as missing, too. That is logged once.
+        """
         detail = self.get_detail(key)
         return detail.get("value") if detail else None
 
@@ -46,6 +50,7 @@ class ConfigClient:
                     return dict(item)
             if page * LOOKUP_PAGE >= (found.get("total") or 0):
                 break
+        Access.of(found).check_key(key)
         return None
 
     def set(self, key: str, value: Any, value_type: str = "str", description: Optional[str] = None) -> dict[str, Any]:
@@ -93,8 +98,10 @@ class ConfigClient:
     def search(self, key: str, page: int = 1, page_size: int = 10) -> dict[str, Any]:
         """Returns one page of the entries whose key contains `key`, as `list` does."""
         params = {"key": key, "page": page, "page_size": page_size}
-        answer = self._http.get("/api/config/search", params=params)
-        return answer.get("data") or {}
+        found: dict[str, Any] = self._http.get("/api/config/search", params=params).get("data") or {}
+        if key and not found.get("total"):
+            Access.of(found).check_key(key)
+        return found
 
     def set_or_update(
         self, key: str, value: Any, value_type: str = _UNNAMED_TYPE, description: Optional[str] = None
@@ -137,9 +144,12 @@ class ConfigClient:
 
     def _id(self, key: str) -> int:
         detail = self.get_detail(key)
-        if detail is None:
-            raise ValidationError(f"there is no configuration with the key {key!r}")
-        return int(detail["id"])
+        if detail is not None:
+            return int(detail["id"])
+
+        access = Access.of(self.search(key, page_size=1))
+        missing = f"there is no configuration with the key {key!r}"
+        raise ValidationError(missing if access.covers(key) else access.explain(key))
 
     def _change(self, action: str, body: dict[str, Any]) -> dict[str, Any]:
         answer = self._http.post(f"/api/config/{action}", json=body)

@@ -4,12 +4,18 @@ import json
 from functools import partial
 from typing import Any, Callable, NamedTuple, Optional
 
+from ._access import Access
 from ._feed import Feed, Json
 from ._watch import Watch
 from .http import HttpClient
 
 #: Values by key, as JSON: callers get copies, and `1` differs from `true`.
 _Texts = dict[str, str]
+
+
+class _State(NamedTuple):
+    texts: _Texts
+    access: Access
 
 
 class ConfigUpdate(NamedTuple):
@@ -19,7 +25,7 @@ class ConfigUpdate(NamedTuple):
     changed: frozenset[str]
 
 
-class ConfigWatch(Watch[_Texts, ConfigUpdate]):
+class ConfigWatch(Watch[_State, ConfigUpdate]):
     """A live view of the keys with a prefix. While the registry is down, it keeps the last values."""
 
     def __init__(self, http: HttpClient, prefix: str, on_change: Optional[Callable[[ConfigUpdate], object]]) -> None:
@@ -29,36 +35,45 @@ class ConfigWatch(Watch[_Texts, ConfigUpdate]):
     @property
     def values(self) -> dict[str, Any]:
         """All watched keys with their values. Empty before the first state."""
-        return _values(self._follower.state or {})
+        state = self._follower.state
+        return _values(state.texts) if state else {}
 
     def get(self, key: str, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if it is missing or nothing is loaded yet.
 
+        A key that the token does not cover reads as missing, too. That is logged once.
+
         Only the first read in a child process blocks.
         """
-        text = (self._follower.state or {}).get(key)
-        return default if text is None else json.loads(text)
+        if (state := self._follower.state) is None:
+            return default
+        if (text := state.texts.get(key)) is not None:
+            return json.loads(text)
+        state.access.check_key(key)
+        return default
 
 
-def _apply(prefix: str, previous: Optional[_Texts], event: Json) -> _Texts:
+def _apply(prefix: str, previous: Optional[_State], event: Json) -> _State:
     changes = event.get("config", [])
     if previous is None:
         changes = [{"type": "config_put", "entry": entry} for entry in changes]
+        previous = _State({}, Access.of(event))
+        previous.access.check_watch(prefix)
 
-    texts = dict(previous or {})
+    texts = dict(previous.texts)
     for change in changes:
         if change["type"] == "config_deleted":
             texts.pop(change["key"], None)
         elif change["entry"]["key"].startswith(prefix):
             texts[change["entry"]["key"]] = json.dumps(change["entry"]["value"])
-    return texts
+    return _State(texts, previous.access)
 
 
-def _compare(previous: Optional[_Texts], texts: _Texts) -> Optional[ConfigUpdate]:
-    if previous == texts:
+def _compare(previous: Optional[_State], state: _State) -> Optional[ConfigUpdate]:
+    if previous and previous.texts == state.texts:
         return None
-    changed = frozenset(key for key, _ in (previous or {}).items() ^ texts.items())
-    return ConfigUpdate(_values(texts), changed)
+    changed = frozenset(key for key, _ in (previous.texts if previous else {}).items() ^ state.texts.items())
+    return ConfigUpdate(_values(state.texts), changed)
 
 
 def _values(texts: _Texts) -> dict[str, Any]:

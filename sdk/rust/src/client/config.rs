@@ -1,13 +1,34 @@
 //! Calls about the configuration. [`WatchOptions::config`](crate::WatchOptions::config) follows its changes.
 
-use kenger_types::ConfigKey;
-use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigPage, ConfigUpdate, path};
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigPage, ConfigPageExtension, ConfigUpdate, path};
 use kenger_types::config::ConfigEntry;
+use kenger_types::{ConfigKey, Extended};
 use serde::de::IgnoredAny;
 
 use super::call::{Call, Repeat};
 use super::{Answer, Client, Consistency};
 use crate::Error;
+
+/// Maximum number of keys that one client warns about. A program may build its keys from requests.
+const WARNED_KEYS_MAX: usize = 100;
+
+/// The keys of which a client has logged that its token does not cover them.
+#[derive(Default)]
+pub(super) struct WarnedKeys(Mutex<BTreeSet<String>>);
+
+impl WarnedKeys {
+    /// An error would be clearer, but would stop services that have been running with their defaults.
+    fn check(&self, key: &str, page: &ConfigPageExtension) {
+        let Some(text) = page.readable_prefixes.as_ref().and_then(|it| it.explain(key)) else { return };
+        let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if keys.len() < WARNED_KEYS_MAX && keys.insert(key.to_owned()) {
+            tracing::warn!("{text}, so the key reads as missing");
+        }
+    }
+}
 
 /// The parameters of [`Client::config`]. By default it returns the first ten entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,11 +45,27 @@ pub struct ConfigQuery {
 }
 
 impl Client {
-    /// Lists configuration entries, sorted by key.
+    /// Lists the configuration entries that the token may read, sorted by key. If a search finds none, and the token does not
+    /// cover its text as a key, that is logged once.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn config(&self, query: &ConfigQuery) -> Result<Answer<ConfigPage>, Error> {
+        let Answer { data, endpoint, revision, leader_lag } = self.config_extended(query).await?;
+        if let Some(text) = query.key.as_ref().filter(|text| !text.is_empty() && data.total == 0) {
+            self.inner.warned_keys.check(text, &data.extension);
+        }
+        Ok(Answer { data: data.inner, endpoint, revision, leader_lag })
+    }
+
+    /// As [`Client::config`], but returns the keys that the token covers instead of logging anything.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn config_extended(
+        &self,
+        query: &ConfigQuery,
+    ) -> Result<Answer<Extended<ConfigPage, ConfigPageExtension>>, Error> {
         let call = Call::get(path::CONFIG_SEARCH)
             .query("key", query.key.as_ref())
             .query("page", query.page)
@@ -37,7 +74,8 @@ impl Client {
         self.call(&call).await
     }
 
-    /// Returns the configuration entry with this key; `None` if it does not exist.
+    /// Returns the configuration entry with this key; `None` if it does not exist. A key that the token does not cover reads as
+    /// missing, too. That is logged once.
     ///
     /// # Errors
     /// See [`Error`].
@@ -56,8 +94,10 @@ impl Client {
     ) -> Result<Answer<Option<ConfigEntry>>, Error> {
         // A search returns the entry with exactly this key first.
         let query = ConfigQuery { key: Some(key.to_string()), page: None, page_size: Some(1), consistency };
-        let Answer { data, endpoint, revision, leader_lag } = self.config(&query).await?;
-        let data = data.items.into_iter().next().filter(|entry| entry.key == *key);
+        let Answer { data, endpoint, revision, leader_lag } = self.config_extended(&query).await?;
+        self.inner.warned_keys.check(key.as_str(), &data.extension);
+
+        let data = data.inner.items.into_iter().next().filter(|entry| entry.key == *key);
         Ok(Answer { data, endpoint, revision, leader_lag })
     }
 

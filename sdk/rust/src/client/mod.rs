@@ -64,6 +64,7 @@ struct Inner {
     transport: AnyTransport,
     endpoints: endpoints::Endpoints,
     timeout: Duration,
+    warned_keys: config::WarnedKeys,
 }
 
 impl Client {

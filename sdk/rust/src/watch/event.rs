@@ -124,4 +124,7 @@ pub enum DisconnectReason {
     /// The received resources do not match the member's digest. The watch continues with a snapshot.
     #[error("the received resources differ from the registry's")]
     ResourcesDiffer,
+    /// A new token covers other configuration keys. The watch continues with a snapshot.
+    #[error("the token now covers other configuration keys")]
+    AccessChanged,
 }

@@ -3,6 +3,7 @@
 //! [`Watch`] does all its work inside [`Watch::next`]. It has no background task and no queue, so a slow
 //! consumer slows down only its own stream.
 
+mod access;
 mod attempts;
 mod cursor;
 mod dialer;
@@ -19,6 +20,7 @@ use futures_util::future::BoxFuture;
 use kenger_types::feed::FeedExtension;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
 use kenger_types::resource::{Kind, Resource};
+use kenger_types::token::ReadablePrefixes;
 use kenger_types::{ClusterId, Extended, Revision};
 use tokio::time::Instant;
 
@@ -27,6 +29,7 @@ pub use stream::WatchOptions;
 
 use crate::backoff::Backoff;
 use crate::{Client, Endpoint, Error};
+use access::KnownAccess;
 use attempts::{Attempt, Attempts};
 use cursor::Cursor;
 use dialer::{Dialer, Opening};
@@ -81,6 +84,7 @@ impl Client {
             ),
             request: stream::Request { options, kinds: Vec::new() },
             resources: KnownResources::default(),
+            access: KnownAccess::default(),
             client: self.clone(),
             streaming: None,
             ready: VecDeque::new(),
@@ -94,6 +98,7 @@ pub struct Watch {
     request: stream::Request,
     cursor: Cursor,
     resources: KnownResources,
+    access: KnownAccess,
     dialer: Dialer<Stream>,
     streaming: Option<Box<Streaming>>,
     ready: VecDeque<Extended<WatchEvent, FeedExtension>>,
@@ -103,6 +108,7 @@ struct Streaming {
     attempt: Attempt,
     opened_at: Instant,
     stream: Stream,
+    is_at_first_event: bool,
     search: Option<Search>,
 }
 
@@ -148,6 +154,12 @@ impl Watch {
     /// Returns the cluster that the watch follows, once a member has answered.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cursor.cluster()
+    }
+
+    /// Returns the keys to which the token limits a watch of the configuration. `None` if it may read all, or if no member has
+    /// said so yet.
+    pub fn readable_prefixes(&self) -> Option<&ReadablePrefixes> {
+        self.access.prefixes.as_ref()
     }
 
     /// Waits until an attempt has opened a stream or failed.
@@ -204,12 +216,16 @@ impl Watch {
     fn begin(&mut self, attempt: Attempt, stream: Stream) {
         let stale = self.request.is_stale(&attempt);
         self.cursor.begin_stream(attempt.endpoint.clone(), attempt.from_leader, stale);
+        let opened_at = Instant::now();
         self.streaming =
-            Some(Box::new(Streaming { attempt, opened_at: Instant::now(), stream, search: None }));
+            Some(Box::new(Streaming { attempt, opened_at, stream, is_at_first_event: true, search: None }));
     }
 
     fn received(&mut self, received: Result<FeedEvent, DisconnectReason>) {
-        let Some(Streaming { attempt, .. }) = self.streaming.as_deref() else { return };
+        let Some(Streaming { attempt, is_at_first_event, .. }) = self.streaming.as_deref_mut() else {
+            return;
+        };
+        let is_first = std::mem::take(is_at_first_event);
         let mut extension = FeedExtension::default();
         let events = match received {
             Ok(FeedEvent::Leader(event)) => self.cursor.leader(&event).and_then(|()| {
@@ -220,6 +236,9 @@ impl Watch {
                 self.dialer.attempts.set_leader(event.leader.as_ref());
                 let revision = event.revision;
                 self.cursor.bookmark(event.inner).and_then(|events| {
+                    if is_first {
+                        self.access.resume(event.extension.readable_prefixes)?;
+                    }
                     if self.cursor.revision() == Some(revision) {
                         self.resources.check(event.extension.resource_digest)?;
                     }
@@ -248,7 +267,10 @@ impl Watch {
                         _ => self.dialer.backoff.ease(FAILURES_AFTER_DELIVERY),
                     }
                     match event {
-                        WatchEvent::Snapshot(_) => self.resources.snapshot(&extension),
+                        WatchEvent::Snapshot(_) => {
+                            self.resources.snapshot(&extension);
+                            self.access.set(extension.readable_prefixes.clone());
+                        }
                         WatchEvent::Change(_) => self.resources.change(&extension),
                         _ => {}
                     }
@@ -273,7 +295,8 @@ impl Watch {
         match reason {
             DisconnectReason::Gap { .. }
             | DisconnectReason::Unreadable(_)
-            | DisconnectReason::ResourcesDiffer => {
+            | DisconnectReason::ResourcesDiffer
+            | DisconnectReason::AccessChanged => {
                 self.cursor.forget_revision();
                 self.dialer.cancel_running();
             }

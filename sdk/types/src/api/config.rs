@@ -5,6 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::config::{ConfigEntry, ValueType};
+use crate::token::ReadablePrefixes;
 use crate::{ConfigId, ConfigKey, Description, Revision};
 
 pub(crate) mod paths {
@@ -95,6 +96,15 @@ pub struct ConfigPage {
     pub page_size: u64,
     /// The entries of this page, sorted by key. A search begins with the entry whose key is the searched text.
     pub items: Vec<ConfigEntry>,
+}
+
+/// The fields that [extend](crate::Extended) a [`ConfigPage`] since release 0.10.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ConfigPageExtension {
+    /// The keys to which the token limits the entries. Absent if it may read all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readable_prefixes: Option<ReadablePrefixes>,
 }
 
 /// Reads the value of a key that is present, so that `null` is a value.

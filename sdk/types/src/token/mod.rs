@@ -14,7 +14,7 @@ use crate::parse::SecondsVisitor;
 pub use invitation::{
     Enrollment, INVITATION_MAX_NAMESPACES, INVITATION_MAX_SECONDS, MachineRole, TokenRedeem,
 };
-pub use rights::{KeyPrefix, RIGHTS_MAX_BYTES, Rights, Role};
+pub use rights::{KeyPrefix, RIGHTS_MAX_BYTES, ReadablePrefixes, Rights, Role};
 
 pub(crate) mod paths {
     /// `GET`: a list of [`TokenInfo`](super::TokenInfo).

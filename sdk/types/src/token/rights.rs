@@ -1,6 +1,7 @@
 //! What a token allows: a role, limited to namespaces and extended by grants.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::str::FromStr;
 
 use derive_more::Display;
@@ -215,3 +216,40 @@ impl FromStr for KeyPrefix {
 }
 
 parse::json_string!(KeyPrefix);
+
+/// The configuration keys that a token may read. Any other key reads as missing. Since release 0.10.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(transparent)]
+pub struct ReadablePrefixes(BTreeSet<KeyPrefix>);
+
+impl ReadablePrefixes {
+    /// Returns true if the token may read the key.
+    pub fn covers(&self, key: &str) -> bool {
+        self.0.iter().any(|prefix| prefix.covers(key))
+    }
+
+    /// Returns true if the token may read every key but `api_tokens`.
+    pub fn covers_all(&self) -> bool {
+        self.0.contains(&KeyPrefix::ALL)
+    }
+
+    /// Says that the token may not read the key, unless it may. The text does not depend on whether the key exists.
+    pub fn explain(&self, key: &str) -> Option<String> {
+        let text =
+            || format!("the token does not cover the configuration key {key:?}; it may read only {self}");
+        (!self.covers(key)).then(text)
+    }
+}
+
+impl FromIterator<KeyPrefix> for ReadablePrefixes {
+    fn from_iter<I: IntoIterator<Item = KeyPrefix>>(prefixes: I) -> Self {
+        Self(prefixes.into_iter().collect())
+    }
+}
+
+impl fmt::Display for ReadablePrefixes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let prefixes: Vec<_> = self.0.iter().map(ToString::to_string).collect();
+        f.write_str(&prefixes.join(", "))
+    }
+}

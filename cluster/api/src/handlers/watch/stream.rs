@@ -173,10 +173,10 @@ impl EventStream {
             if matches!(item, FeedItem::Snapshot(_)) {
                 self.phase = Phase::SnapshotSent;
             } else {
+                let first = self.bookmark(revision_before(&item), false);
                 self.phase = Phase::CatchingUp;
-                let before = revision_before(&item);
                 self.next_item = Some(item);
-                return Some(self.bookmark(before, false));
+                return Some(first);
             }
         }
         match item {
@@ -239,6 +239,9 @@ impl EventStream {
         let mut extension = BookmarkExtension::default();
         if has_digest {
             extension.resource_digest = filter.resource_digest(&state);
+        }
+        if self.phase == Phase::Begin {
+            extension.readable_prefixes = filter.key_prefixes();
         }
         self.send(revision, events::bookmark(&Extended { inner, extension }))
     }
