@@ -249,7 +249,9 @@ async fn a_transfer_that_makes_progress_is_not_restarted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backup_ends_after_the_timeout_if_all_members_freeze() {
-    for members in [&[FrozenAt(0); 3][..], &[FrozenAt(25); 3], &[FrozenAt(0)], &[Dead, FrozenAt(0)]] {
+    for (members, seconds) in
+        [(&[FrozenAt(0); 3][..], 2), (&[FrozenAt(0)], 2), (&[Dead, FrozenAt(0)], 2), (&[FrozenAt(25); 3], 6)]
+    {
         let (client, network) = client_of(Client::builder().timeout(2 * SECOND), members);
         let receive = |mut download: BackupDownload| async move {
             while download.next().await?.is_some() {}
@@ -258,7 +260,7 @@ async fn a_backup_ends_after_the_timeout_if_all_members_freeze() {
         let error = client.backup_with(Consistency::Linearizable, receive).await.unwrap_err();
 
         assert!(matches!(error, Error::Unavailable { .. }), "{members:?}: {error}");
-        assert!((2 * SECOND..3 * SECOND).contains(&network.began.elapsed()), "{members:?}");
+        assert_eq!(network.began.elapsed().as_secs(), seconds, "{members:?}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Downloads backups.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +19,9 @@ use crate::{Endpoint, EndpointError, Error};
 
 /// The time that a member may take to begin, and between two chunks.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// A download cannot resume, so one that has begun outlasts an outage of this many timeouts.
+const OUTAGE_TIMEOUTS_MAX: u32 = 3;
 
 /// The whole state of the registry at one revision, which is being downloaded.
 pub struct BackupDownload {
@@ -48,6 +52,7 @@ impl Client {
     /// meanwhile, so each call needs a separate destination.
     ///
     /// The client's timeout does not limit a download. It limits how long no member may send a byte or respond to a health check.
+    /// Once a download has begun, they get three times as long.
     ///
     /// # Errors
     /// See [`Error`].
@@ -58,18 +63,29 @@ impl Client {
     ) -> Result<T, Error> {
         let receive = &receive;
         let any_download = &Progress::start();
+        let has_begun = &AtomicBool::new(false);
         let send = |attempt| async move {
-            match receive(self.open_backup(attempt, any_download, consistency).await?).await {
+            let download = self.open_backup(attempt, any_download, consistency).await?;
+            has_begun.store(true, Ordering::Relaxed);
+            match receive(download).await {
                 Err(Error::Unavailable { mut failures }) if failures.len() == 1 => {
                     Err(AttemptError::Unknown(None, failures.remove(0).reason))
                 }
                 result => Ok(result),
             }
         };
+        let outage = async {
+            let error = self.until_all_silent(any_download, self.timeout()).await;
+            if !has_begun.load(Ordering::Relaxed) {
+                return error;
+            }
+            self.until_all_silent(any_download, self.timeout().saturating_mul(OUTAGE_TIMEOUTS_MAX)).await
+        };
+
         tokio::select! {
             biased;
             received = self.send_repeatedly(Repeat::Read, None, send) => received?.1,
-            error = Box::pin(self.until_all_silent(any_download)) => Err(error),
+            error = Box::pin(outage) => Err(error),
         }
     }
 

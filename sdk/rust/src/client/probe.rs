@@ -63,14 +63,12 @@ impl Client {
         Box::pin(self.hangs(endpoint, &others, progress, patience)).await;
     }
 
-    /// Returns once no endpoint has sent anything for the client's timeout, not even a response to a probe.
-    pub(super) async fn until_all_silent(&self, progress: &Progress) -> Error {
-        // The call's own error says more, if it has one by then.
-        let patience = self.timeout() + PROBE_AFTER;
+    /// Returns once no endpoint has sent anything for `limit`, not even a response to a probe.
+    pub(super) async fn until_all_silent(&self, progress: &Progress, limit: Duration) -> Error {
         let order = self.order();
         let keep_probing = async {
             loop {
-                progress.silence(PROBE_INTERVAL.min(self.timeout() / 2)).await;
+                progress.silence(PROBE_INTERVAL.min(limit / 2)).await;
                 self.responsive(&order).await;
                 progress.record();
             }
@@ -78,10 +76,11 @@ impl Client {
         tokio::select! {
             biased;
             () = keep_probing => {}
-            () = progress.silence(patience) => {}
+            // Slightly later, because the call's own error says more if it has one by then.
+            () = progress.silence(limit + PROBE_AFTER) => {}
         }
 
-        let reason = format!("no response within {:?}", self.timeout());
+        let reason = format!("no response within {limit:?}");
         let failure = |endpoint| EndpointError { endpoint, code: None, reason: reason.clone() };
         Error::Unavailable { failures: order.into_iter().map(failure).collect() }
     }
