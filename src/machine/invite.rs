@@ -17,7 +17,6 @@ use kenger_sdk::{Client, NodeQuery};
 use kenger_types::cluster::MemberRole;
 use kenger_types::token::{MachineRole, Rights, Role, TokenCreate, TokenName};
 use kenger_types::{NamespaceName, Node, NodeStatus, parse, text};
-use tokio::net::TcpStream;
 
 use super::firewall;
 use super::nat::{self, NatFlag};
@@ -173,8 +172,8 @@ async fn open(layout: &Layout, admin: &Client, mut member: SettingsFile, api: So
 async fn check_applications(admin: &Client, address: IpAddr) -> Result<()> {
     for node in loopback_nodes(admin).await?.into_iter().filter(is_deployed) {
         let port = node.port.get();
-        if TcpStream::connect((CLOSED, port)).await.is_ok()
-            && TcpStream::connect((address, port)).await.is_err()
+        if kenger_net::connect_to((CLOSED, port).into()).await.is_ok()
+            && kenger_net::connect_to((address, port).into()).await.is_err()
         {
             return Err(CommandError::Conflict(format!(
                 "{} does not listen on {address}, where other gateways need it; first deploy a version that listens on \

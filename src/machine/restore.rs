@@ -19,7 +19,6 @@ use kenger_sdk::{Client, NodeQuery};
 use kenger_types::api::NodeDelete;
 use kenger_types::inventory::DeployCommands;
 use kenger_types::{ClusterId, Share, Timestamp, parse};
-use tokio::net::TcpStream;
 
 pub(crate) use super::setup::MachineArgs;
 use super::setup::Setup;
@@ -140,7 +139,7 @@ async fn delete_lost_nodes(layout: &Layout, admin: &Client) -> Result<()> {
         if let Some(address) = node.host.address().filter(|address| own.contains(address))
             && AUTO_PORTS.contains(&node.port.get())
             && !node.extension.is_static
-            && TcpStream::connect((address, node.port.get())).await.is_err()
+            && kenger_net::connect_to((address, node.port.get()).into()).await.is_err()
         {
             admin.delete_node(&NodeDelete { id: Some(node.id), ..NodeDelete::default() }).await?;
         }

@@ -7,9 +7,8 @@ use std::time::Duration;
 use kenger_net::port_check;
 use kenger_types::policy::Period;
 use kenger_types::{Host, Port};
-use reqwest::header::HOST;
-use reqwest::redirect::Policy;
-use tokio::net::{TcpStream, lookup_host};
+use reqwest::StatusCode;
+use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::health_check::{HealthCheck, HealthCheckSource};
@@ -17,6 +16,7 @@ use super::listeners::OtherListeners;
 use super::readiness::Readiness;
 use super::recheck::Recheck;
 use super::traffic::Traffic;
+use crate::process::http::{self, Failure};
 
 /// A port that takes longer to refuse a connection is not tried between the checks.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(50);
@@ -206,37 +206,34 @@ impl Probe {
                 Err(format!("port {} belongs to another program that was started earlier", address.port()))
             }
             // hyper skips interim responses (RFC 9110, section 15.2), except for 101.
-            Ok(response) if check.accepts(response.status().as_u16()) => Ok(()),
-            Ok(response) => Err(format!("{url} responds with {}", response.status())),
-            Err(error) if error.is_timeout() => Err(format!(
+            Ok(status) if check.accepts(status.as_u16()) => Ok(()),
+            Ok(status) => Err(format!("{url} responds with {status}")),
+            Err(Failure::Timeout) => Err(format!(
                 "{url} does not respond within {timeout:?}; choose a faster page with --health-path, or allow more time with \
                  `kengerctl policy set NAMESPACE --health-timeout 10s`"
             )),
             // On this machine, the report says where the program listens, once it does.
-            Err(error)
-                if error.is_connect()
-                    && (address.ip().is_loopback() || UdpSocket::bind((address.ip(), 0)).is_ok()) =>
+            Err(Failure::NotConnected)
+                if address.ip().is_loopback() || UdpSocket::bind((address.ip(), 0)).is_ok() =>
             {
                 Err(format!("{address} refuses connections"))
             }
-            Err(error) if error.is_connect() => {
+            Err(Failure::NotConnected) => {
                 Err(format!("{address} refuses connections; the program must not listen on 127.0.0.1 only"))
             }
-            Err(_) => Err(format!("{url} does not respond in HTTP")),
+            Err(Failure::NotHttp) => Err(format!("{url} does not respond in HTTP")),
         }
     }
 
-    async fn request(&self, check: &HealthCheck, timeout: Duration) -> reqwest::Result<reqwest::Response> {
-        // A new client for each check keeps no connection and no memory while the program serves.
-        let client =
-            crate::process::http::plaintext_client().redirect(Policy::none()).timeout(timeout).build()?;
-        let mut request = client.get(format!("http://{}{}", self.address, check.path));
-        if let Some(host) = &check.policy.host {
-            request = request.header(HOST, host.as_str());
-        } else if self.sends_name {
-            request = request.header(HOST, format!("{}:{}", self.host, self.address.port()));
-        }
-        request.send().await
+    async fn request(&self, check: &HealthCheck, limit: Duration) -> Result<StatusCode, Failure> {
+        let host = match &check.policy.host {
+            Some(host) => host.as_str().to_owned(),
+            None if self.sends_name => format!("{}:{}", self.host, self.address.port()),
+            None => self.address.to_string(),
+        };
+        timeout(limit, http::status_of(self.address, &host, &check.path))
+            .await
+            .unwrap_or(Err(Failure::Timeout))
     }
 
     /// Waits until two checks in a row have had no response, each for half of `limit`. Any status is a response: a restart does not
@@ -276,7 +273,7 @@ impl Probe {
     }
 
     pub(super) async fn is_refused(&self) -> bool {
-        let connected = TcpStream::connect(self.address).await;
+        let connected = kenger_net::connect_to(self.address).await;
         connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
     }
 }

@@ -10,7 +10,6 @@ use kenger_sdk::Client;
 use kenger_types::cluster::MemberStep;
 use kenger_types::token::{MachineRole, Rights, Role};
 use kenger_types::{parse, text};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::machine::invite::create_invitation;
@@ -65,7 +64,7 @@ async fn check_reachable(admin: &Client, api: &str) -> Result<()> {
         .any(|member| member.id == status.member_id && member.api == api && member.voter);
     if is_advertised
         && status.leader_id.is_some()
-        && matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(api)).await, Ok(Ok(_)))
+        && matches!(timeout(CONNECT_TIMEOUT, kenger_net::connect(api)).await, Ok(Ok(_)))
     {
         return Ok(());
     }

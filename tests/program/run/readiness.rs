@@ -12,6 +12,7 @@ use super::{Running, Service, nodes, run_script};
 use crate::support::{Cluster, PATIENCE, skip, text};
 
 const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/run/readiness.py");
+const ONE_PORT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/run/one_port.py");
 
 /// Returns `kenger run` with a server that listens on `host`.
 fn run(service: &Service, registry: &Cluster, host: &str) -> Command {
@@ -200,6 +201,38 @@ async fn a_healthy_program_is_ready_if_its_token_is_rejected() {
     let (registry, service) = (Cluster::start(1).await, Service::new());
     let (_running, supervisor) = start_notifying(&service, &registry, "--token expired");
     assert!(next_readiness(&supervisor).contains("ERRNO=107"));
+}
+
+#[test]
+fn waiting_for_a_port_in_the_ephemeral_range_leaves_it_to_the_program() {
+    let with_one_port = || {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--net", "python3", ONE_PORT, "50000"]);
+        command
+    };
+    if !with_one_port().arg("true").status().is_ok_and(|status| status.success()) {
+        return skip("waiting for an ephemeral port", "no user namespaces");
+    }
+
+    // Each attempt gets the program's port. With a supervisor, there are health checks even without a registry.
+    let directory = tempfile::tempdir().unwrap();
+    let supervisor = directory.path().join("notify");
+    let _socket = UnixDatagram::bind(&supervisor).unwrap();
+    let late_server = "import socket, time; time.sleep(3); socket.create_server(('', 50000)); exit(42)";
+    let mut command = with_one_port();
+    command.arg(kenger_harness::kenger()).args([
+        "run",
+        "--ns",
+        "web",
+        "--host",
+        "127.0.0.1",
+        "--port",
+        "50000",
+    ]);
+    command.args(["--", "python3", "-c", late_server]).env("NOTIFY_SOCKET", &supervisor);
+    command.env("KENGER_ENDPOINTS", "192.0.2.1:5000").env("KENGER_TOKEN", "token");
+
+    assert_eq!(Running::start(command).exit_code(), Some(42));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
