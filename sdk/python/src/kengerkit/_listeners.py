@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 import socket
+import struct
 import sys
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address
@@ -70,6 +71,22 @@ def unix_listeners() -> set[str]:
 
     listening = (row for row in map(str.split, rows) if len(row) > 6 and row[3] == accepts_connections)
     return {f"socket:[{row[6]}]" for row in listening if not MULTIPROCESSING_SOCKET.search(row[-1])}
+
+
+def is_served(host: str, port: int, timeout: float) -> bool:
+    """Returns whether a server listens there.
+
+    The kernel may give the attempt the very port that it tries, and the socket then connects to itself. That is no
+    server, and it is reset, because TIME-WAIT would keep the real one from listening for a minute.
+    """
+    try:
+        with socket.create_connection((host, port), timeout) as probe:
+            if probe.getsockname() != probe.getpeername():
+                return True
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    except OSError:
+        pass
+    return False
 
 
 def local_addresses(host: str) -> set[Address]:

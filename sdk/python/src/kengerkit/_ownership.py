@@ -15,7 +15,7 @@ import weakref
 from pathlib import Path
 from typing import Optional
 
-from ._listeners import holds, listeners, listens_here
+from ._listeners import holds, is_served, listeners, listens_here
 from ._node import Node
 from .exceptions import NotFoundError
 
@@ -122,11 +122,7 @@ class Ownership:
 
     def _accepts_connections(self) -> bool:
         address = self._node.address()
-        try:
-            socket.create_connection((address["host"].strip("[]"), address["port"]), CONNECT_TIMEOUT).close()
-        except OSError:
-            return False
-        return True
+        return is_served(address["host"].strip("[]"), address["port"], CONNECT_TIMEOUT)
 
     def _listens_here(self) -> bool:
         return listens_here(int(self._node.address()["port"]))
