@@ -35,6 +35,22 @@ impl Options {
         Self { is_immediate: true, is_rollback: true, skips_jobs: true, again: true, replace: true };
 }
 
+/// What is known about a version before its deployment begins.
+pub(crate) struct Candidate {
+    pub(crate) version: ServiceVersion,
+    /// False if the version was running before this command.
+    pub(crate) is_new: bool,
+    /// An earlier command has finished this deployment, so there is nothing to withdraw.
+    pub(crate) was_complete: bool,
+    /// False for a version from before its service used Kenger. Nothing in the registry can be switched to it.
+    pub(crate) uses_registry: bool,
+    /// A namespace without a route is probably meant to get an open one.
+    pub(crate) expects_route: bool,
+    pub(crate) rollback_command: String,
+    /// Advice for the operator, if a failure of [`Backend::finish_withdrawal`] would leave the deployment undecided.
+    pub(crate) way_forward: Option<String>,
+}
+
 /// One version on this machine, and the versions that it replaces.
 ///
 /// A step returns `Ok(Some(failure))` if the version is at fault, and `Err` if the machine or the registry is.
@@ -49,26 +65,8 @@ pub(crate) trait Backend {
     /// Tells the nodes whose host is a machine on which the operator runs the same command.
     fn names_machine(node: &Node) -> bool;
 
-    fn version(&self) -> &ServiceVersion;
-
-    /// Returns false if the version was running before this command.
-    fn is_new(&self) -> bool;
-
-    /// Returns true if an earlier command has finished this deployment, so that there is nothing to withdraw.
-    fn was_complete(&self) -> bool;
-
-    /// Returns false for a version from before its service used Kenger. Nothing in the registry can be switched to it.
-    fn uses_registry(&self) -> bool {
-        true
-    }
-
-    /// Returns true if a namespace without a route is probably meant to get an open one.
-    fn expects_route(&self) -> bool;
-
-    /// Returns true if other versions must stop before this one starts.
-    fn stops_first(&self) -> bool;
-
-    fn rollback_command(&self) -> String;
+    /// Is called once, before the first step.
+    fn candidate(&self) -> Candidate;
 
     /// Describes what happens when nobody watches the rollout.
     fn detached(&self) -> CommandError;
@@ -76,8 +74,8 @@ pub(crate) trait Backend {
     /// Prepares all that it can without disturbing the running versions. Is also called for a version that runs.
     async fn install(&mut self) -> Result<()>;
 
-    /// Makes the gateways hold requests, and stops the other versions. Is called only if the version [stops first](Self::stops_first).
-    async fn stop_others(&mut self) -> Result<()>;
+    /// If the versions cannot overlap, makes the gateways hold requests and stops the other versions.
+    async fn make_room(&mut self) -> Result<()>;
 
     /// Runs what must precede the version, such as a migration.
     async fn run_jobs(&mut self, interrupt: &CancellationToken) -> Result<Option<Self::Failure>>;
@@ -110,19 +108,14 @@ pub(crate) trait Backend {
         Ok(None)
     }
 
-    /// The first half of a withdrawal, before the requests return to the stable version.
-    async fn stop(&mut self) -> Result<()>;
+    /// The part of a withdrawal before the split returns to the stable version. It may leave a canary serving.
+    async fn begin_withdrawal(&mut self) -> Result<()>;
 
-    /// Recognizes a node of this deployment that is still registered after [`Self::stop`].
+    /// Recognizes a node of this deployment that is still registered after [`Self::begin_withdrawal`].
     fn is_leftover(&self, _node: &Node) -> bool {
         false
     }
 
-    /// The second half: leaves the displaced versions serving as before.
-    async fn restore_others(&mut self) -> Result<()>;
-
-    /// Returns advice for the operator if a failure of [`Self::restore_others`] leaves the deployment undecided.
-    fn way_forward(&self) -> Option<String> {
-        None
-    }
+    /// Removes what is left of the version, and leaves the displaced ones serving as before.
+    async fn finish_withdrawal(&mut self) -> Result<()>;
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kenger_types::{Host, Revision, ServiceVersion};
 use tokio_util::sync::CancellationToken;
 
-use super::backend::{Backend, Options};
+use super::backend::{Backend, Candidate, Options};
 use super::conflict::{self, Course};
 use super::machines;
 use super::registry::{Registry, RolloutChoice};
@@ -19,6 +19,7 @@ const JOBS_HOLD: Duration = Duration::from_secs(300);
 pub(crate) struct Deployment<'a, B> {
     pub(crate) backend: B,
     pub(crate) options: Options,
+    pub(super) candidate: Candidate,
     pub(super) registry: &'a Registry,
     /// The version's rollout, if it was there before the version's nodes.
     pub(super) rollout: Option<Revision>,
@@ -32,13 +33,14 @@ impl<'a, B: Backend> Deployment<'a, B> {
     pub(crate) async fn new(registry: &'a Registry, backend: B, options: Options) -> Result<Self> {
         let hosts_before = registry.serving_hosts().await?;
         let stable_before = registry.stable_version().await?;
-        Ok(Self { backend, options, registry, rollout: None, hosts_before, stable_before })
+        let candidate = backend.candidate();
+        Ok(Self { backend, options, candidate, registry, rollout: None, hosts_before, stable_before })
     }
 
     /// Installs and starts the version, unless it runs. With `is_automatic`, the start of the rollout is left to the leader.
     pub(crate) async fn begin(&mut self, is_automatic: bool, interrupt: &CancellationToken) -> Result<()> {
-        let version = self.backend.version();
-        if self.backend.uses_registry() {
+        let version = &self.candidate.version;
+        if self.candidate.uses_registry {
             self.rollout = self.begin_rollout(is_automatic).await?;
         }
         if let Some(stable) = self.stable_before.as_ref().filter(|stable| *stable != version)
@@ -51,7 +53,7 @@ impl<'a, B: Backend> Deployment<'a, B> {
             ));
         }
 
-        if !self.backend.is_new() {
+        if !self.candidate.is_new {
             return self.backend.install().await;
         }
         match self.start(interrupt).await {
@@ -63,7 +65,7 @@ impl<'a, B: Backend> Deployment<'a, B> {
 
     async fn begin_rollout(&self, is_automatic: bool) -> Result<Option<Revision>> {
         let registry = self.registry;
-        let version = self.backend.version();
+        let version = &self.candidate.version;
         match conflict::course(&registry.rollouts().await?, version, self.options, B::TOOL)? {
             Course::Join(id) => return Ok(Some(id)),
             Course::StartBeside => return Ok(None),
@@ -85,8 +87,8 @@ impl<'a, B: Backend> Deployment<'a, B> {
         let backend = &mut self.backend;
         backend.install().await?;
 
-        if backend.stops_first() && !interrupt.is_cancelled() {
-            backend.stop_others().await?;
+        if !interrupt.is_cancelled() {
+            backend.make_room().await?;
         }
         if interrupt.is_cancelled() {
             return Ok(Some(backend.failure("was not started, because the command was interrupted").await));
@@ -98,7 +100,7 @@ impl<'a, B: Backend> Deployment<'a, B> {
         }
 
         if !self.options.is_immediate {
-            self.rollout = machines::start_paused(self.registry, backend.version(), B::names_machine)
+            self.rollout = machines::start_paused(self.registry, &self.candidate.version, B::names_machine)
                 .await?
                 .or(self.rollout);
         }
@@ -109,7 +111,7 @@ impl<'a, B: Backend> Deployment<'a, B> {
     pub(crate) fn needs_this_process(&self) -> bool {
         let has_duties =
             self.rollout.is_some() || self.options.replace || machines::others(&self.hosts_before).is_some();
-        self.options.is_immediate || (self.backend.is_new() && has_duties)
+        self.options.is_immediate || (self.candidate.is_new && has_duties)
     }
 
     /// Withdraws the version, and returns the error to exit with. `problem` continues a sentence about the version.
@@ -127,7 +129,7 @@ impl<'a, B: Backend> Deployment<'a, B> {
     pub(super) async fn withdraw_for(&mut self, cause: CommandError) -> CommandError {
         let advice = match self.backend.must_keep_running().await {
             // An unhealthy stable version must still come back after a reboot.
-            Ok(None) if self.backend.was_complete() && self.rollout.is_none() => None,
+            Ok(None) if self.candidate.was_complete && self.rollout.is_none() => None,
             Ok(None) => self.withdraw().await,
             Ok(advice) => advice,
             Err(error) => {
@@ -144,11 +146,11 @@ impl<'a, B: Backend> Deployment<'a, B> {
     /// Stops the version here, and brings back what it has displaced. No failed step prevents the next one. Returns advice if the
     /// operator has to act.
     async fn withdraw(&mut self) -> Option<String> {
-        let stopped = self.backend.stop().await;
+        let stopped = self.backend.begin_withdrawal().await;
         let reverted = self.revert_split().await;
-        let restored = self.backend.restore_others().await;
+        let restored = self.backend.finish_withdrawal().await;
 
-        let advice = self.backend.way_forward().filter(|_| restored.is_err());
+        let advice = self.candidate.way_forward.clone().filter(|_| restored.is_err());
         if let Err(error) = restored.and(stopped).and(reverted) {
             warn(&error.describe().0);
         }
@@ -158,7 +160,7 @@ impl<'a, B: Backend> Deployment<'a, B> {
     /// Ends the version's rollout, unless that continues on other machines.
     async fn revert_split(&self) -> Result<()> {
         let registry = self.registry;
-        let version = self.backend.version();
+        let version = &self.candidate.version;
         let nodes = registry.online_nodes().await?;
         let runs_elsewhere = nodes
             .iter()

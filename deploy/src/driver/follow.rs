@@ -34,12 +34,12 @@ impl<B: Backend> Deployment<'_, B> {
         if let Some(failure) = self.backend.await_ready(&self.hosts_before).await? {
             return Err(self.fail_with(&failure).await);
         }
-        if !self.backend.uses_registry() {
+        if !self.candidate.uses_registry {
             return Ok(Stage::Decided(None));
         }
 
         let registry = self.registry;
-        let version = self.backend.version();
+        let version = &self.candidate.version;
         if self.options.is_immediate {
             let switch = async || verdict::switch(registry, version, self.rollout).await;
             return match eventually(PATIENCE, switch).await {
@@ -56,7 +56,7 @@ impl<B: Backend> Deployment<'_, B> {
         let rollout = if self.rollout.is_some() { self.rollout } else { self.find_rollout().await? };
         Ok(match rollout {
             Some(id)
-                if machines::pause_for_others(registry, id, self.backend.is_new(), B::names_machine)
+                if machines::pause_for_others(registry, id, self.candidate.is_new, B::names_machine)
                     .await? =>
             {
                 Stage::AwaitsMachines
@@ -68,7 +68,7 @@ impl<B: Backend> Deployment<'_, B> {
 
     /// Ends the rollout beside which the version has started.
     async fn replace_rival(&self) -> Result<()> {
-        let version = self.backend.version();
+        let version = &self.candidate.version;
         let rollouts = self.registry.rollouts().await?;
         let rival = rollouts.iter().find(|rollout| rollout.state.is_active() && rollout.from != *version);
         match (rival, conflict::course(&rollouts, version, self.options, B::TOOL)?) {
@@ -95,7 +95,7 @@ impl<B: Backend> Deployment<'_, B> {
     async fn find_rollout(&mut self) -> Result<Option<Revision>> {
         let registry = self.registry;
         let namespace = &registry.namespace;
-        let version = self.backend.version();
+        let version = &self.candidate.version;
         let deadline = Instant::now() + TAKEOVER_TIMEOUT;
         while Instant::now() < deadline {
             // In this order, because a canary serves too.
@@ -130,13 +130,13 @@ impl<B: Backend> Deployment<'_, B> {
     fn held(&self, why: &str) -> CommandError {
         CommandError::Unconfirmed(format!(
             "{} runs, but gets no requests yet: {why}\nRun this command again to retry, with --now to switch without a rollout",
-            self.backend.version()
+            self.candidate.version
         ))
     }
 
     /// Prints the rollout's progress until it ends, or until it needs an operator.
     async fn watch(&mut self, id: Revision) -> Result<Rollout> {
-        let mut watch = Watch::new(id, self.backend.rollback_command());
+        let mut watch = Watch::new(id, self.candidate.rollback_command.clone());
         loop {
             let Some(rollout) = watch.poll(self.registry).await? else { return Err(self.backend.detached()) };
             if !rollout.state.is_active() {
@@ -158,11 +158,11 @@ impl<B: Backend> Deployment<'_, B> {
         self.backend.clean_up(&self.hosts_before).await?;
 
         let namespace = &registry.namespace;
-        let version = self.backend.version();
+        let version = &self.candidate.version;
         let routes = eventually(PATIENCE, async || registry.routes().await).await?;
         let routes: Vec<_> = routes.iter().map(ToString::to_string).collect();
         say(&match routes.is_empty() {
-            true if !self.backend.expects_route() => format!("{namespace} {version} is running"),
+            true if !self.candidate.expects_route => format!("{namespace} {version} is running"),
             true => format!(
                 "{namespace} {version} is running; to publish it: kengerctl route set HOST {namespace}"
             ),

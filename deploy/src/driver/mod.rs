@@ -23,7 +23,7 @@ pub(super) mod verdict;
 
 use kenger_types::{ServiceVersion, parse};
 
-pub(super) use backend::{Backend, Options, Tool};
+pub(super) use backend::{Backend, Candidate, Options, Tool};
 pub(super) use deployment::{Deployment, hold_requests, hold_timeout};
 
 pub(super) fn version(text: &str) -> Result<ServiceVersion, String> {

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::registry::Registry;
-use super::{Backend, Deployment, Options, Tool, verdict};
+use super::{Backend, Candidate, Deployment, Options, Tool, verdict};
 use crate::{CommandError, Result, eventually};
 
 const OLD: &str = "v1";
@@ -167,28 +167,16 @@ impl Backend for Fake<'_> {
         false
     }
 
-    fn version(&self) -> &ServiceVersion {
-        &self.version
-    }
-
-    fn is_new(&self) -> bool {
-        self.is_new
-    }
-
-    fn was_complete(&self) -> bool {
-        self.machine.is_complete.get()
-    }
-
-    fn expects_route(&self) -> bool {
-        false
-    }
-
-    fn stops_first(&self) -> bool {
-        self.machine.mode == Mode::StopFirst
-    }
-
-    fn rollback_command(&self) -> String {
-        String::new()
+    fn candidate(&self) -> Candidate {
+        Candidate {
+            version: self.version.clone(),
+            is_new: self.is_new,
+            was_complete: self.machine.is_complete.get(),
+            uses_registry: true,
+            expects_route: false,
+            rollback_command: String::new(),
+            way_forward: Some("go forward".to_owned()),
+        }
     }
 
     fn detached(&self) -> CommandError {
@@ -199,8 +187,11 @@ impl Backend for Fake<'_> {
         self.step("install", async {}).await.map(drop)
     }
 
-    async fn stop_others(&mut self) -> Result<()> {
-        self.step("stop_others", self.machine.set_running(OLD, false)).await.map(drop)
+    async fn make_room(&mut self) -> Result<()> {
+        if self.machine.mode != Mode::StopFirst {
+            return Ok(());
+        }
+        self.step("make_room", self.machine.set_running(OLD, false)).await.map(drop)
     }
 
     async fn run_jobs(&mut self, _: &CancellationToken) -> Result<Option<String>> {
@@ -252,20 +243,16 @@ impl Backend for Fake<'_> {
         Ok(self.machine.has_data.then(|| "wait".to_owned()))
     }
 
-    async fn stop(&mut self) -> Result<()> {
-        self.step("stop", self.machine.set_running(NEW, false)).await.map(drop)
+    async fn begin_withdrawal(&mut self) -> Result<()> {
+        self.step("begin_withdrawal", self.machine.set_running(NEW, false)).await.map(drop)
     }
 
     fn is_leftover(&self, _: &Node) -> bool {
         true
     }
 
-    async fn restore_others(&mut self) -> Result<()> {
-        self.step("restore_others", self.machine.set_running(OLD, true)).await.map(drop)
-    }
-
-    fn way_forward(&self) -> Option<String> {
-        Some("go forward".to_owned())
+    async fn finish_withdrawal(&mut self) -> Result<()> {
+        self.step("finish_withdrawal", self.machine.set_running(OLD, true)).await.map(drop)
     }
 }
 
@@ -369,7 +356,7 @@ async fn a_repeated_command_succeeds_after_an_error_or_a_kill_at_any_step() {
                 let case = format!("{:?} {cause:?} {fault:?}", machine.mode);
                 let (_, result) = machine.deploy(&[cause.as_slice(), &[fault]].concat()).await;
                 assert!(!matches!(result, Some(Ok(()))), "{case}");
-                if fault.1 == Fault::Machine && fault.0 != "restore_others" {
+                if fault.1 == Fault::Machine && fault.0 != "finish_withdrawal" {
                     assert!(!machine.running().await.is_empty(), "{case}");
                 }
 
@@ -389,18 +376,19 @@ async fn a_failure_that_needs_the_operator_is_undecided() {
         let machine = Machine { has_data: true, ..fresh().machine().await };
         let (steps, result) = machine.deploy(&[late]).await;
         assert!(matches!(result, Some(Err(CommandError::Unconfirmed(text))) if text == "await_ready\nwait"));
-        assert!(!steps.contains(&"stop"));
+        assert!(!steps.contains(&"begin_withdrawal"));
 
         // It waits on, and starts nothing twice.
         let (steps, _) = machine.deploy(&[]).await;
         assert!(machine.has_settled_on(NEW).await && !steps.contains(&"run_jobs"), "{steps:?}");
 
-        let (_, result) = fresh().machine().await.deploy(&[late, ("restore_others", Fault::Machine)]).await;
+        let (_, result) =
+            fresh().machine().await.deploy(&[late, ("finish_withdrawal", Fault::Machine)]).await;
         assert!(matches!(result, Some(Err(CommandError::Unconfirmed(text))) if text.ends_with("go forward")));
 
         // Without knowing whether that is safe, it stops nothing.
         let (steps, _) = fresh().machine().await.deploy(&[late, ("must_keep_running", Fault::Machine)]).await;
-        assert!(!steps.contains(&"stop"));
+        assert!(!steps.contains(&"begin_withdrawal"));
     })
     .await;
 }

@@ -14,7 +14,7 @@ use super::release::{Release, Snapshot};
 use super::startup::{self, Failure};
 use super::{account, names, one_off};
 use crate::driver::registry::Registry;
-use crate::driver::{self, Backend, Deployment, Options, Tool, machines};
+use crate::driver::{self, Backend, Candidate, Deployment, Options, Tool, machines};
 use crate::machine::inventory;
 use crate::machine::network::AUTO_PORTS;
 use crate::process::env::unix_seconds;
@@ -69,6 +69,18 @@ impl<'a> Units<'a> {
         self.is_new() && !self.release.lifecycle.workers.is_empty()
     }
 
+    fn version(&self) -> &ServiceVersion {
+        &self.release.version
+    }
+
+    fn is_new(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
+    fn rollback_command(&self) -> String {
+        format!("kenger deploy {} --rollback", self.release.namespace)
+    }
+
     fn with_start_hint(&self, mut failure: Failure) -> Failure {
         failure.problem += &self.definition.hidden_runtime_hint().unwrap_or_default();
         failure
@@ -86,28 +98,16 @@ impl Backend for Units<'_> {
         AUTO_PORTS.contains(&node.port.get())
     }
 
-    fn version(&self) -> &ServiceVersion {
-        &self.release.version
-    }
-
-    fn is_new(&self) -> bool {
-        self.snapshot.is_some()
-    }
-
-    fn was_complete(&self) -> bool {
-        !self.is_new()
-    }
-
-    fn expects_route(&self) -> bool {
-        self.release.has_port()
-    }
-
-    fn stops_first(&self) -> bool {
-        self.definition.lifecycle.stop_first
-    }
-
-    fn rollback_command(&self) -> String {
-        format!("kenger deploy {} --rollback", self.release.namespace)
+    fn candidate(&self) -> Candidate {
+        Candidate {
+            version: self.version().clone(),
+            is_new: self.is_new(),
+            was_complete: !self.is_new(),
+            uses_registry: true,
+            expects_route: self.release.has_port(),
+            rollback_command: self.rollback_command(),
+            way_forward: None,
+        }
     }
 
     fn detached(&self) -> CommandError {
@@ -133,7 +133,11 @@ impl Backend for Units<'_> {
         self.release.save()
     }
 
-    async fn stop_others(&mut self) -> Result<()> {
+    async fn make_room(&mut self) -> Result<()> {
+        if !self.definition.lifecycle.stop_first {
+            return Ok(());
+        }
+
         driver::hold_requests(self.registry, self.release.lifecycle.hold_timeout()).await;
         self.suspended = startup::running_beside(&self.definition.unit).await?;
         for other in &self.suspended {
@@ -202,7 +206,7 @@ impl Backend for Units<'_> {
         failure.to_error(self.log_since).await
     }
 
-    async fn stop(&mut self) -> Result<()> {
+    async fn begin_withdrawal(&mut self) -> Result<()> {
         let unit = self.release.unit();
         match &self.snapshot {
             Some(snapshot) => snapshot.restore(&unit).await,
@@ -210,7 +214,7 @@ impl Backend for Units<'_> {
         }
     }
 
-    async fn restore_others(&mut self) -> Result<()> {
+    async fn finish_withdrawal(&mut self) -> Result<()> {
         for release in &self.suspended {
             // The others were only finishing their requests.
             if release.unit().is_enabled().await {

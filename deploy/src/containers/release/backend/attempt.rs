@@ -14,14 +14,16 @@ use crate::containers::release::records::{Records, Unfinished};
 use crate::containers::release::traffic::pause::Pause;
 use crate::containers::release::traffic::site::Site;
 
-/// The methods are those of the driver's [`Backend`](crate::driver::Backend).
+/// The steps of the driver's [`Backend`](crate::driver::Backend) that depend on the order. A mode leaves out those that it does not need.
 pub(super) trait Mode {
-    fn stops_first(attempt: &Attempt<'_>) -> bool;
+    async fn make_room(&mut self, _: &mut Attempt<'_>) -> Result<()> {
+        Ok(())
+    }
 
-    async fn stop_others(&mut self, attempt: &mut Attempt<'_>) -> Result<()>;
-
-    /// Runs the `pre_start` hooks, unless Compose will.
-    async fn run_hooks(attempt: &Attempt<'_>) -> Result<Option<Failure>>;
+    /// Runs the `pre_start` hooks that Compose will skip.
+    async fn run_skipped_hooks(_: &Attempt<'_>) -> Result<Option<Failure>> {
+        Ok(None)
+    }
 
     async fn start(attempt: &Attempt<'_>) -> Result<()>;
 
@@ -30,12 +32,17 @@ pub(super) trait Mode {
 
     async fn await_ready(&mut self, attempt: &mut Attempt<'_>) -> Result<Option<Failure>>;
 
-    async fn clean_up(attempt: &mut Attempt<'_>) -> Result<()>;
+    /// Replaces what still runs the old version once the new one has won.
+    async fn retire_old_version(_: &mut Attempt<'_>) -> Result<()> {
+        Ok(())
+    }
 
-    async fn stop(attempt: &mut Attempt<'_>) -> Result<()>;
+    async fn begin_withdrawal(_: &mut Attempt<'_>) -> Result<()> {
+        Ok(())
+    }
 
     /// Returns false if there is no other version to serve, so that the new containers stay.
-    async fn restore_others(attempt: &Attempt<'_>) -> Result<bool>;
+    async fn finish_withdrawal(attempt: &Attempt<'_>) -> Result<bool>;
 }
 
 pub(super) struct Attempt<'a> {

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kenger_types::rollout::Rollout;
-use kenger_types::{Host, Node, ServiceVersion};
+use kenger_types::{Host, Node};
 use tokio_util::sync::CancellationToken;
 
 use self::attempt::{Attempt, Mode};
@@ -31,7 +31,7 @@ use super::records::{Records, Unfinished, images};
 use super::traffic::site::{Site, is_node_of};
 use crate::containers::container::Container;
 use crate::containers::{labels, metadata};
-use crate::driver::{Backend, Deployment, Options, Tool, verdict};
+use crate::driver::{Backend, Candidate, Deployment, Options, Tool, verdict};
 use crate::process::terminal::{remark, say, warn};
 use crate::{CommandError, Result};
 
@@ -90,6 +90,10 @@ impl<M: Mode> Replacement<'_, M> {
         &self.attempt.site.service
     }
 
+    fn rollback_command(&self) -> String {
+        self.service().flags.release_line(&[self.service().name, "--rollback"])
+    }
+
     /// Says how the operator gets the other version.
     fn way_back(&self) -> String {
         let service = self.service();
@@ -118,33 +122,20 @@ impl<M: Mode> Backend for Replacement<'_, M> {
         node.metadata.get(metadata::AGENT).is_some() && node.host.address().is_some()
     }
 
-    fn version(&self) -> &ServiceVersion {
-        &self.attempt.plan.version
-    }
-
-    fn is_new(&self) -> bool {
-        self.attempt.is_new
-    }
-
-    fn was_complete(&self) -> bool {
-        !self.attempt.is_new && !self.attempt.replaces_containers()
-    }
-
-    fn uses_registry(&self) -> bool {
-        labels::has_any(&self.attempt.plan.model.config.labels)
-    }
-
-    /// Labels say that. A suggested route could bypass the password of a proxy, or of a route that the agent withholds.
-    fn expects_route(&self) -> bool {
-        false
-    }
-
-    fn stops_first(&self) -> bool {
-        M::stops_first(&self.attempt)
-    }
-
-    fn rollback_command(&self) -> String {
-        self.service().flags.release_line(&[self.service().name, "--rollback"])
+    fn candidate(&self) -> Candidate {
+        let attempt = &self.attempt;
+        let way_forward = "The old version did not come back, and may not work with this data. Go forward: fix the new \
+                           version, and release it";
+        Candidate {
+            version: attempt.plan.version.clone(),
+            is_new: attempt.is_new,
+            was_complete: !attempt.is_new && !attempt.replaces_containers(),
+            uses_registry: labels::has_any(&attempt.plan.model.config.labels),
+            // Labels say that. A suggested route could bypass the password of a proxy, or of a route that the agent withholds.
+            expects_route: false,
+            rollback_command: self.rollback_command(),
+            way_forward: (attempt.caution != Caution::None).then(|| way_forward.to_owned()),
+        }
     }
 
     fn detached(&self) -> CommandError {
@@ -152,12 +143,11 @@ impl<M: Mode> Backend for Replacement<'_, M> {
     }
 
     async fn install(&mut self) -> Result<()> {
-        let stops_first = self.stops_first();
         let Attempt { site, records, plan, way_back, .. } = &mut self.attempt;
         if let Source::Record(_) = plan.source {
             // The records keep naming the target, so that an interrupted rollback can be repeated. Visitors may be failing, so no
             // image is saved.
-            if stops_first && plan.old.iter().any(Container::is_running) {
+            if plan.order == Order::StopFirst && plan.old.iter().any(Container::is_running) {
                 *way_back = way_back::secure(site, plan, None, None).await?;
             }
             return Ok(());
@@ -185,8 +175,8 @@ impl<M: Mode> Backend for Replacement<'_, M> {
         Ok(())
     }
 
-    async fn stop_others(&mut self) -> Result<()> {
-        self.mode.stop_others(&mut self.attempt).await
+    async fn make_room(&mut self) -> Result<()> {
+        self.mode.make_room(&mut self.attempt).await
     }
 
     async fn run_jobs(&mut self, _: &CancellationToken) -> Result<Option<Failure>> {
@@ -196,12 +186,12 @@ impl<M: Mode> Backend for Replacement<'_, M> {
                 problem: format!("was not started, because {}", failure.problem),
                 ..failure
             })),
-            None => M::run_hooks(&self.attempt).await,
+            None => M::run_skipped_hooks(&self.attempt).await,
         }
     }
 
     async fn start(&mut self) -> Result<Option<Failure>> {
-        say(&format!("starting {} {}", self.attempt.site.registry.namespace, self.version()));
+        say(&format!("starting {} {}", self.attempt.site.registry.namespace, self.attempt.plan.version));
         self.attempt.progress = Progress::Starting;
         let started = M::start(&self.attempt).await;
 
@@ -256,7 +246,7 @@ impl<M: Mode> Backend for Replacement<'_, M> {
     }
 
     async fn clean_up(&mut self, _: &BTreeSet<Host>) -> Result<()> {
-        M::clean_up(&mut self.attempt).await?;
+        M::retire_old_version(&mut self.attempt).await?;
         self.attempt.records.unfinished.set(None)?;
 
         for name in self.attempt.plan.companions.names() {
@@ -319,16 +309,16 @@ impl<M: Mode> Backend for Replacement<'_, M> {
         Ok(Some(format!("{advice}. {}", self.way_back())))
     }
 
-    async fn stop(&mut self) -> Result<()> {
-        M::stop(&mut self.attempt).await
+    async fn begin_withdrawal(&mut self) -> Result<()> {
+        M::begin_withdrawal(&mut self.attempt).await
     }
 
     fn is_leftover(&self, node: &Node) -> bool {
         self.attempt.plan.new.iter().any(|container| is_node_of(node, container))
     }
 
-    async fn restore_others(&mut self) -> Result<()> {
-        let is_restored = M::restore_others(&self.attempt).await?;
+    async fn finish_withdrawal(&mut self) -> Result<()> {
+        let is_restored = M::finish_withdrawal(&self.attempt).await?;
         let Attempt { records, plan, .. } = &mut self.attempt;
         match plan.source {
             _ if !is_restored && !plan.new.is_empty() => {
@@ -338,12 +328,6 @@ impl<M: Mode> Backend for Replacement<'_, M> {
             Source::File => records.unfinished.set(None),
             Source::Record(_) => Ok(()),
         }
-    }
-
-    fn way_forward(&self) -> Option<String> {
-        let advice = "The old version did not come back, and may not work with this data. Go forward: fix the new version, \
-                      and release it";
-        (self.attempt.caution != Caution::None).then(|| advice.to_owned())
     }
 }
 

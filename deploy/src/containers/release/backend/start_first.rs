@@ -13,16 +13,8 @@ use crate::{CommandError, Result};
 pub(super) struct StartFirst;
 
 impl Mode for StartFirst {
-    fn stops_first(_: &Attempt<'_>) -> bool {
-        false
-    }
-
-    async fn stop_others(&mut self, _: &mut Attempt<'_>) -> Result<()> {
-        Ok(())
-    }
-
     /// Compose runs them only if it starts all containers of the service.
-    async fn run_hooks(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
+    async fn run_skipped_hooks(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
         let Plan { new, old, .. } = &attempt.plan;
         let are_skipped = old.iter().any(|old| old.is_running() || old.is_halted());
         match new.first() {
@@ -58,7 +50,7 @@ impl Mode for StartFirst {
         Ok(failure)
     }
 
-    async fn clean_up(attempt: &mut Attempt<'_>) -> Result<()> {
+    async fn retire_old_version(attempt: &mut Attempt<'_>) -> Result<()> {
         let site = attempt.site;
         let companions = attempt.plan.companions.clone();
         // They do not wait for the drain, which can take minutes.
@@ -89,11 +81,7 @@ impl Mode for StartFirst {
     }
 
     /// The new containers leave only once the old ones have their requests back.
-    async fn stop(_: &mut Attempt<'_>) -> Result<()> {
-        Ok(())
-    }
-
-    async fn restore_others(attempt: &Attempt<'_>) -> Result<bool> {
+    async fn finish_withdrawal(attempt: &Attempt<'_>) -> Result<bool> {
         let Plan { new, old, .. } = &attempt.plan;
         let is_restored = attempt.site.retire(new, old).await?;
         let is_down = attempt.progress == Progress::Ended && attempt.caution != Caution::None;

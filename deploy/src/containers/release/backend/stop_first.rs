@@ -31,11 +31,11 @@ pub(super) struct StopFirst {
 }
 
 impl Mode for StopFirst {
-    fn stops_first(attempt: &Attempt<'_>) -> bool {
-        attempt.replaces_containers()
-    }
+    async fn make_room(&mut self, attempt: &mut Attempt<'_>) -> Result<()> {
+        if !attempt.replaces_containers() {
+            return Ok(());
+        }
 
-    async fn stop_others(&mut self, attempt: &mut Attempt<'_>) -> Result<()> {
         let site = attempt.site;
         let service = &site.service;
         service.host.defer_signals().await?;
@@ -62,10 +62,6 @@ impl Mode for StopFirst {
             service.apply("stop", old).await?;
         }
         Ok(())
-    }
-
-    async fn run_hooks(_: &Attempt<'_>) -> Result<Option<Failure>> {
-        Ok(None)
     }
 
     async fn start(attempt: &Attempt<'_>) -> Result<()> {
@@ -119,12 +115,8 @@ impl Mode for StopFirst {
         self.judge(attempt).await
     }
 
-    async fn clean_up(_: &mut Attempt<'_>) -> Result<()> {
-        Ok(())
-    }
-
     /// The workers stop only when the old ones replace them, so that no visitor waits for them.
-    async fn stop(attempt: &mut Attempt<'_>) -> Result<()> {
+    async fn begin_withdrawal(attempt: &mut Attempt<'_>) -> Result<()> {
         if attempt.way_back.is_none() {
             return Ok(());
         }
@@ -139,7 +131,7 @@ impl Mode for StopFirst {
         service.apply("stop", &new).await.and(sidecars).and(drained)
     }
 
-    async fn restore_others(attempt: &Attempt<'_>) -> Result<bool> {
+    async fn finish_withdrawal(attempt: &Attempt<'_>) -> Result<bool> {
         let site = attempt.site;
         if let Some(way_back) = &attempt.way_back {
             return way_back::take(site, &way_back.previous).await.map(|()| true);
