@@ -22,6 +22,22 @@ const SHORT_PAUSE: Duration = Duration::from_secs(8);
 /// For the requests in flight. Longer ones, such as WebSockets, continue.
 const IN_FLIGHT_WAIT: Duration = Duration::from_secs(1);
 
+#[derive(Clone, Copy)]
+enum Length {
+    Short,
+    /// Until the replacement ends, which takes at most this long.
+    Whole(Duration),
+}
+
+impl Length {
+    fn limit(self) -> Duration {
+        match self {
+            Self::Short => SHORT_PAUSE,
+            Self::Whole(gap) => gap,
+        }
+    }
+}
+
 pub(crate) struct Pause {
     end: CancellationToken,
     tasks: JoinSet<()>,
@@ -36,9 +52,9 @@ impl Pause {
         for (name, labels) in service.labelled_dependants() {
             let is_restarted =
                 service.dependants().any(|(other, dependency)| other == name && dependency.restart);
-            let limit = match order {
-                _ if is_restarted => gap,
-                Order::StopFirst => SHORT_PAUSE,
+            let length = match order {
+                _ if is_restarted => Length::Whole(gap),
+                Order::StopFirst => Length::Short,
                 Order::StartFirst => continue,
             };
 
@@ -57,22 +73,22 @@ impl Pause {
             });
 
             // It outlasts a short pause, so that no waiting request times out.
-            if site.holds.raise(&registry, limit.max(2 * SHORT_PAUSE)).await {
+            if site.holds.raise(&registry, length.limit().max(2 * SHORT_PAUSE)).await {
                 say(&format!("requests for {name} wait too"));
-                pause.add(registry.client.clone(), name.to_owned(), nodes, limit).await;
+                pause.add(registry.client.clone(), name.to_owned(), nodes, length).await;
             }
         }
         pause
     }
 
-    async fn add(&mut self, client: Client, name: String, nodes: Vec<Node>, limit: Duration) {
+    async fn add(&mut self, client: Client, name: String, nodes: Vec<Node>, length: Length) {
         let drains =
             Vec::from_iter(nodes.iter().map(|node| drain_of(node, Some(Wait::at_most(IN_FLIGHT_WAIT)))));
         self.end.run_until_cancelled(join_all(drains.iter().map(|drain| client.drain(drain)))).await;
 
         let ended = self.end.clone().cancelled_owned();
         self.tasks.spawn(async move {
-            if timeout(limit, ended).await.is_err() && limit == SHORT_PAUSE {
+            if timeout(length.limit(), ended).await.is_err() && matches!(length, Length::Short) {
                 warn(&format!(
                     "requests for {name} no longer wait, and may fail. With `restart: true` in its depends_on, they would keep waiting"
                 ));
