@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use kenger_sdk::Client;
-use kenger_types::api::{NodeDrain, NodeRegister};
+use kenger_types::api::NodeDrain;
 use kenger_types::gateway::DrainProgress;
 use kenger_types::{Node, Wait, text};
 use tokio::time::{Instant, sleep, timeout};
@@ -77,16 +77,8 @@ async fn has_only_streams(client: &Client, progress: &DrainProgress) -> Result<b
 /// Ends the drains of nodes that are wanted again.
 pub(crate) async fn end(client: &Client, nodes: Vec<Node>) -> Result<()> {
     for node in nodes.into_iter().filter(|node| node.draining_weight.is_some()) {
-        let Node { ns, host, port, health_path, metadata, ttl_seconds, mod_revision, .. } = node;
-        let if_revision = Some(mod_revision);
-        let again = NodeRegister {
-            health_path,
-            metadata,
-            ttl_seconds,
-            if_revision,
-            ..NodeRegister::new(ns, host, port)
-        };
-        client.register(&again).await?;
+        let drain = NodeDrain::new(node.ns, node.host, node.port, None);
+        client.drain(&NodeDrain { draining: false, if_revision: Some(node.mod_revision), ..drain }).await?;
     }
     Ok(())
 }
