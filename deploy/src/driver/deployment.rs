@@ -132,10 +132,11 @@ impl<'a, B: Backend> Deployment<'a, B> {
             Ok(None) if self.candidate.was_complete && self.rollout.is_none() => None,
             Ok(None) => self.withdraw().await,
             Ok(advice) => advice,
-            Err(error) => {
-                warn(&error.describe().0);
-                None
-            }
+            Err(error) => Some(format!(
+                "Nothing was withdrawn, because it is unknown whether that is safe: {}\nRun this command again. To go back: {}",
+                error.describe().0,
+                self.candidate.rollback_command
+            )),
         };
         match advice {
             Some(advice) => CommandError::Unconfirmed(format!("{}\n{advice}", cause.describe().0)),

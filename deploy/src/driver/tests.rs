@@ -387,8 +387,9 @@ async fn a_failure_that_needs_the_operator_is_undecided() {
         assert!(matches!(result, Some(Err(CommandError::Unconfirmed(text))) if text.ends_with("go forward")));
 
         // Without knowing whether that is safe, it stops nothing.
-        let (steps, _) = fresh().machine().await.deploy(&[late, ("must_keep_running", Fault::Machine)]).await;
+        let (steps, result) = fresh().machine().await.deploy(&[late, ("must_keep_running", Fault::Machine)]).await;
         assert!(!steps.contains(&"begin_withdrawal"));
+        assert!(matches!(result, Some(Err(CommandError::Unconfirmed(text))) if text.contains("Nothing was withdrawn")));
     })
     .await;
 }
