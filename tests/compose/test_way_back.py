@@ -11,6 +11,7 @@ from stack import SERVERS, docker
 
 pytestmark = pytest.mark.usefixtures("containerd_store")
 
+OVERLAP = {"deploy": {"update_config": {"order": "start-first"}}}
 PAUSE = {"deploy": {"update_config": {"failure_action": "pause"}}}
 #: A version that has $LATE listens only once the test has created /go.
 GATED = {"command": ["sh", "-c", f'until [ -z "$$LATE" -o -e /go ]; do echo waiting; sleep 1; done; exec {SERVE}']}
@@ -103,6 +104,29 @@ def test_a_server_returns_without_the_pid_file_of_its_saved_container(start):
         assert "saving the files" in notes.release(code=76)
     assert notes.kenger.request(notes.namespace) == (200, "v1")
     assert (notes.lost(), notes.failures) == (set(), [])
+
+
+@pytest.mark.parametrize(
+    ("mount", "fields"),
+    [
+        ("rescued:/data", {}),
+        ({"type": "volume", "source": "rescued", "target": "/data", "volume": {"nocopy": True}}, OVERLAP),
+    ],
+    ids=["stop-first", "start-first"],
+)
+def test_an_anonymous_volume_that_the_file_has_adopted_returns(start, mount, fields):
+    notes = start(alone("/data"))
+    name = notes.inspect("range .Mounts}}{{.Name}}{{end")
+    notes.sections["volumes"]["rescued"] = {"name": name, "external": True}
+    notes.layout = alone(mount, **fields)
+
+    # The first failure restores a container whose volume was anonymous.
+    for version, fault, code in [("bad", "crash", 76), ("v2", "", 0), ("bad", "crash", 76), ("v3", "", 0)]:
+        notes.edit(version, fault)
+        assert "do not get /data" not in notes.release("--now", code=code)
+        assert notes.lost() == set()
+    notes.release("--rollback")
+    assert (notes.kenger.request(notes.namespace), notes.lost()) == ((200, "v2"), set())
 
 
 def test_no_image_keeps_a_secret_that_a_rollback_cannot_use(start):

@@ -105,14 +105,6 @@ impl Container {
     pub(super) fn mount_at(&self, destination: &str) -> Option<&Mount> {
         self.mounts.iter().find(|mount| mount.destination == destination && mount.is_persistent())
     }
-
-    pub(super) fn anonymous_volumes(&self) -> impl Iterator<Item = &Mount> {
-        self.mounts.iter().filter(|mount| mount.is_anonymous_volume())
-    }
-
-    pub(super) fn shares_anonymous_volume(&self, other: &Self) -> bool {
-        self.anonymous_volumes().any(|own| other.mounts.iter().any(|mount| mount.name == own.name))
-    }
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -248,8 +240,8 @@ impl Mount {
         self.is_writable && self.is_persistent()
     }
 
-    /// The engine names such a volume with 32 random bytes.
-    pub(super) fn is_anonymous_volume(&self) -> bool {
+    /// The engine names an anonymous volume with 32 random bytes. A Compose file can then adopt it under that name.
+    pub(super) fn has_generated_name(&self) -> bool {
         self.name.len() == 64 && self.name.bytes().all(|byte| byte.is_ascii_hexdigit())
     }
 }

@@ -50,7 +50,7 @@ fn tag(image: &str) -> &str {
 
 /// Leaves out the project's name and directory.
 fn source<'a>(container: &Container, mount: &'a Mount) -> &'a str {
-    if mount.is_anonymous_volume() {
+    if mount.has_generated_name() {
         return "";
     }
     if !mount.name.is_empty() {

@@ -98,7 +98,7 @@ async fn plan(
             model = create_beside(service, &existing, replicas).await?;
             let (new, old): (_, Vec<_>) =
                 service.containers().await?.into_iter().partition(|one| are_alike(one, &model));
-            warn_of_anonymous_volumes(&old);
+            warn_of_anonymous_volumes(service, &old);
             (new, old)
         }
     };
@@ -232,9 +232,9 @@ pub(super) fn has_failed(rollout: &Rollout) -> bool {
 }
 
 /// Unlike `docker compose up`, an overlap cannot hand these over, because both containers run.
-fn warn_of_anonymous_volumes(old: &[Container]) {
+fn warn_of_anonymous_volumes(service: &Service<'_>, old: &[Container]) {
     for container in old {
-        for mount in container.anonymous_volumes() {
+        for mount in service.project.anonymous_volumes(container) {
             warn(&format!(
                 "the new containers do not get {} of {}; its data stays in the volume {}",
                 mount.destination,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::containers::container::{Container, Mount};
 use crate::containers::release::project::definition::Order;
+use crate::containers::release::project::graph::Project;
 use crate::containers::release::project::service::{Service, replicas_of};
 use crate::{CommandError, Result};
 
@@ -37,17 +38,19 @@ impl Hazards {
             dependants: service.dependants().map(|(name, _)| name.to_owned()).collect(),
             // A file that adds replicas does not show that the running version can share its data.
             has_replicas: replicas_of(existing).unwrap_or(replicas).min(replicas) > 1,
-            ..Self::of_mounts(model, existing)
+            ..Self::of_mounts(&service.project, model, existing)
         }
     }
 
-    fn of_mounts(model: &Container, existing: &[Container]) -> Self {
+    fn of_mounts(project: &Project, model: &Container, existing: &[Container]) -> Self {
         let path = |mount: &Mount| mount.destination.clone();
         let all = existing.iter().chain([model]).flat_map(|container| &container.mounts);
-        let shared =
-            model.mounts.iter().filter(|mount| mount.is_writable_data() && !mount.is_anonymous_volume());
+        let shared = model
+            .mounts
+            .iter()
+            .filter(|mount| mount.is_writable_data() && !project.is_anonymous_volume(mount));
         Self {
-            anonymous_volumes: all.filter(|mount| mount.is_anonymous_volume()).map(path).collect(),
+            anonymous_volumes: all.filter(|mount| project.is_anonymous_volume(mount)).map(path).collect(),
             writable_mounts: shared.map(path).collect(),
             ..Self::default()
         }
@@ -166,7 +169,7 @@ mod tests {
             workers: list("worker", "celery"),
             has_replicas: has("replicas"),
             runs_elsewhere: has("machines"),
-            ..Hazards::of_mounts(&from_value(json!({"Mounts": mounts})).unwrap(), &[])
+            ..Hazards::of_mounts(&Project::default(), &from_value(json!({"Mounts": mounts})).unwrap(), &[])
         }
     }
 

@@ -6,10 +6,11 @@ use serde::Deserialize;
 
 use super::definition::{Definition, Dependency};
 use crate::Result;
+use crate::containers::container::{Container, Mount};
 use crate::containers::labels;
 use crate::containers::release::docker::host::decode;
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 pub(crate) struct Project {
     pub(crate) name: String,
     pub(crate) services: BTreeMap<String, Definition>,
@@ -17,6 +18,13 @@ pub(crate) struct Project {
     configs: BTreeMap<String, FileSource>,
     #[serde(default)]
     secrets: BTreeMap<String, FileSource>,
+    #[serde(default)]
+    volumes: BTreeMap<String, Option<NamedVolume>>,
+}
+
+#[derive(Clone, Deserialize)]
+struct NamedVolume {
+    name: Option<String>,
 }
 
 #[derive(Clone, Deserialize)]
@@ -31,12 +39,22 @@ impl Project {
         decode(&json.replace("$$", "$"))
     }
 
-    /// Adds what it lacks. Compose prints only the configs and secrets of the services that it was asked for.
+    /// Adds what it lacks. Compose prints only the configs, secrets and volumes of the services that it was asked for.
     pub(crate) fn merge(&mut self, mut other: Self) {
         other.services.append(&mut self.services);
         self.services = other.services;
         self.configs.append(&mut other.configs);
         self.secrets.append(&mut other.secrets);
+        self.volumes.append(&mut other.volumes);
+    }
+
+    pub(crate) fn is_anonymous_volume(&self, mount: &Mount) -> bool {
+        let mut declared = self.volumes.values().flatten();
+        mount.has_generated_name() && !declared.any(|volume| volume.name.as_ref() == Some(&mount.name))
+    }
+
+    pub(crate) fn anonymous_volumes<'a>(&self, container: &'a Container) -> impl Iterator<Item = &'a Mount> {
+        container.mounts.iter().filter(|mount| self.is_anonymous_volume(mount))
     }
 
     pub(crate) fn image_of(&self, service: &str) -> String {

@@ -26,7 +26,7 @@ pub(crate) async fn take(service: &Service<'_>, existing: &[Container]) -> Resul
     };
 
     // Where a container would get a new anonymous volume, Compose gives it whatever its predecessor has there.
-    for mount in sample.mounts.iter_mut().filter(|mount| mount.is_anonymous_volume()) {
+    for mount in sample.mounts.iter_mut().filter(|mount| service.project.is_anonymous_volume(mount)) {
         if let Some(inherited) = existing.first().and_then(|old| old.mount_at(&mount.destination)) {
             *mount = inherited.clone();
         }

@@ -15,6 +15,7 @@ use crate::containers::container::Container;
 use crate::containers::labels;
 use crate::containers::release::docker::host::decode;
 use crate::containers::release::project::definition::Order;
+use crate::containers::release::project::graph::Project;
 use crate::containers::release::project::service::{Service, are_alike};
 
 const TEMPORARY_SUFFIX: &str = "-kenger-restoring";
@@ -98,7 +99,10 @@ impl Previous {
     ) -> Result<()> {
         let highest = existing.iter().map(Container::number).max().unwrap_or_default();
         let mut recorded = self.containers()?;
-        recorded.retain(|original| !existing.iter().any(|other| other.shares_anonymous_volume(original)));
+        let in_use = Vec::from_iter(existing.iter().flat_map(|other| &other.mounts).map(|mount| &mount.name));
+        recorded.retain(|original| {
+            !service.project.anonymous_volumes(original).any(|own| in_use.contains(&&own.name))
+        });
 
         for index in 0..count {
             let number = highest + 1 + index;
@@ -175,7 +179,7 @@ impl Previous {
         if let Some(replaced) = name.strip_suffix(TEMPORARY_SUFFIX) {
             config["Labels"][REPLACE_LABEL] = json!(replaced);
         }
-        hand_over_volumes(&mut config["HostConfig"], &original, donors);
+        hand_over_volumes(&mut config["HostConfig"], &service.project, &original, donors);
         follow_hosts(&mut config["HostConfig"], service, &original).await?;
 
         let networks = original.network_settings.networks.keys();
@@ -258,11 +262,26 @@ async fn follow_hosts(host_config: &mut Value, service: &Service<'_>, original: 
 }
 
 /// Where the original has an anonymous volume, mounts that of a donor, or else a new one.
-fn hand_over_volumes(host_config: &mut Value, original: &Container, donors: &[&Container]) {
+fn hand_over_volumes(
+    host_config: &mut Value,
+    project: &Project,
+    original: &Container,
+    donors: &[&Container],
+) {
     let mut mounts = host_config["Mounts"].as_array().cloned().unwrap_or_default();
-    for own in original.anonymous_volumes() {
-        let mut candidates = donors.iter().flat_map(|donor| donor.anonymous_volumes());
-        let source = candidates.find(|mount| mount.destination == own.destination).map(|mount| &mount.name);
+    let binds =
+        Vec::from_iter(host_config["Binds"].as_array().into_iter().flatten().filter_map(Value::as_str));
+    for own in original.mounts.iter().filter(|mount| mount.has_generated_name()) {
+        // Its file has named the volume, even if the current one does not.
+        if binds.iter().any(|bind| bind.starts_with(&format!("{}:", own.name))) {
+            continue;
+        }
+
+        let mut candidates = donors.iter().flat_map(|donor| project.anonymous_volumes(donor));
+        let source = match project.is_anonymous_volume(own) {
+            true => candidates.find(|mount| mount.destination == own.destination).map(|mount| &mount.name),
+            false => Some(&own.name),
+        };
 
         let is_own = |mount: &&mut Value| {
             mount["Target"].as_str().unwrap_or_default().trim_end_matches('/') == own.destination
