@@ -106,6 +106,15 @@ def test_a_server_returns_without_the_pid_file_of_its_saved_container(start):
     assert (notes.lost(), notes.failures) == (set(), [])
 
 
+def test_a_saved_container_that_has_noted_its_installation_keeps_it(start):
+    install = "grep -q installed /etc/issue || { cp /apps/notes.js /installed.js; echo installed >> /etc/issue; }"
+    script = f"{install}; set -C; echo $$$$ > /server.pid; exec node /installed.js"
+    notes = start(alone(build=".", command=["sh", "-ec", script]))
+    notes.edit("bad", "crash")
+    assert "saving the files" in notes.release(code=76)
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+
+
 @pytest.mark.parametrize(
     ("mount", "fields"),
     [

@@ -13,6 +13,8 @@ use crate::process::terminal::{say, warn};
 /// The version that serves, until a release has succeeded.
 pub(crate) const CURRENT: &str = "current";
 pub(crate) const PREVIOUS: &str = "previous";
+/// `docker diff` also lists these after a file in them has come and gone.
+const SCRATCH_DIRECTORIES: [&str; 3] = ["/run", "/tmp", "/var/tmp"];
 
 /// The ids of the images that [`save`] has made, and that still exist.
 pub(crate) type Saved = Record<BTreeSet<String>>;
@@ -62,8 +64,7 @@ pub(crate) async fn save(
 /// `docker diff`.
 fn leftovers(changes: &str, needs_own_files: bool) -> Vec<&str> {
     let added = changes.lines().filter_map(|line| line.strip_prefix("A "));
-    // What a container has deleted, it may have moved. Some added files are then the only copy.
-    if !needs_own_files && !changes.lines().any(|line| line.starts_with("D ")) {
+    if !needs_own_files && !has_altered_its_image(changes) {
         return added.collect();
     }
 
@@ -74,6 +75,16 @@ fn leftovers(changes: &str, needs_own_files: bool) -> Vec<&str> {
         ["pid", "lock"].iter().any(|word| last_word.eq_ignore_ascii_case(word))
     };
     added.filter(|path| is_marker(path) && !directories.contains(path)).collect()
+}
+
+/// Returns true if the container has deleted or changed a file of its image. Nothing can undo that, so it may need what it has added:
+/// it may have moved the file, or noted in it that its installation is complete.
+fn has_altered_its_image(changes: &str) -> bool {
+    // A directory is listed as changed if anything in it is.
+    let parents =
+        BTreeSet::from_iter(changes.lines().filter_map(|line| Some(line.get(2..)?.rsplit_once('/')?.0)));
+    let is_file = |path: &str| !parents.contains(path) && !SCRATCH_DIRECTORIES.contains(&path);
+    changes.lines().any(|line| line.starts_with("D ") || line.strip_prefix("C ").is_some_and(is_file))
 }
 
 /// Removes the saved images that are not `needed`, and that no container uses. They may contain secrets.
@@ -102,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_saved_image_lacks_what_the_running_server_has_left() {
-        let changes = "C /app\nA /app/RUNNING_PID\nA /app/clock\nA /run/lock\nA /run/lock/.X99-lock\nA /secret\nC /yarn.lock";
+        let changes =
+            "C /app\nA /app/RUNNING_PID\nA /app/clock\nA /run/lock\nA /run/lock/.X99-lock\nA /secret\nC /tmp";
         let markers = ["/app/RUNNING_PID", "/run/lock/.X99-lock"];
         assert_eq!(
             leftovers(changes, false),
@@ -110,5 +122,6 @@ mod tests {
         );
         assert_eq!(leftovers(changes, true), markers);
         assert_eq!(leftovers(&format!("{changes}\nD /app/moved"), false), markers);
+        assert_eq!(leftovers(&format!("{changes}\nC /yarn.lock"), false), markers);
     }
 }
