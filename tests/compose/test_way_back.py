@@ -351,6 +351,25 @@ def test_a_worker_that_crashes_is_no_success(start, layout, finding):
     assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
 
 
+def test_a_worker_that_was_crashing_already_does_not_fail_a_release(start):
+    def layout(web):
+        worker = {"command": "sh -c 'echo started; sleep 4; exit 1'", "environment": web["environment"]}
+        return alone(None)(web) | {"worker": SLEEPER | worker | {"restart": "always"}}
+
+    notes = start(layout, writes=False)
+    eventually(lambda: notes.compose("logs", "worker").count("started") > 1)
+    notes.edit("v2")
+    assert "worker-1 is crashing already" in notes.release()
+    assert notes.kenger.request(notes.namespace) == (200, "v2")
+
+
+def test_the_crashes_of_a_failed_version_do_not_excuse_those_of_the_next(start):
+    notes = start(with_worker(alone(), "sleep 3; exit 1", restart="always"))
+    for attempt in ["first", "second"]:
+        notes.edit("v2", ATTEMPT=attempt)
+        assert "is crashing already" not in notes.release(code=75)
+
+
 def test_a_worker_that_has_crashed_slowly_during_the_start_is_watched_longer(start):
     notes = start(with_worker(alone(**GATED), "echo started; sleep 25; exit 1", restart="always"))
     notes.edit("v2", LATE="yes")

@@ -108,11 +108,12 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Returns those of the companions that were running with the old version. The failure of another one says nothing about the new.
+    /// Returns those of the companions that were working with the old version. The failure of another one says nothing about the new.
     pub(super) fn working(&self, names: &[String]) -> Vec<String> {
         let record = |name: &String| self.way_back.as_ref()?.previous.companions.get(name)?.as_ref();
-        let was_running = |record: &Previous| record.model().is_ok_and(|model| model.is_running());
-        names.iter().filter(|name| record(name).is_some_and(was_running)).cloned().collect()
+        let was_working =
+            |record: &Previous| !record.was_crashing && record.model().is_ok_and(|model| model.is_active());
+        names.iter().filter(|name| record(name).is_some_and(was_working)).cloned().collect()
     }
 
     pub(super) async fn watch_companions(&self) -> Result<Watch> {

@@ -8,7 +8,7 @@ use kenger_types::ServiceVersion;
 use super::neighbors;
 use crate::containers::container::Container;
 use crate::containers::release::judging::readiness::{Restarts, Startup};
-use crate::containers::release::judging::{checks, visitors};
+use crate::containers::release::judging::{checks, crashes, visitors};
 use crate::containers::release::parts::companions::{self, Companions};
 use crate::containers::release::parts::hooks;
 use crate::containers::release::plan::Plan;
@@ -47,10 +47,10 @@ pub(super) async fn secure(
             Ok(previous) => {
                 let mut unfinished =
                     Unfinished { previous, findings: None, traffic: None, image: String::new() };
-                if let Some(overtaken) = overtaken.filter(|overtaken| overtaken.findings.is_some()) {
+                if let Some(overtaken) = overtaken.as_ref().filter(|overtaken| overtaken.findings.is_some()) {
                     // The version that serves has never passed, so its failures must not excuse those of the next one.
-                    unfinished.findings = overtaken.findings;
-                    unfinished.traffic = overtaken.traffic;
+                    unfinished.findings.clone_from(&overtaken.findings);
+                    unfinished.traffic.clone_from(&overtaken.traffic);
                 } else if plan.judges && plan.order == Order::StopFirst && !nodes.is_empty() {
                     unfinished.findings = Some(checks::baseline(site, &containers[0]).await?);
                     unfinished.traffic =
@@ -68,7 +68,10 @@ pub(super) async fn secure(
     let previous = &mut unfinished.previous;
     for name in plan.companions.names() {
         if !previous.companions.contains_key(name) {
-            let record = recorder.record_companion(&site.service.other(name)).await?;
+            let mut record = recorder.record_companion(&site.service.other(name)).await?;
+            if let Some(record) = &mut record {
+                record.was_crashing = is_excused(&site.service, name, overtaken.as_ref()).await?;
+            }
             previous.companions.insert(name.to_owned(), record);
         }
     }
@@ -76,6 +79,25 @@ pub(super) async fn secure(
     previous.order = Some(plan.order);
     unfinished.image.clone_from(&plan.model.image);
     Ok(Some(unfinished))
+}
+
+/// Returns true if a companion is crashing already. As with checks, the version of an `overtaken` release excuses nothing new.
+async fn is_excused(service: &Service<'_>, name: &str, overtaken: Option<&Unfinished>) -> Result<bool> {
+    let before = overtaken.and_then(|overtaken| overtaken.previous.companions.get(name)?.as_ref());
+    if before.is_some_and(|before| !before.was_crashing) {
+        return Ok(false);
+    }
+
+    for container in service.containers_of(name).await? {
+        if crashes::is_crashing(service, &container).await {
+            warn(&format!(
+                "{} is crashing already, so its crashes do not count against the release",
+                container.name()
+            ));
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the old containers of the version that is stable, or was before the plan's version won.

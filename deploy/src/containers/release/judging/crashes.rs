@@ -1,7 +1,7 @@
 //! Finds the companions that fail with a new version. They get no requests, so only their exits tell.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::time::{Instant, sleep};
 
@@ -10,6 +10,7 @@ use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::parts::companions::{containers, start};
 use crate::containers::release::project::service::{Failure, Service};
+use crate::process::env;
 
 /// A worker may load its code for many seconds before it finds a fault.
 const WATCH_TIME: Duration = Duration::from_secs(15);
@@ -86,16 +87,29 @@ fn time_after_crash(container: &Container) -> Duration {
     (2 * earlier.unwrap_or_default() / runs).clamp(WATCH_TIME, WATCH_TIME_MAX)
 }
 
-/// A restart resets the exit code, so only the engine's recent events have it.
+/// Returns true if the engine has restarted a container after an error, and it has not recovered since.
+pub(crate) async fn is_crashing(service: &Service<'_>, container: &Container) -> bool {
+    if container.restart_count == 0 || !container.is_running() {
+        return container.is_active() && has_failed(container);
+    }
+
+    let now = UNIX_EPOCH + Duration::from_millis(env::unix_ms());
+    let has_recovered = humantime::parse_rfc3339(&container.state.started_at)
+        .is_ok_and(|started| started + time_after_crash(container) <= now);
+    !has_recovered && last_exit_code(service, container).await.is_none_or(|code| code != "0")
+}
+
+/// An unknown exit is no evidence against the version.
 async fn has_ended_cleanly(service: &Service<'_>, container: &Container) -> bool {
+    last_exit_code(service, container).await.is_none_or(|code| code == "0")
+}
+
+/// A restart resets the exit code, so only the engine's recent events have it. Those of other containers may have displaced it.
+async fn last_exit_code(service: &Service<'_>, container: &Container) -> Option<String> {
     let own = format!("--filter=container={}", container.id());
     let format = "--format={{.Actor.Attributes.exitCode}}";
     let command = ["events", "--since=1h", "--until=0s", "--filter=event=die", &own, format];
-    match service.host.docker_quietly(&command).await {
-        // They may have been displaced by those of other containers. An unknown exit is no evidence against the version.
-        Ok(codes) => codes.lines().last().is_none_or(|code| code == "0"),
-        Err(_) => true,
-    }
+    service.host.docker_quietly(&command).await.ok()?.lines().last().map(str::to_owned)
 }
 
 /// Gives a second chance to those that have failed while the service was starting, for example on a schema that it had not migrated yet.

@@ -37,6 +37,9 @@ pub(crate) struct Previous {
     /// The image has the files that Compose has copied into the containers.
     #[serde(default)]
     pub(crate) has_own_files: bool,
+    /// The companion was crashing before the release, so its crashes say nothing about the next version. Since release 0.10.
+    #[serde(default)]
+    pub(crate) was_crashing: bool,
     /// The services that have changed with this one, each with its record if it has one. Since release 0.9.
     #[serde(default)]
     pub(crate) companions: BTreeMap<String, Option<Previous>>,
@@ -61,6 +64,7 @@ impl Previous {
             others,
             order: None,
             has_own_files: false,
+            was_crashing: false,
             companions: BTreeMap::new(),
         })
     }
