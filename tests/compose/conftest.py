@@ -3,7 +3,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 from notes import Notes
-from stack import IMAGE, SERVERS, Kenger, Project, docker
+from stack import IMAGE, OTHER_IMAGE, SERVERS, Kenger, Project, docker
 
 
 @pytest.fixture(scope="session")
@@ -13,6 +13,7 @@ def current_compose():
     if not (IMAGE and SERVERS and config):
         pytest.skip("needs an engine and images: cargo xtask test NAME")
     os.environ["DOCKER_CONFIG"] = config
+    docker("tag", SERVERS, OTHER_IMAGE)
 
 
 @pytest.fixture(scope="session")

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from launcher import eventually
-from stack import APPS, SERVERS, Kenger, Project, docker, service
+from stack import APPS, OTHER_IMAGE, SERVERS, Kenger, Project, docker, service
 
 Fields = dict[str, Any]
 #: Takes the service `web`, and returns all services.
@@ -24,7 +24,7 @@ SERVE = "node /apps/notes.js"
 MIGRATE = f"{SERVE} migrate"
 COMPLETED = {"condition": "service_completed_successfully"}
 DATABASE = {
-    "image": SERVERS,
+    "image": OTHER_IMAGE,
     "command": "redis-server --protected-mode no",
     "healthcheck": {"test": "redis-cli ping", "interval": "2s"},
 }

@@ -16,6 +16,8 @@ from launcher import ROOT, eventually, new_host
 IMAGE = os.environ.get("KENGER_TEST_IMAGE")
 #: Debian with its packages of nginx, PHP, Node, Redis, HAProxy and an image registry.
 SERVERS = os.environ.get("KENGER_TEST_SERVERS_IMAGE")
+#: The same under another name, so that a release does not take a database for a part of the application.
+OTHER_IMAGE = "kenger-test/other:latest"
 SOCKET = os.environ.get("DOCKER_HOST", "/var/run/docker.sock").removeprefix("unix://")
 APPS = Path(__file__).parent / "apps"
 PREFIX = f"kenger-test-{os.getpid()}"

@@ -308,7 +308,7 @@ def test_workers_follow_a_canary_only_once_it_has_won(start):
 def test_a_worker_runs_again_after_a_kill(start):
     def layout(web):
         worker = {"image": SERVERS, "command": "sleep 3600", "environment": web["environment"], "profiles": ["jobs"]}
-        return alone(None, **NAMED)(web) | {"worker": worker | {"stop_grace_period": "3s"}}
+        return alone(None, **NAMED)(web) | {"worker": worker | {"stop_grace_period": "3s", "restart": "unless-stopped"}}
 
     notes = start(layout, writes=False)
     notes.compose("up", "-d", "--scale=worker=2", "worker")

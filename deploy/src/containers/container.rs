@@ -116,6 +116,25 @@ pub(super) struct HostConfig {
     #[serde(rename = "UTSMode")]
     pub(super) uts_mode: String,
     runtime: String,
+    #[serde(deserialize_with = "or_default")]
+    pub(super) restart_policy: RestartPolicy,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct RestartPolicy {
+    name: String,
+}
+
+impl RestartPolicy {
+    pub(super) fn is_none(&self) -> bool {
+        matches!(self.name.as_str(), "" | "no")
+    }
+
+    /// Returns true if the engine restarts the container after any exit.
+    pub(super) fn is_permanent(&self) -> bool {
+        matches!(self.name.as_str(), "always" | "unless-stopped")
+    }
 }
 
 impl HostConfig {

@@ -15,6 +15,7 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/compatibility/", "compatibility"),
     ("tests/compose/test_agent.py", "label agent"),
     ("tests/compose/test_never_worse.py", "stateful containers"),
+    ("tests/compose/test_scope.py", "stateful containers"),
     ("tests/compose/test_stop_first.py", "stateful containers"),
     ("tests/compose/test_way_back.py", "stateful containers"),
     ("tests/compose/test_whole_projects.py", "stateful containers"),

@@ -7,6 +7,8 @@ use super::backend::{carry_out, neighbors, withdraw};
 use super::flags::RolloutFlags;
 use super::parts::companions::{self, Companions};
 use super::parts::jobs::Jobs;
+use super::parts::one_shots::OneShots;
+use super::parts::scope::{self, Role};
 use super::plan::order::Hazards;
 use super::plan::{Plan, Source, preflight};
 use super::project::definition::Order;
@@ -52,7 +54,7 @@ pub(super) async fn release(site: &Site<'_>, flags: &RolloutFlags, records: &mut
 
     announce_replicas(service, &plan);
     if plan.needs_start() {
-        plan.jobs = Jobs::prepare(service, &plan.companions.names()).await?;
+        plan.jobs = Jobs::prepare(service, &plan.companions).await?;
         if !options.is_immediate && site.by_version(&plan.old).await?.contains_key(&plan.version) {
             say("the version is unchanged, so there is no rollout");
         }
@@ -104,6 +106,7 @@ async fn plan(
     };
 
     let version = service.version_of(&model).await?;
+    let one_shots = OneShots::prepare(service, &companions).await?;
     Ok(Plan {
         version,
         order,
@@ -114,6 +117,7 @@ async fn plan(
         old,
         companions,
         jobs: Jobs::default(),
+        one_shots,
         judges: !flags.now,
     })
 }
@@ -125,16 +129,21 @@ async fn find_companions(
     records: &Records,
 ) -> Result<Companions> {
     // An unfinished release may have stopped or replaced them already.
-    let mut workers = records.companions();
-    workers.retain(|name| service.project.services.get(name).is_some_and(|own| own.has_containers()));
+    let mut running = records.companions();
+    let mut exited = records.one_shots();
+    for names in [&mut running, &mut exited] {
+        names.retain(|name| service.project.services.get(name).is_some_and(|own| own.has_containers()));
+    }
     if !is_up_to_date {
-        workers.extend(companions::find_workers(service).await?);
+        running.extend(scope::find_outdated(service, Role::Running).await?);
+        exited.extend(scope::find_outdated(service, Role::OneShot).await?);
     } else if records.unfinished.get().is_none() && existing.iter().all(Container::is_running) {
         return Ok(Companions::default());
     }
 
-    let companions = Companions::with(service, workers);
-    for name in companions.names() {
+    let mut companions = Companions::with(service, running);
+    companions.add_one_shots(service, &exited);
+    for name in companions.all().iter().chain(&companions.one_shots) {
         companions::fetch_image(service, name).await?;
         preflight::check_networks_unchanged(&service.other(name), service.containers_of(name).await?.len())
             .await?;
@@ -152,11 +161,13 @@ async fn find_hazards(
     let service = &site.service;
     let mut hazards = Hazards::find(service, model, existing, replicas);
     hazards.workers.clone_from(&companions.workers);
+    hazards.dependencies.clone_from(&companions.dependencies);
 
     let mut jobs = service.project.dependencies_of(service.name);
-    jobs.retain(|(name, dependency)| service.is_job(name, dependency));
+    jobs.retain(|(name, dependency)| service.is_job(name, dependency) && !companions.contains(name));
+    let jobs = jobs.iter().map(|(name, _)| name).chain(&companions.one_shots);
     let hook = (!service.definition.pre_start.is_empty()).then(|| "a pre_start hook".to_owned());
-    hazards.migrations = jobs.iter().map(|(name, _)| format!("the job {name}")).chain(hook).collect();
+    hazards.migrations = jobs.map(|name| format!("the job {name}")).chain(hook).collect();
 
     let (_, others) = site.partition_nodes(existing).await?;
     hazards.runs_elsewhere = others
@@ -267,7 +278,9 @@ async fn run_only_jobs(service: &Service<'_>, plan: &Plan) -> Result<()> {
             service.name
         ));
     }
-    let Some(failure) = Jobs::prepare(service, &[]).await?.run(service).await? else { return Ok(()) };
+    let Some(failure) = Jobs::prepare(service, &Companions::default()).await?.run(service).await? else {
+        return Ok(());
+    };
     if let Some(container) = &failure.culprit {
         remark(&service.last_log_lines(container).await);
     }

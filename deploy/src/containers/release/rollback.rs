@@ -8,6 +8,7 @@ use super::backend::carry_out;
 use super::forward::has_failed;
 use super::parts::companions::{self, Companions};
 use super::parts::jobs::{self, Jobs};
+use super::parts::one_shots::OneShots;
 use super::plan::order::Hazards;
 use super::plan::{Plan, Source};
 use super::project::definition::Order;
@@ -32,7 +33,7 @@ pub(super) async fn roll_back(
     let Site { service, registry, .. } = site;
     site.await_registry().await?;
     let companions = Companions::with(service, records.companions());
-    jobs::await_running(service, &companions.names()).await?;
+    jobs::await_running(service, &companions).await?;
     let existing = service.remove_unstarted().await?;
     records.forget_superseded(service, &existing).await?;
 
@@ -69,7 +70,7 @@ pub(super) async fn roll_back(
         ));
     }
     let replicas = plan.replicas;
-    let has_companions = !plan.companions.names().is_empty();
+    let has_companions = !plan.companions.all().is_empty();
     carry_out(site, records, plan, Options::ROLLBACK).await?;
 
     // The dry run of the service does not show whether its companions differ.
@@ -194,11 +195,15 @@ async fn plan(
         order,
         model,
         replicas,
-        companions: Companions::with(service, target.companions.keys().cloned()),
+        companions: Companions {
+            one_shots: target.one_shots.clone(),
+            ..Companions::with(service, target.companions.keys().cloned())
+        },
         source: Source::Record(Box::new(target)),
         new,
         old,
         jobs: Jobs::default(),
+        one_shots: OneShots::default(),
         judges: false,
     })
 }

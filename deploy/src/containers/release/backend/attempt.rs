@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use crate::Result;
+use crate::containers::container::Container;
 use crate::containers::release::judging::crashes::Watch;
 use crate::containers::release::judging::reaction::{Caution, Progress};
 use crate::containers::release::judging::readiness::{self, Restarts, Startup};
 use crate::containers::release::parts::companions;
+use crate::containers::release::parts::one_shots::Moment;
 use crate::containers::release::plan::{Plan, Source};
 use crate::containers::release::project::service::Failure;
 use crate::containers::release::records::previous::Previous;
 use crate::containers::release::records::{Records, Unfinished};
 use crate::containers::release::traffic::pause::Pause;
-use crate::containers::release::traffic::site::Site;
+use crate::containers::release::traffic::site::{Site, stop_timeout};
 
 /// The steps of the driver's [`Backend`](crate::driver::Backend) that depend on the order. A mode leaves out those that it does not need.
 pub(super) trait Mode {
@@ -54,6 +56,8 @@ pub(super) struct Attempt<'a> {
     pub(super) way_back: Option<Unfinished>,
     pub(super) caution: Caution,
     pub(super) progress: Progress,
+    /// A dependency runs the new version, but has not become healthy. It may be migrating.
+    pub(super) has_late_dependency: bool,
     dependants: Option<Pause>,
 }
 
@@ -70,7 +74,17 @@ impl<'a> Attempt<'a> {
         };
         let is_new = plan.needs_start();
         let progress = if is_new { Progress::Untouched } else { Progress::Starting };
-        Self { site, records, plan, is_new, way_back, caution, progress, dependants: None }
+        Self {
+            site,
+            records,
+            plan,
+            is_new,
+            way_back,
+            caution,
+            progress,
+            has_late_dependency: false,
+            dependants: None,
+        }
     }
 
     /// False for a first start, and for one of unchanged containers.
@@ -81,7 +95,11 @@ impl<'a> Attempt<'a> {
     /// Returns how long requests may have to wait.
     pub(super) fn gap(&self) -> Duration {
         let has_jobs = self.plan.jobs.has_work() || !self.site.service.definition.pre_start.is_empty();
-        readiness::gap(self.site, &self.plan.old, &self.plan.model, has_jobs)
+        let dependencies = self.plan.companions.dependencies.iter();
+        // The old and the new containers of each may have to stop.
+        let stops: Duration =
+            dependencies.map(|name| 2 * stop_timeout(&self.site.service.containers_at_start(name))).sum();
+        readiness::gap(self.site, &self.plan.old, &self.plan.model, has_jobs) + stops
     }
 
     pub(super) fn startup(&self) -> Startup<'_> {
@@ -89,11 +107,17 @@ impl<'a> Attempt<'a> {
         Startup { site: self.site, containers: &self.plan.new, restarts }
     }
 
-    /// Waits until the new containers are ready.
+    /// Waits until the new containers are ready, and starts the one-shots that need them.
     pub(super) async fn until_ready(&mut self) -> Result<Option<Failure>> {
+        let service = &self.site.service;
+        if self.plan.new.iter().any(Container::is_active) {
+            self.plan.one_shots.start(service, Moment::Started).await;
+        }
+
         let failure = self.startup().until_ready(Duration::ZERO).await?;
         if failure.is_none() {
             self.progress = Progress::Ready;
+            self.plan.one_shots.start(service, Moment::Ready).await;
         }
         Ok(failure)
     }

@@ -23,6 +23,7 @@ use self::stop_first::StopFirst;
 use super::docker::host::POLL_INTERVAL;
 use super::judging::reaction::{Caution, Progress, Reaction, react};
 use super::judging::readiness::{Restarts, Startup};
+use super::parts::one_shots::Moment;
 use super::plan::{Plan, Source};
 use super::project::definition::Order;
 use super::project::service::{Failure, Service, names};
@@ -181,16 +182,19 @@ impl<M: Mode> Backend for Replacement<'_, M> {
 
     async fn run_jobs(&mut self, _: &CancellationToken) -> Result<Option<Failure>> {
         self.attempt.progress = Progress::Starting;
-        match self.attempt.plan.jobs.run(self.service()).await? {
-            Some(failure) => Ok(Some(Failure {
-                problem: format!("was not started, because {}", failure.problem),
-                ..failure
-            })),
-            None => M::run_skipped_hooks(&self.attempt).await,
-        }
+        let Some(failure) = self.attempt.plan.jobs.run(self.service()).await? else {
+            return M::run_skipped_hooks(&self.attempt).await;
+        };
+
+        let culprit = failure.culprit.as_ref().filter(|culprit| culprit.is_running());
+        let culprit = culprit.and_then(|culprit| culprit.compose_label("service"));
+        self.attempt.has_late_dependency =
+            culprit.is_some_and(|name| self.attempt.plan.companions.contains(name));
+        Ok(Some(Failure { problem: format!("was not started, because {}", failure.problem), ..failure }))
     }
 
     async fn start(&mut self) -> Result<Option<Failure>> {
+        self.attempt.plan.one_shots.start(&self.attempt.site.service, Moment::BeforeStart).await;
         say(&format!("starting {} {}", self.attempt.site.registry.namespace, self.attempt.plan.version));
         self.attempt.progress = Progress::Starting;
         let started = M::start(&self.attempt).await;
@@ -249,7 +253,7 @@ impl<M: Mode> Backend for Replacement<'_, M> {
         M::retire_old_version(&mut self.attempt).await?;
         self.attempt.records.unfinished.set(None)?;
 
-        for name in self.attempt.plan.companions.names() {
+        for name in &self.attempt.plan.companions.all() {
             let companion = self.service().other(name);
             if let Some(container) = companion.containers().await?.first() {
                 images::keep(&companion, container, images::CURRENT).await;
@@ -282,8 +286,9 @@ impl<M: Mode> Backend for Replacement<'_, M> {
 
     async fn must_keep_running(&mut self) -> Result<Option<String>> {
         let late = M::late_workers(&self.attempt);
-        let Attempt { site, plan, caution, progress, .. } = &mut self.attempt;
-        let is_active = site.service.refresh(&plan.new).await?.iter().any(Container::is_active);
+        let Attempt { site, plan, caution, progress, has_late_dependency, .. } = &mut self.attempt;
+        let is_active =
+            *has_late_dependency || site.service.refresh(&plan.new).await?.iter().any(Container::is_active);
         *progress = match (*progress, is_active) {
             (Progress::Untouched, true) => Progress::Starting,
             (Progress::Starting | Progress::Ready, false) => Progress::Ended,

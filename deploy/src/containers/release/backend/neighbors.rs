@@ -12,12 +12,16 @@ use crate::containers::release::traffic::site::Site;
 use crate::process::terminal::{say, warn};
 use crate::{CommandError, Result};
 
-/// Returns the dependants that have `restart: true`, and do not get new containers anyway.
-pub(crate) fn restarted_dependants<'a>(service: &'a Service<'_>, companions: &Companions) -> Vec<&'a str> {
-    let restarted = service
-        .dependants()
-        .filter(|(name, dependency)| dependency.restart && !companions.names().contains(name));
-    restarted.map(|(name, _)| name).collect()
+/// Returns the services that have `restart: true` on the released one or a changed dependency, and do not get new containers anyway.
+fn restarted_dependants<'a>(service: &'a Service<'_>, companions: &Companions) -> Vec<&'a str> {
+    let has_changed = |name: &String| name == service.name || companions.dependencies.contains(name);
+    let restarted = service.project.services.iter().filter(|(name, own)| {
+        *name != service.name
+            && !companions.contains(name)
+            && own.has_containers()
+            && own.depends_on.iter().any(|(needed, dependency)| dependency.restart && has_changed(needed))
+    });
+    restarted.map(|(name, _)| name.as_str()).collect()
 }
 
 /// Their failure is not that of the release.
@@ -67,9 +71,8 @@ pub(crate) async fn warn_of_moved_addresses(
         before.iter().filter_map(address).any(|old| !after.iter().any(|new| address(new) == Some(old)))
     };
 
-    for (name, _) in service
-        .dependants()
-        .filter(|(name, dependency)| !dependency.restart && !companions.names().contains(name))
+    for (name, _) in
+        service.dependants().filter(|(name, dependency)| !dependency.restart && !companions.contains(name))
     {
         let containers = service.running_at_start(name);
         if containers.iter().flat_map(|container| container.network_settings.networks.keys()).any(has_moved) {
@@ -86,8 +89,8 @@ pub(crate) async fn warn_of_moved_addresses(
 /// Names the services that `docker compose up` would replace, but this release does not, such as an edited database.
 pub(crate) async fn warn_of_outdated(service: &Service<'_>, companions: &Companions) {
     for (name, definition) in service.project.services.iter().filter(|(name, _)| *name != service.name) {
-        if companions.names().contains(&name.as_str())
-            || !service.had_containers(name)
+        if companions.contains(name)
+            || service.containers_at_start(name).is_empty()
             || service.would_recreate(name, None).await != Some(true)
         {
             continue;

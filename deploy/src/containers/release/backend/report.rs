@@ -26,8 +26,11 @@ pub(super) async fn name_what_is_left(attempt: &Attempt<'_>) -> Result<()> {
         let name = node.metadata.get(metadata::CONTAINER_NAME).unwrap_or("a node");
         warn(&format!("{name} at {} is on standby; run this command there too", node.host));
     }
-    if let Some(failure) = crashes::find_failure(service, &companions.all()).await? {
-        warn(&failure.problem);
+    let one_shots = companions.one_shots.iter().filter(|_| matches!(source, Source::File));
+    for name in companions.all().iter().chain(one_shots) {
+        if let Some(failure) = crashes::find_failure(service, std::slice::from_ref(name)).await? {
+            warn(&failure.problem);
+        }
     }
 
     let before = attempt.way_back.as_ref().map(|way_back| way_back.previous.containers()).transpose()?;

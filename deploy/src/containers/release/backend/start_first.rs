@@ -54,7 +54,7 @@ impl Mode for StartFirst {
         let site = attempt.site;
         let companions = attempt.plan.companions.clone();
         // They do not wait for the drain, which can take minutes.
-        follow(attempt, &companions.workers).await?;
+        follow(attempt, &[companions.dependencies.as_slice(), &companions.workers].concat()).await?;
         if !attempt.replaces_containers() {
             return follow(attempt, &companions.sidecars).await;
         }

@@ -1,8 +1,8 @@
 //! The mode in which requests wait while Compose replaces the containers:
 //!
 //! 1. The workers stop, while the old version still serves.
-//! 2. The old containers finish their requests, and stop together with their sidecars.
-//! 3. The jobs run, the new containers start, and the companions follow.
+//! 2. The old containers finish their requests, and stop together with their sidecars and the dependencies that change.
+//! 3. The jobs run and those dependencies start. Then the new containers start, and the other companions follow.
 //! 4. A probation stands in for the rollout.
 
 use std::collections::BTreeMap;
@@ -47,6 +47,7 @@ impl Mode for StopFirst {
             companions::stop(service, workers).await?;
         }
 
+        let dependencies = outdated_dependencies(attempt).await;
         self.hold_requests(attempt).await;
         if attempt.plan.old.is_empty() {
             return Ok(());
@@ -61,15 +62,18 @@ impl Mode for StopFirst {
         if jobs.has_work() || matches!(source, Source::Record(_)) {
             service.apply("stop", old).await?;
         }
+        // Not with the workers, because the requests in flight may have needed them.
+        companions::stop(service, &dependencies).await?;
         Ok(())
     }
 
     async fn start(attempt: &Attempt<'_>) -> Result<()> {
         let service = &attempt.site.service;
-        let Plan { old, replicas, source, .. } = &attempt.plan;
+        let Plan { old, replicas, source, companions, .. } = &attempt.plan;
         match source {
             Source::File => service.replace(old, *replicas).await,
             Source::Record(record) => {
+                companions::restore_dependencies(service, companions, &record.companions).await?;
                 record.take_over(service).await?;
                 hooks::start(service, &service.containers().await?).await.map(drop)
             }
@@ -92,14 +96,13 @@ impl Mode for StopFirst {
         let all = attempt.plan.companions.all();
         let late = Self::late_workers(attempt);
         if attempt.plan.new.iter().any(Container::is_active) {
-            try_to_bring_along(
-                attempt,
-                &Vec::from_iter(all.iter().filter(|name| !late.contains(name)).cloned()),
-            )
-            .await;
+            let has_started =
+                |name: &String| attempt.is_new && service.project.depends_on(service.name, name);
+            let due = all.iter().filter(|name| !late.contains(name) && !has_started(name));
+            try_to_bring_along(attempt, &Vec::from_iter(due.cloned())).await;
         }
         if let Some(failure) = attempt.until_ready().await? {
-            return Ok(Some(blame_sidecar(attempt, failure).await?));
+            return Ok(Some(blame_server(attempt, failure).await?));
         }
         if !attempt.replaces_containers() {
             try_to_bring_along(attempt, &late).await;
@@ -146,7 +149,9 @@ impl Mode for StopFirst {
         if remaining.is_empty() {
             return Err(CommandError::NotFound(format!("there is no way back to {}", names(&running))));
         }
-        way_back::resume(site, &remaining, &attempt.plan.companions, &BTreeMap::new()).await.map(|()| true)
+        let companions = &attempt.plan.companions;
+        companions::restore_dependencies(&site.service, companions, &BTreeMap::new()).await?;
+        way_back::resume(site, &remaining, companions, &BTreeMap::new()).await.map(|()| true)
     }
 }
 
@@ -200,19 +205,35 @@ impl StopFirst {
     }
 }
 
+/// Leaves out those that an earlier command has replaced, which may be migrating. A rollback stops each as it restores it.
+async fn outdated_dependencies(attempt: &Attempt<'_>) -> Vec<String> {
+    let service = &attempt.site.service;
+    let mut outdated = Vec::new();
+    if let Source::File = attempt.plan.source {
+        for name in &attempt.plan.companions.dependencies {
+            let count = service.containers_at_start(name).len().max(1);
+            if service.would_recreate(name, Some(count)).await != Some(false) {
+                outdated.push(name.clone());
+            }
+        }
+    }
+    outdated
+}
+
 async fn try_to_bring_along(attempt: &Attempt<'_>, names: &[String]) {
     if let Err(error) = attempt.bring_along(names).await {
         warn(&format!("{} did not start: {}", names.join(", "), error.describe().0));
     }
 }
 
-/// The server may be a sidecar, whose log then has the cause.
-async fn blame_sidecar(attempt: &Attempt<'_>, failure: Failure) -> Result<Failure> {
+/// The server may be a sidecar or a dependency, whose log then has the cause.
+async fn blame_server(attempt: &Attempt<'_>, failure: Failure) -> Result<Failure> {
     if failure.has_ended {
         return Ok(failure);
     }
-    let sidecars = attempt.working(&attempt.plan.companions.sidecars);
-    Ok(match crashes::find_failure(&attempt.site.service, &sidecars).await? {
+    let companions = &attempt.plan.companions;
+    let servers = attempt.working(&[companions.sidecars.as_slice(), &companions.dependencies].concat());
+    Ok(match crashes::find_failure(&attempt.site.service, &servers).await? {
         Some(own) => Failure { problem: format!("did not become ready, and {}", own.problem), ..own },
         None => failure,
     })

@@ -66,7 +66,7 @@ pub(super) async fn secure(
     };
 
     let previous = &mut unfinished.previous;
-    for name in plan.companions.names() {
+    for name in &plan.companions.all() {
         if !previous.companions.contains_key(name) {
             let mut record = recorder.record_companion(&site.service.other(name)).await?;
             if let Some(record) = &mut record {
@@ -77,6 +77,7 @@ pub(super) async fn secure(
     }
     previous.replaced_by = plan.version.clone();
     previous.order = Some(plan.order);
+    previous.one_shots.clone_from(&plan.companions.one_shots);
     unfinished.image.clone_from(&plan.model.image);
     Ok(Some(unfinished))
 }
@@ -186,6 +187,7 @@ impl Recorder<'_> {
 pub(super) async fn take(site: &Site<'_>, previous: &Previous) -> Result<()> {
     let service = &site.service;
     let companions = Companions::with(service, previous.companions.keys().cloned());
+    companions::restore_dependencies(service, &companions, &previous.companions).await?;
     previous.take_over(service).await?;
     let before = previous.containers()?;
     if !before.iter().any(Container::is_active) {
@@ -199,7 +201,7 @@ pub(super) async fn take(site: &Site<'_>, previous: &Previous) -> Result<()> {
     neighbors::warn_of_moved_addresses(service, &before, &companions).await
 }
 
-/// Lets containers serve again that were drained or stopped, together with their companions.
+/// Lets containers serve again that were drained or stopped, together with their sidecars and workers.
 pub(super) async fn resume(
     site: &Site<'_>,
     containers: &[Container],
@@ -208,7 +210,8 @@ pub(super) async fn resume(
 ) -> Result<()> {
     let service = &site.service;
     let started = hooks::start(service, containers).await;
-    companions::restore(service, &companions.all(), records).await;
+    let followers = [companions.sidecars.as_slice(), &companions.workers].concat();
+    companions::restore(service, &followers, records).await;
     let has_started = started?;
 
     let startup = Startup { site, containers, restarts: Restarts::One };

@@ -1,70 +1,85 @@
 //! The services that belong to a service's version, and so change with it.
 //!
 //! A *sidecar* lives in its kernel namespaces, and may be the server itself. A *worker* runs its code without getting requests.
+//! A *dependency* runs its code too, but the service needs it, and may forward requests to it. A *one-shot* had exited, and may migrate.
 
 use std::collections::BTreeMap;
 
+use tokio::time::sleep;
+
 use super::hooks;
-use crate::containers::container::Container;
+use crate::containers::container::{Container, HealthStatus};
+use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::project::sample;
 use crate::containers::release::project::service::{LOCAL_IMAGE, Service, scale};
 use crate::containers::release::records::previous::Previous;
 use crate::process::terminal::{say, warn};
 use crate::{CommandError, Result};
 
-/// In both lists, a service comes after those in whose namespaces it lives.
+/// In each list, a service comes after those that it depends on, or in whose namespaces it lives.
 #[derive(Clone, Default)]
 pub(crate) struct Companions {
+    /// With their own sidecars.
+    pub(crate) dependencies: Vec<String>,
     pub(crate) sidecars: Vec<String>,
     /// With their own sidecars.
     pub(crate) workers: Vec<String>,
+    /// They are never stopped or restored, so [`Self::all`] leaves them out.
+    pub(crate) one_shots: Vec<String>,
 }
 
 impl Companions {
-    /// Returns the service's sidecars, and these others.
-    pub(crate) fn with(service: &Service<'_>, others: impl IntoIterator<Item = String>) -> Self {
-        let sidecars = service.project.sidecars_of(service.name);
-        let mut workers = Vec::new();
-        for name in others {
-            if !workers.contains(&name) {
-                let family = [vec![name.clone()], service.project.sidecars_of(&name)].concat();
-                workers.retain(|earlier| !family.contains(earlier));
-                workers.extend(family);
+    /// Returns the service's sidecars, and these running services.
+    pub(crate) fn with(service: &Service<'_>, running: impl IntoIterator<Item = String>) -> Self {
+        let project = &service.project;
+        let sidecars = project.sidecars_of(service.name);
+        let mut others = Vec::new();
+        for name in project.in_start_order(running) {
+            if !others.contains(&name) {
+                let family = [vec![name.clone()], project.sidecars_of(&name)].concat();
+                others.retain(|earlier| !family.contains(earlier));
+                others.extend(family);
             }
         }
-        workers.retain(|name| !sidecars.contains(name));
-        Self { sidecars, workers }
+        others.retain(|name| name != service.name && !sidecars.contains(name));
+
+        let needed = others.iter().filter(|name| project.depends_on(service.name, name));
+        let needed =
+            Vec::from_iter(needed.flat_map(|name| [vec![name.clone()], project.sidecars_of(name)].concat()));
+        let (dependencies, workers) = others.into_iter().partition(|name| needed.contains(name));
+        Self { dependencies, sidecars, workers, one_shots: Vec::new() }
+    }
+
+    /// Adds those of the exited services that do not run as the job of another one.
+    pub(crate) fn add_one_shots(&mut self, service: &Service<'_>, exited: &[String]) {
+        let project = &service.project;
+        let group = [vec![service.name], self.followers()].concat();
+        let is_job = |name: &str| {
+            let mut all = group.iter().copied().chain(exited.iter().map(String::as_str));
+            all.any(|other| project.depends_on(other, name))
+                && !group.iter().any(|member| project.depends_on(name, member))
+        };
+        let one_shots = exited.iter().filter(|name| !self.contains(name) && !is_job(name));
+        self.one_shots = project.in_start_order(Vec::from_iter(one_shots.cloned()));
     }
 
     pub(crate) fn all(&self) -> Vec<String> {
-        [self.sidecars.as_slice(), &self.workers].concat()
+        [self.dependencies.as_slice(), &self.sidecars, &self.workers].concat()
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.all().iter().chain(&self.one_shots).any(|own| own == name)
+    }
+
+    /// Returns those that start after the service's dependencies.
+    pub(crate) fn followers(&self) -> Vec<&str> {
+        self.sidecars.iter().chain(&self.workers).chain(&self.one_shots).map(String::as_str).collect()
     }
 
     /// Returns the workers that Compose starts only once the service is healthy.
     pub(crate) fn awaiting_health(&self, service: &Service<'_>) -> Vec<String> {
         self.workers.iter().filter(|name| needs_health(service, name)).cloned().collect()
     }
-
-    pub(crate) fn names(&self) -> Vec<&str> {
-        self.sidecars.iter().chain(&self.workers).map(String::as_str).collect()
-    }
-}
-
-/// Returns the workers that `docker compose up` would replace.
-pub(crate) async fn find_workers(service: &Service<'_>) -> Result<Vec<String>> {
-    let project = &service.project;
-    let mut workers = Vec::new();
-    for name in project.services.keys().filter(|name| project.may_be_worker_of(name, service.name)) {
-        let count = service.running_at_start(name).len();
-        if count == 0 {
-            continue;
-        }
-        fetch_image(service, name).await?;
-        if service.would_recreate(name, Some(count)).await == Some(true) {
-            workers.push(name.clone());
-        }
-    }
-    Ok(workers)
 }
 
 /// Returns a sidecar that `docker compose up` would replace.
@@ -122,7 +137,7 @@ pub(crate) async fn stop(service: &Service<'_>, names: &[String]) -> Result<()> 
     service.apply("stop", &active).await
 }
 
-/// Lets Compose replace those that differ from the file, and start all. The service's own containers must run.
+/// Lets Compose replace those that differ from the file, and start all. What they depend on must run.
 pub(crate) async fn update(service: &Service<'_>, names: &[String]) -> Result<()> {
     if names.is_empty() {
         return Ok(());
@@ -158,7 +173,7 @@ pub(crate) async fn start(service: &Service<'_>, names: &[String]) -> Result<()>
         .await
 }
 
-fn needs_health(service: &Service<'_>, companion: &str) -> bool {
+pub(crate) fn needs_health(service: &Service<'_>, companion: &str) -> bool {
     let dependencies = service.project.dependencies_of(companion);
     dependencies.iter().any(|(needed, dependency)| needed == service.name && dependency.needs_health())
 }
@@ -186,6 +201,25 @@ pub(crate) async fn restore(
             warn(&format!("cannot start {name}: {}", error.describe().0));
         }
     }
+}
+
+/// As [`restore`], but also waits for the health of each dependency where the service demands that.
+pub(crate) async fn restore_dependencies(
+    service: &Service<'_>,
+    companions: &Companions,
+    records: &BTreeMap<String, Option<Previous>>,
+) -> Result<()> {
+    let demands = service.project.dependencies_of(service.name);
+    let is_starting = |one: &Container| one.is_running() && one.state.health.status == HealthStatus::Starting;
+    for name in &companions.dependencies {
+        restore(service, std::slice::from_ref(name), records).await;
+
+        let needs_health = demands.iter().any(|(needed, demand)| needed == name && demand.needs_health());
+        while needs_health && service.containers_of(name).await?.iter().any(is_starting) {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+    Ok(())
 }
 
 async fn restore_one(service: &Service<'_>, record: &Previous) -> Result<()> {

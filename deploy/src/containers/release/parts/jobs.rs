@@ -1,10 +1,11 @@
 //! Does for a service's dependencies what `docker compose up` would: runs the jobs, and starts the servers that do not run.
 //!
-//! Unlike `up`, it never recreates a server, which may be a database. A job has no timeout and is never killed, because it may be
-//! migrating.
+//! Unlike `up`, it recreates only the servers that are companions, because another one may be a database. A job has no timeout and is
+//! never killed, because it may be migrating.
 
 use tokio::time::sleep;
 
+use super::companions::{self, Companions};
 use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::project::definition::Dependency;
@@ -18,8 +19,16 @@ const RESTARTS_MAX: u64 = 10;
 struct Step {
     name: String,
     dependency: Dependency,
-    /// False for a server that runs, and for a job that has just finished.
-    needs_start: bool,
+    action: Action,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Action {
+    /// For a server that runs, and for a job that has just finished.
+    Await,
+    Start,
+    /// For a companion.
+    Replace,
 }
 
 /// In the order of their dependencies.
@@ -27,13 +36,17 @@ struct Step {
 pub(crate) struct Jobs(Vec<Step>);
 
 impl Jobs {
-    /// Creates the containers, so that images are pulled and built while the old version still serves. `companions` are the services
-    /// that change with this one.
-    pub(crate) async fn prepare(service: &Service<'_>, companions: &[&str]) -> Result<Self> {
+    /// Creates the containers, so that images are pulled and built while the old version still serves.
+    pub(crate) async fn prepare(service: &Service<'_>, companions: &Companions) -> Result<Self> {
         let finished = await_running(service, companions).await?;
 
         let mut steps = Vec::new();
         for (name, dependency) in dependencies(service, companions) {
+            if companions.dependencies.contains(&name) {
+                steps.push(Step { name, dependency, action: Action::Replace });
+                continue;
+            }
+
             let mut needs_start = !service.containers_of(&name).await?.iter().any(Container::is_active);
             if needs_start {
                 let keep = (!service.is_job(&name, &dependency)).then_some("--no-recreate");
@@ -49,13 +62,14 @@ impl Jobs {
                 let containers = service.containers_of(&name).await?;
                 needs_start = !containers.iter().any(|job| job.is_in(&finished) && job.state.exit_code == 0);
             }
-            steps.push(Step { name, dependency, needs_start });
+            let action = if needs_start { Action::Start } else { Action::Await };
+            steps.push(Step { name, dependency, action });
         }
         Ok(Self(steps))
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        self.0.iter().any(|step| step.needs_start)
+        self.0.iter().any(|step| step.action != Action::Await)
     }
 
     /// The problem of a failure is a whole clause, such as `migrate exited with code 1`.
@@ -74,12 +88,17 @@ impl Jobs {
 impl Step {
     async fn run(&self, service: &Service<'_>) -> Result<Option<Failure>> {
         let name = &self.name;
-        if self.needs_start {
-            say(&format!("running {name}"));
-            if let Err(error) = service.up(name, &["--detach", "--no-recreate"]).await {
-                let cause = error.describe().0;
-                return Ok(Some(Failure::new(format!("{name} did not start: {cause}"))));
+        let started = match self.action {
+            Action::Await => Ok(()),
+            Action::Start => {
+                say(&format!("running {name}"));
+                service.up(name, &["--detach", "--no-recreate"]).await
             }
+            Action::Replace => companions::update(service, std::slice::from_ref(name)).await,
+        };
+        if let Err(error) = started {
+            let cause = error.describe().0;
+            return Ok(Some(Failure::new(format!("{name} did not start: {cause}"))));
         }
 
         loop {
@@ -114,8 +133,8 @@ impl Step {
     }
 }
 
-fn dependencies(service: &Service<'_>, companions: &[&str]) -> Vec<(String, Dependency)> {
-    service.project.dependencies_of_all(&[&[service.name], companions].concat())
+fn dependencies(service: &Service<'_>, companions: &Companions) -> Vec<(String, Dependency)> {
+    service.project.dependencies_of_all(&[vec![service.name], companions.followers()].concat())
 }
 
 fn has_ended(container: &Container) -> bool {
@@ -123,7 +142,7 @@ fn has_ended(container: &Container) -> bool {
 }
 
 /// Waits for the jobs and hooks that an interrupted command has left running, and returns their containers.
-pub(crate) async fn await_running(service: &Service<'_>, companions: &[&str]) -> Result<Vec<Container>> {
+pub(crate) async fn await_running(service: &Service<'_>, companions: &Companions) -> Result<Vec<Container>> {
     let mut awaited = Vec::new();
     loop {
         let mut running = service.hook_containers().await?;

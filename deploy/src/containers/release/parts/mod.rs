@@ -1,5 +1,8 @@
-//! The rest of an application: the [`companions`] that change with a service, and the [`jobs`] and [`hooks`] that run around its start.
+//! The rest of an application: the [`companions`] that change with a service, and the [`jobs`], [`one_shots`] and [`hooks`] that run around
+//! its start. [`scope`] has the rule for what belongs to a release.
 
 pub(super) mod companions;
 pub(super) mod hooks;
 pub(super) mod jobs;
+pub(super) mod one_shots;
+pub(super) mod scope;

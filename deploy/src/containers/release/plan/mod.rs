@@ -9,6 +9,7 @@ use kenger_types::ServiceVersion;
 
 use super::parts::companions::Companions;
 use super::parts::jobs::Jobs;
+use super::parts::one_shots::OneShots;
 use super::project::definition::Order;
 use super::project::service::Service;
 use super::records::previous::Previous;
@@ -26,6 +27,7 @@ pub(super) struct Plan {
     pub(super) old: Vec<Container>,
     pub(super) companions: Companions,
     pub(super) jobs: Jobs,
+    pub(super) one_shots: OneShots,
     /// This command tests what no rollout will: the companions, and after stopping first, the policy's checks and the visitors.
     pub(super) judges: bool,
 }
@@ -58,6 +60,7 @@ impl Plan {
             |name: &str| service.project.services.get(name).is_some_and(|own| own.has_data(service.name));
         self.model.mounts.iter().any(Mount::is_writable_data)
             || has_data(service.name)
+            || !self.companions.one_shots.is_empty()
             || self.companions.sidecars.iter().any(|name| has_data(name))
     }
 }

@@ -14,6 +14,8 @@ pub(crate) struct Hazards {
     chosen: Option<Order>,
     obstacle: Option<String>,
     dependants: Vec<String>,
+    /// Those that run, and change with the service. One of them may be what serves the visitors.
+    pub(crate) dependencies: Vec<String>,
     /// By their paths in the container.
     anonymous_volumes: BTreeSet<String>,
     writable_mounts: BTreeSet<String>,
@@ -78,6 +80,8 @@ impl Hazards {
             (order, "the file says so".to_owned())
         } else if let Some(dependant) = self.dependants.first() {
             stop_first(format!("{dependant} depends on it"))
+        } else if let Some(dependency) = self.dependencies.first() {
+            stop_first(format!("its dependency {dependency} changes too"))
         } else if let Some(path) = self.anonymous_volumes.first() {
             stop_first(format!("it has an anonymous volume at {path}"))
         } else if self.has_replicas {
@@ -125,6 +129,7 @@ impl Hazards {
             ("both versions write to", list(&self.writable_mounts)),
             ("the old version must work with the data that it gets from", self.migrations.join(", ")),
             ("the tasks of both versions go to the old", self.workers.join(", ")),
+            ("the new version must work with the old", self.dependencies.join(", ")),
             ("the new version leaves behind the data in", list(&self.anonymous_volumes)),
             (
                 "the address changes, which can break these unless their depends_on has `restart: true`:",
@@ -165,6 +170,7 @@ mod tests {
                 .find_map(|(fact, order)| has(fact).then_some(order)),
             obstacle: list("name", "a container_name").pop(),
             dependants: list("dependant", "nginx"),
+            dependencies: list("dependency", "backend"),
             migrations: list("job", "the job migrate"),
             workers: list("worker", "celery"),
             has_replicas: has("replicas"),
@@ -188,6 +194,7 @@ mod tests {
             ("machines volume", StopFirst),
             ("replicas anonymous", StopFirst),
             ("replicas dependant", StopFirst),
+            ("replicas machines dependency", StopFirst),
             ("name", StopFirst),
             ("stop-first replicas", StopFirst),
         ] {

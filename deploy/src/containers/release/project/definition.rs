@@ -38,6 +38,7 @@ pub(crate) struct Definition {
     pub(crate) pre_start: Vec<Hook>,
     pub(crate) post_start: Vec<Hook>,
     pub(crate) depends_on: BTreeMap<String, Dependency>,
+    pub(crate) profiles: Vec<String>,
     provider: Option<IgnoredAny>,
 }
 

@@ -1,13 +1,12 @@
 //! The services of a project, and how they depend on each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
 use super::definition::{Definition, Dependency};
 use crate::Result;
 use crate::containers::container::{Container, Mount};
-use crate::containers::labels;
 use crate::containers::release::docker::host::decode;
 
 #[derive(Clone, Default, Deserialize)]
@@ -85,6 +84,14 @@ impl Project {
         found
     }
 
+    /// Returns each service once, after those that it depends on.
+    pub(crate) fn in_start_order(&self, services: impl IntoIterator<Item = String>) -> Vec<String> {
+        let mut sorted = Vec::from_iter(BTreeSet::from_iter(services));
+        // A service has more dependencies than each of them.
+        sorted.sort_by_cached_key(|name| self.dependencies_of(name).len());
+        sorted
+    }
+
     /// Also true for an indirect dependency.
     pub(crate) fn depends_on(&self, service: &str, dependency: &str) -> bool {
         self.dependencies_of(service).iter().any(|(name, _)| name == dependency)
@@ -101,16 +108,6 @@ impl Project {
             }
         }
         found
-    }
-
-    /// Returns true if a service has the code of another one, and is neither reached from outside nor needed by it.
-    pub(crate) fn may_be_worker_of(&self, name: &str, service: &str) -> bool {
-        let is_inner =
-            |own: &Definition| own.has_containers() && !own.publishes_port() && !labels::has_any(&own.labels);
-        name != service
-            && self.services.get(name).is_some_and(is_inner)
-            && self.share_code(name, service)
-            && !self.depends_on(service, name)
     }
 
     fn collect_dependencies(&self, service: &str, found: &mut Vec<(String, Dependency)>) {
@@ -169,25 +166,6 @@ mod tests {
 
     fn project(services: &serde_json::Value) -> Project {
         Project::parse(&json!({"name": "shop", "services": services}).to_string()).unwrap()
-    }
-
-    #[test]
-    fn a_worker_has_the_code_of_the_service_and_nothing_else_in_common() {
-        let web = json!({"image": "shop", "build": {"context": "."}, "depends_on": {"queue": {}}});
-        for (name, other, is_worker) in [
-            ("worker", json!({"image": "shop"}), true),
-            ("worker", json!({"build": {"context": "."}}), true),
-            ("worker", json!({"image": "shop", "depends_on": {"web": {}}}), true),
-            ("worker", json!({"image": "other"}), false),
-            ("worker", json!({"build": {"context": "other"}}), false),
-            ("worker", json!({"image": "shop", "scale": 0}), false),
-            ("flower", json!({"image": "shop", "ports": [{"target": 5555}]}), false),
-            ("admin", json!({"image": "shop", "labels": {"kenger.ns": "admin"}}), false),
-            ("queue", json!({"image": "shop"}), false),
-        ] {
-            let project = project(&json!({"web": web, name: other}));
-            assert_eq!(project.may_be_worker_of(name, "web"), is_worker, "{name}: {other}");
-        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The containers of one Compose service, and the commands that change them. None of these removes a volume.
 
+use std::collections::BTreeSet;
+
 use kenger_types::ServiceVersion;
 
 use super::definition::{Definition, Dependency};
@@ -29,6 +31,8 @@ pub(crate) struct Service<'a> {
     pub(crate) definition: Definition,
     /// The containers of all services when this command began.
     at_start: Vec<Container>,
+    /// The services that `docker compose up` would start, with this one and its dependencies.
+    enabled: BTreeSet<String>,
     /// See [`STABLE_HASH_SINCE`].
     is_old_compose: bool,
 }
@@ -62,7 +66,16 @@ impl<'a> Service<'a> {
         let at_start =
             host.containers(&[filter("project", &project.name), filter("oneoff", "False")]).await?;
         let is_old_compose = is_old_compose(&host.docker(&["compose", "version", "--short"]).await?);
-        let mut service = Self { host, flags, project, name, definition, at_start, is_old_compose };
+        let mut service = Self {
+            host,
+            flags,
+            project,
+            name,
+            definition,
+            at_start,
+            enabled: BTreeSet::new(),
+            is_old_compose,
+        };
         service.read_other_services().await;
         Ok(service)
     }
@@ -70,6 +83,7 @@ impl<'a> Service<'a> {
     /// A service that Compose cannot read, for example without its `env_file`, does not prevent this one's release.
     async fn read_other_services(&mut self) {
         self.add_services(&[]).await;
+        self.enabled = self.project.services.keys().cloned().collect();
         let running = self.at_start.iter().filter(|container| container.is_active());
         let names = running.filter_map(|container| container.compose_label("service")).map(str::to_owned);
         self.include(&Vec::from_iter(names)).await;
@@ -148,13 +162,21 @@ impl<'a> Service<'a> {
         format!("{}-{}-{number}", self.project.name, self.name)
     }
 
-    pub(crate) fn had_containers(&self, service: &str) -> bool {
-        self.at_start.iter().any(|container| container.compose_label("service") == Some(service))
+    pub(crate) fn is_in_inactive_profile(&self, service: &str) -> bool {
+        !self.enabled.contains(service)
+            && self.project.services.get(service).is_some_and(|own| !own.profiles.is_empty())
+    }
+
+    pub(crate) fn containers_at_start(&self, service: &str) -> Vec<Container> {
+        self.at_start
+            .iter()
+            .filter(|container| container.compose_label("service") == Some(service))
+            .cloned()
+            .collect()
     }
 
     pub(crate) fn running_at_start(&self, service: &str) -> Vec<Container> {
-        let running = self.at_start.iter().filter(|container| container.is_active());
-        running.filter(|container| container.compose_label("service") == Some(service)).cloned().collect()
+        self.containers_at_start(service).into_iter().filter(Container::is_active).collect()
     }
 
     /// Includes the stopped ones, but not those of `docker compose run`.

@@ -70,6 +70,11 @@ impl Records {
             .collect()
     }
 
+    /// Returns the one-shots of the unfinished release.
+    pub(super) fn one_shots(&self) -> Vec<String> {
+        self.unfinished.get().iter().flat_map(|unfinished| unfinished.previous.one_shots.clone()).collect()
+    }
+
     pub(super) fn is_undone(&self, version: &ServiceVersion) -> bool {
         self.undone.get().contains(version)
     }

@@ -43,6 +43,9 @@ pub(crate) struct Previous {
     /// The services that have changed with this one, each with its record if it has one. Since release 0.9.
     #[serde(default)]
     pub(crate) companions: BTreeMap<String, Option<Previous>>,
+    /// The exited services that the release has started again. They do not go back. Since release 0.10.
+    #[serde(default)]
+    pub(crate) one_shots: Vec<String>,
 }
 
 impl Previous {
@@ -66,6 +69,7 @@ impl Previous {
             has_own_files: false,
             was_crashing: false,
             companions: BTreeMap::new(),
+            one_shots: Vec::new(),
         })
     }
 

@@ -1,0 +1,169 @@
+"""Which services `kenger-release` replaces with the labelled one, and which it leaves alone."""
+
+import os
+import signal
+
+import pytest
+from launcher import eventually
+from notes import CODE, DATABASE, MIGRATE, SERVE, SLEEPER, alone, with_database
+from stack import SERVERS
+
+HEALTHY = {"condition": "service_healthy"}
+STARTED = {"condition": "service_started"}
+OVERLAP = {"deploy": {"update_config": {"order": "start-first"}}}
+
+
+def part(web, **fields):
+    """Describes a service with the code and the variables of `web`."""
+    return SLEEPER | {"environment": web["environment"], "volumes": [CODE]} | fields
+
+
+def name_of(notes, service):
+    return notes.inspect("json .Config.Env", service).split('"NAME=')[1].split('"')[0]
+
+
+def runs(notes, *services):
+    return [notes.inspect(".Id}} {{.State.StartedAt}} {{.State.Status", service) for service in services]
+
+
+def with_init(command=MIGRATE, needs=None, **fields):
+    """Adds a migration on which nothing depends."""
+
+    def layout(web):
+        services = with_database(**fields)(web)
+        return services | {"init": part(web, command=command, depends_on={"db": HEALTHY} | (needs or {}))}
+
+    return layout
+
+
+def start_and_migrate(start, layout):
+    notes = start(layout)
+    eventually(lambda: notes.inspect(".State.Status", "init"), "exited")
+    return notes
+
+
+@pytest.mark.parametrize(
+    ("layout", "mode"),
+    [
+        (with_init(), "stop-first, because it has one replica and the job init"),
+        (with_init(needs={"web": STARTED}), "stop-first"),
+        (with_init(scale=2), "start-first"),
+    ],
+    ids=["one replica", "after the service", "replicas"],
+)
+def test_a_service_that_has_exited_runs_again_but_not_in_a_rollback(start, layout, mode):
+    notes = start_and_migrate(start, layout)
+    notes.edit("v2")
+    assert notes.release().startswith(f"web: {mode}")
+    eventually(lambda: notes.read("schema"), ["v1", "v2"])
+
+    eventually(lambda: notes.inspect(".State.Status", "init"), "exited")
+    before = runs(notes, "init")
+    notes.release("--rollback")
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+    assert runs(notes, "init") == before
+
+
+def test_a_service_that_has_exited_is_not_awaited_and_its_failure_is_a_warning(start):
+    notes = start_and_migrate(start, with_init())
+    notes.edit("v2", "migration")
+    assert "init-1 exited with code 4" in notes.release()
+
+    notes.edit("v3", "slow migration")
+    notes.release()
+    assert notes.inspect(".State.Status", "init") == "running"
+
+
+def test_a_service_that_has_exited_runs_once_after_a_kill(start):
+    notes = start_and_migrate(start, with_init(needs={"web": HEALTHY}, healthcheck=health()))
+    notes.edit("v2", START_SECONDS="8")
+    with notes.spawn("starting") as process:
+        eventually(lambda: "serve v2" in notes.compose("logs", "web"))
+        os.killpg(process.pid, signal.SIGKILL)
+
+    for _ in range(2):
+        notes.release()
+        eventually(lambda: notes.read("schema"), ["v1", "v2"])
+
+
+def health(**fields):
+    return {"test": "curl -f http://127.0.0.1:8000/", "interval": "1s", "start_period": "2m"} | fields
+
+
+def with_needed_worker(**fields):
+    return lambda web: alone(None, depends_on={"worker": STARTED}, **fields)(web) | {"worker": part(web)}
+
+
+def test_a_running_dependency_changes_and_goes_back_also_with_replicas(start):
+    notes = start(with_needed_worker(scale=2), writes=False)
+    with notes.visited(["GET"]):
+        notes.edit("v2")
+        assert notes.release().startswith("web: stop-first, because its dependency worker changes too")
+        assert name_of(notes, "worker") == "v2"
+        notes.release("--rollback")
+    assert (name_of(notes, "worker"), notes.inspect(".State.Status", "worker")) == ("v1", "running")
+    assert notes.failures == []
+
+
+def front_and_back_end(**check):
+    """The labelled service is an nginx with the application's image, which resolves the back end at its start."""
+
+    def layout(web):
+        back_end = part(web, command=SERVE, volumes=[CODE, "data:/data"], healthcheck=health(**check))
+        nginx = "sed s/web:/backend:/ /apps/proxy.conf > /tmp/proxy.conf; exec nginx -c /tmp/proxy.conf"
+        front = {"command": ["sh", "-ec", nginx], "stop_signal": "SIGQUIT", "depends_on": {"backend": HEALTHY}}
+        return {"web": web | front, "backend": back_end}
+
+    return layout
+
+
+def test_the_back_end_of_a_labelled_front_changes_without_a_failed_request(start):
+    notes = start(front_and_back_end())
+    with notes.visited():
+        for name, fault, flags, code, left in [
+            ("bad", "crash", [], 76, "v1"),
+            ("v2", "", [], 0, "v2"),
+            ("v2", "", ["--rollback"], 0, "v1"),
+        ]:
+            notes.edit(name, fault, START_SECONDS="2")
+            notes.release(*flags, code=code)
+            assert notes.kenger.request(notes.namespace) == (200, left)
+    assert (notes.lost(), notes.failures) == (set(), [])
+
+
+def test_a_back_end_that_may_be_migrating_is_not_stopped(start):
+    notes = start(front_and_back_end())
+    notes.layout = front_and_back_end(start_period="1s", retries=1)
+    notes.edit("v2", START_SECONDS="15")
+    assert "It keeps running" in notes.release(code=75)
+    before = runs(notes, "backend")
+
+    eventually(lambda: notes.inspect(".State.Health.Status", "backend"), "healthy")
+    notes.release()
+    assert (notes.kenger.request(notes.namespace), runs(notes, "backend")) == ((200, "v2"), before)
+
+
+def test_what_is_not_part_of_a_release_is_named_and_left_alone(start):
+    def layout(web):
+        services = with_needed_worker(**OVERLAP)(web) | {
+            "db": DATABASE | {"environment": web["environment"]},
+            "flower": part(web, ports=["127.0.0.1::5555"]),
+            "import": part(web, profiles=["tools"]),
+            "killed": part(web),
+            "stopped": part(web, command=SERVE, stop_signal="SIGTERM", restart="unless-stopped"),
+            "unchanged": {"image": SERVERS, "command": "true"},
+        }
+        return services | ({"mailer": part(web)} if web["environment"]["NAME"] == "v2" else {})
+
+    notes = start(layout, writes=False)
+    notes.compose("up", "-d", "import")
+    notes.compose("stop", "killed", "stopped")
+    others = ["db", "flower", "import", "killed", "stopped", "unchanged", "worker"]
+    before = runs(notes, *others)
+
+    notes.edit("v2")
+    output = notes.release("--now")
+    assert runs(notes, *others) == before
+    assert notes.ids("mailer") == set()
+    for name in ["db", "flower", "import", "killed", "stopped", "worker"]:
+        assert f"{name} is outdated" in output
