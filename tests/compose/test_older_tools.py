@@ -34,17 +34,17 @@ def test_an_unchanged_up_of_an_old_compose_replaces_nothing(kenger, old_compose,
         database = runs(notes, "db")
         notes.edit("v2")
         with notes.visited():
-            assert "is outdated" not in notes.release("--now")
+            assert "To update" not in notes.release("--now")
             assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v2"
             assert notes.read("schema") == ["v1", "v2"]
             released = runs(notes, "web", "worker")
             notes.compose("up", "-d")
-            assert "is outdated" not in notes.release()
+            assert "To update" not in notes.release()
             assert runs(notes, "web", "worker") == released
 
             notes.layout = lambda web: layout(web) | {"db": DATABASE | {"environment": {"EDITED": "yes"}}}
             notes.edit("v3")
-            assert "db is outdated" in notes.release("--now")
+            assert "release: db (changed settings)" in notes.release("--now")
         assert runs(notes, "db") == database
         assert (notes.lost(), notes.failures) == (set(), [])
 

@@ -59,7 +59,9 @@ def test_a_service_that_has_exited_runs_again_but_not_in_a_rollback(start, layou
 
     eventually(lambda: notes.inspect(".State.Status", "init"), "exited")
     before = runs(notes, "init")
-    notes.release("--rollback")
+    output = notes.release("--rollback")
+    assert "stay on the newer version: init\n" in output
+    assert "Data may have changed" in output
     assert notes.kenger.request(notes.namespace) == (200, "v1")
     assert runs(notes, "init") == before
 
@@ -165,5 +167,11 @@ def test_what_is_not_part_of_a_release_is_named_and_left_alone(start):
     output = notes.release("--now")
     assert runs(notes, *others) == before
     assert notes.ids("mailer") == set()
-    for name in ["db", "flower", "import", "killed", "stopped", "worker"]:
-        assert f"{name} is outdated" in output
+    [own] = [line for line in output.splitlines() if "parts of the application" in line]
+    assert own.endswith("--no-deps flower mailer worker")
+    assert [f"{name} (changed settings; " in own for name in ["import", "killed", "stopped"]] == [True] * 3
+    assert "mailer (has no container)" in own
+    assert "not part of this release: db (changed settings)" in output
+
+    notes.compose("up", "-d", "--no-deps", "flower", "mailer")
+    assert "stay on the newer version: flower, mailer\n" in notes.release("--rollback")

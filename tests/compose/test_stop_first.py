@@ -135,7 +135,7 @@ def test_each_replica_keeps_its_anonymous_volume(start):
 def test_a_job_runs_after_the_stop_and_not_in_a_rollback(start):
     notes = start(with_job(alone(pre_start=[{"command": MIGRATE}]), f"sh -c '! curl -m 1 web:8000 && {MIGRATE}'"))
     notes.edit("v2")
-    assert "is outdated" not in notes.release()
+    assert "To update" not in notes.release()
     notes.release("--rollback")
     assert notes.read("schema") == ["v1", "v1", "v2", "v2"]
 
@@ -154,7 +154,7 @@ def test_an_interrupted_job_runs_once_and_no_database_is_recreated(start):
     with notes.spawn("waiting for the job", "--now") as process:
         notes.compose("exec", "--detach", "migrate", "touch", "/finish")
         output = process.stdout.read()
-        assert output.index("db is outdated") < output.index("starting")
+        assert output.index("release: db (changed settings)") < output.index("starting")
     assert process.returncode == 0
     assert notes.read("schema") == ["v1", "v2"]
     assert notes.ids("db") == database

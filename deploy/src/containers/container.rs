@@ -320,6 +320,8 @@ pub(super) struct PortBinding {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Image {
+    #[serde(rename = "Id")]
+    pub(super) id: String,
     #[serde(rename = "Config", deserialize_with = "or_default")]
     pub(super) config: Config,
     #[serde(rename = "RootFS")]

@@ -3,11 +3,12 @@
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{NodeStatus, Share};
 
-use super::backend::{carry_out, neighbors, withdraw};
+use super::backend::{carry_out, withdraw};
 use super::flags::RolloutFlags;
 use super::parts::companions::{self, Companions};
 use super::parts::jobs::Jobs;
 use super::parts::one_shots::OneShots;
+use super::parts::outdated;
 use super::parts::scope::{self, Role};
 use super::plan::order::Hazards;
 use super::plan::{Plan, Source, preflight};
@@ -61,7 +62,7 @@ pub(super) async fn release(site: &Site<'_>, flags: &RolloutFlags, records: &mut
     } else if plan.old.is_empty() && records.unfinished.get().is_none() {
         run_only_jobs(service, &plan).await?;
     }
-    neighbors::warn_of_outdated(service, &plan.companions).await;
+    outdated::name_before_release(service, &plan.companions).await?;
     carry_out(site, records, plan, options).await
 }
 

@@ -4,11 +4,12 @@
 
 use kenger_types::ServiceVersion;
 
-use super::backend::carry_out;
+use super::backend::{DATA_WARNING, carry_out};
 use super::forward::has_failed;
 use super::parts::companions::{self, Companions};
 use super::parts::jobs::{self, Jobs};
 use super::parts::one_shots::OneShots;
+use super::parts::outdated;
 use super::plan::order::Hazards;
 use super::plan::{Plan, Source};
 use super::project::definition::Order;
@@ -61,7 +62,8 @@ pub(super) async fn roll_back(
     }
 
     let Plan { version, order, .. } = &plan;
-    if plan.needs_start() || !plan.old.is_empty() || is_unfinished {
+    let goes_back = plan.needs_start() || !plan.old.is_empty() || is_unfinished;
+    if goes_back {
         say(&format!("rolling back to {} {version}, {order}", registry.namespace));
     } else {
         say(&format!(
@@ -70,11 +72,23 @@ pub(super) async fn roll_back(
         ));
     }
     let replicas = plan.replicas;
-    let has_companions = !plan.companions.all().is_empty();
+    let has_data = plan.has_data(service);
+    let companions = plan.companions.clone();
+    let newer = plan.old.clone();
+    let restored = plan.model.clone();
     carry_out(site, records, plan, Options::ROLLBACK).await?;
 
+    if goes_back {
+        outdated::name_after_rollback(service, &companions, &newer, &restored);
+        if has_data {
+            warn(DATA_WARNING);
+        }
+    }
+
     // The dry run of the service does not show whether its companions differ.
-    if has_companions || service.would_recreate(service.name, Some(replicas)).await != Some(false) {
+    if !companions.all().is_empty()
+        || service.would_recreate(service.name, Some(replicas)).await != Some(false)
+    {
         warn(&format!(
             "the Compose file is unchanged; {}, or the next `docker compose up` brings the undone version back",
             service.undo_advice()

@@ -4,7 +4,7 @@
 //! containers, [`neighbors`] looks after the services that keep theirs, and [`report`] names what is left to do.
 
 mod attempt;
-pub(super) mod neighbors;
+mod neighbors;
 mod report;
 mod start_first;
 mod stop_first;
@@ -35,6 +35,8 @@ use crate::containers::{labels, metadata};
 use crate::driver::{Backend, Candidate, Deployment, Options, Tool, verdict};
 use crate::process::terminal::{remark, say, warn};
 use crate::{CommandError, Result};
+
+pub(super) const DATA_WARNING: &str = "Data may have changed, and going back does not undo that.";
 
 struct Replacement<'a, M> {
     attempt: Attempt<'a>,
@@ -275,8 +277,8 @@ impl<M: Mode> Backend for Replacement<'_, M> {
             remark(&site.service.last_log_lines(container).await);
         }
         let data = match *progress != Progress::Untouched && plan.has_data(&site.service) {
-            true => "\nData may have changed, and going back does not undo that.",
-            false => "",
+            true => format!("\n{DATA_WARNING}"),
+            false => String::new(),
         };
         CommandError::RolloutFailed(format!(
             "{} {} {}{data}",

@@ -25,7 +25,7 @@ fn restarted_dependants<'a>(service: &'a Service<'_>, companions: &Companions) -
 }
 
 /// Their failure is not that of the release.
-pub(crate) async fn restart_dependants(site: &Site<'_>, companions: &Companions) {
+pub(super) async fn restart_dependants(site: &Site<'_>, companions: &Companions) {
     for name in restarted_dependants(&site.service, companions) {
         if let Err(error) = restart(site, name).await {
             warn(&format!("cannot restart {name}: {}", error.describe().0));
@@ -60,7 +60,7 @@ async fn restart(site: &Site<'_>, name: &str) -> Result<()> {
 }
 
 /// Names the dependants that may have resolved an address which the service no longer has, as nginx does at its start.
-pub(crate) async fn warn_of_moved_addresses(
+pub(super) async fn warn_of_moved_addresses(
     service: &Service<'_>,
     before: &[Container],
     companions: &Companions,
@@ -84,21 +84,4 @@ pub(crate) async fn warn_of_moved_addresses(
         }
     }
     Ok(())
-}
-
-/// Names the services that `docker compose up` would replace, but this release does not, such as an edited database.
-pub(crate) async fn warn_of_outdated(service: &Service<'_>, companions: &Companions) {
-    for (name, definition) in service.project.services.iter().filter(|(name, _)| *name != service.name) {
-        if companions.contains(name)
-            || service.containers_at_start(name).is_empty()
-            || service.would_recreate(name, None).await != Some(true)
-        {
-            continue;
-        }
-        let command = match Labels::parse(&definition.labels, &BTreeMap::new()) {
-            Ok(Some(_)) => service.flags.release_line(&[name]),
-            _ => service.flags.compose_line(&["up", "-d", "--no-deps", name]),
-        };
-        warn(&format!("{name} is outdated, and stays as it is; to update it: {command}"));
-    }
 }
