@@ -175,3 +175,16 @@ def test_what_is_not_part_of_a_release_is_named_and_left_alone(start):
 
     notes.compose("up", "-d", "--no-deps", "flower", "mailer")
     assert "stay on the newer version: flower, mailer\n" in notes.release("--rollback")
+
+
+def test_the_advice_comes_with_a_new_mode_and_after_a_failed_overlap(start):
+    notes = start(with_database())
+    for name, fault, code, is_advised in [("v2", "", 0, True), ("v3", "", 0, False), ("bad", "crash", 76, True)]:
+        notes.edit(name, fault)
+        output = notes.release("--now", code=code)
+        assert output.startswith("web: start-first, because")
+        assert ["order: stop-first" in output, "renamed column in db" in output] == [is_advised] * 2
+
+    notes.layout = with_database(deploy={"update_config": {"order": "stop-first"}})
+    notes.edit("v4")
+    assert "For a canary" in notes.release("--now")

@@ -35,7 +35,7 @@ pub(super) async fn release(site: &Site<'_>, flags: &RolloutFlags, records: &mut
         // A pull or a build may be about to drop it. If one has already, the way back makes a new image.
         let _ = images::tag(service, &first.image, images::CURRENT).await;
     }
-    let mut plan = plan(site, existing, flags, records).await?;
+    let (mut plan, late_advice) = plan(site, existing, flags, records).await?;
     preflight::check_plan(site, &plan, flags).await?;
     preflight::check_undone(site, &plan, flags, records).await?;
     registry.prepare_namespace().await?;
@@ -63,16 +63,20 @@ pub(super) async fn release(site: &Site<'_>, flags: &RolloutFlags, records: &mut
         run_only_jobs(service, &plan).await?;
     }
     outdated::name_before_release(service, &plan.companions).await?;
-    carry_out(site, records, plan, options).await
+    let result = carry_out(site, records, plan, options).await;
+    if let (Err(CommandError::RolloutFailed(_)), Some(advice)) = (&result, late_advice) {
+        remark(&advice);
+    }
+    result
 }
 
-/// Chooses the order. For an overlap, it also creates the new containers, and starts none.
+/// Chooses the order. For an overlap, it also creates the new containers, and starts none. Also returns advice for a failure.
 async fn plan(
     site: &Site<'_>,
     existing: Vec<Container>,
     flags: &RolloutFlags,
-    records: &Records,
-) -> Result<Plan> {
+    records: &mut Records,
+) -> Result<(Plan, Option<String>)> {
     let service = &site.service;
     let running = replicas_of(&existing).filter(|_| service.definition.obstacle().is_none());
     let replicas = service.definition.replicas().max(running.unwrap_or_default());
@@ -89,6 +93,7 @@ async fn plan(
     let hazards = find_hazards(site, &model, &existing, replicas, &companions).await?;
     hazards.check(service.name)?;
     say(&hazards.explain(service.name));
+    let late_advice = if is_up_to_date { None } else { advise(&hazards, records)? };
     if let Some(sidecar) = outdated_sidecar {
         say(&format!("the sidecar {sidecar} has changed, so {} is replaced with it", service.name));
     }
@@ -108,7 +113,7 @@ async fn plan(
 
     let version = service.version_of(&model).await?;
     let one_shots = OneShots::prepare(service, &companions).await?;
-    Ok(Plan {
+    let plan = Plan {
         version,
         order,
         source: Source::File,
@@ -120,7 +125,18 @@ async fn plan(
         jobs: Jobs::default(),
         one_shots,
         judges: !flags.now,
-    })
+    };
+    Ok((plan, late_advice))
+}
+
+/// Prints the advice about the order if that is new for the service. Otherwise returns it, if a failure would make it relevant.
+fn advise(hazards: &Hazards, records: &mut Records) -> Result<Option<String>> {
+    let (order, _) = hazards.decide();
+    if *records.advised.get() == Some(order) {
+        return Ok(hazards.is_risky_overlap().then(|| hazards.advice()));
+    }
+    say(&hazards.advice());
+    records.advised.set(Some(order)).map(|()| None)
 }
 
 async fn find_companions(
@@ -164,8 +180,12 @@ async fn find_hazards(
     hazards.workers.clone_from(&companions.workers);
     hazards.dependencies.clone_from(&companions.dependencies);
 
-    let mut jobs = service.project.dependencies_of(service.name);
-    jobs.retain(|(name, dependency)| service.is_job(name, dependency) && !companions.contains(name));
+    let mut kept = service.project.dependencies_of(service.name);
+    kept.retain(|(name, _)| !companions.contains(name));
+    let (jobs, servers): (Vec<_>, Vec<_>) =
+        kept.into_iter().partition(|(name, dependency)| service.is_job(name, dependency));
+    let servers = servers.into_iter().map(|(name, _)| name);
+    hazards.servers = servers.filter(|name| !service.project.share_code(name, service.name)).collect();
     let jobs = jobs.iter().map(|(name, _)| name).chain(&companions.one_shots);
     let hook = (!service.definition.pre_start.is_empty()).then(|| "a pre_start hook".to_owned());
     hazards.migrations = jobs.map(|name| format!("the job {name}")).chain(hook).collect();

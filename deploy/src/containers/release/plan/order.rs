@@ -21,6 +21,8 @@ pub(crate) struct Hazards {
     writable_mounts: BTreeSet<String>,
     /// Such as `the job migrate`.
     pub(crate) migrations: Vec<String>,
+    /// The dependencies that are no jobs and have other code, such as a database.
+    pub(crate) servers: Vec<String>,
     pub(crate) workers: Vec<String>,
     has_replicas: bool,
     pub(crate) runs_elsewhere: bool,
@@ -97,37 +99,50 @@ impl Hazards {
         }
     }
 
-    /// Returns a line with the order and its reason, one with the setting for the other order, and one for each effect of an overlap.
+    /// Returns a line with the order and its reason.
     pub(crate) fn explain(&self, service: &str) -> String {
         let (order, reason) = self.decide();
+        let effect = match order {
+            Order::StartFirst => "The versions overlap",
+            Order::StopFirst => "Requests wait, without a canary",
+        };
+        format!("{service}: {order}, because {reason}. {effect}")
+    }
+
+    /// Returns a line with the setting for the other order, and one for each effect of an overlap.
+    pub(crate) fn advice(&self) -> String {
         let setting = |order: Order| format!("set `deploy: {{update_config: {{order: {order}}}}}`");
-        let (effect, alternative, heading) = match order {
+        let (alternative, heading) = match self.decide().0 {
             Order::StartFirst => (
-                "The versions overlap",
                 format!("To let requests wait instead, without a canary, {}", setting(Order::StopFirst)),
                 "During the overlap",
             ),
-            Order::StopFirst => (
-                "Requests wait, without a canary",
-                format!(
-                    "For a canary, {}{}",
-                    if self.obstacle.is_some() { "remove that and " } else { "" },
-                    setting(Order::StartFirst)
-                ),
-                "With a canary",
-            ),
+            Order::StopFirst => {
+                let removal = if self.obstacle.is_some() { "remove that and " } else { "" };
+                (format!("For a canary, {removal}{}", setting(Order::StartFirst)), "With a canary")
+            }
         };
 
-        let mut lines = vec![format!("{service}: {order}, because {reason}. {effect}"), alternative];
+        let mut lines = vec![alternative];
         lines.extend(self.effects_of_overlap().map(|effect| format!("{heading}, {effect}")));
         lines.join("\n")
     }
 
+    /// Returns true if the versions overlap and share something, so that the overlap itself can cause a failure.
+    pub(crate) fn is_risky_overlap(&self) -> bool {
+        self.decide().0 == Order::StartFirst && self.effects_of_overlap().next().is_some()
+    }
+
     fn effects_of_overlap(&self) -> impl Iterator<Item = String> {
         let list = |paths: &BTreeSet<String>| Vec::from_iter(paths.iter().map(String::as_str)).join(", ");
+        let servers = if self.migrations.is_empty() { self.servers.join(", ") } else { String::new() };
         let effects = [
             ("both versions write to", list(&self.writable_mounts)),
             ("the old version must work with the data that it gets from", self.migrations.join(", ")),
+            (
+                "the old version must work with what the new one migrates at its start, such as a renamed column in",
+                servers,
+            ),
             ("the tasks of both versions go to the old", self.workers.join(", ")),
             ("the new version must work with the old", self.dependencies.join(", ")),
             ("the new version leaves behind the data in", list(&self.anonymous_volumes)),
@@ -172,6 +187,7 @@ mod tests {
             dependants: list("dependant", "nginx"),
             dependencies: list("dependency", "backend"),
             migrations: list("job", "the job migrate"),
+            servers: list("database", "db"),
             workers: list("worker", "celery"),
             has_replicas: has("replicas"),
             runs_elsewhere: has("machines"),
@@ -201,20 +217,22 @@ mod tests {
             let hazards = hazards(facts);
             let explanation = hazards.explain("web");
             assert_eq!(hazards.decide().0, expected, "{explanation}");
-            assert!(explanation.lines().next().unwrap().len() <= 100, "{explanation}");
+            assert!(explanation.len() <= 100, "{explanation}");
         }
     }
 
     #[test]
     fn the_reason_is_followed_by_the_alternative_and_its_price() {
+        let explained = |facts| format!("{}\n{}", hazards(facts).explain("web"), hazards(facts).advice());
+        assert!(explained("database").ends_with("at its start, such as a renamed column in db"));
         assert_eq!(
-            hazards("worker").explain("web"),
+            explained("worker"),
             "web: stop-first, because it has one replica and the worker celery. Requests wait, without a canary\n\
              For a canary, set `deploy: {update_config: {order: start-first}}`\n\
              With a canary, the tasks of both versions go to the old celery"
         );
         assert_eq!(
-            hazards("replicas volume job").explain("web"),
+            explained("replicas volume job database"),
             "web: start-first, because it has several replicas. The versions overlap\n\
              To let requests wait instead, without a canary, set `deploy: {update_config: {order: stop-first}}`\n\
              During the overlap, both versions write to /data\n\

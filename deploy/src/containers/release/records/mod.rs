@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use self::images::Saved;
 use self::previous::Previous;
+use super::project::definition::Order;
 use super::project::service::Service;
 use crate::Result;
 use crate::containers::container::Container;
@@ -34,6 +35,8 @@ pub(super) struct Records {
     /// The versions that `--rollback` has undone, the latest first. A stop-first release may leave no rollout that would tell.
     undone: Record<Vec<ServiceVersion>>,
     pub(super) saved: Saved,
+    /// The order about which the operator was last advised.
+    pub(super) advised: Record<Option<Order>>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -57,6 +60,7 @@ impl Records {
             unfinished: context.record(&format!("unfinished.{name}"))?,
             failed: context.record(&format!("failed.{name}"))?,
             undone: context.record(&format!("undone.{name}"))?,
+            advised: context.record(&format!("advised.{name}"))?,
             saved: context.record(&format!("saved.{name}"))?,
         })
     }
