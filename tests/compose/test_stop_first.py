@@ -150,6 +150,7 @@ def test_an_interrupted_job_runs_once_and_no_database_is_recreated(start):
         eventually(lambda: notes.inspect(".State.Status", "migrate"), "running")
         os.killpg(process.pid, signal.SIGINT)
         assert process.wait(COMMAND_SECONDS) == 75
+        assert "docker stop" in process.stdout.read()
 
     with notes.spawn("waiting for the job", "--now") as process:
         notes.compose("exec", "--detach", "migrate", "touch", "/finish")
