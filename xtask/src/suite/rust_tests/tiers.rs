@@ -59,12 +59,11 @@ const ALL: &[&str] = &[
     "kenger::program monitoring::prometheus_has_data_",
     // They compute for long, and mostly measure.
     "jepsen-tests::process read_storms::heartbeats_",
-    "kenger-deploy driver::tests::a_repeated_command_succeeds_",
     "kenger-gateway::it check_load::the_stable_version_is_asked_once_",
     "kenger-judge::rollouts goals::a_good_version_",
     "kenger-judge::rollouts goals::users_with_",
-    "kenger-sim cluster::tests::catch_up::a_snapshot_arrives_between_outages_",
     "kenger-sim cluster::tests::catch_up::a_snapshot_that_does_not_fit_",
+    "kenger-sim cluster::tests::catch_up::a_snapshot_arrives_between_outages_that_",
     "kenger-sim cluster::tests::catch_up::a_transfer_begins_again_",
     "kenger-sim cluster::tests::catch_up::log_entries_",
     "kenger-sim cluster::tests::half_working::a_follower_",
