@@ -24,7 +24,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The maximum of a hosted runner. xtask ends a step that hangs.
     timeout-minutes: 360
-    # The tests install Debian's packages. Faults need network namespaces and loop devices, and the nightly run a Docker engine.
+    # The tests install Debian's packages. Faults need network namespaces and loop devices, and containers a Docker engine.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init --volume /dev:/dev --volume /var/lib/docker
@@ -61,9 +61,9 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD"
           rustup component add clippy rustfmt
+          # The runner's engine cannot mount this container's files, so the tests start their own.
+          umount /var/run/docker.sock
           if [ "$RUNS_ALL" = true ]; then
-            # The runner's engine cannot mount this container's files, so the tests start their own.
-            umount /var/run/docker.sock
             .ci/run --all
           else
             .ci/run

@@ -10,10 +10,11 @@ from stack import IMAGE, OTHER_IMAGE, SERVERS, Kenger, Project, docker
 def current_compose():
     """Makes `docker compose` a current release."""
     config = os.environ.get("KENGER_TEST_DOCKER_CONFIG")
-    if not (IMAGE and SERVERS and config):
+    if not (IMAGE and config):
         pytest.skip("needs an engine and images: cargo xtask test NAME")
     os.environ["DOCKER_CONFIG"] = config
-    docker("tag", SERVERS, OTHER_IMAGE)
+    if SERVERS:
+        docker("tag", SERVERS, OTHER_IMAGE)
 
 
 @pytest.fixture(scope="session")

@@ -94,6 +94,10 @@ impl Suite {
             });
             config.map(|config| suite.export(DOCKER_CONFIG, config)).into()
         });
+        if has_compose {
+            self.check_pytest("releases on an engine", &["--numprocesses=2"]);
+        }
+
         let has_image = self.step("docker image with servers", |suite| {
             docker::servers_image(&suite.target).map(|name| suite.export(SERVERS_IMAGE, name)).into()
         });

@@ -14,6 +14,7 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/availability/", "availability"),
     ("tests/compatibility/", "compatibility"),
     ("tests/compose/test_agent.py", "label agent"),
+    ("tests/compose/test_each_push.py", "releases on an engine"),
     ("tests/compose/test_never_worse.py", "stateful containers"),
     ("tests/compose/test_scope.py", "stateful containers"),
     ("tests/compose/test_stop_first.py", "stateful containers"),

@@ -22,7 +22,7 @@ impl Tier {
     pub(super) fn left_out(self) -> &'static [&'static str] {
         const LINES: &[&str] = &[
             "cargo xtask test         real clusters, the data of all releases, the README, the Python SDK, a fault run",
-            "cargo xtask test --ci    lints, most integration tests, disk faults, simulations, real applications",
+            "cargo xtask test --ci    lints, most integration tests, disk faults, simulations, real applications, Docker",
             "cargo xtask test --all   all faults and mutants, upgrades, containers, other registries' clients",
             "Some need root, and system packages that --install adds. CONTRIBUTING.md has the details.",
         ];
@@ -111,10 +111,11 @@ const STEPS: &[Step] = &[
     step("package", All, &[PROGRAMS, SYSTEM]),
     step("next package", All, &["package"]),
     step("package contents", All, &[PYTHON, "next package"]),
-    step("docker", All, &[]),
-    step("docker image", All, &[PROGRAMS, "docker"]),
+    step("docker", Ci, &[]),
+    step("docker image", Ci, &[PROGRAMS, "docker"]),
     step("containers", All, &[BUILD, SYSTEM, PYTHON, "docker image"]),
-    step("current compose", All, &["docker"]),
+    step("current compose", Ci, &["docker"]),
+    step("releases on an engine", Ci, &[SYSTEM, PYTHON, "docker image", "current compose"]),
     step("docker image with servers", All, &["docker"]),
     step("labelled containers", All, COMPOSE),
     step("releases of containers", All, COMPOSE),
