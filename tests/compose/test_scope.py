@@ -76,6 +76,25 @@ def test_a_service_that_has_exited_is_not_awaited_and_its_failure_is_a_warning(s
     assert notes.inspect(".State.Status", "init") == "running"
 
 
+def test_a_service_that_has_failed_with_a_release_runs_again_with_its_retry(start):
+    def layout(web):
+        unless_locked = "test $$NAME = v1 || redis-cli -h db exists locked | grep -q 0"
+        entrypoint = ["sh", "-ec", f'{unless_locked}; exec "$$@"', "-"]
+        services = with_init(entrypoint=entrypoint)(web)
+        services["init"]["entrypoint"] = entrypoint
+        return services
+
+    notes = start_and_migrate(start, layout)
+    notes.compose("exec", "-T", "db", "redis-cli", "set", "locked", "yes")
+    notes.edit("v2")
+    notes.release(code=76)
+    eventually(lambda: notes.inspect(".State.ExitCode", "init"), "1")
+
+    notes.compose("exec", "-T", "db", "redis-cli", "del", "locked")
+    notes.release()
+    eventually(lambda: notes.read("schema"), ["v1", "v2"])
+
+
 def test_a_service_that_has_exited_runs_once_after_a_kill(start):
     notes = start_and_migrate(start, with_init(needs={"web": HEALTHY}, healthcheck=health()))
     notes.edit("v2", START_SECONDS="8")

@@ -62,6 +62,11 @@ impl Container {
         self.state.status != "created"
     }
 
+    /// Returns true if it is down, and its last run has ended with an error.
+    pub(super) fn has_failed(&self) -> bool {
+        !self.is_running() && self.state.exit_code != 0
+    }
+
     /// Returns true if it is not started, stopped or paused.
     pub(super) fn is_halted(&self) -> bool {
         matches!(self.state.status.as_str(), "created" | "exited" | "paused")

@@ -90,7 +90,7 @@ fn time_after_crash(container: &Container) -> Duration {
 /// Returns true if the engine has restarted a container after an error, and it has not recovered since.
 pub(crate) async fn is_crashing(service: &Service<'_>, container: &Container) -> bool {
     if container.restart_count == 0 || !container.is_running() {
-        return container.is_active() && has_failed(container);
+        return container.is_active() && container.has_failed();
     }
 
     let now = UNIX_EPOCH + Duration::from_millis(env::unix_ms());
@@ -121,7 +121,7 @@ pub(crate) async fn revive(service: &Service<'_>, names: &[String]) -> Result<()
             start(service, std::slice::from_ref(name)).await?;
         }
         // Unlike a start, this also ends the engine's pause between two restarts.
-        service.apply("restart", &Vec::from_iter(started.into_iter().filter(has_failed))).await?;
+        service.apply("restart", &Vec::from_iter(started.into_iter().filter(Container::has_failed))).await?;
     }
     Ok(())
 }
@@ -134,14 +134,10 @@ pub(crate) async fn find_failure(service: &Service<'_>, names: &[String]) -> Res
 fn failure_of(container: &Container) -> Option<Failure> {
     let event = match container.state.exit_code {
         _ if !container.has_started() => "did not start".to_owned(),
-        code if has_failed(container) => format!("exited with code {code}"),
+        code if container.has_failed() => format!("exited with code {code}"),
         _ => return None,
     };
     Some(Failure::of(container, format!("{} {event}", container.name())))
-}
-
-fn has_failed(container: &Container) -> bool {
-    !container.is_running() && container.state.exit_code != 0
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use super::companions::{self, Companions};
 use crate::Result;
-use crate::containers::container::Container;
 use crate::containers::release::project::service::Service;
 use crate::process::terminal::warn;
 
@@ -19,12 +18,12 @@ pub(crate) enum Moment {
 pub(crate) struct OneShots(Vec<(String, Moment)>);
 
 impl OneShots {
-    /// Leaves out those that an interrupted command has started.
+    /// Leaves out those that an interrupted command has started, unless they have failed.
     pub(crate) async fn prepare(service: &Service<'_>, companions: &Companions) -> Result<Self> {
         let mut pending = Vec::new();
         for name in &companions.one_shots {
             let containers = service.containers_of(name).await?;
-            if containers.iter().all(Container::has_started)
+            if containers.iter().all(|container| container.has_started() && !container.has_failed())
                 && service.would_recreate(name, Some(containers.len().max(1))).await == Some(false)
             {
                 continue;

@@ -87,14 +87,16 @@ fn was_stopped_by_operator(container: &Container) -> bool {
         || container.state.status == "paused"
 }
 
-/// Returns the services with this role that `docker compose up` would replace.
+/// Returns the services with this role that `docker compose up` would replace. A one-shot that has failed counts too, because an
+/// earlier attempt at this release may have replaced it without completing its migration.
 pub(crate) async fn find_outdated(service: &Service<'_>, wanted: Role) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for (name, definition) in &service.project.services {
         if name != service.name && definition.has_containers() && role(service, name) == wanted {
             fetch_image(service, name).await?;
-            let count = service.containers_at_start(name).len();
-            if service.would_recreate(name, Some(count)).await == Some(true) {
+            let containers = service.containers_at_start(name);
+            let needs_retry = wanted == Role::OneShot && containers.iter().any(Container::has_failed);
+            if needs_retry || service.would_recreate(name, Some(containers.len())).await == Some(true) {
                 found.push(name.clone());
             }
         }
