@@ -14,7 +14,7 @@ const INTRODUCTION: &str = "\
 `kenger` accepts those commands too, so `kenger cluster status` is the same as `kengerctl cluster status`.
 The same text is in `--help` and in the man pages. Durations, sizes and lists follow the common
 [value syntax](settings.md#value-syntax).
-[Labels](labels.md) describes `kenger-release`, `kenger compose invite` and `kenger compose retire`.";
+[`kenger-release`](kenger-release.md) and [`kenger compose invite` and `retire`](compose-machines.md) have separate pages.";
 
 /// Returns the whole page. Its blocks are separated by blank lines.
 fn page() -> String {
