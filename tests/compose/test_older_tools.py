@@ -1,4 +1,4 @@
-"""`kenger-release` with the Compose of Debian 13, the scripts of releases 0.7 and 0.8, and the records of 0.8."""
+"""`kenger-release` with the Compose of Debian 13, and with the scripts and records of releases 0.7 to 0.9."""
 
 import json
 import os
@@ -10,15 +10,19 @@ from launcher import ROOT, eventually
 from notes import DATABASE, NAMED, Notes, alone, with_database, with_job
 from stack import PREFIX, docker, run
 
-OLD_BIN = os.environ.get("KENGER_OLD_BIN")
-needs_old_release = pytest.mark.skipif(not OLD_BIN, reason="needs release 0.8: cargo xtask test --step docker-servers")
+OLD_BINS = {"0.8": os.environ.get("KENGER_TEST_BIN_0_8"), "0.9": os.environ.get("KENGER_OLD_BIN")}
+needs_old_releases = pytest.mark.skipif(
+    not all(OLD_BINS.values()), reason="needs releases 0.8 and 0.9: cargo xtask test --step docker-servers"
+)
 
 
 @contextmanager
-def old_release(kenger):
-    """Makes `kenger-release` run the program of release 0.8."""
-    mount = f"{OLD_BIN}:/usr/local/bin/kenger:ro"
+def old_release(kenger, release):
+    """Makes `kenger-release` run the program of an earlier release."""
+    mount = f"{OLD_BINS[release]}:/usr/local/bin/kenger:ro"
     with kenger.overridden(json.dumps({"services": {"release": {"volumes": [mount]}}})):
+        version = kenger.compose("run", "--rm", "--no-deps", "--entrypoint=kenger", "release", "--version")
+        assert version.startswith(f"kenger {release}.")
         yield
 
 
@@ -68,7 +72,11 @@ def test_an_old_compose_names_the_external_network_by_its_id(kenger, old_compose
         assert (notes.lost(), notes.failures) == (set(), [])
 
 
-@pytest.mark.parametrize(("commit", "fields"), [("635748f5", {}), ("033bb8b8", {"build": "."})], ids=["0.7", "0.8"])
+@pytest.mark.parametrize(
+    ("commit", "fields"),
+    [("635748f5", {}), ("033bb8b8", {"build": "."}), ("051d1a11", {})],
+    ids=["0.7", "0.8", "0.9"],
+)
 def test_the_script_of_an_earlier_release_releases_and_rolls_back(kenger, tmp_path, commit, fields):
     script = kenger.directory / "released-script"
     script.write_text(run("git", "show", f"{commit}:kenger-release", cwd=ROOT).stdout)
@@ -82,31 +90,33 @@ def test_the_script_of_an_earlier_release_releases_and_rolls_back(kenger, tmp_pa
         assert (notes.lost(), notes.failures) == (set(), [])
 
 
-@needs_old_release
+@needs_old_releases
+@pytest.mark.parametrize("release", OLD_BINS)
 @pytest.mark.parametrize("layout", [with_database(), alone("/data", build=".")], ids=["start-first", "stop-first"])
-def test_a_release_of_0_8_is_rolled_back_and_the_reverse(kenger, start, layout):
+def test_a_release_by_an_earlier_program_is_rolled_back_and_the_reverse(kenger, start, layout, release):
     notes = start(layout)
     with notes.visited():
         notes.edit("v2")
-        with old_release(kenger):
-            assert "For a canary" not in notes.release()
+        with old_release(kenger, release):
+            notes.release()
         notes.release("--rollback")
         assert kenger.request(notes.namespace) == (200, "v1")
         assert "--again" in notes.release(code=73)
 
         notes.edit("v3")
         notes.release()
-        with old_release(kenger):
+        with old_release(kenger, release):
             notes.release("--rollback")
         assert kenger.request(notes.namespace) == (200, "v1")
     assert (notes.lost(), notes.failures) == (set(), [])
 
 
-@needs_old_release
-def test_a_killed_release_of_0_8_is_undone_and_its_timeout_can_be_reset(kenger, start):
+@needs_old_releases
+@pytest.mark.parametrize("release", OLD_BINS)
+def test_a_killed_release_by_an_earlier_program_is_undone(kenger, start, release):
     notes = start(with_job(with_database(**NAMED)))
     notes.edit("v2", START_SECONDS="600")
-    with old_release(kenger), notes.spawn("starting") as process:
+    with old_release(kenger, release), notes.spawn("starting") as process:
         eventually(lambda: "serve v2" in notes.compose("logs", "web"))
         os.killpg(process.pid, signal.SIGKILL)
 

@@ -16,6 +16,8 @@ const DOCKER_CONFIG: &str = "KENGER_TEST_DOCKER_CONFIG";
 const DJANGO_IMAGE: &str = "KENGER_TEST_DJANGO_IMAGE";
 /// The program of an older Compose.
 const OLD_COMPOSE: &str = "KENGER_TEST_OLD_COMPOSE";
+/// `kenger` of release 0.8.
+const BIN_0_8: &str = "KENGER_TEST_BIN_0_8";
 /// The image with systemd, in which the package is installed.
 const MACHINE_IMAGE: &str = "KENGER_TEST_MACHINE_IMAGE";
 /// The same with PostgreSQL.
@@ -106,7 +108,7 @@ impl Suite {
             self.check_pytest("releases of containers", &[]);
             self.check_pytest("docker tutorials", &[]);
             self.step("stateful containers", |suite| suite.stateful_containers().unwrap_or_else(Done::from));
-            self.with_release("docker servers", upgrade::RELEASE_0_8, |suite| {
+            self.with_release("docker servers", upgrade::LATEST_RELEASE, |suite| {
                 suite.docker_servers().unwrap_or_else(Done::from)
             });
         }
@@ -121,7 +123,10 @@ impl Suite {
     fn docker_servers(&self) -> Result<Done, Outcome> {
         self.require(machine::SERVER_TOOLS)?;
         let compose = lints::downloaded("Compose", || tools::old_docker_compose(&self.target))?;
-        self.with_current_engine(self.pytest("docker servers", &[])?.env(OLD_COMPOSE, compose), &[])
+        let release_0_8 = upgrade::build(&self.root, upgrade::RELEASE_0_8).map_err(Outcome::Failed)?;
+
+        let mut pytest = self.pytest("docker servers", &[])?;
+        self.with_current_engine(pytest.env(OLD_COMPOSE, compose).env(BIN_0_8, release_0_8), &[])
     }
 
     /// The engine gets Kenger's image, that with the servers, and `more_images`.
