@@ -74,18 +74,19 @@ async fn is_running(candidate: u64, metrics: &Metrics, peers: &Peers) -> bool {
 }
 
 /// Returns the other voters that have answered a heartbeat within `limit`, the one with the longest log
-/// first, and among equal ones the one that responded last.
+/// first, and among equal ones the one that responded last. One that needs a snapshot can store no write, and is left out.
 pub(crate) fn responsive_voters(metrics: &Metrics, limit: Duration) -> Vec<u64> {
     let (Some(replication), Some(heartbeat)) = (&metrics.replication, &metrics.heartbeat) else {
         return Vec::new();
     };
+    let purged = metrics.purged.map(|log_id| log_id.index());
     let voters = metrics.membership_config.membership().voter_ids();
     let mut candidates: Vec<_> = voters
         .filter(|id| *id != metrics.id)
         .filter_map(|id| {
             let acknowledged = **heartbeat.get(&id)?.as_ref().filter(|last| last.elapsed() < limit)?;
             let matched = replication.get(&id)?.map(|log_id| log_id.index());
-            Some((matched, acknowledged, id))
+            (matched >= purged).then_some((matched, acknowledged, id))
         })
         .collect();
     candidates.sort_unstable();

@@ -189,13 +189,13 @@ impl Parts {
             MemberChange::Remove(id) if *id == me => None,
             _ => return self.membership.change(change).await,
         };
-        self.membership.check_transfer(to).await?;
+        let up_to_date = self.membership.check_transfer(to).await?;
         if matches!(change, MemberChange::Remove(_)) {
             self.membership.check_removal(me).await?;
         }
         let candidates = match to {
             Some(to) => vec![to],
-            None => successors::rehearsed(self).await?,
+            None => successors::rehearsed(self, &up_to_date).await?,
         };
 
         let mut leaders = self.changes.subscribe();

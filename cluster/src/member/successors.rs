@@ -21,11 +21,16 @@ pub(super) fn ranked(parts: &Parts, view: &View) -> Vec<MemberId> {
     view.successors(by_log.into_iter().map(MemberId).collect())
 }
 
-/// As [`ranked`], for a leader that has time: the first one has just rehearsed a commit, if any could.
-pub(super) async fn rehearsed(parts: &Parts) -> Result<Vec<MemberId>, MembershipError> {
+/// As [`ranked`], for a leader that has time: the first one has just rehearsed a commit, if any could. A rehearsal does not show
+/// whether a member has the log, so only those that are `up_to_date` count.
+pub(super) async fn rehearsed(
+    parts: &Parts,
+    up_to_date: &[MemberId],
+) -> Result<Vec<MemberId>, MembershipError> {
     let stall_limit = parts.config.timing.stall_limit();
     let view = parts.health.fresh_view(stall_limit / 2).await;
     let mut successors = ranked(parts, &view);
+    successors.retain(|id| up_to_date.contains(id));
     if successors.is_empty() {
         return Err(MembershipError::Refused(NO_SUCCESSOR.to_owned()));
     }

@@ -43,7 +43,7 @@ use super::probe::{ask_bound_api, probe};
 use super::roll_call::RollCall;
 use crate::config::{StaticMember, Timing};
 use crate::error::MembershipError;
-use crate::leader::{Observer, Proposer};
+use crate::leader::{Observer, Proposer, responsive_voters};
 use crate::peer::{LocalMember, MemberChange, PeerAddress, Peers};
 use crate::raft::Raft;
 use crate::raft_types::{MemberNode, Metrics, TypeConfig};
@@ -278,16 +278,26 @@ impl Membership {
         RollCall::take(self, |call| call.check_majority(&voters).is_ok()).await?.check_majority(&voters)
     }
 
-    /// Checks that another member can take over leadership: `to`, or any.
-    pub(crate) async fn check_transfer(&self, to: Option<MemberId>) -> Result<(), MembershipError> {
+    /// Returns the members that have the whole log, and so can take over leadership: `to`, or any. Fails if there is none.
+    pub(crate) async fn check_transfer(
+        &self,
+        to: Option<MemberId>,
+    ) -> Result<Vec<MemberId>, MembershipError> {
         let metrics = self.metrics_as_leader()?;
         let mut targets = next_voters(&metrics);
         targets.retain(|id| *id != metrics.id && to.is_none_or(|to| to.0 == *id));
 
-        let has_target = |call: &RollCall| targets.iter().any(|id| call.has(*id));
-        let roll_call = RollCall::take(self, |call| targets.is_empty() || has_target(call)).await?;
+        // The first to store an entry may not be the best leader, but a dead one is not worth waiting for.
+        let responsive = responsive_voters(&metrics, self.timing.election_timeout_max);
+        let suffices = |call: &RollCall| {
+            (targets.is_empty() || targets.iter().any(|id| call.has(*id)))
+                && targets.iter().all(|id| call.has(*id) || !responsive.contains(id))
+        };
+        let roll_call = RollCall::take(self, suffices).await?;
+
+        let storing = Vec::from_iter(targets.iter().copied().filter(|id| roll_call.has(*id)).map(MemberId));
         Err(refused(match to {
-            _ if has_target(&roll_call) => return Ok(()),
+            _ if !storing.is_empty() => return Ok(storing),
             Some(to) if targets.is_empty() => format!("member {to} does not vote, so it cannot lead"),
             Some(to) => format!("member {to} does not respond to the leader, or does not store its writes"),
             None => "no other voter responds, so none can take over leadership".to_owned(),

@@ -157,6 +157,14 @@ impl Api {
         response.is_ok_and(|response| response.is_ok_and(|response| response.status == 200))
     }
 
+    /// Returns the value of a metric without labels, if the member has it and needs no token for it.
+    pub async fn metric(&self, name: &str) -> Option<String> {
+        let request = Request::get(format!("{}/metrics", self.url)).body(Bytes::new()).unwrap();
+        let response = tokio::time::timeout(self.timeout, self.transport.send(request)).await.ok()?.ok()?;
+        let text = response.text().await.ok()?;
+        text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(' ')?.to_owned()))
+    }
+
     /// Returns the cluster's status as this member sees it.
     pub async fn status(&self) -> Option<ClusterStatus> {
         self.get_data(path::CLUSTER_STATUS).await

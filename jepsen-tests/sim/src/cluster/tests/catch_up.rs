@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use jepsen_tests::harness::eventually;
+use kenger_cluster::MemberChange;
 use kenger_cluster::config::Compaction;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
@@ -175,11 +176,44 @@ fn a_member_that_dies_during_a_transfer_is_down_and_receives_nothing() {
     });
 }
 
+/// Leaves `behind` without the room for the snapshot that it needs. `leader` follows afterwards.
+async fn deny_snapshot(cluster: &Cluster, leader: u64, behind: u64, error: ErrorKind) -> u64 {
+    const FREE_BYTES: u64 = 800_000;
+
+    miss_writes(cluster, leader, behind, 8).await;
+    let target = revision(leader).await;
+
+    // This leader keeps the entries that it is still trying to send. Its successor must send a snapshot.
+    cluster.kill(leader);
+    cluster.machine(behind).disk().limit_new_files(FREE_BYTES, error);
+    cluster.start(behind);
+    sleep(5 * SECOND).await;
+    cluster.start(leader);
+    sleep(10 * SECOND).await;
+    target
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
+fn a_snapshot_that_does_not_fit_rules_its_member_out_as_a_spare_and_a_successor() {
+    simulate_seed(1, &short_log(), async move |cluster, leader, followers| {
+        deny_snapshot(cluster, leader, followers[0], ErrorKind::StorageFull).await;
+        // The member without the snapshot would win each rehearsal.
+        cluster.machine(followers[0]).disk().set_sync_time(1..=1);
+
+        for [from, to] in [[followers[1], leader], [leader, followers[1]]].repeat(3) {
+            assert_eq!(super::api(from).metric("kenger_raft_voters_reachable").await.unwrap(), "2");
+            let transferred = cluster.machine(from).change(MemberChange::TransferLeadership(None)).await;
+            assert_eq!(transferred.unwrap().id.0, to);
+            assert!(write(to, 1).await);
+            sleep(5 * SECOND).await;
+        }
+    });
+}
+
 #[test]
 #[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_snapshot_that_does_not_fit_is_named_and_rarely_sent_again() {
-    const FREE_BYTES: u64 = 800_000;
-
     for (error, attempts_max, cause, recovery) in [
         (ErrorKind::StorageFull, 1, "of free space", 10 * SECOND),
         (ErrorKind::QuotaExceeded, 8, "quota", 70 * SECOND),
@@ -187,16 +221,7 @@ fn a_snapshot_that_does_not_fit_is_named_and_rarely_sent_again() {
         simulate_seed(1, &short_log(), async move |cluster, leader, followers| {
             let behind = followers[0];
             let disk = cluster.machine(behind).disk();
-            miss_writes(cluster, leader, behind, 8).await;
-            let target = revision(leader).await;
-
-            // This leader keeps the entries that it is still trying to send. Its successor must send a snapshot.
-            cluster.kill(leader);
-            disk.limit_new_files(FREE_BYTES, error);
-            cluster.start(behind);
-            sleep(5 * SECOND).await;
-            cluster.start(leader);
-            sleep(10 * SECOND).await;
+            let target = deny_snapshot(cluster, leader, behind, error).await;
 
             for asked in [leader, behind, followers[1]].repeat(4) {
                 let listed = problem_list(asked).await.problems;
