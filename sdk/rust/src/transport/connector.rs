@@ -89,11 +89,21 @@ impl Connector {
     async fn connect_tcp(&self, uri: &Uri) -> Result<TcpStream, SendError> {
         // The timeout of `HttpConnector` does not include the DNS lookup.
         match timeout(self.connect_timeout, self.tcp.clone().oneshot(uri.clone())).await {
-            Ok(Ok(stream)) => Ok(stream.into_inner()),
+            Ok(Ok(stream)) => reject_self_connection(stream.into_inner()),
             Ok(Err(error)) if !is_timeout(&error) => Err(SendError::NotConnected(root_cause(&error))),
             _ => Err(SendError::ConnectTimeout(format!("no connection within {:?}", self.connect_timeout))),
         }
     }
+}
+
+/// An attempt on a closed local port can get that port as its own, and connect to itself (RFC 9293, section 3.5). Its TIME-WAIT would
+/// keep the member from listening for a minute, so it is reset.
+fn reject_self_connection(stream: TcpStream) -> Result<TcpStream, SendError> {
+    if stream.local_addr().is_ok_and(|local| stream.peer_addr().is_ok_and(|peer| peer == local)) {
+        let _ = stream.set_zero_linger();
+        return Err(SendError::NotConnected(io::ErrorKind::ConnectionRefused.to_string()));
+    }
+    Ok(stream)
 }
 
 fn is_timeout(error: &dyn Error) -> bool {
@@ -156,5 +166,23 @@ impl AsyncWrite for Connection {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_to_itself_is_refused_and_leaves_the_port_free() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.5:0".parse().unwrap()).unwrap();
+        let address = socket.local_addr().unwrap();
+
+        let result = reject_self_connection(socket.connect(address).await.unwrap());
+        assert!(matches!(result, Err(SendError::NotConnected(_))));
+        TcpSocket::new_v4().unwrap().bind(address).unwrap();
     }
 }
