@@ -171,6 +171,21 @@ def test_a_problem_names_its_container_and_affects_no_other(machine, engine):
     eventually(machine.problems, {})
 
 
+def test_a_container_in_maintenance_may_fail_its_check(machine, engine):
+    machine.ctl("route", "set", "shop.test", "shop", "--maintenance")
+    machine.settle()
+    planned, other = engine.run("planned", health="/broken"), engine.run("other", ns="blog", health="/broken")
+
+    def unready():
+        problems = machine.call("cluster/problems")["problems"]
+        return {problem["name"] for problem in problems if problem["code"] == "container_not_ready"}
+
+    eventually(unready, {other})
+    machine.ctl("route", "set", "shop.test", "shop", "--maintenance=off")
+    machine.settle()
+    eventually(unready, {planned, other})
+
+
 def test_another_project_gets_a_namespace_only_for_the_same_routes(machine, engine):
     same = [engine.run(name, project=name, route="shop.test") for name in ["shop", "renamed"]]
     machine.expect("shop", "renamed")

@@ -87,6 +87,7 @@ impl<'a> Problems<'a> {
                 Some(_) => {}
             }
             match readiness.status(container) {
+                _ if routes.in_maintenance.contains(&container.labels.namespace) => {}
                 _ if container.is_unhealthy() => {
                     add(
                         id,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kenger_sdk::{Client, Error};
 use kenger_types::reason::{self, Reason};
-use kenger_types::route::{Route, RouteKey};
+use kenger_types::route::{Route, RouteKey, namespaces_in_maintenance};
 use kenger_types::{NamespaceName, Revision};
 use tokio::time::Instant;
 
@@ -37,6 +37,8 @@ pub(super) struct Routes {
     checked: Option<(BTreeSet<Claim>, Instant)>,
     /// With the cause and the remedy.
     pub(super) rejected: BTreeMap<Claim, (String, Reason)>,
+    /// The namespaces whose containers may be down on purpose.
+    pub(super) in_maintenance: BTreeSet<NamespaceName>,
 }
 
 impl Routes {
@@ -45,7 +47,14 @@ impl Routes {
         existed: Record<BTreeSet<String>>,
         guarded: Record<BTreeSet<NamespaceName>>,
     ) -> Self {
-        Self { client, existed, guarded, checked: None, rejected: BTreeMap::new() }
+        Self {
+            client,
+            existed,
+            guarded,
+            checked: None,
+            rejected: BTreeMap::new(),
+            in_maintenance: BTreeSet::new(),
+        }
     }
 
     /// Creates what `wanted` lacks. Returns true if more is left to do.
@@ -64,6 +73,7 @@ impl Routes {
         let labelled = BTreeSet::from_iter(view.containers.values().flat_map(|container| claims(container)));
         let table_max = table.len() + WRITES_MAX;
         self.remember_guards(&table, &labelled)?;
+        self.in_maintenance = namespaces_in_maintenance(table.values());
 
         let mut rejected = BTreeMap::new();
         for claim @ (key, namespace) in &wanted {
