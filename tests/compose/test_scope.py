@@ -6,7 +6,7 @@ import signal
 import pytest
 from launcher import eventually
 from notes import CODE, DATABASE, MIGRATE, SERVE, SLEEPER, alone, with_database
-from stack import SERVERS
+from stack import SERVERS, docker
 
 HEALTHY = {"condition": "service_healthy"}
 STARTED = {"condition": "service_started"}
@@ -64,6 +64,19 @@ def test_a_service_that_has_exited_runs_again_but_not_in_a_rollback(start, layou
     assert "Data may have changed" in output
     assert notes.kenger.request(notes.namespace) == (200, "v1")
     assert runs(notes, "init") == before
+
+
+def test_a_service_that_has_exited_starts_only_once_the_old_version_has_stopped(start):
+    notes = start_and_migrate(start, with_init())
+    [old] = notes.ids("web")
+    since = notes.inspect(".State.FinishedAt", "init")
+    notes.edit("v2")
+    notes.release("--now")
+
+    [init] = notes.ids("init")
+    filters = [f"--filter={own}" for own in [f"container={old}", f"container={init}", "event=die", "event=start"]]
+    events = docker("events", f"--since={since}", "--until=0s", *filters, "--format={{.Action}} {{.Actor.ID}}")
+    assert events.index(f"die {old}") < events.index(f"start {init}")
 
 
 def test_a_service_that_has_exited_is_not_awaited_and_its_failure_is_a_warning(start):

@@ -56,10 +56,10 @@ impl Mode for StopFirst {
         site.drain_before_gap(&attempt.plan.old).await?;
         attempt.pause_dependants().await;
 
-        let Plan { old, companions, jobs, source, .. } = &attempt.plan;
+        let Plan { old, companions, jobs, one_shots, source, .. } = &attempt.plan;
         companions::stop(service, &companions.sidecars).await?;
         // Otherwise Compose stops them as it replaces them. That is the shortest gap for callers that bypass the gateways.
-        if jobs.has_work() || matches!(source, Source::Record(_)) {
+        if jobs.has_work() || one_shots.precede_service() || matches!(source, Source::Record(_)) {
             service.apply("stop", old).await?;
         }
         // Not with the workers, because the requests in flight may have needed them.

@@ -42,6 +42,10 @@ impl OneShots {
         Ok(Self(pending))
     }
 
+    pub(crate) fn precede_service(&self) -> bool {
+        self.0.iter().any(|(_, moment)| *moment == Moment::BeforeStart)
+    }
+
     /// A failure is only a warning.
     pub(crate) async fn start(&mut self, service: &Service<'_>, now: Moment) {
         let due = Vec::from_iter(self.0.extract_if(.., |(_, moment)| *moment <= now).map(|(name, _)| name));
