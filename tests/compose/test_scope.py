@@ -45,7 +45,7 @@ def start_and_migrate(start, layout):
 @pytest.mark.parametrize(
     ("layout", "mode"),
     [
-        (with_init(), "stop-first, because it has one replica and the job init"),
+        (with_init(), "stop-first, because it has one replica and the one-shot service init"),
         (with_init(needs={"web": STARTED}), "stop-first"),
         (with_init(scale=2), "start-first"),
     ],
@@ -87,6 +87,31 @@ def test_a_service_that_has_exited_is_not_awaited_and_its_failure_is_a_warning(s
     notes.edit("v3", "slow migration")
     notes.release()
     assert notes.inspect(".State.Status", "init") == "running"
+
+
+def with_needed_init(web):
+    web["environment"]["NEEDS_SCHEMA"] = "yes"
+    return with_init()(web)
+
+
+def test_a_version_that_fails_during_its_migration_is_tested_again(start):
+    notes = start_and_migrate(lambda layout: start(layout, writes=False), with_needed_init)
+    notes.kenger.ctl("policy", "set", notes.namespace, "--check=/notes")
+    notes.edit("v2", "slow migration")
+    with notes.spawn("is repeated") as process:
+        notes.compose("exec", "--detach", "init", "touch", "/finish")
+        output = process.stdout.read()
+    assert process.returncode == 0, output
+
+    notes.edit("v3", "migration")
+    assert "init-1 exited with code 4, which may be the cause" in notes.release(code=75)
+
+
+def test_a_canary_that_fails_during_its_migration_names_it(start):
+    notes = start_and_migrate(start, with_init(scale=2))
+    notes.layout = with_init(scale=2, entrypoint=["false"])
+    notes.edit("v2", "slow migration")
+    assert "init-1 is still running" in notes.release(code=76)
 
 
 def test_a_service_that_has_failed_with_a_release_runs_again_with_its_retry(start):

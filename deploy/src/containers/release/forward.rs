@@ -186,9 +186,10 @@ async fn find_hazards(
         kept.into_iter().partition(|(name, dependency)| service.is_job(name, dependency));
     let servers = servers.into_iter().map(|(name, _)| name);
     hazards.servers = servers.filter(|name| !service.project.share_code(name, service.name)).collect();
-    let jobs = jobs.iter().map(|(name, _)| name).chain(&companions.one_shots);
+    let jobs = jobs.iter().map(|(name, _)| format!("the job {name}"));
+    let one_shots = companions.one_shots.iter().map(|name| format!("the one-shot service {name}"));
     let hook = (!service.definition.pre_start.is_empty()).then(|| "a pre_start hook".to_owned());
-    hazards.migrations = jobs.map(|name| format!("the job {name}")).chain(hook).collect();
+    hazards.migrations = jobs.chain(one_shots).chain(hook).collect();
 
     let (_, others) = site.partition_nodes(existing).await?;
     hazards.runs_elsewhere = others

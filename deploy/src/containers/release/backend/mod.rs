@@ -276,6 +276,12 @@ impl<M: Mode> Backend for Replacement<'_, M> {
         if let Some(container) = &failure.culprit {
             remark(&site.service.last_log_lines(container).await);
         }
+        if let Source::File = plan.source
+            && let Err(error) = plan.one_shots.name_suspects(&site.service, &plan.companions).await
+        {
+            warn(&error.describe().0);
+        }
+
         let data = match *progress != Progress::Untouched && plan.has_data(&site.service) {
             true => format!("\n{DATA_WARNING}"),
             false => String::new(),

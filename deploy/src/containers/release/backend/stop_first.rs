@@ -14,7 +14,7 @@ use super::attempt::{Attempt, Mode};
 use super::{neighbors, way_back};
 use crate::containers::container::Container;
 use crate::containers::release::judging::{checks, crashes, visitors};
-use crate::containers::release::parts::{companions, hooks};
+use crate::containers::release::parts::{companions, hooks, one_shots};
 use crate::containers::release::plan::{Plan, Source};
 use crate::containers::release::project::service::{Failure, names};
 use crate::process::terminal::{say, warn};
@@ -109,12 +109,21 @@ impl Mode for StopFirst {
             return Ok(None);
         }
 
+        let mut migrating = attempt.plan.one_shots.started(service, &attempt.plan.companions).await?;
+        migrating.retain(|container| attempt.plan.judges && container.is_active());
         neighbors::restart_dependants(site, &attempt.plan.companions).await;
         attempt.resume_dependants().await;
         try_to_bring_along(attempt, &late).await;
-        if let Err(error) = crashes::revive(service, &attempt.working(&all)).await {
-            warn(&error.describe().0);
+
+        // A version may fail until its migration has ended. It keeps running either way, so waiting costs the visitors nothing.
+        let failure = self.judge(attempt).await?;
+        if failure.as_ref().is_none_or(|failure| failure.has_ended)
+            || migrating.is_empty()
+            || !one_shots::await_success(service, &migrating).await?
+        {
+            return Ok(failure);
         }
+        self.earlier_traffic = visitors::traffic(&site.registry, &attempt.plan.version).await.ok();
         self.judge(attempt).await
     }
 
@@ -168,6 +177,9 @@ impl StopFirst {
         let site = attempt.site;
         let service = &site.service;
         let way_back = attempt.way_back.as_ref().filter(|_| attempt.plan.judges);
+        if let Err(error) = crashes::revive(service, &attempt.working(&attempt.plan.companions.all())).await {
+            warn(&error.describe().0);
+        }
         let watch = attempt.watch_companions().await?;
 
         let watch_visitors = async {

@@ -1,9 +1,19 @@
-//! Starts the services again that had exited, such as a migration on which nothing depends. As `docker compose up`, it awaits none.
+//! Starts the services again that had exited, such as a migration on which nothing depends. As with `docker compose up`, the
+//! new version does not wait for them.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
 
 use super::companions::{self, Companions};
 use crate::Result;
-use crate::containers::release::project::service::Service;
-use crate::process::terminal::warn;
+use crate::containers::container::Container;
+use crate::containers::release::docker::host::POLL_INTERVAL;
+use crate::containers::release::project::service::{Service, names};
+use crate::process::terminal::{remark, say, warn};
+
+/// A service that an operator has stopped can look like a one-shot, and then never ends.
+const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// How far the released service has come.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,5 +62,54 @@ impl OneShots {
         if let Err(error) = companions::update(service, &due).await {
             warn(&format!("{} did not start: {}", due.join(", "), error.describe().0));
         }
+    }
+
+    /// Returns the containers of those that this release has started.
+    pub(crate) async fn started(
+        &self,
+        service: &Service<'_>,
+        companions: &Companions,
+    ) -> Result<Vec<Container>> {
+        let started = companions.one_shots.iter().filter(|name| !self.0.iter().any(|(own, _)| own == *name));
+        companions::containers(service, &Vec::from_iter(started.cloned())).await
+    }
+
+    /// Names those that may be why the new version has failed.
+    pub(crate) async fn name_suspects(&self, service: &Service<'_>, companions: &Companions) -> Result<()> {
+        for container in self.started(service, companions).await? {
+            let name = container.name();
+            if container.has_failed() {
+                remark(&service.last_log_lines(&container).await);
+                let code = container.state.exit_code;
+                warn(&format!(
+                    "{name} exited with code {code}, which may be the cause. The next release runs it again"
+                ));
+            } else if container.is_active() {
+                warn(&format!(
+                    "{name} is still running, and may be migrating; let it end before you release again or roll back. If the new \
+                     version needs it, depend on it with `condition: service_completed_successfully`"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Waits for one-shots that were `running` when the version failed a test. Returns true if all have succeeded.
+pub(crate) async fn await_success(service: &Service<'_>, running: &[Container]) -> Result<bool> {
+    say(&format!(
+        "a test has failed while {} was running, so it is repeated once that has ended",
+        names(running)
+    ));
+    let deadline = Instant::now() + WAIT_MAX;
+    loop {
+        let current = service.refresh(running).await?;
+        if !current.iter().any(Container::is_active) {
+            return Ok(!current.iter().any(Container::has_failed));
+        }
+        if Instant::now() >= deadline {
+            return Ok(false);
+        }
+        sleep(POLL_INTERVAL).await;
     }
 }
