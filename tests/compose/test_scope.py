@@ -245,3 +245,13 @@ def test_the_advice_comes_with_a_new_mode_and_after_a_failed_overlap(start):
     notes.layout = with_database(deploy={"update_config": {"order": "stop-first"}})
     notes.edit("v4")
     assert "For a canary" in notes.release("--now")
+
+
+def test_ctrl_c_does_not_leave_the_workers_of_a_canary_down(start):
+    notes = start(lambda web: alone(None, scale=2)(web) | {"worker": part(web)}, writes=False)
+    notes.edit("v2")
+    with notes.spawn("updating worker", "--now") as process:
+        os.killpg(process.pid, signal.SIGINT)
+        output = process.stdout.read()
+    assert process.returncode == 0, output
+    assert (name_of(notes, "worker"), notes.inspect(".State.Status", "worker")) == ("v2", "running")

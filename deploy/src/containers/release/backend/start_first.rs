@@ -53,8 +53,13 @@ impl Mode for StartFirst {
     async fn retire_old_version(attempt: &mut Attempt<'_>) -> Result<()> {
         let site = attempt.site;
         let companions = attempt.plan.companions.clone();
+        let followers = [companions.dependencies.as_slice(), &companions.workers].concat();
+        if !followers.is_empty() {
+            // Ctrl-C between their stop and their start would leave them down.
+            site.service.host.defer_signals().await?;
+        }
         // They do not wait for the drain, which can take minutes.
-        follow(attempt, &[companions.dependencies.as_slice(), &companions.workers].concat()).await?;
+        follow(attempt, &followers).await?;
         if !attempt.replaces_containers() {
             return follow(attempt, &companions.sidecars).await;
         }
