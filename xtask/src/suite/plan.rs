@@ -72,6 +72,10 @@ impl Suite {
         self.discovery();
         self.check_pytest("restrictions before real servers", &[]);
         self.check_pytest("generated requests", &[]);
+        // The few containers of CI mostly wait, and need no build, so they run beside clippy.
+        if tier < Tier::All {
+            self.packages_and_containers(options, &tests);
+        }
         for step in builds.into_iter().chain([simulation]) {
             self.join(step);
         }
@@ -82,7 +86,9 @@ impl Suite {
         self.python_servers();
         self.discovery_applications();
         self.upgrades(&tests);
-        self.packages_and_containers(options, &tests);
+        if tier == Tier::All {
+            self.packages_and_containers(options, &tests);
+        }
     }
 
     pub(super) fn text_checks(&mut self) {
