@@ -84,6 +84,18 @@ const ALL: &[&str] = &[
     "kenger-cluster storage::tests::power_cut::redb_",
     // CI has the same check as a step.
     "xtask tidy::tests::the_repository_is_tidy",
+    // Each takes over 20 seconds on a slow machine, where CI would exceed its time.
+    "kenger-api::api heartbeat::a_member_overloaded_with_writes_",
+    "kenger-judge::rollouts corpus::one_seed_of_each_broken_",
+    "kenger-sim cluster::tests::catch_up::the_status_names_",
+    "kenger-sim cluster::tests::half_working::a_transfer_without_a_target_",
+    "kenger::program auto_rollout::paths::during_a_hold_clients_",
+    "kenger::program dev::page::an_api_error_",
+    "kenger::program foreground::one_command_runs_a_machine_",
+    "kenger::program gateway::grpc::a_canary_that_returns_internal_",
+    "kenger::program gateway::health::a_policy_makes_the_django_check_",
+    "kenger::program gateway::health::waits_fail_with_the_remedy_",
+    "kenger::program reused_addresses::churn::",
     // Long scenarios whose parts have shorter tests.
     "jepsen-tests::process encryption::founding_",
     "jepsen-tests::process releases::a_good_version_",
