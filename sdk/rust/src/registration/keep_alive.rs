@@ -57,7 +57,7 @@ pub struct KeepOptions {
     /// The time that [`Registration::stop`](super::Registration::stop) waits at most until no gateway has a request in
     /// flight to the node. Zero: it does not wait. Default: 5 s.
     pub drain_timeout: Duration,
-    /// The time limit of the deregistration that follows, in addition to what the drain has left of its own. Default: 2 s.
+    /// The timeout of the deregistration that follows, in addition to the time that the drain has not used. Default: 2 s.
     pub stop_timeout: Duration,
     /// Seeds the random deviations, for reproducible tests.
     pub seed: Option<u64>,

@@ -24,7 +24,7 @@ pub(crate) enum Role {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exception {
-    /// It has a release of its own.
+    /// It is released separately.
     Labelled,
     /// Such as a database.
     OtherCode,
