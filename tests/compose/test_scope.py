@@ -10,6 +10,7 @@ from stack import SERVERS, docker
 
 HEALTHY = {"condition": "service_healthy"}
 STARTED = {"condition": "service_started"}
+IS_MIGRATED = "redis-cli -h db get schema | grep -q $$NAME"
 OVERLAP = {"deploy": {"update_config": {"order": "start-first"}}}
 
 
@@ -188,6 +189,22 @@ def test_the_back_end_of_a_labelled_front_changes_without_a_failed_request(start
             notes.release(*flags, code=code)
             assert notes.kenger.request(notes.namespace) == (200, left)
     assert (notes.lost(), notes.failures) == (set(), [])
+
+
+def test_a_back_end_may_wait_for_a_migration_on_which_nothing_depends(start):
+    """As in Zammad. Only `init` depends on the database, whose name comes after that of the back end."""
+
+    def layout(web):
+        web["environment"]["REDIS"] = "db"
+        services = front_and_back_end(start_period="30s")(web)
+        services["backend"]["entrypoint"] = ["sh", "-c", f'until {IS_MIGRATED}; do sleep 1; done; exec "$$@"', "-"]
+        return services | {"db": DATABASE, "init": part(web, command=MIGRATE, depends_on={"db": HEALTHY})}
+
+    notes = start_and_migrate(start, layout)
+    with notes.visited():
+        notes.edit("v2")
+        notes.release()
+    assert (notes.read("schema"), notes.failures) == (["v1", "v2"], [])
 
 
 def test_a_back_end_that_may_be_migrating_is_not_stopped(start):

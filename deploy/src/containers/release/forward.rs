@@ -300,7 +300,8 @@ async fn run_only_jobs(service: &Service<'_>, plan: &Plan) -> Result<()> {
             service.name
         ));
     }
-    let Some(failure) = Jobs::prepare(service, &Companions::default()).await?.run(service).await? else {
+    let jobs = Jobs::prepare(service, &Companions::default()).await?;
+    let Some(failure) = jobs.run(service, &mut OneShots::default()).await? else {
         return Ok(());
     };
     if let Some(container) = &failure.culprit {

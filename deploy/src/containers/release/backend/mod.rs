@@ -183,8 +183,9 @@ impl<M: Mode> Backend for Replacement<'_, M> {
     }
 
     async fn run_jobs(&mut self, _: &CancellationToken) -> Result<Option<Failure>> {
-        self.attempt.progress = Progress::Starting;
-        let Some(failure) = self.attempt.plan.jobs.run(self.service()).await? else {
+        let Attempt { site, plan, progress, .. } = &mut self.attempt;
+        *progress = Progress::Starting;
+        let Some(failure) = plan.jobs.run(&site.service, &mut plan.one_shots).await? else {
             return M::run_skipped_hooks(&self.attempt).await;
         };
 

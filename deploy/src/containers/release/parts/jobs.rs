@@ -6,6 +6,7 @@
 use tokio::time::sleep;
 
 use super::companions::{self, Companions};
+use super::one_shots::{Moment, OneShots};
 use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::project::definition::Dependency;
@@ -73,9 +74,23 @@ impl Jobs {
     }
 
     /// The problem of a failure is a whole clause, such as `migrate exited with code 1`.
-    pub(crate) async fn run(&self, service: &Service<'_>) -> Result<Option<Failure>> {
-        for step in &self.0 {
-            match step.run(service).await? {
+    pub(crate) async fn run(
+        &self,
+        service: &Service<'_>,
+        one_shots: &mut OneShots,
+    ) -> Result<Option<Failure>> {
+        for (index, step) in self.0.iter().enumerate() {
+            let mut failure = step.start(service).await;
+            if failure.is_none() {
+                if step.action == Action::Replace {
+                    // It may become healthy only after their migration.
+                    let may_start = |name: &str| !step.blocks(service, name, &self.0[index + 1..]);
+                    one_shots.start_if(service, Moment::BeforeStart, may_start).await;
+                }
+                failure = step.await_condition(service).await?;
+            }
+
+            match failure {
                 Some(failure) if step.dependency.is_required() => return Ok(Some(failure)),
                 Some(_) => warn(&format!("the optional dependency {} has failed", step.name)),
                 None => {}
@@ -86,7 +101,7 @@ impl Jobs {
 }
 
 impl Step {
-    async fn run(&self, service: &Service<'_>) -> Result<Option<Failure>> {
+    async fn start(&self, service: &Service<'_>) -> Option<Failure> {
         let name = &self.name;
         let started = match self.action {
             Action::Await => Ok(()),
@@ -96,11 +111,19 @@ impl Step {
             }
             Action::Replace => companions::update(service, std::slice::from_ref(name)).await,
         };
-        if let Err(error) = started {
-            let cause = error.describe().0;
-            return Ok(Some(Failure::new(format!("{name} did not start: {cause}"))));
-        }
+        started.err().map(|error| Failure::new(format!("{name} did not start: {}", error.describe().0)))
+    }
 
+    /// Returns true if `other` needs the health of this server, which has just started, or one of the `later` steps.
+    fn blocks(&self, service: &Service<'_>, other: &str, later: &[Self]) -> bool {
+        service.project.dependencies_of(other).iter().any(|(needed, dependency)| {
+            (*needed == self.name && dependency.needs_health())
+                || later.iter().any(|step| step.name == *needed)
+        })
+    }
+
+    async fn await_condition(&self, service: &Service<'_>) -> Result<Option<Failure>> {
+        let name = &self.name;
         loop {
             let containers = service.containers_of(name).await?;
             if let Some((failed, problem)) = containers.iter().find_map(|one| Some((one, self.problem(one)?)))
@@ -133,8 +156,10 @@ impl Step {
     }
 }
 
+/// Those of the one-shots come first, because another dependency may be waiting for a migration.
 fn dependencies(service: &Service<'_>, companions: &Companions) -> Vec<(String, Dependency)> {
-    service.project.dependencies_of_all(&[vec![service.name], companions.followers()].concat())
+    let one_shots = Vec::from_iter(companions.one_shots.iter().map(String::as_str));
+    service.project.dependencies_of_all(&[one_shots, vec![service.name], companions.followers()].concat())
 }
 
 fn has_ended(container: &Container) -> bool {

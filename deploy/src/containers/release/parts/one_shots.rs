@@ -56,9 +56,19 @@ impl OneShots {
         self.0.iter().any(|(_, moment)| *moment == Moment::BeforeStart)
     }
 
-    /// A failure is only a warning.
     pub(crate) async fn start(&mut self, service: &Service<'_>, now: Moment) {
-        let due = Vec::from_iter(self.0.extract_if(.., |(_, moment)| *moment <= now).map(|(name, _)| name));
+        self.start_if(service, now, |_| true).await;
+    }
+
+    /// A failure is only a warning.
+    pub(super) async fn start_if(
+        &mut self,
+        service: &Service<'_>,
+        now: Moment,
+        may_start: impl Fn(&str) -> bool,
+    ) {
+        let due = self.0.extract_if(.., |(name, moment)| *moment <= now && may_start(name));
+        let due = Vec::from_iter(due.map(|(name, _)| name));
         if let Err(error) = companions::update(service, &due).await {
             warn(&format!("{} did not start: {}", due.join(", "), error.describe().0));
         }
