@@ -90,13 +90,16 @@ def test_a_service_that_has_exited_is_not_awaited_and_its_failure_is_a_warning(s
     assert notes.inspect(".State.Status", "init") == "running"
 
 
-def with_needed_init(web):
-    web["environment"]["NEEDS_SCHEMA"] = "yes"
-    return with_init()(web)
+def with_needed_init(**fields):
+    def layout(web):
+        web["environment"]["NEEDS_SCHEMA"] = "yes"
+        return with_init(**fields)(web)
+
+    return layout
 
 
 def test_a_version_that_fails_during_its_migration_is_tested_again(start):
-    notes = start_and_migrate(lambda layout: start(layout, writes=False), with_needed_init)
+    notes = start_and_migrate(lambda layout: start(layout, writes=False), with_needed_init())
     notes.kenger.ctl("policy", "set", notes.namespace, "--check=/notes")
     notes.edit("v2", "slow migration")
     with notes.spawn("is repeated") as process:
@@ -108,9 +111,25 @@ def test_a_version_that_fails_during_its_migration_is_tested_again(start):
     assert "init-1 exited with code 4, which may be the cause" in notes.release(code=75)
 
 
+@pytest.mark.parametrize("fields", [{}, {"restart": "always"}, {"scale": 2}], ids=str)
+def test_a_version_that_exits_during_its_migration_is_started_again(start, fields):
+    entrypoint = ["sh", "-ec", f'test $$NAME = v1 || {IS_MIGRATED}; exec "$$@"', "-"]
+    notes = start_and_migrate(start, with_init(entrypoint=entrypoint, **fields))
+    with notes.visited():
+        notes.edit("v2", "slow migration")
+        with notes.spawn("is repeated") as process:
+            notes.compose("exec", "--detach", "init", "touch", "/finish")
+            output = process.stdout.read()
+        assert process.returncode == 0, output
+
+        notes.edit("v3", "crash")
+        notes.release(code=76)
+    assert (notes.kenger.request(notes.namespace), notes.failures) == ((200, "v2"), [])
+
+
 def test_a_canary_that_fails_during_its_migration_names_it(start):
-    notes = start_and_migrate(start, with_init(scale=2))
-    notes.layout = with_init(scale=2, entrypoint=["false"])
+    notes = start_and_migrate(lambda layout: start(layout, writes=False), with_needed_init(scale=2))
+    notes.kenger.ctl("policy", "set", notes.namespace, "--check=/notes", "--step-time=60s")
     notes.edit("v2", "slow migration")
     assert "init-1 is still running" in notes.release(code=76)
 

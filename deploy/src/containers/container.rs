@@ -156,6 +156,7 @@ impl HostConfig {
 pub(super) struct State {
     pub(super) status: String,
     pub(super) started_at: String,
+    pub(super) finished_at: String,
     pub(super) exit_code: i64,
     /// Why the engine could not start it.
     pub(super) error: String,

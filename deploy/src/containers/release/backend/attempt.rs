@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use crate::Result;
 use crate::containers::container::Container;
-use crate::containers::release::judging::crashes::Watch;
+use crate::containers::release::judging::crashes::{self, Watch};
 use crate::containers::release::judging::reaction::{Caution, Progress};
 use crate::containers::release::judging::readiness::{self, Restarts, Startup};
 use crate::containers::release::parts::companions;
-use crate::containers::release::parts::one_shots::Moment;
+use crate::containers::release::parts::one_shots::{self, Moment};
 use crate::containers::release::plan::{Plan, Source};
 use crate::containers::release::project::service::Failure;
 use crate::containers::release::records::previous::Previous;
@@ -94,7 +94,9 @@ impl<'a> Attempt<'a> {
 
     /// Returns how long requests may have to wait.
     pub(super) fn gap(&self) -> Duration {
-        let has_jobs = self.plan.jobs.has_work() || !self.site.service.definition.pre_start.is_empty();
+        let has_jobs = self.plan.jobs.has_work()
+            || !self.plan.companions.one_shots.is_empty()
+            || !self.site.service.definition.pre_start.is_empty();
         let dependencies = self.plan.companions.dependencies.iter();
         // The old and the new containers of each may have to stop.
         let stops: Duration =
@@ -114,12 +116,38 @@ impl<'a> Attempt<'a> {
             self.plan.one_shots.start(service, Moment::Started).await;
         }
 
-        let failure = self.startup().until_ready(Duration::ZERO).await?;
+        let mut failure = self.startup().until_ready(Duration::ZERO).await?;
+        if failure.is_some() && self.restart_after_migration().await? {
+            failure = self.startup().until_ready(Duration::ZERO).await?;
+        }
         if failure.is_none() {
             self.progress = Progress::Ready;
             self.plan.one_shots.start(service, Moment::Ready).await;
         }
         Ok(failure)
+    }
+
+    /// A program may exit until a one-shot has migrated its data, on which the old version may then fail. Returns false if that cannot
+    /// be the cause.
+    async fn restart_after_migration(&self) -> Result<bool> {
+        let service = &self.site.service;
+        let Plan { source: Source::File, new, companions, one_shots, .. } = &self.plan else {
+            return Ok(false);
+        };
+        let find_failed = async |containers: &[Container]| -> Result<Vec<Container>> {
+            Ok(service.refresh(containers).await?.into_iter().filter(Container::has_failed).collect())
+        };
+
+        let failed = find_failed(new).await?;
+        let mut migrating = one_shots.started(service, companions).await?;
+        migrating.retain(|one_shot| one_shots::is_late(one_shot, &failed));
+        if !one_shots::await_success(service, &migrating, "the start").await? {
+            return Ok(false);
+        }
+
+        crashes::revive(service, &self.working(&companions.dependencies)).await?;
+        service.apply("restart", &find_failed(new).await?).await?;
+        Ok(true)
     }
 
     /// Gives these companions the new version.

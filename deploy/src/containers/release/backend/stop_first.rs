@@ -118,8 +118,7 @@ impl Mode for StopFirst {
         // A version may fail until its migration has ended. It keeps running either way, so waiting costs the visitors nothing.
         let failure = self.judge(attempt).await?;
         if failure.as_ref().is_none_or(|failure| failure.has_ended)
-            || migrating.is_empty()
-            || !one_shots::await_success(service, &migrating).await?
+            || !one_shots::await_success(service, &migrating, "a test").await?
         {
             return Ok(failure);
         }

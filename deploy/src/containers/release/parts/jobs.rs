@@ -162,7 +162,7 @@ fn dependencies(service: &Service<'_>, companions: &Companions) -> Vec<(String, 
     service.project.dependencies_of_all(&[one_shots, vec![service.name], companions.followers()].concat())
 }
 
-fn has_ended(container: &Container) -> bool {
+pub(super) fn has_ended(container: &Container) -> bool {
     !container.is_active() || (!container.is_running() && container.restart_count >= RESTARTS_MAX)
 }
 

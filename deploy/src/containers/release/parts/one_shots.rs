@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::companions::{self, Companions};
+use super::jobs::has_ended;
 use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
@@ -105,21 +106,56 @@ impl OneShots {
     }
 }
 
-/// Waits for one-shots that were `running` when the version failed a test. Returns true if all have succeeded.
-pub(crate) async fn await_success(service: &Service<'_>, running: &[Container]) -> Result<bool> {
+/// Returns true if a one-shot still runs, or has succeeded too late for one of the containers that have `failed`.
+pub(crate) fn is_late(one_shot: &Container, failed: &[Container]) -> bool {
+    let time = |text: &str| humantime::parse_rfc3339(text).ok();
+    let has_missed_it = |other: &Container| time(&other.state.started_at) < time(&one_shot.state.finished_at);
+    !has_ended(one_shot) || (!one_shot.has_failed() && failed.iter().any(has_missed_it))
+}
+
+/// Waits for one-shots that were `running` when a step of the release failed. Returns true if there are some, and all have succeeded.
+pub(crate) async fn await_success(service: &Service<'_>, running: &[Container], step: &str) -> Result<bool> {
+    if running.is_empty() {
+        return Ok(false);
+    }
+
     say(&format!(
-        "a test has failed while {} was running, so it is repeated once that has ended",
+        "{step} has failed while {} was running, so it is repeated once that has ended",
         names(running)
     ));
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         let current = service.refresh(running).await?;
-        if !current.iter().any(Container::is_active) {
+        if current.iter().all(has_ended) {
             return Ok(!current.iter().any(Container::has_failed));
         }
         if Instant::now() >= deadline {
             return Ok(false);
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_start_is_repeated_only_if_it_has_overlapped_a_migration_that_can_succeed() {
+        let failed = [from_value(json!({"State": {"StartedAt": "2027-01-01T00:00:05.5Z"}})).unwrap()];
+        for (status, code, restarts, finished, expected) in [
+            ("running", 0, 0, "00", true),
+            ("restarting", 1, 2, "04", true),
+            ("restarting", 1, 10, "06", false),
+            ("exited", 0, 0, "05.51", true),
+            ("exited", 0, 0, "05", false),
+            ("exited", 1, 0, "06", false),
+        ] {
+            let state = json!({"Status": status, "ExitCode": code, "FinishedAt": format!("2027-01-01T00:00:{finished}Z")});
+            let one_shot = from_value(json!({"State": state, "RestartCount": restarts})).unwrap();
+            assert_eq!(is_late(&one_shot, &failed), expected, "{state}");
+        }
     }
 }
