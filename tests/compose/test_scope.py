@@ -210,6 +210,37 @@ def test_the_back_end_of_a_labelled_front_changes_without_a_failed_request(start
     assert (notes.lost(), notes.failures) == (set(), [])
 
 
+@pytest.mark.parametrize("fields", [{}, {"healthcheck": health(start_period="20s")}], ids=["ready", "not ready"])
+def test_a_front_goes_back_when_its_back_end_has_exited_for_good(start, fields):
+    """As in Frappe, the front does not wait for the back end's health."""
+
+    def layout(web):
+        services = front_and_back_end()(web)
+        services["web"] |= {"depends_on": {"backend": STARTED}, "restart": "always"} | fields
+        crash = "test $$NAME = v1 || { test -e /crashed || sleep 5; touch /crashed; exit 3; }"
+        services["backend"] |= {"restart": "always", "entrypoint": ["sh", "-c", f'{crash}; exec "$$@"', "-"]}
+        return services
+
+    notes = start(layout)
+    notes.edit("v2")
+    assert "backend-1 exited with code 3" in notes.release("--start-timeout=30s", code=76)
+    assert (notes.kenger.request(notes.namespace), notes.lost()) == ((200, "v1"), set())
+
+
+@pytest.mark.parametrize("start_seconds", ["0", "600"], ids=["serving", "migrating"])
+def test_a_service_that_is_no_front_keeps_running_when_a_dependency_has_exited(start, start_seconds):
+    def layout(web):
+        services = with_needed_worker()(web)
+        services["worker"]["command"] = ["sh", "-c", "test $$NAME = v1 && exec sleep 3600"]
+        return services
+
+    notes = start(layout, writes=False)
+    notes.edit("v2", START_SECONDS=start_seconds)
+    output = notes.release("--start-timeout=15s", code=75)
+    assert "worker-1 exited with code 1" in output
+    assert (name_of(notes, "web"), notes.inspect(".State.Status")) == ("v2", "running")
+
+
 def test_a_back_end_may_wait_for_a_migration_on_which_nothing_depends(start):
     """As in Zammad. Only `init` depends on the database, whose name comes after that of the back end."""
 

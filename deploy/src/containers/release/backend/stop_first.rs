@@ -13,7 +13,7 @@ use kenger_types::gateway::VersionTraffic;
 use super::attempt::{Attempt, Mode};
 use super::{neighbors, way_back};
 use crate::containers::container::Container;
-use crate::containers::release::judging::{checks, crashes, visitors};
+use crate::containers::release::judging::{back_end, checks, crashes, visitors};
 use crate::containers::release::parts::{companions, hooks, one_shots};
 use crate::containers::release::plan::{Plan, Source};
 use crate::containers::release::project::service::{Failure, names};
@@ -116,14 +116,17 @@ impl Mode for StopFirst {
         try_to_bring_along(attempt, &late).await;
 
         // A version may fail until its migration has ended. It keeps running either way, so waiting costs the visitors nothing.
-        let failure = self.judge(attempt).await?;
-        if failure.as_ref().is_none_or(|failure| failure.has_ended)
-            || !one_shots::await_success(service, &migrating, "a test").await?
+        let mut failure = self.judge(attempt).await?;
+        if failure.as_ref().is_some_and(|failure| !failure.has_ended)
+            && one_shots::await_success(service, &migrating, "a test").await?
         {
+            self.earlier_traffic = visitors::traffic(&site.registry, &attempt.plan.version).await.ok();
+            failure = self.judge(attempt).await?;
+        }
+        if failure.as_ref().is_none_or(|failure| failure.has_ended) {
             return Ok(failure);
         }
-        self.earlier_traffic = visitors::traffic(&site.registry, &attempt.plan.version).await.ok();
-        self.judge(attempt).await
+        Ok(find_ended_back_end(attempt).await?.or(failure))
     }
 
     /// The workers stop only when the old ones replace them, so that no visitor waits for them.
@@ -242,10 +245,27 @@ async fn blame_server(attempt: &Attempt<'_>, failure: Failure) -> Result<Failure
     if failure.has_ended {
         return Ok(failure);
     }
+    if let Some(ended) = find_ended_back_end(attempt).await? {
+        return Ok(ended);
+    }
+
     let companions = &attempt.plan.companions;
     let servers = attempt.working(&[companions.sidecars.as_slice(), &companions.dependencies].concat());
     Ok(match crashes::find_failure(&attempt.site.service, &servers).await? {
         Some(own) => Failure { problem: format!("did not become ready, and {}", own.problem), ..own },
         None => failure,
     })
+}
+
+/// As long as a one-shot runs, the back end may be waiting for its migration.
+async fn find_ended_back_end(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
+    let service = &attempt.site.service;
+    let Plan { new, companions, one_shots, .. } = &attempt.plan;
+    let is_migrating = one_shots.started(service, companions).await?.iter().any(Container::is_running);
+    match service.refresh(new).await?.iter().find(|front| front.is_running()) {
+        Some(front) if !is_migrating => {
+            back_end::find_end(attempt.site, front, &attempt.working(&companions.dependencies)).await
+        }
+        _ => Ok(None),
+    }
 }

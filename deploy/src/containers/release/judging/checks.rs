@@ -4,7 +4,7 @@
 //! one after its start.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use kenger_types::HealthPath;
@@ -13,7 +13,7 @@ use kenger_types::api::RolloutRequest;
 use kenger_types::policy::Policy;
 use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
 use reqwest::header::{CONTENT_TYPE, HOST};
-use reqwest::{Response, redirect};
+use reqwest::{Response, StatusCode, redirect};
 use tokio::time::sleep;
 
 use crate::Result;
@@ -71,10 +71,24 @@ pub(crate) async fn baseline(site: &Site<'_>, container: &Container) -> Result<F
     Ok(findings)
 }
 
+/// Returns true if the container is a proxy that reaches no server. A program that is migrating responds otherwise, or not at all.
+pub(crate) async fn lacks_back_end(site: &Site<'_>, container: &Container) -> Result<bool> {
+    visit(site, container, async |checks, address| checks.find_bad_gateway(address).await).await
+}
+
 async fn run(site: &Site<'_>, container: &Container) -> Result<Findings> {
+    visit(site, container, async |checks, address| checks.request_all(address).await).await
+}
+
+/// Returns the default if the container cannot be asked over HTTP.
+async fn visit<T: Default>(
+    site: &Site<'_>,
+    container: &Container,
+    ask: impl AsyncFnOnce(&Checks, SocketAddr) -> T,
+) -> Result<T> {
     let labels = Labels::parse(&container.config.labels, &BTreeMap::new()).ok().flatten();
     let Some(labels) = labels.filter(|labels| labels.health != Some(HealthLabel::Tcp)) else {
-        return Ok(Findings::new());
+        return Ok(T::default());
     };
     let checks = Checks::read(site).await?;
 
@@ -83,8 +97,8 @@ async fn run(site: &Site<'_>, container: &Container) -> Result<Findings> {
         // In the host's network, only its node has an address.
         let (nodes, _) = site.partition_nodes(std::slice::from_ref(container)).await?;
         return Ok(match nodes.first().and_then(|node| node.host.address()) {
-            Some(ip) => checks.request_all(ip, &labels).await,
-            None => Findings::new(),
+            Some(ip) => ask(&checks, SocketAddr::new(ip, labels.port.get())).await,
+            None => T::default(),
         });
     };
 
@@ -92,11 +106,11 @@ async fn run(site: &Site<'_>, container: &Container) -> Result<Findings> {
     let host = site.service.host;
     if host.docker(&["network", "connect", network, &host_name()]).await.is_err() {
         warn(&format!("cannot join the network {network}, so {} is not checked", container.name()));
-        return Ok(Findings::new());
+        return Ok(T::default());
     }
-    let findings = checks.request_all(ip, &labels).await;
+    let result = ask(&checks, SocketAddr::new(ip, labels.port.get())).await;
     host.docker(&["network", "disconnect", network, &host_name()]).await?;
-    Ok(findings)
+    Ok(result)
 }
 
 struct Checks {
@@ -121,17 +135,31 @@ impl Checks {
         Ok(Self { options: request.options(), host })
     }
 
-    async fn request_all(&self, ip: IpAddr, labels: &Labels) -> Findings {
+    async fn request_all(&self, address: SocketAddr) -> Findings {
         let mut findings = Findings::new();
         for path in &self.options.checks {
-            let problems = self.request(SocketAddr::new(ip, labels.port.get()), path).await;
+            let problems = self.check(address, path).await;
             let problems = problems.unwrap_or_else(|_| vec!["gets no complete response".to_owned()]);
             findings.extend(problems.iter().map(|problem| format!("GET {path} {problem}")));
         }
         findings
     }
 
-    async fn request(&self, address: SocketAddr, path: &HealthPath) -> reqwest::Result<Vec<String>> {
+    async fn find_bad_gateway(&self, address: SocketAddr) -> bool {
+        for path in &self.options.checks {
+            // A proxy may hang until its kernel has forgotten the address of the back end.
+            for _ in 0..ATTEMPTS {
+                match self.request(address, path).await.map(|response| response.status()) {
+                    Ok(StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT) => return true,
+                    Err(error) if error.is_timeout() => {}
+                    _ => break,
+                }
+            }
+        }
+        false
+    }
+
+    async fn request(&self, address: SocketAddr, path: &HealthPath) -> reqwest::Result<Response> {
         let within_container = redirect::Policy::custom(|attempt| {
             let is_same = attempt.previous().iter().all(|url| url.origin() == attempt.url().origin());
             if is_same && attempt.previous().len() <= REDIRECTS_MAX {
@@ -148,8 +176,11 @@ impl Checks {
         if let Some(host) = &self.host {
             request = request.header(HOST, host);
         }
+        request.send().await
+    }
 
-        let response = request.send().await?;
+    async fn check(&self, address: SocketAddr, path: &HealthPath) -> reqwest::Result<Vec<String>> {
+        let response = self.request(address, path).await?;
         let status = response.status();
         if status.is_success() {
             return self.check_texts(path, response).await;

@@ -19,7 +19,7 @@ use crate::process::terminal::say;
 use crate::{Result, driver};
 
 /// For a container without a health check, and the minimum for one that has it.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// From a passed health check to the registration.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Replicas of a broken version do not exit at the same moment.
@@ -27,7 +27,7 @@ const REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the engine to remove and create containers twice, also on a busy machine.
 const ENGINE_TIME: Duration = Duration::from_secs(60);
 /// A container that waits for this restart is in a crash loop. The engine has paused for 6 seconds in all, and now does so again.
-const CRASH_LOOP_RESTARTS: u64 = 7;
+pub(super) const CRASH_LOOP_RESTARTS: u64 = 7;
 
 fn start_timeout(site: &Site<'_>, container: &Container) -> Duration {
     let own = container.config.healthcheck.time_to_verdict() + REGISTRATION_TIMEOUT;

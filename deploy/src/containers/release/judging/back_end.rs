@@ -1,0 +1,58 @@
+//! Finds out that a version has ended although its labelled container runs, because that is only a proxy.
+
+use tokio::time::{Instant, sleep};
+
+use super::readiness::{CRASH_LOOP_RESTARTS, START_TIMEOUT};
+use super::{checks, crashes};
+use crate::Result;
+use crate::containers::container::Container;
+use crate::containers::release::docker::host::POLL_INTERVAL;
+use crate::containers::release::project::service::{Failure, Service};
+use crate::containers::release::traffic::site::Site;
+
+/// Returns the failure of one of the `dependencies` that has exited for good, if the `front` serves nothing without it.
+pub(crate) async fn find_end(
+    site: &Site<'_>,
+    front: &Container,
+    dependencies: &[String],
+) -> Result<Option<Failure>> {
+    let service = &site.service;
+    if find_crashing(service, dependencies).await?.is_empty() || !checks::lacks_back_end(site, front).await? {
+        return Ok(None);
+    }
+
+    // Its `restart` policy gets as many tries as that of a labelled container.
+    let deadline = Instant::now() + site.start_timeout.unwrap_or(START_TIMEOUT);
+    loop {
+        let crashing = find_crashing(service, dependencies).await?;
+        if let Some([ended, ..]) = crashing.iter().find(|all| all.iter().all(has_ended)).map(Vec::as_slice) {
+            let problem =
+                format!("failed: its back end {} exited with code {}", ended.name(), ended.state.exit_code);
+            return Ok(Some(Failure { has_ended: true, ..Failure::of(ended, problem) }));
+        }
+        if crashing.is_empty() || Instant::now() >= deadline {
+            return Ok(None);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the containers of each service whose replicas are all down or crashing.
+async fn find_crashing(service: &Service<'_>, names: &[String]) -> Result<Vec<Vec<Container>>> {
+    let mut found = Vec::new();
+    for name in names {
+        let containers = service.containers_of(name).await?;
+        let mut are_crashing = !containers.is_empty();
+        for container in &containers {
+            are_crashing &= container.has_failed() || crashes::is_crashing(service, container).await;
+        }
+        if are_crashing {
+            found.push(containers);
+        }
+    }
+    Ok(found)
+}
+
+fn has_ended(container: &Container) -> bool {
+    container.has_failed() && (!container.is_active() || container.restart_count >= CRASH_LOOP_RESTARTS)
+}
