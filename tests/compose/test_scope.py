@@ -127,6 +127,17 @@ def test_a_version_that_exits_during_its_migration_is_started_again(start, field
     assert (notes.kenger.request(notes.namespace), notes.failures) == ((200, "v2"), [])
 
 
+def test_a_version_that_has_recovered_does_not_fail_with_its_migration(start):
+    entrypoint = ["sh", "-c", f'until {IS_MIGRATED}; do sleep 1; done; exec "$$@"', "-"]
+    notes = start_and_migrate(start, with_init(entrypoint=entrypoint))
+    notes.edit("v2", "slow migration")
+    with notes.spawn("is repeated", "--start-timeout=15s") as process:
+        notes.compose("exec", "-T", "db", "redis-cli", "append", "schema", "v2")
+        notes.compose("kill", "init")
+        output = process.stdout.read()
+    assert (process.returncode, "init-1 exited with code 137" in output) == (0, True), output
+
+
 def test_a_canary_that_fails_during_its_migration_names_it(start):
     notes = start_and_migrate(lambda layout: start(layout, writes=False), with_needed_init(scale=2))
     notes.kenger.ctl("policy", "set", notes.namespace, "--check=/notes", "--step-time=60s")

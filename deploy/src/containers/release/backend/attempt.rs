@@ -141,7 +141,7 @@ impl<'a> Attempt<'a> {
         let failed = find_failed(new).await?;
         let mut migrating = one_shots.started(service, companions).await?;
         migrating.retain(|one_shot| one_shots::is_late(one_shot, &failed));
-        if !one_shots::await_success(service, &migrating, "the start").await? {
+        if !one_shots::await_end(service, &migrating, "the start").await? {
             return Ok(false);
         }
 

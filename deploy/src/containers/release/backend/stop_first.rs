@@ -118,7 +118,7 @@ impl Mode for StopFirst {
         // A version may fail until its migration has ended. It keeps running either way, so waiting costs the visitors nothing.
         let mut failure = self.judge(attempt).await?;
         if failure.as_ref().is_some_and(|failure| !failure.has_ended)
-            && one_shots::await_success(service, &migrating, "a test").await?
+            && one_shots::await_end(service, &migrating, "a test").await?
         {
             self.earlier_traffic = visitors::traffic(&site.registry, &attempt.plan.version).await.ok();
             failure = self.judge(attempt).await?;
@@ -261,7 +261,7 @@ async fn blame_server(attempt: &Attempt<'_>, failure: Failure) -> Result<Failure
 async fn find_ended_back_end(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
     let service = &attempt.site.service;
     let Plan { new, companions, one_shots, .. } = &attempt.plan;
-    let is_migrating = one_shots.started(service, companions).await?.iter().any(Container::is_running);
+    let is_migrating = one_shots.started(service, companions).await?.iter().any(one_shots::may_be_migrating);
     match service.refresh(new).await?.iter().find(|front| front.is_running()) {
         Some(front) if !is_migrating => {
             back_end::find_end(attempt.site, front, &attempt.working(&companions.dependencies)).await

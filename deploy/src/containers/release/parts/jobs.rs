@@ -15,7 +15,7 @@ use crate::process::terminal::{say, warn};
 use crate::{CommandError, Result};
 
 /// With `restart: on-failure`, a broken job would be retried for ever. The engine's backoff makes this nearly a minute.
-const RESTARTS_MAX: u64 = 10;
+pub(super) const RESTARTS_MAX: u64 = 10;
 
 struct Step {
     name: String,
@@ -162,7 +162,7 @@ fn dependencies(service: &Service<'_>, companions: &Companions) -> Vec<(String, 
     service.project.dependencies_of_all(&[one_shots, vec![service.name], companions.followers()].concat())
 }
 
-pub(super) fn has_ended(container: &Container) -> bool {
+fn has_ended(container: &Container) -> bool {
     !container.is_active() || (!container.is_running() && container.restart_count >= RESTARTS_MAX)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::companions::{self, Companions};
-use super::jobs::has_ended;
+use super::jobs::RESTARTS_MAX;
 use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
@@ -106,15 +106,23 @@ impl OneShots {
     }
 }
 
+/// One that is restarted after each failure never exits, but counts as ended when a job would.
+pub(crate) fn may_be_migrating(one_shot: &Container) -> bool {
+    one_shot.is_active() && one_shot.restart_count < RESTARTS_MAX
+}
+
 /// Returns true if a one-shot still runs, or has succeeded too late for one of the containers that have `failed`.
 pub(crate) fn is_late(one_shot: &Container, failed: &[Container]) -> bool {
     let time = |text: &str| humantime::parse_rfc3339(text).ok();
     let has_missed_it = |other: &Container| time(&other.state.started_at) < time(&one_shot.state.finished_at);
-    !has_ended(one_shot) || (!one_shot.has_failed() && failed.iter().any(has_missed_it))
+    may_be_migrating(one_shot)
+        || (!one_shot.is_active() && !one_shot.has_failed() && failed.iter().any(has_missed_it))
 }
 
-/// Waits for one-shots that were `running` when a step of the release failed. Returns true if there are some, and all have succeeded.
-pub(crate) async fn await_success(service: &Service<'_>, running: &[Container], step: &str) -> Result<bool> {
+/// Waits for one-shots that were `running` when a step of the release failed. Returns false if there are none.
+///
+/// The step is repeated however they end, because the version may have recovered meanwhile.
+pub(crate) async fn await_end(service: &Service<'_>, running: &[Container], step: &str) -> Result<bool> {
     if running.is_empty() {
         return Ok(false);
     }
@@ -124,16 +132,10 @@ pub(crate) async fn await_success(service: &Service<'_>, running: &[Container], 
         names(running)
     ));
     let deadline = Instant::now() + WAIT_MAX;
-    loop {
-        let current = service.refresh(running).await?;
-        if current.iter().all(has_ended) {
-            return Ok(!current.iter().any(Container::has_failed));
-        }
-        if Instant::now() >= deadline {
-            return Ok(false);
-        }
+    while Instant::now() < deadline && service.refresh(running).await?.iter().any(may_be_migrating) {
         sleep(POLL_INTERVAL).await;
     }
+    Ok(true)
 }
 
 #[cfg(test)]
@@ -149,6 +151,7 @@ mod tests {
             ("running", 0, 0, "00", true),
             ("restarting", 1, 2, "04", true),
             ("restarting", 1, 10, "06", false),
+            ("running", 0, 10, "06", false),
             ("exited", 0, 0, "05.51", true),
             ("exited", 0, 0, "05", false),
             ("exited", 1, 0, "06", false),
