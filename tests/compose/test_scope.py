@@ -83,11 +83,23 @@ def test_a_service_that_has_exited_starts_only_once_the_old_version_has_stopped(
 def test_a_service_that_has_exited_is_not_awaited_and_its_failure_is_a_warning(start):
     notes = start_and_migrate(start, with_init())
     notes.edit("v2", "migration")
-    assert "init-1 exited with code 4" in notes.release()
+    assert "init-1 exited with code 4. To run it again: docker compose up -d --no-deps init" in notes.release()
 
     notes.edit("v3", "slow migration")
     notes.release()
     assert notes.inspect(".State.Status", "init") == "running"
+
+
+def test_a_migration_that_is_restarted_after_its_failure_is_a_warning(start):
+    def layout(web):
+        script = "test $$NAME = v1 || { mkdir /failed && exit 1; sleep 3600; }"
+        services = with_init(["sh", "-c", script])(web)
+        services["init"]["restart"] = "on-failure"
+        return services
+
+    notes = start_and_migrate(start, layout)
+    notes.edit("v2")
+    assert "init-1 has failed and was restarted" in notes.release()
 
 
 def with_needed_init(**fields):

@@ -6,6 +6,7 @@ use super::attempt::Attempt;
 use super::neighbors;
 use crate::containers::metadata;
 use crate::containers::release::judging::crashes;
+use crate::containers::release::parts::one_shots;
 use crate::containers::release::plan::{Plan, Source};
 use crate::containers::release::traffic::site::{Site, is_node_of};
 use crate::process::terminal::warn;
@@ -26,10 +27,15 @@ pub(super) async fn name_what_is_left(attempt: &Attempt<'_>) -> Result<()> {
         let name = node.metadata.get(metadata::CONTAINER_NAME).unwrap_or("a node");
         warn(&format!("{name} at {} is on standby; run this command there too", node.host));
     }
-    let one_shots = companions.one_shots.iter().filter(|_| matches!(source, Source::File));
-    for name in companions.all().iter().chain(one_shots) {
+    for name in &companions.all() {
         if let Some(failure) = crashes::find_failure(service, std::slice::from_ref(name)).await? {
             warn(&failure.problem);
+        }
+    }
+    for name in companions.one_shots.iter().filter(|_| matches!(source, Source::File)) {
+        if let Some(problem) = service.containers_of(name).await?.iter().find_map(one_shots::problem) {
+            let command = service.flags.compose_line(&["up", "-d", "--no-deps", name]);
+            warn(&format!("{problem}. To run it again: {command}"));
         }
     }
 

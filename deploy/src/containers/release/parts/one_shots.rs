@@ -88,22 +88,30 @@ impl OneShots {
     /// Names those that may be why the new version has failed.
     pub(crate) async fn name_suspects(&self, service: &Service<'_>, companions: &Companions) -> Result<()> {
         for container in self.started(service, companions).await? {
-            let name = container.name();
-            if container.has_failed() {
+            if let Some(problem) = problem(&container) {
                 remark(&service.last_log_lines(&container).await);
-                let code = container.state.exit_code;
-                warn(&format!(
-                    "{name} exited with code {code}, which may be the cause. The next release runs it again"
-                ));
+                warn(&format!("{problem}, which may be the cause. The next release runs it again"));
             } else if container.is_active() {
                 warn(&format!(
-                    "{name} is still running, and may be migrating; let it end before you release again or roll back. If the new \
-                     version needs it, depend on it with `condition: service_completed_successfully`"
+                    "{} is still running, and may be migrating; let it end before you release again or roll back. If the new \
+                     version needs it, depend on it with `condition: service_completed_successfully`",
+                    container.name()
                 ));
             }
         }
         Ok(())
     }
+}
+
+/// Says how a one-shot has failed. With `restart: on-failure`, it may be running again.
+pub(crate) fn problem(one_shot: &Container) -> Option<String> {
+    let event = match one_shot.state.exit_code {
+        _ if !one_shot.has_started() => "did not start".to_owned(),
+        code if one_shot.has_failed() => format!("exited with code {code}"),
+        _ if one_shot.is_active() && one_shot.restart_count > 0 => "has failed and was restarted".to_owned(),
+        _ => return None,
+    };
+    Some(format!("{} {event}", one_shot.name()))
 }
 
 /// One that is restarted after each failure never exits, but counts as ended when a job would.
