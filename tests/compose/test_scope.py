@@ -264,30 +264,36 @@ def test_a_service_that_is_no_front_keeps_running_when_a_dependency_has_exited(s
     assert (name_of(notes, "web"), notes.inspect(".State.Status")) == ("v2", "running")
 
 
+def like_zammad(web):
+    """The back end waits for a migration on which nothing depends. Only that depends on the database."""
+    web["environment"]["REDIS"] = "db"
+    services = front_and_back_end(start_period="30s" if web["environment"]["NAME"] == "v1" else "1s")(web)
+    services["backend"]["entrypoint"] = ["sh", "-c", f'until {IS_MIGRATED}; do sleep 1; done; exec "$$@"', "-"]
+    init = part(web, command=MIGRATE, depends_on={"db": HEALTHY}, restart="on-failure")
+    return services | {"db": DATABASE, "init": init}
+
+
 def test_a_back_end_may_wait_for_a_migration_on_which_nothing_depends(start):
-    """As in Zammad. Only `init` depends on the database, whose name comes after that of the back end."""
-
-    def layout(web):
-        web["environment"]["REDIS"] = "db"
-        services = front_and_back_end(start_period="30s")(web)
-        services["backend"]["entrypoint"] = ["sh", "-c", f'until {IS_MIGRATED}; do sleep 1; done; exec "$$@"', "-"]
-        return services | {"db": DATABASE, "init": part(web, command=MIGRATE, depends_on={"db": HEALTHY})}
-
-    notes = start_and_migrate(start, layout)
+    notes = start_and_migrate(start, like_zammad)
     with notes.visited():
         notes.edit("v2")
         notes.release()
-    assert (notes.read("schema"), notes.failures) == (["v1", "v2"], [])
+
+        notes.edit("v3", "slow migration")
+        with notes.spawn("is repeated", "--start-timeout=20s") as process:
+            notes.compose("exec", "--detach", "init", "touch", "/finish")
+            output = process.stdout.read()
+        assert process.returncode == 0, output
+    assert (notes.read("schema"), notes.failures) == (["v1", "v2", "v3"], [])
 
 
 def test_a_back_end_that_may_be_migrating_is_not_stopped(start):
     notes = start(front_and_back_end())
     notes.layout = front_and_back_end(start_period="1s", retries=1)
-    notes.edit("v2", START_SECONDS="15")
-    assert "It keeps running" in notes.release(code=75)
+    notes.edit("v2", START_SECONDS="40")
+    assert "It keeps running" in notes.release("--start-timeout=2s", code=75)
     before = runs(notes, "backend")
 
-    eventually(lambda: notes.inspect(".State.Health.Status", "backend"), "healthy")
     notes.release()
     assert (notes.kenger.request(notes.namespace), runs(notes, "backend")) == ((200, "v2"), before)
 

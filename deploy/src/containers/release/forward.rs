@@ -1,5 +1,7 @@
 //! Releases the version that the Compose file names.
 
+use std::time::Duration;
+
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{NodeStatus, Share};
 
@@ -300,8 +302,8 @@ async fn run_only_jobs(service: &Service<'_>, plan: &Plan) -> Result<()> {
             service.name
         ));
     }
-    let jobs = Jobs::prepare(service, &Companions::default()).await?;
-    let Some(failure) = jobs.run(service, &mut OneShots::default()).await? else {
+    let mut jobs = Jobs::prepare(service, &Companions::default()).await?;
+    let Some(failure) = jobs.run(service, &mut OneShots::default(), Duration::ZERO).await? else {
         return Ok(());
     };
     if let Some(container) = &failure.culprit {

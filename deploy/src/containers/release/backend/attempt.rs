@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::Result;
 use crate::containers::container::Container;
-use crate::containers::release::judging::crashes::{self, Watch};
+use crate::containers::release::judging::crashes::Watch;
 use crate::containers::release::judging::reaction::{Caution, Progress};
 use crate::containers::release::judging::readiness::{self, Restarts, Startup};
 use crate::containers::release::parts::companions;
@@ -109,6 +109,29 @@ impl<'a> Attempt<'a> {
         Startup { site: self.site, containers: &self.plan.new, restarts }
     }
 
+    /// Also starts the dependencies that change, and the one-shots that they may need.
+    pub(super) async fn run_jobs(&mut self) -> Result<Option<Failure>> {
+        let service = &self.site.service;
+        let patience = readiness::recovery_timeout(self.site);
+        self.progress = Progress::Starting;
+
+        let mut failure = self.plan.jobs.run(service, &mut self.plan.one_shots, patience).await?;
+        if let Some(dependency) = self.failed_dependency(failure.as_ref())
+            && self.restart_after_migration(std::slice::from_ref(dependency)).await?
+        {
+            failure = self.plan.jobs.run(service, &mut self.plan.one_shots, patience).await?;
+        }
+        self.has_late_dependency =
+            self.failed_dependency(failure.as_ref()).is_some_and(Container::is_running);
+        Ok(failure)
+    }
+
+    /// Returns the culprit if it has changed with the service.
+    fn failed_dependency<'f>(&self, failure: Option<&'f Failure>) -> Option<&'f Container> {
+        let culprit = failure?.culprit.as_ref()?;
+        self.plan.companions.contains(culprit.compose_label("service")?).then_some(culprit)
+    }
+
     /// Waits until the new containers are ready, and starts the one-shots that need them.
     pub(super) async fn until_ready(&mut self) -> Result<Option<Failure>> {
         let service = &self.site.service;
@@ -117,8 +140,13 @@ impl<'a> Attempt<'a> {
         }
 
         let mut failure = self.startup().until_ready(Duration::ZERO).await?;
-        if failure.is_some() && self.restart_after_migration().await? {
-            failure = self.startup().until_ready(Duration::ZERO).await?;
+        if failure.is_some() {
+            let mut servers =
+                companions::containers(service, &self.working(&self.plan.companions.dependencies)).await?;
+            servers.extend_from_slice(&self.plan.new);
+            if self.restart_after_migration(&servers).await? {
+                failure = self.startup().until_ready(Duration::ZERO).await?;
+            }
         }
         if failure.is_none() {
             self.progress = Progress::Ready;
@@ -127,27 +155,24 @@ impl<'a> Attempt<'a> {
         Ok(failure)
     }
 
-    /// A program may exit until a one-shot has migrated its data, on which the old version may then fail. Returns false if that cannot
-    /// be the cause.
-    async fn restart_after_migration(&self) -> Result<bool> {
+    /// A program may exit until a one-shot has migrated its data, on which the old version may then fail. So this waits for the one-shots,
+    /// and restarts those of the `containers` that are down. Returns false if no one-shot can be the cause.
+    async fn restart_after_migration(&self, containers: &[Container]) -> Result<bool> {
         let service = &self.site.service;
-        let Plan { source: Source::File, new, companions, one_shots, .. } = &self.plan else {
+        let Plan { source: Source::File, companions, one_shots, .. } = &self.plan else {
             return Ok(false);
         };
-        let find_failed = async |containers: &[Container]| -> Result<Vec<Container>> {
+        let find_failed = async || -> Result<Vec<Container>> {
             Ok(service.refresh(containers).await?.into_iter().filter(Container::has_failed).collect())
         };
 
-        let failed = find_failed(new).await?;
+        let failed = find_failed().await?;
         let mut migrating = one_shots.started(service, companions).await?;
         migrating.retain(|one_shot| one_shots::is_late(one_shot, &failed));
         if !one_shots::await_end(service, &migrating, "the start").await? {
             return Ok(false);
         }
-
-        crashes::revive(service, &self.working(&companions.dependencies)).await?;
-        service.apply("restart", &find_failed(new).await?).await?;
-        Ok(true)
+        service.apply("restart", &find_failed().await?).await.map(|()| true)
     }
 
     /// Gives these companions the new version.

@@ -183,16 +183,9 @@ impl<M: Mode> Backend for Replacement<'_, M> {
     }
 
     async fn run_jobs(&mut self, _: &CancellationToken) -> Result<Option<Failure>> {
-        let Attempt { site, plan, progress, .. } = &mut self.attempt;
-        *progress = Progress::Starting;
-        let Some(failure) = plan.jobs.run(&site.service, &mut plan.one_shots).await? else {
+        let Some(failure) = self.attempt.run_jobs().await? else {
             return M::run_skipped_hooks(&self.attempt).await;
         };
-
-        let culprit = failure.culprit.as_ref().filter(|culprit| culprit.is_running());
-        let culprit = culprit.and_then(|culprit| culprit.compose_label("service"));
-        self.attempt.has_late_dependency =
-            culprit.is_some_and(|name| self.attempt.plan.companions.contains(name));
         Ok(Some(Failure { problem: format!("was not started, because {}", failure.problem), ..failure }))
     }
 

@@ -2,7 +2,7 @@
 
 use tokio::time::{Instant, sleep};
 
-use super::readiness::{CRASH_LOOP_RESTARTS, START_TIMEOUT};
+use super::readiness::{CRASH_LOOP_RESTARTS, recovery_timeout};
 use super::{checks, crashes};
 use crate::Result;
 use crate::containers::container::Container;
@@ -22,7 +22,7 @@ pub(crate) async fn find_end(
     }
 
     // Its `restart` policy gets as many tries as that of a labelled container.
-    let deadline = Instant::now() + site.start_timeout.unwrap_or(START_TIMEOUT);
+    let deadline = Instant::now() + recovery_timeout(site);
     loop {
         let crashing = find_crashing(service, dependencies).await?;
         if let Some([ended, ..]) = crashing.iter().find(|all| all.iter().all(has_ended)).map(Vec::as_slice) {

@@ -19,7 +19,7 @@ use crate::process::terminal::say;
 use crate::{Result, driver};
 
 /// For a container without a health check, and the minimum for one that has it.
-pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// From a passed health check to the registration.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Replicas of a broken version do not exit at the same moment.
@@ -32,6 +32,11 @@ pub(super) const CRASH_LOOP_RESTARTS: u64 = 7;
 fn start_timeout(site: &Site<'_>, container: &Container) -> Duration {
     let own = container.config.healthcheck.time_to_verdict() + REGISTRATION_TIMEOUT;
     site.start_timeout.unwrap_or(own.max(START_TIMEOUT))
+}
+
+/// Returns how long a container that is unhealthy or crashing may take to recover.
+pub(crate) fn recovery_timeout(site: &Site<'_>) -> Duration {
+    site.start_timeout.unwrap_or(START_TIMEOUT)
 }
 
 /// Returns how long requests may wait while containers like `model` replace the `old` ones.
@@ -192,7 +197,7 @@ impl Startup<'_> {
                 || problem.reason.has(code::container_label_invalid)
         });
         let timeout = match health {
-            HealthStatus::Unhealthy => self.site.start_timeout.unwrap_or(START_TIMEOUT),
+            HealthStatus::Unhealthy => recovery_timeout(self.site),
             _ => start_timeout(self.site, container),
         };
         if waited < timeout && !is_hopeless {

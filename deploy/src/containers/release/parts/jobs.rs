@@ -3,7 +3,9 @@
 //! Unlike `up`, it recreates only the servers that are companions, because another one may be a database. A job has no timeout and is
 //! never killed, because it may be migrating.
 
-use tokio::time::sleep;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
 
 use super::companions::{self, Companions};
 use super::one_shots::{Moment, OneShots};
@@ -32,9 +34,12 @@ enum Action {
     Replace,
 }
 
-/// In the order of their dependencies.
 #[derive(Default)]
-pub(crate) struct Jobs(Vec<Step>);
+pub(crate) struct Jobs {
+    /// In the order of their dependencies.
+    steps: Vec<Step>,
+    done: usize,
+}
 
 impl Jobs {
     /// Creates the containers, so that images are pulled and built while the old version still serves.
@@ -66,28 +71,30 @@ impl Jobs {
             let action = if needs_start { Action::Start } else { Action::Await };
             steps.push(Step { name, dependency, action });
         }
-        Ok(Self(steps))
+        Ok(Self { steps, done: 0 })
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        self.0.iter().any(|step| step.action != Action::Await)
+        self.steps.iter().any(|step| step.action != Action::Await)
     }
 
-    /// The problem of a failure is a whole clause, such as `migrate exited with code 1`.
+    /// The problem of a failure is a whole clause, such as `migrate exited with code 1`. Another call continues with the step that has
+    /// failed. A companion may run unhealthy for the time of `patience`.
     pub(crate) async fn run(
-        &self,
+        &mut self,
         service: &Service<'_>,
         one_shots: &mut OneShots,
+        patience: Duration,
     ) -> Result<Option<Failure>> {
-        for (index, step) in self.0.iter().enumerate() {
+        while let Some((step, later)) = self.steps[self.done..].split_first() {
             let mut failure = step.start(service).await;
             if failure.is_none() {
                 if step.action == Action::Replace {
                     // It may become healthy only after their migration.
-                    let may_start = |name: &str| !step.blocks(service, name, &self.0[index + 1..]);
+                    let may_start = |name: &str| !step.blocks(service, name, later);
                     one_shots.start_if(service, Moment::BeforeStart, may_start).await;
                 }
-                failure = step.await_condition(service).await?;
+                failure = step.await_condition(service, patience).await?;
             }
 
             match failure {
@@ -95,6 +102,7 @@ impl Jobs {
                 Some(_) => warn(&format!("the optional dependency {} has failed", step.name)),
                 None => {}
             }
+            self.done += 1;
         }
         Ok(None)
     }
@@ -122,18 +130,22 @@ impl Step {
         })
     }
 
-    async fn await_condition(&self, service: &Service<'_>) -> Result<Option<Failure>> {
+    async fn await_condition(&self, service: &Service<'_>, patience: Duration) -> Result<Option<Failure>> {
         let name = &self.name;
+        let deadline = Instant::now() + patience;
         loop {
             let containers = service.containers_of(name).await?;
-            if let Some((failed, problem)) = containers.iter().find_map(|one| Some((one, self.problem(one)?)))
-            {
+            let problems = containers.iter().filter_map(|one| Some((one, self.problem(one)?)));
+            let is_patient = self.action == Action::Replace && Instant::now() < deadline;
+            let (recovering, failed): (Vec<_>, Vec<_>) =
+                problems.partition(|(one, _)| is_patient && one.is_running());
+            if let Some((failed, problem)) = failed.into_iter().next() {
                 if self.dependency.is_job() && failed.is_active() {
                     service.apply("stop", std::slice::from_ref(failed)).await?;
                 }
                 return Ok(Some(Failure::of(failed, format!("{name} {problem}"))));
             }
-            if !containers.iter().any(|container| self.is_awaited(container)) {
+            if recovering.is_empty() && !containers.iter().any(|container| self.is_awaited(container)) {
                 return Ok(None);
             }
             sleep(POLL_INTERVAL).await;
