@@ -176,6 +176,23 @@ def test_a_service_that_has_failed_with_a_release_runs_again_with_its_retry(star
     eventually(lambda: notes.read("schema"), ["v1", "v2"])
 
 
+def test_a_service_that_has_exited_runs_again_with_an_undone_version_but_not_with_another_change(start):
+    notes = start_and_migrate(start, with_init())
+    notes.edit("v2")
+    notes.release("--now")
+    notes.release("--rollback")
+    notes.compose("exec", "-T", "db", "redis-cli", "set", "schema", "restored ")
+    notes.release("--now", "--again")
+    eventually(lambda: notes.read("schema"), ["restored", "v2"])
+
+    eventually(lambda: notes.inspect(".State.Status", "init"), "exited")
+    before = runs(notes, "init")
+    notes.layout = with_init(hostname="changed")
+    notes.edit("v2")
+    notes.release("--now")
+    assert (notes.inspect(".Config.Hostname"), runs(notes, "init")) == ("changed", before)
+
+
 def test_a_service_that_has_exited_runs_once_after_a_kill(start):
     notes = start_and_migrate(start, with_init(needs={"web": HEALTHY}, healthcheck=health()))
     notes.edit("v2", START_SECONDS="8")
@@ -285,6 +302,18 @@ def test_a_back_end_may_wait_for_a_migration_on_which_nothing_depends(start):
             output = process.stdout.read()
         assert process.returncode == 0, output
     assert (notes.read("schema"), notes.failures) == (["v1", "v2", "v3"], [])
+
+
+def test_a_migration_that_keeps_failing_is_no_worker_in_the_next_release(start):
+    notes = start_and_migrate(start, like_zammad)
+    notes.edit("v2", "migration")
+    assert "which may be the cause" in notes.release("--start-timeout=2s", code=75)
+
+    notes.edit("v3")
+    notes.release()
+    before = runs(notes, "init")
+    assert "stay on the newer version: init\n" in notes.release("--rollback")
+    assert (notes.read("schema"), runs(notes, "init")) == (["v1", "v3"], before)
 
 
 def test_a_back_end_that_may_be_migrating_is_not_stopped(start):

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Deserializer};
+
+use crate::process::env;
 
 pub(super) type LabelMap = BTreeMap<String, String>;
 
@@ -60,6 +62,11 @@ impl Container {
 
     pub(super) fn has_started(&self) -> bool {
         self.state.status != "created"
+    }
+
+    pub(super) fn time_since_start(&self) -> Option<Duration> {
+        let now = UNIX_EPOCH + Duration::from_millis(env::unix_ms());
+        Some(now.duration_since(humantime::parse_rfc3339(&self.state.started_at).ok()?).unwrap_or_default())
     }
 
     /// Returns true if it is down, and its last run has ended with an error.

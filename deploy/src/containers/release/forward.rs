@@ -11,7 +11,7 @@ use super::parts::companions::{self, Companions};
 use super::parts::jobs::Jobs;
 use super::parts::one_shots::OneShots;
 use super::parts::outdated;
-use super::parts::scope::{self, Role};
+use super::parts::scope::{self, Changes};
 use super::plan::order::Hazards;
 use super::plan::{Plan, Source, preflight};
 use super::project::definition::Order;
@@ -91,7 +91,7 @@ async fn plan(
         false => None,
     };
     let is_up_to_date = is_unchanged && outdated_sidecar.is_none();
-    let companions = find_companions(service, &existing, is_up_to_date, records).await?;
+    let companions = find_companions(site, &model, &existing, is_up_to_date, records).await?;
     let hazards = find_hazards(site, &model, &existing, replicas, &companions).await?;
     hazards.check(service.name)?;
     say(&hazards.explain(service.name));
@@ -114,7 +114,7 @@ async fn plan(
     };
 
     let version = service.version_of(&model).await?;
-    let one_shots = OneShots::prepare(service, &companions).await?;
+    let one_shots = OneShots::prepare(service, &companions, &records.one_shots()).await?;
     let plan = Plan {
         version,
         order,
@@ -142,26 +142,29 @@ fn advise(hazards: &Hazards, records: &mut Records) -> Result<Option<String>> {
 }
 
 async fn find_companions(
-    service: &Service<'_>,
+    site: &Site<'_>,
+    model: &Container,
     existing: &[Container],
     is_up_to_date: bool,
     records: &Records,
 ) -> Result<Companions> {
+    let service = &site.service;
     // An unfinished release may have stopped or replaced them already.
-    let mut running = records.companions();
-    let mut exited = records.one_shots();
-    for names in [&mut running, &mut exited] {
+    let mut changes = Changes { running: records.companions(), one_shots: records.one_shots() };
+    for names in [&mut changes.running, &mut changes.one_shots] {
         names.retain(|name| service.project.services.get(name).is_some_and(|own| own.has_containers()));
     }
     if !is_up_to_date {
-        running.extend(scope::find_outdated(service, Role::Running).await?);
-        exited.extend(scope::find_outdated(service, Role::OneShot).await?);
+        let version = service.version_of(model).await?;
+        let new_version = (!site.by_version(existing).await?.contains_key(&version)).then_some(&version);
+        scope::add_outdated(&mut changes, service, new_version, records.last_one_shots.get().as_ref())
+            .await?;
     } else if records.unfinished.get().is_none() && existing.iter().all(Container::is_running) {
         return Ok(Companions::default());
     }
 
-    let mut companions = Companions::with(service, running);
-    companions.add_one_shots(service, &exited);
+    let mut companions = Companions::with(service, changes.running);
+    companions.add_one_shots(service, &changes.one_shots);
     for name in companions.all().iter().chain(&companions.one_shots) {
         companions::fetch_image(service, name).await?;
         preflight::check_networks_unchanged(&service.other(name), service.containers_of(name).await?.len())

@@ -28,7 +28,7 @@ use super::plan::{Plan, Source};
 use super::project::definition::Order;
 use super::project::service::{Failure, Service, names};
 use super::records::previous::Previous;
-use super::records::{Records, Unfinished, images};
+use super::records::{LastOneShots, Records, Unfinished, images};
 use super::traffic::site::{Site, is_node_of};
 use crate::containers::container::Container;
 use crate::containers::{labels, metadata};
@@ -154,6 +154,12 @@ impl<M: Mode> Backend for Replacement<'_, M> {
                 *way_back = way_back::secure(site, plan, None, None).await?;
             }
             return Ok(());
+        }
+
+        if !plan.companions.one_shots.is_empty() {
+            let last =
+                LastOneShots { version: plan.version.clone(), names: plan.companions.one_shots.clone() };
+            records.last_one_shots.set(Some(last))?;
         }
 
         let earlier = way_back.clone();

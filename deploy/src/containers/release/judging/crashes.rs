@@ -1,7 +1,7 @@
 //! Finds the companions that fail with a new version. They get no requests, so only their exits tell.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
@@ -10,7 +10,6 @@ use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::parts::companions::{containers, start};
 use crate::containers::release::project::service::{Failure, Service};
-use crate::process::env;
 
 /// A worker may load its code for many seconds before it finds a fault.
 const WATCH_TIME: Duration = Duration::from_secs(15);
@@ -93,9 +92,7 @@ pub(crate) async fn is_crashing(service: &Service<'_>, container: &Container) ->
         return container.is_active() && container.has_failed();
     }
 
-    let now = UNIX_EPOCH + Duration::from_millis(env::unix_ms());
-    let has_recovered = humantime::parse_rfc3339(&container.state.started_at)
-        .is_ok_and(|started| started + time_after_crash(container) <= now);
+    let has_recovered = container.time_since_start().is_some_and(|time| time >= time_after_crash(container));
     !has_recovered && last_exit_code(service, container).await.is_none_or(|code| code != "0")
 }
 

@@ -29,12 +29,17 @@ pub(crate) enum Moment {
 pub(crate) struct OneShots(Vec<(String, Moment)>);
 
 impl OneShots {
-    /// Leaves out those that an interrupted command has started, unless they have failed.
-    pub(crate) async fn prepare(service: &Service<'_>, companions: &Companions) -> Result<Self> {
+    /// Leaves out those that the `unfinished` release has started, unless they have failed.
+    pub(crate) async fn prepare(
+        service: &Service<'_>,
+        companions: &Companions,
+        unfinished: &[String],
+    ) -> Result<Self> {
         let mut pending = Vec::new();
         for name in &companions.one_shots {
             let containers = service.containers_of(name).await?;
-            if containers.iter().all(|container| container.has_started() && !container.has_failed())
+            if unfinished.contains(name)
+                && containers.iter().all(|container| container.has_started() && !container.has_failed())
                 && service.would_recreate(name, Some(containers.len().max(1))).await == Some(false)
             {
                 continue;

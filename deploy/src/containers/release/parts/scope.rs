@@ -1,5 +1,9 @@
 //! Decides which services belong to a release: one with the same code changes with it, if `docker compose up` would replace it.
 
+use std::time::Duration;
+
+use kenger_types::ServiceVersion;
+
 use super::companions::fetch_image;
 use crate::Result;
 use crate::containers::container::Container;
@@ -7,9 +11,13 @@ use crate::containers::labels;
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::project::graph::Project;
 use crate::containers::release::project::service::Service;
+use crate::containers::release::records::LastOneShots;
 
 /// What a shell reports after SIGKILL and SIGTERM, the signals of `docker stop`.
 const STOPPED_EXIT_CODES: [i64; 2] = [137, 143];
+/// A service that a release has started as a one-shot remains one while it is migrating, or is restarted after failures. One that runs
+/// longer was a worker that had been stopped.
+const ONE_SHOT_RUN_MAX: Duration = Duration::from_secs(3600);
 
 /// What a release does with another service that differs from the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,21 +95,46 @@ fn was_stopped_by_operator(container: &Container) -> bool {
         || container.state.status == "paused"
 }
 
-/// Returns the services with this role that `docker compose up` would replace. A one-shot that has failed counts too, because an
-/// earlier attempt at this release may have replaced it without completing its migration.
-pub(crate) async fn find_outdated(service: &Service<'_>, wanted: Role) -> Result<Vec<String>> {
-    let mut found = Vec::new();
-    for (name, definition) in &service.project.services {
-        if name != service.name && definition.has_containers() && role(service, name) == wanted {
-            fetch_image(service, name).await?;
-            let containers = service.containers_at_start(name);
-            let needs_retry = wanted == Role::OneShot && containers.iter().any(Container::has_failed);
-            if needs_retry || service.would_recreate(name, Some(containers.len())).await == Some(true) {
-                found.push(name.clone());
-            }
+/// The services that change with a release.
+pub(crate) struct Changes {
+    pub(crate) running: Vec<String>,
+    pub(crate) one_shots: Vec<String>,
+}
+
+/// Adds the services that `docker compose up` would replace.
+///
+/// A one-shot also counts if it has failed, or if an earlier attempt at the `new_version` has replaced it. Its migration may be
+/// incomplete, or undone by a restored backup.
+pub(crate) async fn add_outdated(
+    changes: &mut Changes,
+    service: &Service<'_>,
+    new_version: Option<&ServiceVersion>,
+    last: Option<&LastOneShots>,
+) -> Result<()> {
+    let others =
+        service.project.services.iter().filter(|(name, own)| *name != service.name && own.has_containers());
+    for (name, _) in others {
+        let containers = service.containers_at_start(name);
+        let last = last.filter(|last| last.names.contains(name));
+        let is_one_shot = match role(service, name) {
+            Role::Running => last.is_some() && !containers.iter().any(has_run_like_a_worker),
+            Role::OneShot => true,
+            Role::Left(_) => continue,
+        };
+
+        fetch_image(service, name).await?;
+        let is_retry = last.is_some_and(|last| Some(&last.version) == new_version);
+        let needs_retry = is_one_shot && (is_retry || containers.iter().any(Container::has_failed));
+        if needs_retry || service.would_recreate(name, Some(containers.len())).await == Some(true) {
+            let list = if is_one_shot { &mut changes.one_shots } else { &mut changes.running };
+            list.push(name.clone());
         }
     }
-    Ok(found)
+    Ok(())
+}
+
+fn has_run_like_a_worker(container: &Container) -> bool {
+    container.is_running() && container.time_since_start().is_none_or(|time| time > ONE_SHOT_RUN_MAX)
 }
 
 #[cfg(test)]

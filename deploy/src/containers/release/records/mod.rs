@@ -37,6 +37,14 @@ pub(super) struct Records {
     pub(super) saved: Saved,
     /// The order about which the operator was last advised.
     pub(super) advised: Record<Option<Order>>,
+    pub(super) last_one_shots: Record<Option<LastOneShots>>,
+}
+
+/// Those of the last release that had any, whatever has become of it. Their containers may not show that they are one-shots.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct LastOneShots {
+    pub(super) version: ServiceVersion,
+    pub(super) names: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -61,6 +69,7 @@ impl Records {
             failed: context.record(&format!("failed.{name}"))?,
             undone: context.record(&format!("undone.{name}"))?,
             advised: context.record(&format!("advised.{name}"))?,
+            last_one_shots: context.record(&format!("one-shots.{name}"))?,
             saved: context.record(&format!("saved.{name}"))?,
         })
     }
