@@ -281,6 +281,23 @@ def test_a_service_that_is_no_front_keeps_running_when_a_dependency_has_exited(s
     assert (name_of(notes, "web"), notes.inspect(".State.Status")) == ("v2", "running")
 
 
+def test_a_front_that_does_not_name_its_back_end_returns_with_it(start):
+    """The back end is then a worker, and nginx exits until it can resolve that."""
+
+    def layout(web):
+        services = front_and_back_end()(web)
+        del services["web"]["depends_on"]
+        services["web"]["restart"] = "always"
+        if web["environment"]["NAME"] == "v2":
+            services["web"]["command"] = "false"
+        return services | {"assets": part(web, stop_signal="SIGTERM", stop_grace_period="5s")}
+
+    notes = start(layout)
+    notes.edit("v2")
+    assert "serves again" in notes.release(code=76)
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+
+
 def like_zammad(web):
     """The back end waits for a migration on which nothing depends. Only that depends on the database."""
     web["environment"]["REDIS"] = "db"

@@ -214,6 +214,10 @@ pub(super) async fn resume(
     companions::restore(service, &followers, records).await;
     let has_started = started?;
 
+    // A proxy may have exited until one of them was back.
+    let current = service.refresh(containers).await?;
+    let containers =
+        if followers.is_empty() || current.len() < containers.len() { containers } else { &current };
     let startup = Startup { site, containers, restarts: Restarts::One };
     if let Some(failure) = startup.until_ready(Duration::ZERO).await? {
         if let Some(container) = &failure.culprit {
