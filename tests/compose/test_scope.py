@@ -2,6 +2,7 @@
 
 import os
 import signal
+import subprocess
 
 import pytest
 from launcher import eventually
@@ -110,14 +111,21 @@ def with_needed_init(**fields):
     return layout
 
 
+def release_with_late_migration(notes, *flags):
+    """The migration ends only after a release that does not wait for it would have given up."""
+    with notes.spawn("is repeated", *flags) as process:
+        with pytest.raises(subprocess.TimeoutExpired):
+            process.wait(timeout=25)
+        notes.compose("exec", "--detach", "init", "touch", "/finish")
+        output = process.stdout.read()
+    assert process.returncode == 0, output
+
+
 def test_a_version_that_fails_during_its_migration_is_tested_again(start):
     notes = start_and_migrate(lambda layout: start(layout, writes=False), with_needed_init())
     notes.kenger.ctl("policy", "set", notes.namespace, "--check=/notes")
     notes.edit("v2", "slow migration")
-    with notes.spawn("is repeated") as process:
-        notes.compose("exec", "--detach", "init", "touch", "/finish")
-        output = process.stdout.read()
-    assert process.returncode == 0, output
+    release_with_late_migration(notes)
 
     notes.edit("v3", "migration")
     assert "init-1 exited with code 4, which may be the cause" in notes.release(code=75)
@@ -129,10 +137,7 @@ def test_a_version_that_exits_during_its_migration_is_started_again(start, field
     notes = start_and_migrate(start, with_init(entrypoint=entrypoint, **fields))
     with notes.visited():
         notes.edit("v2", "slow migration")
-        with notes.spawn("is repeated") as process:
-            notes.compose("exec", "--detach", "init", "touch", "/finish")
-            output = process.stdout.read()
-        assert process.returncode == 0, output
+        release_with_late_migration(notes)
 
         notes.edit("v3", "crash")
         notes.release(code=76)
@@ -314,10 +319,7 @@ def test_a_back_end_may_wait_for_a_migration_on_which_nothing_depends(start):
         notes.release()
 
         notes.edit("v3", "slow migration")
-        with notes.spawn("is repeated", "--start-timeout=20s") as process:
-            notes.compose("exec", "--detach", "init", "touch", "/finish")
-            output = process.stdout.read()
-        assert process.returncode == 0, output
+        release_with_late_migration(notes, "--start-timeout=20s")
     assert (notes.read("schema"), notes.failures) == (["v1", "v2", "v3"], [])
 
 

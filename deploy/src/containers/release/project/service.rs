@@ -206,9 +206,14 @@ impl<'a> Service<'a> {
         Ok(false)
     }
 
-    /// Returns the current state of those of the containers that still exist.
+    /// Returns the current state of those of the containers that still exist. They may belong to any service of the project.
     pub(crate) async fn refresh(&self, containers: &[Container]) -> Result<Vec<Container>> {
-        let mut current = self.containers().await?;
+        let mut current = Vec::new();
+        for name in
+            BTreeSet::from_iter(containers.iter().filter_map(|container| container.compose_label("service")))
+        {
+            current.extend(self.containers_of(name).await?);
+        }
         current.retain(|container| container.is_in(containers));
         Ok(current)
     }
