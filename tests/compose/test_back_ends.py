@@ -1,0 +1,144 @@
+"""What `kenger-release` does with a running dependency that has the same code, such as the back end of an nginx."""
+
+import pytest
+from notes import CODE, DATABASE, MIGRATE, SERVE
+from parts import (
+    HEALTHY,
+    IS_MIGRATED,
+    STARTED,
+    health,
+    name_of,
+    part,
+    release_with_late_migration,
+    runs,
+    start_and_migrate,
+    with_needed_worker,
+)
+
+
+def test_a_running_dependency_changes_and_goes_back_also_with_replicas(start):
+    notes = start(with_needed_worker(scale=2), writes=False)
+    with notes.visited(["GET"]):
+        notes.edit("v2")
+        assert notes.release().startswith("web: stop-first, because its dependency worker changes too")
+        assert name_of(notes, "worker") == "v2"
+        notes.release("--rollback")
+    assert (name_of(notes, "worker"), notes.inspect(".State.Status", "worker")) == ("v1", "running")
+    assert notes.failures == []
+
+
+def front_and_back_end(**check):
+    """The labelled service is an nginx with the application's image, which resolves the back end at its start."""
+
+    def layout(web):
+        back_end = part(web, command=SERVE, volumes=[CODE, "data:/data"], healthcheck=health(**check))
+        nginx = "sed s/web:/backend:/ /apps/proxy.conf > /tmp/proxy.conf; exec nginx -c /tmp/proxy.conf"
+        front = {"command": ["sh", "-ec", nginx], "stop_signal": "SIGQUIT", "depends_on": {"backend": HEALTHY}}
+        return {"web": web | front, "backend": back_end}
+
+    return layout
+
+
+def test_the_back_end_of_a_labelled_front_changes_without_a_failed_request(start):
+    notes = start(front_and_back_end())
+    with notes.visited():
+        for name, fault, flags, code, left in [
+            ("bad", "crash", [], 76, "v1"),
+            ("v2", "", [], 0, "v2"),
+            ("v2", "", ["--rollback"], 0, "v1"),
+        ]:
+            notes.edit(name, fault, START_SECONDS="2")
+            notes.release(*flags, code=code)
+            assert notes.kenger.request(notes.namespace) == (200, left)
+    assert (notes.lost(), notes.failures) == (set(), [])
+
+
+@pytest.mark.parametrize("fields", [{}, {"healthcheck": health(start_period="20s")}], ids=["ready", "not ready"])
+def test_a_front_goes_back_when_its_back_end_has_exited_for_good(start, fields):
+    """As in Frappe, the front does not wait for the back end's health."""
+
+    def layout(web):
+        services = front_and_back_end()(web)
+        services["web"] |= {"depends_on": {"backend": STARTED}, "restart": "always"} | fields
+        crash = "test $$NAME = v1 || { test -e /crashed || sleep 5; touch /crashed; exit 3; }"
+        services["backend"] |= {"restart": "always", "entrypoint": ["sh", "-c", f'{crash}; exec "$$@"', "-"]}
+        return services
+
+    notes = start(layout)
+    notes.edit("v2")
+    assert "backend-1 exited with code 3" in notes.release("--start-timeout=30s", code=76)
+    assert (notes.kenger.request(notes.namespace), notes.lost()) == ((200, "v1"), set())
+
+
+@pytest.mark.parametrize("start_seconds", ["0", "600"], ids=["serving", "migrating"])
+def test_a_service_that_is_no_front_keeps_running_when_a_dependency_has_exited(start, start_seconds):
+    def layout(web):
+        services = with_needed_worker()(web)
+        services["worker"]["command"] = ["sh", "-c", "test $$NAME = v1 && exec sleep 3600"]
+        return services
+
+    notes = start(layout, writes=False)
+    notes.edit("v2", START_SECONDS=start_seconds)
+    output = notes.release("--start-timeout=15s", code=75)
+    assert "worker-1 exited with code 1" in output
+    assert (name_of(notes, "web"), notes.inspect(".State.Status")) == ("v2", "running")
+
+
+def test_a_front_that_does_not_name_its_back_end_returns_with_it(start):
+    """The back end is then a worker, and nginx exits until it can resolve that."""
+
+    def layout(web):
+        services = front_and_back_end()(web)
+        del services["web"]["depends_on"]
+        services["web"]["restart"] = "always"
+        if web["environment"]["NAME"] == "v2":
+            services["web"]["command"] = "false"
+        return services | {"assets": part(web, stop_signal="SIGTERM", stop_grace_period="5s")}
+
+    notes = start(layout)
+    notes.edit("v2")
+    assert "serves again" in notes.release(code=76)
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+
+
+def like_zammad(web):
+    """The back end waits for a migration on which nothing depends. Only that depends on the database."""
+    web["environment"]["REDIS"] = "db"
+    services = front_and_back_end(start_period="30s" if web["environment"]["NAME"] == "v1" else "1s")(web)
+    services["backend"]["entrypoint"] = ["sh", "-c", f'until {IS_MIGRATED}; do sleep 1; done; exec "$$@"', "-"]
+    init = part(web, command=MIGRATE, depends_on={"db": HEALTHY}, restart="on-failure")
+    return services | {"db": DATABASE, "init": init}
+
+
+def test_a_back_end_may_wait_for_a_migration_on_which_nothing_depends(start):
+    notes = start_and_migrate(start, like_zammad)
+    with notes.visited():
+        notes.edit("v2")
+        notes.release()
+
+        notes.edit("v3", "slow migration")
+        release_with_late_migration(notes, "--start-timeout=20s")
+    assert (notes.read("schema"), notes.failures) == (["v1", "v2", "v3"], [])
+
+
+def test_a_migration_that_keeps_failing_is_no_worker_in_the_next_release(start):
+    notes = start_and_migrate(start, like_zammad)
+    notes.edit("v2", "migration")
+    assert "which may be the cause" in notes.release("--start-timeout=2s", code=75)
+
+    notes.edit("v3")
+    notes.release()
+    before = runs(notes, "init")
+    assert "stay on the newer version: init\n" in notes.release("--rollback")
+    assert (notes.read("schema"), runs(notes, "init")) == (["v1", "v3"], before)
+
+
+def test_a_back_end_that_may_be_migrating_is_not_stopped(start):
+    notes = start(front_and_back_end())
+    notes.layout = front_and_back_end(start_period="1s", retries=1)
+    notes.edit("v2", START_SECONDS="40")
+    assert "It keeps running" in notes.release("--start-timeout=2s", code=75)
+    before = runs(notes, "backend")
+
+    notes.release()
+    assert (notes.kenger.request(notes.namespace), runs(notes, "backend")) == ((200, "v2"), before)
