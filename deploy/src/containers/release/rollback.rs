@@ -3,6 +3,7 @@
 //! A repeated rollback goes no further back, so it can be interrupted, and run on one machine after the other.
 
 use kenger_types::ServiceVersion;
+use kenger_types::rollout::Rollout;
 
 use super::backend::{DATA_WARNING, carry_out};
 use super::forward::has_failed;
@@ -106,8 +107,11 @@ async fn find_target(
 ) -> Result<Option<Previous>> {
     let registry = &site.registry;
     let last = registry.rollouts().await?.into_iter().next();
+    let mut versions = site.by_version(existing).await?;
     let mut target = last.as_ref().map(|last| &last.from);
-    let mut is_rolled_back = last.as_ref().is_some_and(has_failed);
+    // A later release may have left no rollout, because no version was serving.
+    let is_current = |last: &&Rollout| versions.is_empty() || versions.contains_key(&last.from);
+    let mut is_rolled_back = last.as_ref().filter(is_current).is_some_and(has_failed);
     if let Some(last) = &last
         && registry.is_rollback(last).await?
     {
@@ -116,7 +120,6 @@ async fn find_target(
     }
 
     // A release of 0.7 or on another machine has left no record, but its old containers still exist.
-    let mut versions = site.by_version(existing).await?;
     let is_unfinished = versions.len() > 1 || last.as_ref().is_some_and(|last| last.state.is_active());
     if is_unfinished
         && let Some((version, kept)) = chosen.or(target).and_then(|target| versions.remove_entry(target))
