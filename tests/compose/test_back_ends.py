@@ -1,7 +1,7 @@
 """What `kenger-release` does with a running dependency that has the same code, such as the back end of an nginx."""
 
 import pytest
-from notes import CODE, DATABASE, MIGRATE, SERVE
+from notes import CODE, DATABASE, MIGRATE, SERVE, SLEEPER
 from parts import (
     HEALTHY,
     IS_MIGRATED,
@@ -14,6 +14,7 @@ from parts import (
     start_and_migrate,
     with_needed_worker,
 )
+from stack import docker
 
 
 def test_a_running_dependency_changes_and_goes_back_also_with_replicas(start):
@@ -53,13 +54,22 @@ def test_the_back_end_of_a_labelled_front_changes_without_a_failed_request(start
     assert (notes.lost(), notes.failures) == (set(), [])
 
 
-@pytest.mark.parametrize("fields", [{}, {"healthcheck": health(start_period="20s")}], ids=["ready", "not ready"])
-def test_a_front_goes_back_when_its_back_end_has_exited_for_good(start, fields):
-    """As in Frappe, the front does not wait for the back end's health."""
+def like_frappe(web, health_path):
+    """The front does not wait for the back end's health."""
+    services = front_and_back_end(interval="5s")(web)
+    services["web"] |= {"depends_on": {"backend": STARTED}, "restart": "always"}
+    services["web"]["labels"]["kenger.health"] = health_path
+    return services
 
+
+#: nginx responds to the first without its back end.
+with_each_health_path = pytest.mark.parametrize("health_path", ["/static", "/"], ids=["ready", "not ready"])
+
+
+@with_each_health_path
+def test_a_front_goes_back_when_its_back_end_has_exited_for_good(start, health_path):
     def layout(web):
-        services = front_and_back_end()(web)
-        services["web"] |= {"depends_on": {"backend": STARTED}, "restart": "always"} | fields
+        services = like_frappe(web, health_path)
         crash = "test $$NAME = v1 || { test -e /crashed || sleep 5; touch /crashed; exit 3; }"
         services["backend"] |= {"restart": "always", "entrypoint": ["sh", "-c", f'{crash}; exec "$$@"', "-"]}
         return services
@@ -68,6 +78,28 @@ def test_a_front_goes_back_when_its_back_end_has_exited_for_good(start, fields):
     notes.edit("v2")
     assert "backend-1 exited with code 3" in notes.release("--start-timeout=30s", code=76)
     assert (notes.kenger.request(notes.namespace), notes.lost()) == ((200, "v1"), set())
+
+
+@with_each_health_path
+def test_a_front_is_restarted_when_its_back_end_has_moved(start, health_path):
+    def layout(web):
+        services = like_frappe(web, health_path)
+        hang_once = 'test $$NAME = v2 && mkdir /once && sleep 3600; exec "$$@"'
+        services["backend"]["entrypoint"] = ["sh", "-c", hang_once, "-"]
+        return services | {"squatter": SLEEPER | {"profiles": ["later"]}}
+
+    notes = start(layout)
+    notes.edit("v2")
+    assert "another address" not in notes.release("--start-timeout=10s", code=75)
+
+    address = notes.inspect("range .NetworkSettings.Networks}}{{.IPAddress}}{{end", "backend")
+    notes.compose("kill", "backend")
+    notes.compose("up", "-d", "squatter")
+    docker("start", *notes.ids("backend"))
+    assert notes.inspect("range .NetworkSettings.Networks}}{{.IPAddress}}{{end", "squatter") == address
+
+    assert "may have another address" in notes.release("--start-timeout=20s")
+    assert notes.kenger.request(notes.namespace) == (200, "v2")
 
 
 @pytest.mark.parametrize("start_seconds", ["0", "600"], ids=["serving", "migrating"])

@@ -101,7 +101,11 @@ impl Mode for StopFirst {
             let due = all.iter().filter(|name| !late.contains(name) && !has_started(name));
             try_to_bring_along(attempt, &Vec::from_iter(due.cloned())).await;
         }
-        if let Some(failure) = attempt.until_ready().await? {
+        let mut failure = attempt.until_ready().await?;
+        if failure.is_some() && restart_stale_front(attempt).await? {
+            failure = attempt.until_ready().await?;
+        }
+        if let Some(failure) = failure {
             return Ok(Some(blame_server(attempt, failure).await?));
         }
         if !attempt.replaces_containers() {
@@ -115,18 +119,7 @@ impl Mode for StopFirst {
         attempt.resume_dependants().await;
         try_to_bring_along(attempt, &late).await;
 
-        // A version may fail until its migration has ended. It keeps running either way, so waiting costs the visitors nothing.
-        let mut failure = self.judge(attempt).await?;
-        if failure.as_ref().is_some_and(|failure| !failure.has_ended)
-            && one_shots::await_end(service, &migrating, "a test").await?
-        {
-            self.earlier_traffic = visitors::traffic(&site.registry, &attempt.plan.version).await.ok();
-            failure = self.judge(attempt).await?;
-        }
-        if failure.as_ref().is_none_or(|failure| failure.has_ended) {
-            return Ok(failure);
-        }
-        Ok(find_ended_back_end(attempt).await?.or(failure))
+        self.judge_with_retries(attempt, &migrating).await
     }
 
     /// The workers stop only when the old ones replace them, so that no visitor waits for them.
@@ -173,6 +166,33 @@ impl StopFirst {
         if attempt.plan.judges {
             self.earlier_traffic = visitors::traffic(&site.registry, &attempt.plan.version).await.ok();
         }
+    }
+
+    /// A version may fail until its migration has ended. It keeps running either way, so waiting costs the visitors nothing.
+    async fn judge_with_retries(
+        &mut self,
+        attempt: &Attempt<'_>,
+        migrating: &[Container],
+    ) -> Result<Option<Failure>> {
+        let may_recover =
+            |failure: &Option<Failure>| failure.as_ref().is_some_and(|failure| !failure.has_ended);
+        let mut failure = self.judge(attempt).await?;
+        if may_recover(&failure) && one_shots::await_end(&attempt.site.service, migrating, "a test").await? {
+            failure = self.judge_again(attempt).await?;
+        }
+        if may_recover(&failure) && restart_stale_front(attempt).await? {
+            failure = self.judge_again(attempt).await?;
+        }
+
+        match may_recover(&failure) {
+            true => Ok(find_ended_back_end(attempt).await?.or(failure)),
+            false => Ok(failure),
+        }
+    }
+
+    async fn judge_again(&mut self, attempt: &Attempt<'_>) -> Result<Option<Failure>> {
+        self.earlier_traffic = visitors::traffic(&attempt.site.registry, &attempt.plan.version).await.ok();
+        self.judge(attempt).await
     }
 
     async fn judge(&self, attempt: &Attempt<'_>) -> Result<Option<Failure>> {
@@ -268,4 +288,27 @@ async fn find_ended_back_end(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
         }
         _ => Ok(None),
     }
+}
+
+/// Restarts a proxy that may have the former address of its back end. Returns false if nothing suggests that.
+async fn restart_stale_front(attempt: &Attempt<'_>) -> Result<bool> {
+    let service = &attempt.site.service;
+    let Plan { new, companions, .. } = &attempt.plan;
+    // Its sidecars would lose their network.
+    if companions.dependencies.is_empty() || !companions.sidecars.is_empty() {
+        return Ok(false);
+    }
+
+    let mut fronts = service.refresh(new).await?;
+    fronts.retain(Container::is_running);
+    let Some(front) = fronts.first() else { return Ok(false) };
+    let Some(moved) = back_end::find_moved(attempt.site, front, &companions.dependencies).await? else {
+        return Ok(false);
+    };
+    say(&format!(
+        "restarting {}, because {} has restarted and may have another address",
+        names(&fronts),
+        moved.name()
+    ));
+    service.apply("restart", &fronts).await.map(|()| true)
 }

@@ -1,4 +1,4 @@
-//! Finds out that a version has ended although its labelled container runs, because that is only a proxy.
+//! Finds out why a labelled proxy reaches no server: its back end has ended, or has moved.
 
 use tokio::time::{Instant, sleep};
 
@@ -7,6 +7,7 @@ use super::{checks, crashes};
 use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
+use crate::containers::release::parts::companions;
 use crate::containers::release::project::service::{Failure, Service};
 use crate::containers::release::traffic::site::Site;
 
@@ -35,6 +36,41 @@ pub(crate) async fn find_end(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns one of the `dependencies` that has recovered from a restart, if the `front` does not reach it. A restart can change its
+/// address, which nginx resolves only at its own start.
+pub(crate) async fn find_moved(
+    site: &Site<'_>,
+    front: &Container,
+    dependencies: &[String],
+) -> Result<Option<Container>> {
+    let service = &site.service;
+    let start = |container: &Container| humantime::parse_rfc3339(&container.state.started_at).ok();
+    let mut restarted = companions::containers(service, dependencies).await?;
+    restarted.retain(|dependency| dependency.is_running() && start(dependency) > start(front));
+    if restarted.is_empty() || !checks::lacks_back_end(site, front).await? {
+        return Ok(None);
+    }
+
+    for dependency in restarted {
+        if recovers(service, &dependency).await? {
+            return Ok(Some(dependency));
+        }
+    }
+    Ok(None)
+}
+
+/// Waits until the container's run has ended, or has lasted too long to count as crashing.
+async fn recovers(service: &Service<'_>, container: &Container) -> Result<bool> {
+    while crashes::is_crashing(service, container).await {
+        sleep(POLL_INTERVAL).await;
+        let is_same_run = |now: &Container| now.is_running() && now.restart_count == container.restart_count;
+        if !service.refresh(std::slice::from_ref(container)).await?.iter().any(is_same_run) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Returns the containers of each service whose replicas are all down or crashing.

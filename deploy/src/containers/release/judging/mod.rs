@@ -1,5 +1,5 @@
 //! Finds out whether a new version has failed: by its [`readiness`], the policy's [`checks`], its [`visitors`], the [`crashes`] of
-//! its companions, and the end of its [`back_end`]. The [`reaction`] to a failure is a pure function.
+//! its companions, and the fate of its [`back_end`]. The [`reaction`] to a failure is a pure function.
 
 pub(super) mod back_end;
 pub(super) mod checks;
