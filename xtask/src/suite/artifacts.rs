@@ -108,6 +108,7 @@ impl Suite {
             self.check_pytest("releases of containers", &[]);
             self.check_pytest("docker tutorials", &[]);
             self.step("stateful containers", |suite| suite.stateful_containers().unwrap_or_else(Done::from));
+            self.step("scope of releases", |suite| suite.scope_of_releases().unwrap_or_else(Done::from));
             self.with_release("docker servers", upgrade::LATEST_RELEASE, |suite| {
                 suite.docker_servers().unwrap_or_else(Done::from)
             });
@@ -118,6 +119,10 @@ impl Suite {
         let mut pytest = self.pytest("stateful containers", &["--numprocesses=2"])?;
         let django = docker::django_image(&self.target).map_err(Outcome::Failed)?;
         self.with_current_engine(pytest.env(DJANGO_IMAGE, &django), &[&django])
+    }
+
+    fn scope_of_releases(&self) -> Result<Done, Outcome> {
+        self.with_current_engine(&self.pytest("scope of releases", &["--numprocesses=2"])?, &[])
     }
 
     fn docker_servers(&self) -> Result<Done, Outcome> {

@@ -121,6 +121,7 @@ const STEPS: &[Step] = &[
     step("releases of containers", All, COMPOSE),
     step("docker tutorials", All, COMPOSE),
     step("stateful containers", All, COMPOSE),
+    step("scope of releases", All, COMPOSE),
     step(
         "docker servers",
         All,
