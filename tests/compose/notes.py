@@ -114,6 +114,12 @@ class Notes(Project):
         assert any(text in line for line in process.stdout)
         return process
 
+    def await_log(self, text: str, service: str = "web", times: int = 1) -> None:
+        """Ignores errors, because Compose fails on a container that a release is just removing."""
+        command = ["docker", "compose", "logs", service]
+        options = {"cwd": self.directory, "capture_output": True, "text": True}
+        eventually(lambda: subprocess.run(command, check=False, **options).stdout.count(text) >= times)
+
     def inspect(self, template: str, service: str = "web") -> str:
         return docker("inspect", f"--format={{{{{template}}}}}", *self.ids(service))
 

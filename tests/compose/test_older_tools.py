@@ -6,7 +6,7 @@ import signal
 from contextlib import closing, contextmanager
 
 import pytest
-from launcher import ROOT, eventually
+from launcher import ROOT
 from notes import DATABASE, NAMED, Notes, alone, with_database, with_job
 from stack import PREFIX, docker, run
 
@@ -117,7 +117,7 @@ def test_a_killed_release_by_an_earlier_program_is_undone(kenger, start, release
     notes = start(with_job(with_database(**NAMED)))
     notes.edit("v2", START_SECONDS="600")
     with old_release(kenger, release), notes.spawn("starting") as process:
-        eventually(lambda: "serve v2" in notes.compose("logs", "web"))
+        notes.await_log("serve v2")
         os.killpg(process.pid, signal.SIGKILL)
 
     notes.release("--rollback")

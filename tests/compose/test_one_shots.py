@@ -177,7 +177,7 @@ def test_a_service_that_has_exited_runs_once_after_a_kill(start):
     notes = start_and_migrate(start, with_init(needs={"web": HEALTHY}, healthcheck=health()))
     notes.edit("v2", START_SECONDS="8")
     with notes.spawn("starting") as process:
-        eventually(lambda: "serve v2" in notes.compose("logs", "web"))
+        notes.await_log("serve v2")
         os.killpg(process.pid, signal.SIGKILL)
 
     for _ in range(2):

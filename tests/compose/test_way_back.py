@@ -228,7 +228,7 @@ def test_the_last_of_two_releases_restores_the_hold_timeout_of_their_proxy(start
         return services
 
     def let_listen(service):
-        eventually(lambda: "waiting" in notes.compose("logs", service))
+        notes.await_log("waiting", service)
         notes.compose("exec", "-T", service, "touch", "/go")
 
     notes = start(layout)
@@ -357,7 +357,7 @@ def test_a_worker_that_was_crashing_already_does_not_fail_a_release(start):
         return alone(None)(web) | {"worker": SLEEPER | worker | {"restart": "always"}}
 
     notes = start(layout, writes=False)
-    eventually(lambda: notes.compose("logs", "worker").count("started") > 1)
+    notes.await_log("started", "worker", times=2)
     notes.edit("v2")
     assert "worker-1 is crashing already" in notes.release()
     assert notes.kenger.request(notes.namespace) == (200, "v2")
@@ -374,7 +374,7 @@ def test_a_worker_that_has_crashed_slowly_during_the_start_is_watched_longer(sta
     notes = start(with_worker(alone(**GATED), "echo started; sleep 25; exit 1", restart="always"))
     notes.edit("v2", LATE="yes")
     with notes.spawn("updating worker", "--start-timeout=5m") as process:
-        eventually(lambda: notes.compose("logs", "worker").count("started") > 1, timeout_seconds=120)
+        notes.await_log("started", "worker", times=2)
         notes.compose("exec", "-T", "web", "touch", "/go")
         assert "worker-1 keeps crashing" in process.stdout.read()
     assert process.returncode == 75
