@@ -125,6 +125,7 @@ def test_a_killed_release_by_an_earlier_program_is_undone(kenger, start, release
     assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
     assert notes.lost() == set()
 
-    assert notes.hold_timeout() is not None
+    # Only since 0.9 does a release record the value that it has raised.
+    assert (notes.hold_timeout() is None) == (release != "0.8")
     kenger.ctl("policy", "set", notes.namespace, "--hold-timeout=default")
     assert notes.hold_timeout() is None
