@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import itertools
 import json
+import os
 import subprocess
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -31,6 +32,8 @@ DATABASE = {
 NAMED = {"container_name": "${COMPOSE_PROJECT_NAME}"}
 SLEEPER = {"image": SERVERS, "command": "sleep 3600", "stop_signal": "SIGKILL"}
 NUMBERS = itertools.count()
+#: Concurrent tests share an engine, whose agents admit only one project to a namespace.
+PROCESS = os.environ.get("PYTEST_XDIST_WORKER", "")
 
 
 def alone(mount: str | None = "data:/data", **fields: Any) -> Layout:
@@ -74,7 +77,7 @@ def behind_nginx(base: Layout, *, restart: bool) -> Layout:
 
 class Notes(Project):
     def __init__(self, kenger: Kenger, parent: Path, layout: Layout) -> None:
-        self.namespace = f"notes{next(NUMBERS)}"
+        self.namespace = f"notes{next(NUMBERS)}{PROCESS}"
         super().__init__(parent, self.namespace)
         self.kenger = kenger
         self.layout = layout
