@@ -80,10 +80,12 @@ def test_a_front_goes_back_when_its_back_end_has_exited_for_good(start, health_p
     assert (notes.kenger.request(notes.namespace), notes.lost()) == ((200, "v1"), set())
 
 
-@with_each_health_path
-def test_a_front_is_restarted_when_its_back_end_has_moved(start, health_path):
+def move_back_end(start, health_path, **fields):
+    """Returns an unfinished release of v2, whose front has a former address of its back end."""
+
     def layout(web):
         services = like_frappe(web, health_path)
+        services["web"] |= fields
         hang_once = 'test $$NAME = v2 && mkdir /once && sleep 3600; exec "$$@"'
         services["backend"]["entrypoint"] = ["sh", "-c", hang_once, "-"]
         return services | {"squatter": SLEEPER | {"profiles": ["later"]}}
@@ -97,7 +99,19 @@ def test_a_front_is_restarted_when_its_back_end_has_moved(start, health_path):
     notes.compose("up", "-d", "squatter")
     docker("start", *notes.ids("backend"))
     assert notes.inspect("range .NetworkSettings.Networks}}{{.IPAddress}}{{end", "squatter") == address
+    return notes
 
+
+def test_a_front_is_not_restarted_if_the_file_says_pause(start):
+    notes = move_back_end(start, "/", deploy={"update_config": {"failure_action": "pause"}})
+    before = runs(notes, "web")
+    notes.release("--start-timeout=5s", code=75)
+    assert runs(notes, "web") == before
+
+
+@with_each_health_path
+def test_a_front_is_restarted_when_its_back_end_has_moved(start, health_path):
+    notes = move_back_end(start, health_path)
     assert "may have another address" in notes.release("--start-timeout=20s")
     assert notes.kenger.request(notes.namespace) == (200, "v2")
 

@@ -13,6 +13,7 @@ use kenger_types::gateway::VersionTraffic;
 use super::attempt::{Attempt, Mode};
 use super::{neighbors, way_back};
 use crate::containers::container::Container;
+use crate::containers::release::judging::reaction::Caution;
 use crate::containers::release::judging::{back_end, checks, crashes, visitors};
 use crate::containers::release::parts::{companions, hooks, one_shots};
 use crate::containers::release::plan::{Plan, Source};
@@ -294,8 +295,11 @@ async fn find_ended_back_end(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
 async fn restart_stale_front(attempt: &Attempt<'_>) -> Result<bool> {
     let service = &attempt.site.service;
     let Plan { new, companions, .. } = &attempt.plan;
-    // Its sidecars would lose their network.
-    if companions.dependencies.is_empty() || !companions.sidecars.is_empty() {
+    // Its sidecars would lose their network. A proxy may also share its container with a program that is migrating.
+    if companions.dependencies.is_empty()
+        || !companions.sidecars.is_empty()
+        || attempt.caution == Caution::Pause
+    {
         return Ok(false);
     }
 
