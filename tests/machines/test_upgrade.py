@@ -1,4 +1,4 @@
-"""Applications that release 0.9 has deployed keep running through the upgrade, and work with all of `kenger app`."""
+"""Applications that release 0.10 has deployed keep running through the upgrade, and work with all of `kenger app`."""
 
 import os
 import shlex
@@ -9,8 +9,8 @@ from test_app import COMMAND, SECRET, deploy, programs, runs, serves, status, up
 from test_getting_started import QUICK_ROLLOUTS
 
 # The commit of $KENGER_OLD_BIN: `LATEST_RELEASE` in xtask.
-RELEASE = "051d1a11"
-CONTROL = "Package: kenger\nVersion: 0.9.0-1\nArchitecture: all\nMaintainer: none\nDescription: release 0.9\n"
+RELEASE = "57b2208b"
+CONTROL = "Package: kenger\nVersion: 0.10.0-1\nArchitecture: all\nMaintainer: none\nDescription: release 0.10\n"
 
 
 def old_package(directory):
@@ -34,7 +34,7 @@ def test_applications_of_the_latest_release(lab, monkeypatch):
     monkeypatch.setenv("OLD_DEB", str(old_package(lab.directory)))
     machine = lab.add_machine()
     machine.install("OLD_DEB")
-    assert " 0.9." in machine.sh("kenger --version")
+    assert " 0.10." in machine.sh("kenger --version")
     lab.init(machine).sh(f"kengerctl route set {HOST} shop")
 
     # Most commands rewrite the unit, so each gets a separate application.
