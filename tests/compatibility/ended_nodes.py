@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import threading
 from collections.abc import Iterator
@@ -40,11 +41,18 @@ def visit(gateway_host: str) -> int:
         return response.status
 
 
+def check_status(gateway_host: str) -> object:
+    (node,) = json.loads(fetch(f"{gateway_host}:{ADMIN_PORT}", f"/health?ns={NAMESPACE}"))["nodes"]
+    return node.get("check_status")
+
+
 def record(member: Member, file: Path) -> None:
     member.call("upstream/node/register", {"ns": NAMESPACE, "host": NODE[0], "port": NODE[1]})
     with listening_node(200):
         host, _ = member.gateway(NAMESPACE)
         wait_until("the node serves", lambda: visit(host) == 200)
+        # A gateway that has just started forwards requests before its first check.
+        wait_until("the node has passed a check", lambda: check_status(host) == 200)
 
     cache = member.cache_file(host)
     wait_until(
