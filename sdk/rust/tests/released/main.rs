@@ -16,6 +16,8 @@ mod v0_7;
 mod v0_8;
 #[rustfmt::skip]
 mod v0_9;
+#[rustfmt::skip]
+mod v0_10;
 
 use std::any::TypeId;
 
