@@ -1,7 +1,6 @@
 //! Builds the bodies of `/nodes`, `/health`, `/config` and `/routes`. The first three keep the fields of the original Kenger
 //! (`docs/from-nginx.md`) and add new ones.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use kenger_types::{NamespaceName, Timestamp};
@@ -142,7 +141,7 @@ fn listener(config: &ListenerConfig) -> Value {
 fn namespace_settings(admin: &Admin) -> Value {
     let router = &admin.sources.router;
     let settings = |(name, table): (NamespaceName, SharedTable)| {
-        let held_requests = table.held_requests.load(Relaxed);
+        let held_requests = table.hold_queue.waiting();
         let table = table.load();
         let timeouts = admin.config.proxy.timeouts(table.policy.timeouts);
         let settings = json!({

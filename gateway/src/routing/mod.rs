@@ -30,6 +30,7 @@ pub(crate) use router::{CacheScope, FeedUpdate, Router};
 pub(crate) use routes::{CurrentRoutes, HiddenClients, NamedRoute, Routes};
 pub(crate) use tables::decisions::LocalStop;
 pub(crate) use tables::group::Backend;
+pub(crate) use tables::hold_queue::Ticket;
 pub(crate) use tables::namespace::EndedNodes;
 pub(crate) use tables::policy::decode_policy;
 pub(crate) use tables::selection::{NoNodeReason, Serving};

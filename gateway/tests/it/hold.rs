@@ -84,6 +84,44 @@ fn a_request_or_connection_that_finds_the_node_dead_waits() {
 }
 
 #[test]
+fn long_polls_leave_gradually_and_no_timeout_applies_once_a_node_is_ready() {
+    const POLLS: usize = 60;
+    run(async {
+        for (kind, timeouts) in
+            [(ListenerKind::Namespace as fn(_) -> _, json!({"hold": "1ms"})), (ListenerKind::Tcp, json!({}))]
+        {
+            let kind = kind("demo".parse().unwrap());
+            let rig = TestGateway::with(Vec::new(), |config| config.listeners[0].kind = kind).await;
+            hold_for(&rig, "1h").await;
+            let mut polls = Vec::new();
+            for _ in 0..POLLS {
+                polls.push(send(&rig, GET).await);
+            }
+            wait_for_held(&rig, POLLS).await;
+            let mut last = send(&rig, POST).await;
+            wait_for_held(&rig, POLLS + 1).await;
+
+            let new = Service::answering(async |request| {
+                if request.method() == "GET" {
+                    std::future::pending::<()>().await;
+                }
+                http::Response::new(full("new"))
+            })
+            .await;
+            let ready_at = tokio::time::Instant::now();
+            rig.registry.put(node(new.address, 1));
+            eventually("the first polls arrive", async || new.requests() > 0).await;
+            rig.registry.put_policy(json!({"timeouts": timeouts}));
+
+            assert_eq!(last.answer().await.text(), "new");
+            eventually("all polls arrive", async || new.requests() == POLLS as u64 + 1).await;
+            // A lower bound, which a slow machine cannot break.
+            assert!(ready_at.elapsed().as_secs() >= 2, "{:?}", ready_at.elapsed());
+        }
+    });
+}
+
+#[test]
 fn after_the_timeout_a_draining_node_serves_and_a_missing_one_is_an_error() {
     run(async {
         let old = Service::named("old").await;

@@ -5,7 +5,7 @@ use crate::proxy::exchange::{ClientContext, connect_tcp};
 use crate::proxy::stream::Stream;
 
 pub(super) async fn serve(client: &mut Stream, context: &ClientContext) {
-    if let Ok(mut upstream) = Box::pin(connect_tcp(context, context.forwarded.peer.address)).await {
+    if let Ok((mut upstream, _turn)) = Box::pin(connect_tcp(context, context.forwarded.peer.address)).await {
         tunnel::run(context, client, &mut upstream, None).await;
     }
 }

@@ -106,9 +106,9 @@ async fn forward(
         return without_response(why);
     }
 
-    let mut held_since = None;
+    let mut held = None;
     loop {
-        if buffering.is_some() || held_since.is_some() || destination.edits(request) {
+        if buffering.is_some() || held.is_some() || destination.edits(request) {
             destination = context.refresh(request)?;
             context.set_destination(&destination);
             upload.limit(request, destination.body_max)?;
@@ -119,9 +119,10 @@ async fn forward(
                 Err(NoResponse::Error(error)) => error,
                 result => return result.or_else(without_response),
             };
-        if let Err(why) = Box::pin(hold::wait(context, Some(client.end()), &mut held_since, error)).await {
-            return without_response(why);
-        }
+        held = match Box::pin(hold::wait(context, Some(client.end()), held, error)).await {
+            Ok(held) => Some(held),
+            Err(why) => return without_response(why),
+        };
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::attempts::{Attempts, Picked};
 use super::context::ClientContext;
-use super::hold;
+use super::hold::{self, Held};
 use super::request_context::RequestContext;
 use crate::head::{RequestHead, X_REAL_IP};
 use crate::proxy::error::{ProxyError, RetryReason};
@@ -20,21 +20,27 @@ use crate::routing::{Endpoint, InFlight, NoNodeReason};
 const CONNECTED: u16 = 200;
 
 /// Returns a new connection, which counts as in flight until it is dropped.
+///
+/// One that has waited must keep its turn while it is open: the kernel accepts connections however busy the node is.
 pub(crate) async fn connect_tcp(
     context: &ClientContext,
     client: IpAddr,
-) -> Result<Box<UpstreamConnection>, ProxyError> {
+) -> Result<(Box<UpstreamConnection>, Option<Box<Held>>), ProxyError> {
     // Splits and affinity read the client's address from the head.
     let mut head = RequestHead::default();
     head.push(b"CONNECT / HTTP/1.1\r\n");
     head.push_line(X_REAL_IP.as_bytes(), client.to_string().as_bytes());
 
     let context = RequestContext::begin(context, &context.timer, Instant::now());
-    let mut held_since = None;
+    let mut held = None;
     let connected = loop {
-        match connect_with_retries(&context, &head).await {
-            Err(error) if hold::wait(&context, None, &mut held_since, error).await.is_ok() => {}
-            connected => break connected,
+        let error = match connect_with_retries(&context, &head).await {
+            Ok(upstream) => break Ok((upstream, held)),
+            Err(error) => error,
+        };
+        held = hold::wait(&context, None, held, error).await.ok();
+        if held.is_none() {
+            break Err(error);
         }
     };
     match connected {

@@ -2,7 +2,6 @@
 
 use std::iter;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -12,6 +11,7 @@ use kenger_types::{Revision, ServiceVersion, Share};
 
 use super::failover::Selection;
 use super::group::{Backend, Balancing, Group, backends};
+use super::hold_queue::HoldQueue;
 use super::selection::{Candidate, NoNodeReason, Presence, Role, SelectionRule, Serving};
 use crate::head::RequestHead;
 use crate::routing::nodes::affinity::{Session, SessionAffinity};
@@ -34,8 +34,7 @@ pub(crate) struct CurrentTable {
     pub(crate) traffic: VersionCounters,
     pub(crate) home: Arc<HomePage>,
     pub(crate) history: StableHistory,
-    /// The number of requests that wait for a node.
-    pub(crate) held_requests: AtomicUsize,
+    pub(crate) hold_queue: HoldQueue,
 }
 
 impl CurrentTable {
@@ -45,7 +44,7 @@ impl CurrentTable {
             traffic: VersionCounters::new(workers),
             home: Arc::default(),
             history: StableHistory::new(),
-            held_requests: AtomicUsize::new(0),
+            hold_queue: HoldQueue::default(),
         }
     }
 }
