@@ -92,13 +92,15 @@ async fn planned_maintenance_raises_no_alert_and_an_expired_token_does() {
     cluster.json("route set empty.test empty --maintenance").await;
     // Its only node stops without deregistering.
     cluster.json("node register empty 127.0.0.1:2 --ttl 1").await;
-    cluster.json("token create short --role read --ttl 1s").await;
+    let short = cluster.json("token create short --role read --ttl 1s").await;
+    let with_short = format!("ns list --token {}", short["token"].as_str().unwrap());
+    eventually("the token is sent after its expiry", async || cluster.ctl(&with_short).await.0 == 77).await;
     let is_offline = async || cluster.json("node list empty").await[0]["status"] == "offline";
     eventually("the node is offline", is_offline).await;
 
     let prometheus = Prometheus::start(&system.cluster, system.admin).await;
     prometheus
-        .wait_for_alert("KengerProblem", "The cluster has had the problem token_expired for 10 minutes")
+        .wait_for_alert("KengerProblem", "The cluster has had the problem token_rejected for 10 minutes")
         .await;
     let alerts = r#"ALERTS{alertname=~"Kenger(Gateway.*|NoRoutableNodes|NodesUnhealthy|ServiceErrorRate)"}
         or ALERTS{code=~"namespace_unserved|version_lost|heartbeats_stopped"}"#;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use kenger_cluster::Member;
-use kenger_types::ErrorCode;
 use kenger_types::api::header::API_TOKEN;
 use kenger_types::trust::token_secret;
+use kenger_types::{ErrorCode, Timestamp};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
@@ -16,7 +16,7 @@ use super::caller::Caller;
 use super::issued::SECRET_PREFIX;
 use super::session::SessionSecret;
 use super::session_store::SessionStore;
-use super::table::TokenTable;
+use super::table::{KnownToken, TokenTable};
 use super::ticket;
 use crate::error::HttpError;
 use crate::token::{Token, TokenHash};
@@ -27,6 +27,9 @@ const LOOKUPS_MAX: usize = 256;
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A dashboard stream checks its session this often.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A token counts as in use for this time after a request. It spans two heartbeats, but is too short for one request to reach
+/// the webhook.
+const IN_USE_FOR: Duration = Duration::from_secs(25);
 
 pub(crate) struct Authenticator {
     member: Member,
@@ -188,8 +191,19 @@ impl Authenticator {
         hash: &TokenHash,
         session: Option<String>,
     ) -> Option<Result<Caller, HttpError>> {
-        let token = table.get(hash, self.member.cluster_time())?;
+        let now = self.member.cluster_time();
+        let token = table.get(hash, now)?.inspect(|token| self.note_use(token, now));
         Some(token.map(|token| Caller::new(Arc::clone(token), session)))
+    }
+
+    /// The end of a short-lived token matters only if a client still sends it.
+    fn note_use(&self, token: &KnownToken, now: Timestamp) {
+        if let Some(lifetime) = token.lifetime.filter(|lifetime| lifetime.is_short())
+            && let Some(problem) = lifetime.warning(&token.name, now)
+        {
+            let left = Duration::from_millis(lifetime.end.unix_ms().saturating_sub(now.unix_ms()));
+            self.member.raise_problem(problem, left.min(IN_USE_FOR));
+        }
     }
 
     /// Ends a session, even one that another member has only just created.
@@ -289,6 +303,9 @@ impl CallerWatch {
 
             if let Err(error) = self.authenticator.verify(&self.caller) {
                 return error;
+            }
+            if let Some(token) = self.caller.token() {
+                self.authenticator.note_use(token, self.authenticator.member.cluster_time());
             }
             self.check_at = self.check_interval().map(|interval| Instant::now() + interval);
         }

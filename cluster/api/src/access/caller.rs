@@ -276,8 +276,14 @@ pub(super) mod tests {
 
     pub(crate) fn with_rights(name: &str, rights: Rights) -> Caller {
         let hash = TokenHash::of(name.as_bytes());
-        let token =
-            KnownToken { name: name.to_owned(), source: TokenSource::Issued, rights, hash, expires_at: None };
+        let token = KnownToken {
+            name: name.to_owned(),
+            source: TokenSource::Issued,
+            rights,
+            hash,
+            expires_at: None,
+            lifetime: None,
+        };
         Caller::new(token.into(), None)
     }
 

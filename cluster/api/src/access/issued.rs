@@ -1,6 +1,7 @@
 //! The resource kind `token`: tokens that the cluster has issued, stored under their names.
 
 use kenger_cluster::Member;
+use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason::{self, Reason};
 use kenger_types::resource::{Descriptor, Kind, Quota, Scope, Visibility};
 use kenger_types::token::{RIGHTS_MAX_BYTES, Rights, TokenInfo, TokenSource, TokenStatus};
@@ -16,6 +17,12 @@ pub(crate) const SECRET_PREFIX: &str = "kgt_";
 const PREDECESSORS_MAX: usize = 4;
 /// No record is larger, so the byte quota never rejects a revocation.
 const RECORD_MAX_BYTES: usize = RIGHTS_MAX_BYTES + (2 << 10);
+
+const DAY_MS: u64 = 86_400_000;
+/// A token with at most this lifetime is meant to expire, as that of a CI job is.
+const SHORT_LIFETIME_MS: u64 = DAY_MS;
+/// A token is about to expire in the last quarter of its lifetime, and for at most this time.
+const WARNING_MAX_MS: u64 = 14 * DAY_MS;
 
 /// An issued token. The record outlives the token, so that its clients learn why they are rejected.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -65,6 +72,12 @@ impl IssuedToken {
         self.terms.revoked_at.map(TokenEnd::Revoked).or(expired)
     }
 
+    /// Returns `None` if its end needs no attention: it has none, or is an invitation.
+    pub(crate) fn lifetime(&self) -> Option<Lifetime> {
+        let end = self.terms.expires_at.filter(|_| self.terms.rights.invites.is_empty())?;
+        Some(Lifetime { end, length_ms: end.unix_ms().saturating_sub(self.created_at.unix_ms()) })
+    }
+
     /// Returns the predecessors of a token that takes over the name; `None` while this one is active.
     pub(crate) fn into_predecessors(mut self, now: Timestamp) -> Option<Vec<(TokenHash, TokenEnd)>> {
         self.predecessors.insert(0, (self.hash, self.end(now)?));
@@ -89,6 +102,34 @@ impl IssuedToken {
         info.expires_at = self.terms.expires_at;
         info.revoked_at = self.terms.revoked_at;
         info
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Lifetime {
+    pub(crate) end: Timestamp,
+    length_ms: u64,
+}
+
+impl Lifetime {
+    pub(crate) fn is_short(self) -> bool {
+        self.length_ms <= SHORT_LIFETIME_MS
+    }
+
+    pub(crate) fn warning_ms(self) -> u64 {
+        WARNING_MAX_MS.min(self.length_ms / 4)
+    }
+
+    /// Returns the problem of a token that is about to expire.
+    pub(crate) fn warning(self, name: &str, now: Timestamp) -> Option<Problem> {
+        (self.end.unix_ms() <= now.unix_ms() + self.warning_ms()).then(|| {
+            Problem::new(
+                Subject::Token,
+                name,
+                reason::token_expiring(name, self.end),
+                reason::replace_token(name),
+            )
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use kenger_types::trust::token_secret;
 use kenger_types::{Revision, Timestamp};
 
 use super::api_tokens;
-use super::issued::{IssuedToken, Terms, TokenEnd};
+use super::issued::{IssuedToken, Lifetime, Terms, TokenEnd};
 use crate::error::HttpError;
 use crate::token::{Token, TokenHash};
 
@@ -22,6 +22,7 @@ pub(crate) struct KnownToken {
     pub(crate) rights: Rights,
     pub(super) hash: TokenHash,
     pub(super) expires_at: Option<Timestamp>,
+    pub(super) lifetime: Option<Lifetime>,
 }
 
 impl From<&Token> for KnownToken {
@@ -36,6 +37,7 @@ impl From<&Token> for KnownToken {
             rights,
             hash: token.hash,
             expires_at: None,
+            lifetime: None,
         }
     }
 }
@@ -70,6 +72,7 @@ impl TokenTable {
             rights: Rights::new(Role::Admin),
             hash,
             expires_at: None,
+            lifetime: None,
         });
         let configured = listed.chain(settings.iter().map(|token| KnownToken::from(&**token)));
         let mut entries: HashMap<_, _> =
@@ -77,6 +80,7 @@ impl TokenTable {
 
         for Typed { value, record } in state.resources::<IssuedToken>() {
             let end = value.final_end();
+            let lifetime = value.lifetime();
             let IssuedToken { hash, terms: Terms { rights, expires_at, .. }, predecessors, .. } = value;
             let name = record.key.name.to_string();
             entries.extend(
@@ -86,7 +90,7 @@ impl TokenTable {
             let source = TokenSource::Issued;
             let entry = match end {
                 Some(end) => Entry::Ended { name, end },
-                None => Entry::Known(KnownToken { name, source, rights, hash, expires_at }.into()),
+                None => Entry::Known(KnownToken { name, source, rights, hash, expires_at, lifetime }.into()),
             };
             entries.insert(hash, entry);
         }

@@ -19,9 +19,7 @@ use kenger_types::{NamespaceName, NodeStatus, Timestamp};
 use crate::access::issued::{IssuedToken, TokenEnd};
 
 const HOUR_MS: u64 = 3_600_000;
-/// A token is about to expire in the last quarter of its lifetime, and for at most this time.
-const TOKEN_WARNING_MS: u64 = 14 * 24 * HOUR_MS;
-/// The same for a member's `tls_cert_file`, whatever its lifetime.
+/// A member's `tls_cert_file` is about to expire for this time, whatever its lifetime.
 pub(crate) const API_CERTIFICATE_WARNING_MS: u64 = 7 * 24 * HOUR_MS;
 /// An expired token is listed for as long as its warning was, and at least for this time.
 const TOKEN_EXPIRED_MIN_MS: u64 = 24 * HOUR_MS;
@@ -265,21 +263,19 @@ pub(super) fn of_api_certificate(report: &MemberTls, now: Timestamp) -> Option<P
     Some(Problem::new(Subject::Member, report.id, expiring, reason::renew_cert_file()))
 }
 
-/// Invitations are meant to expire. A token that was revoked, or expired long ago, is a problem only if a client still
-/// sends it.
+/// A token that is short-lived, was revoked, or expired long ago is a problem only if a client still sends it. The member that
+/// gets it raises that problem.
 pub(super) fn of_token(name: &str, token: &IssuedToken, now: Timestamp) -> Option<Problem> {
-    let expiry = token.terms.expires_at.filter(|_| token.terms.rights.invites.is_empty())?;
-    let lifetime_ms = expiry.unix_ms().saturating_sub(token.created_at.unix_ms());
-    let warning_ms = TOKEN_WARNING_MS.min(lifetime_ms / 4);
-    let is_soon = expiry.unix_ms() <= now.unix_ms() + warning_ms;
-    let is_recent = now.unix_ms().saturating_sub(expiry.unix_ms()) < warning_ms.max(TOKEN_EXPIRED_MIN_MS);
+    let lifetime = token.lifetime().filter(|lifetime| !lifetime.is_short())?;
+    let listed_ms = lifetime.warning_ms().max(TOKEN_EXPIRED_MIN_MS);
 
-    let reason = match token.end(now) {
-        None if is_soon => reason::token_expiring(name, expiry),
-        Some(TokenEnd::Expired(_)) if is_recent => reason::token_expired(name, expiry),
-        _ => return None,
-    };
-    Some(Problem::new(Subject::Token, name, reason, reason::replace_token(name)))
+    match token.end(now) {
+        None => lifetime.warning(name, now),
+        Some(TokenEnd::Expired(at)) if now.unix_ms().saturating_sub(at.unix_ms()) < listed_ms => Some(
+            Problem::new(Subject::Token, name, reason::token_expired(name, at), reason::replace_token(name)),
+        ),
+        Some(_) => None,
+    }
 }
 
 #[cfg(test)]

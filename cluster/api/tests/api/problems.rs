@@ -79,20 +79,45 @@ async fn a_token_is_listed_before_it_expires_and_only_to_admins() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_token_is_listed_until_it_is_revoked_or_has_long_been_unused() {
     let server = upgraded(Options::default()).await;
-    for (name, ttl) in [("hour", "1h"), ("month", "28d"), ("revoked", "1h")] {
+    for (name, ttl) in [("days", "2d"), ("month", "28d"), ("revoked", "2d")] {
         let request = json!({"name": name, "rights": {"role": "read"}, "ttl_seconds": ttl});
         server.post("/api/token/create", request).await.data();
     }
 
-    server.clock.set_offset_ms(23 * 3_600_000);
-    until_listed(&server, &["token_expired hour", "token_expired revoked"]).await;
+    server.clock.set_offset_ms(71 * 3_600_000);
+    until_listed(&server, &["token_expired days", "token_expired revoked"]).await;
     tokens::revoke(&server, "revoked").await.data();
-    until_listed(&server, &["token_expired hour"]).await;
+    until_listed(&server, &["token_expired days"]).await;
 
     server.clock.set_offset_ms(34 * 86_400_000);
     until_listed(&server, &["token_expired month"]).await;
     server.clock.set_offset_ms(36 * 86_400_000);
     until_listed(&server, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_lived_token_is_listed_only_while_it_is_sent() {
+    let server = upgraded(Options::default()).await;
+    let create = async |name, hours: u32| {
+        tokens::create_with_ttl(&server, name, json!({"role": "read"}), hours * 3_600).await
+    };
+    let send = async |token: &str| tokens::get(&server, token, "/api/upstream/node/list").await.status;
+    let job = create("job", 1).await;
+    let service = create("service", 24).await;
+    assert_eq!([send(&job).await, send(&service).await], [200, 200]);
+
+    for minutes in [0, 50, 70, 23 * 60] {
+        server.clock.set_offset_ms(minutes * 60_000);
+        assert_eq!(listed(&server, ADMIN).await, [""; 0], "{minutes}");
+    }
+
+    assert_eq!([send(&job).await, send(&service).await], [401, 200]);
+    until_listed(&server, &["token_rejected job", "token_expiring service"]).await;
+
+    let _stream = tokens::watch(&server, &create("view", 1).await, "/api/upstream/watch").await;
+    server.clock.set_offset_ms((23 * 60 + 50) * 60_000);
+    let expiring = "token_expiring view".to_owned();
+    until("an open stream counts as a use", async || listed(&server, ADMIN).await.contains(&expiring)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,7 +39,7 @@ pub(crate) async fn post(server: &Server, token: &str, path: &str, body: Value) 
     answer(server.bare(Method::POST, path).bearer_auth(token).json(&body)).await
 }
 
-async fn watch(server: &Server, token: &str, path: &str) -> Events {
+pub(crate) async fn watch(server: &Server, token: &str, path: &str) -> Events {
     Events::open(server.bare(Method::GET, path).bearer_auth(token)).await
 }
 
