@@ -4,7 +4,7 @@ use kenger_cluster::state::ResourceWrite;
 use kenger_types::inventory::ContainerReport;
 use kenger_types::problem::Subject;
 
-use super::{Authorized, Result, current_state, inventory, role};
+use super::{Authorized, Result, inventory, role};
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::problems::containers::StoredReport;
@@ -18,14 +18,17 @@ pub(crate) async fn report(
         return Err(HttpError::invalid("problems", "each must have the subject container"));
     }
 
-    let state = current_state(api, caller).await?;
-    let now = api.member().cluster_time();
-    let mut writes = vec![ResourceWrite::put(agent.as_str(), &StoredReport { problems, at: now })];
-    for stored in state.resources::<StoredReport>() {
-        let name = &stored.record.key.name;
-        if *name != agent && stored.value.has_expired(now) {
-            writes.push(ResourceWrite::delete::<StoredReport>(name.as_str()));
+    inventory::update(api, caller, |state| {
+        let now = api.member().cluster_time();
+        let mut writes =
+            vec![ResourceWrite::put(agent.as_str(), &StoredReport { problems: problems.clone(), at: now })];
+        for stored in state.resources::<StoredReport>() {
+            let name = &stored.record.key.name;
+            if *name != agent && stored.value.has_expired(now) {
+                writes.push(ResourceWrite::delete::<StoredReport>(name.as_str()));
+            }
         }
-    }
-    inventory::write(api, caller, writes).await
+        Ok(writes)
+    })
+    .await
 }

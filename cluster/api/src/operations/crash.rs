@@ -37,11 +37,13 @@ pub(crate) async fn report(
         propose(api, caller, rollback).await?;
     }
 
-    let mut recent = RecentCrashes::of(&state, &ns);
-    if recent.add(Crash { version, worker, at: api.member().cluster_time() }) {
-        inventory::write(api, caller, [ResourceWrite::put(ns.as_str(), &recent)]).await?;
-    }
-    Ok(())
+    inventory::update(api, caller, |state| {
+        let crash =
+            Crash { version: version.clone(), worker: worker.clone(), at: api.member().cluster_time() };
+        let mut recent = RecentCrashes::of(state, &ns);
+        Ok(Vec::from_iter(recent.add(crash).then(|| ResourceWrite::put(ns.as_str(), &recent))))
+    })
+    .await
 }
 
 /// Only the audit log knows this of a rollout that started before schema V8.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kenger_cluster::state::{Command, ResourceWrite, Schema, State, Typed};
+use kenger_cluster::state::{Command, Rejection, ResourceWrite, Schema, State, Typed};
 use kenger_cluster::{AppSettings, ProposeError};
 use kenger_types::inventory::{
     CommandRecord, DeployCommands, DeploymentRecord, SettingsDifference, TokenClaim,
@@ -22,6 +22,10 @@ use crate::restore::versions_in_use;
 use crate::token::{Role, TOKENS_MAX, TokenHash};
 
 const COMMAND_MAX_BYTES: usize = 8 << 10;
+/// Each attempt that fails means that another writer has succeeded, so this many machines can deploy concurrently.
+const ATTEMPTS_MAX: usize = 32;
+
+type Writes = Vec<Result<ResourceWrite, Invalid>>;
 
 /// Has the name of its token. As a part of the token's record, a claim could make a revocation's compare-and-set fail.
 #[derive(Serialize, Deserialize)]
@@ -47,15 +51,17 @@ pub(crate) async fn record_command(
     caller.check(&ns)?;
     added.values().try_for_each(|line| check_command("commands", line))?;
 
-    let state = current_state(api, caller).await?;
-    if added.is_empty() {
-        let settings = api.member().app_settings_write(&state, &ns, &AppSettings::new());
-        return write(api, caller, [ResourceWrite::delete::<DeployCommands>(ns.as_str()), settings]).await;
-    }
+    update(api, caller, |state| {
+        if added.is_empty() {
+            let settings = api.member().app_settings_write(state, &ns, &AppSettings::new());
+            return Ok(vec![ResourceWrite::delete::<DeployCommands>(ns.as_str()), settings]);
+        }
 
-    let mut commands = commands_in_use(&state, &ns);
-    commands.versions.extend(added);
-    write(api, caller, [ResourceWrite::put(ns.as_str(), &commands)]).await
+        let mut commands = commands_in_use(state, &ns);
+        commands.versions.extend(added.clone());
+        Ok(vec![ResourceWrite::put(ns.as_str(), &commands)])
+    })
+    .await
 }
 
 pub(crate) async fn record_deployment(
@@ -66,34 +72,38 @@ pub(crate) async fn record_deployment(
     caller.check(&ns)?;
     caller.check_confidential()?;
     check_command("command", &command)?;
-    let state = current_state(api, caller).await?;
-    // An earlier member would not reseal the settings when the peer secret is rotated.
-    if state.schema() < Schema::V6 {
-        return Err(ProposeError::Unsupported.into());
-    }
-
-    let mut commands = commands_in_use(&state, &ns);
-    let mut stored = api.member().app_settings(&state, &ns);
-    stored.retain(|version, _| commands.versions.contains_key(version));
 
     let mut difference = SettingsDifference::default();
-    let old_command = commands.versions.insert(version.clone(), command.clone());
-    if let Some(old) = stored.get(&version) {
-        difference = SettingsDifference::between(old, &settings);
-        for names in [&mut difference.removed, &mut difference.changed, &mut difference.added] {
-            names.retain(|name| !overrides.contains(name));
+    let recorded = update(api, caller, |state| {
+        // An earlier member would not reseal the settings when the peer secret is rotated.
+        if state.schema() < Schema::V6 {
+            return Err(ProposeError::Unsupported.into());
         }
-    } else if overrides.is_empty() && old_command.is_some_and(|old| old != command) {
-        // Release 0.5 has stored only the line.
-        difference.changed.push("the command line".to_owned());
-    }
 
-    if difference.loses_nothing() {
-        let crashes = ResourceWrite::put(ns.as_str(), &RecentCrashes::of(&state, &ns).without(&version));
-        stored.insert(version, settings);
-        let sealed = api.member().app_settings_write(&state, &ns, &stored);
-        write(api, caller, [ResourceWrite::put(ns.as_str(), &commands), sealed, crashes]).await?;
-    }
+        let mut commands = commands_in_use(state, &ns);
+        let mut stored = api.member().app_settings(state, &ns);
+        stored.retain(|version, _| commands.versions.contains_key(version));
+
+        difference = SettingsDifference::default();
+        let old_command = commands.versions.insert(version.clone(), command.clone());
+        if let Some(old) = stored.insert(version.clone(), settings.clone()) {
+            difference = SettingsDifference::between(&old, &settings);
+            for names in [&mut difference.removed, &mut difference.changed, &mut difference.added] {
+                names.retain(|name| !overrides.contains(name));
+            }
+        } else if overrides.is_empty() && old_command.is_some_and(|old| old != command) {
+            // Release 0.5 has stored only the line.
+            difference.changed.push("the command line".to_owned());
+        }
+        if !difference.loses_nothing() {
+            return Ok(Vec::new());
+        }
+
+        let crashes = ResourceWrite::put(ns.as_str(), &RecentCrashes::of(state, &ns).without(&version));
+        let sealed = api.member().app_settings_write(state, &ns, &stored);
+        Ok(vec![ResourceWrite::put(ns.as_str(), &commands), sealed, crashes])
+    });
+    recorded.await?;
     Ok(difference)
 }
 
@@ -130,7 +140,10 @@ fn is_deploy_command(line: &str) -> bool {
 }
 
 pub(crate) async fn claim(api: &Api, caller: &Authorized<role::Read>, claim: TokenClaim) -> Result<()> {
-    let state = current_state(api, caller).await?;
+    update(api, caller, |state| claim_writes(api, caller, state, claim.clone())).await
+}
+
+fn claim_writes(api: &Api, caller: &Caller, state: &State, claim: TokenClaim) -> Result<Writes> {
     let name = caller.name();
     let own = state.resource::<IssuedToken>(name).filter(|token| {
         caller.token_hash() == Some(token.value.hash) && token.value.terms.rights.role != Role::Read
@@ -142,18 +155,18 @@ pub(crate) async fn claim(api: &Api, caller: &Authorized<role::Read>, claim: Tok
 
     if claim.revoke {
         token.terms.revoked_at = Some(api.member().cluster_time());
-        return write(api, caller, [Ok(super::token::put(name, &token, record.mod_revision)?)]).await;
+        return Ok(vec![Ok(super::token::put(name, &token, record.mod_revision)?)]);
     }
 
-    let active = active_claims(api, &state);
+    let active = active_claims(api, state);
     if active.get(name) == Some(&claim) {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let stored = state.resource_records(StoredClaim::NAME).map(|record| record.key.name.as_str());
     let ended = stored.filter(|other| *other != name && !active.contains_key(*other));
     let mut writes: Vec<_> = ended.map(ResourceWrite::delete::<StoredClaim>).collect();
     writes.push(ResourceWrite::put(name, &StoredClaim { hash: token.hash, claim }));
-    write(api, caller, writes).await
+    Ok(writes)
 }
 
 pub(crate) async fn claims(
@@ -174,19 +187,35 @@ fn active_claims(api: &Api, state: &State) -> BTreeMap<String, TokenClaim> {
     state.resources().filter_map(active).collect()
 }
 
-pub(super) async fn write(
+/// Commits the writes that `plan` derives from the current state. Plans again if one of these resources changes meanwhile.
+pub(super) async fn update(
     api: &Api,
     caller: &Caller,
-    writes: impl IntoIterator<Item = Result<ResourceWrite, Invalid>>,
+    mut plan: impl FnMut(&State) -> Result<Writes>,
 ) -> Result<()> {
-    if api.member().state().schema() < Schema::V5 {
-        return Err(HttpError::new(ErrorCode::Conflict, "this requires release 0.5 on all members"));
-    }
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let state = current_state(api, caller).await?;
+        let writes: Result<Vec<_>, _> = plan(&state)?.into_iter().collect();
+        if writes.as_ref().is_ok_and(Vec::is_empty) {
+            return Ok(());
+        }
+        if state.schema() < Schema::V5 {
+            return Err(HttpError::new(ErrorCode::Conflict, "this requires release 0.5 on all members"));
+        }
 
-    let writes: Result<Vec<_>, _> = writes.into_iter().collect();
-    let writes = writes.map_err(|Invalid(why)| HttpError::new(ErrorCode::Conflict, why))?;
-    propose(api, caller, Command::write_resources(writes)).await?;
-    Ok(())
+        let writes = writes.map_err(|Invalid(why)| HttpError::new(ErrorCode::Conflict, why))?;
+        let command = Command::write_resources(writes.into_iter().map(|write| {
+            let seen = state.resource_record(&write.key).map(|record| record.mod_revision);
+            write.if_revision(seen.unwrap_or_default())
+        }));
+        match propose(api, caller, command).await {
+            Ok(_) => return Ok(()),
+            Err(ProposeError::Rejected(Rejection::ResourceChanged { .. })) if attempts < ATTEMPTS_MAX => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
 }
 
 #[cfg(test)]

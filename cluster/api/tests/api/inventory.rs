@@ -145,3 +145,33 @@ async fn an_agent_replaces_only_its_own_problems_and_only_those_of_containers() 
         assert_eq!(server.get("/api/cluster/problems").await.text.matches("\"wrong\"").count(), listed);
     }
 }
+
+#[tokio::test]
+async fn concurrent_deployments_and_crashes_are_all_recorded() {
+    let server = one(Options::default()).await;
+    for port in 1..=12 {
+        let node = json!({"ns": "shop", "host": "127.0.0.1", "port": port, "metadata": {"version": format!("v{port}")}});
+        server.post("/api/upstream/node/register", node).await.data();
+    }
+
+    let record = async |number: u16| {
+        let version = format!("v{number}");
+        let command = "kenger deploy shop";
+        let (path, body) = match number % 3 {
+            0 => (COMMAND, json!({"ns": "shop", "commands": {version: command}})),
+            1 => ("/api/inventory/crash", json!({"ns": "shop", "version": version})),
+            _ => (
+                "/api/inventory/deployment",
+                json!({"ns": "shop", "version": version, "command": command, "settings": {"A": "1"}, "overrides": []}),
+            ),
+        };
+        server.post(path, body).await.data();
+    };
+    futures_util::future::join_all((1..=12).map(&record)).await;
+
+    let state = server.member.state();
+    assert_eq!(state.resource::<DeployCommands>("shop").unwrap().value.versions.len(), 8);
+    assert_eq!(server.member.app_settings(&state, &"shop".parse().unwrap()).len(), 4);
+    let crashes = json!(Vec::from_iter(state.resource_records("recent-crashes"))).to_string();
+    assert_eq!(crashes.matches("worker").count(), 4, "{crashes}");
+}
