@@ -6,6 +6,7 @@ mod auto_rollout;
 mod certificates;
 mod data_directories;
 mod dev;
+mod expiry_log;
 mod files;
 mod first_start;
 mod foreground;

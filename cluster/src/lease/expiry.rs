@@ -4,11 +4,14 @@
 
 use std::sync::Arc;
 
-use kenger_state::{Command, Output};
+use kenger_state::{Command, Output, State};
 use tokio::sync::Notify;
 
 use super::cluster::Cluster;
 use super::sessions::LeaseSessions;
+
+/// Maximum number of nodes that one line of the log names.
+const NAMED_MAX: usize = 5;
 
 /// Proposes expiries.
 #[derive(Clone)]
@@ -40,21 +43,24 @@ impl Expiry {
     /// have come back by then.
     pub(super) async fn propose_due(&self) {
         while let Some(term) = self.cluster.lead() {
-            let Some((session, _)) = self.sessions.open(term) else { return };
+            let Some((session, state)) = self.sessions.open(term) else { return };
             // Without a quorum the command would only wait in the log.
             if !self.cluster.quorum_is_fresh(term) {
                 return;
             }
             let Some(command) = self.sessions.expire(session) else { return };
             let (offline, delete) = counts(&command);
+            let nodes = names(&command, &state);
+            drop(state);
+
             match self.cluster.propose_in_term(term, command).await {
                 Ok(Output::Expired { offline: 0, deleted: 0 }) => {}
                 Ok(Output::Expired { offline, deleted }) => {
-                    tracing::info!(offline, deleted, "nodes sent no heartbeat in time");
+                    tracing::info!(offline, deleted, nodes, "nodes sent no heartbeat in time");
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(offline, delete, %error, "silent nodes could not be expired yet");
+                    tracing::warn!(offline, delete, nodes, %error, "silent nodes could not be expired yet");
                     return;
                 }
             }
@@ -71,5 +77,17 @@ fn counts(command: &Command) -> (usize, usize) {
     match command {
         Command::Expire { offline, delete } => (offline.len(), delete.len()),
         _ => (0, 0),
+    }
+}
+
+/// Names the first nodes, beginning with those that go offline.
+pub(super) fn names(command: &Command, state: &State) -> String {
+    let Command::Expire { offline, delete } = command else { return String::new() };
+    let nodes = offline.iter().chain(delete).filter_map(|seen| state.node_by_id(seen.id));
+    let names: Vec<_> = nodes.take(NAMED_MAX).map(|node| node.address().to_string()).collect();
+
+    match offline.len() + delete.len() - names.len() {
+        0 => names.join(", "),
+        others => format!("{} and {others} more", names.join(", ")),
     }
 }

@@ -2,6 +2,7 @@
 
 use kenger_state::NodePatch;
 
+use super::super::expiry::names;
 use super::super::sessions::EXPIRE_MAX_NODES;
 use super::*;
 
@@ -232,4 +233,16 @@ async fn stats_count_online_offline_and_expiring_nodes() {
     sleep(TICK).await;
     let stats = fixture.keeper.stats().unwrap();
     assert_eq!((stats.online, stats.offline, stats.expiring, stats.given_back), (1, 2, 0, Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_names_five_nodes_of_each_command() {
+    let fixture = Fixture::new();
+    fixture.register_many(1_002);
+    sleep(TTL + 2 * TICK).await;
+
+    let state = fixture.fake.state.lock().unwrap().clone();
+    let lines = Vec::from_iter(fixture.fake.take_proposed().iter().map(|command| names(command, &state)));
+    assert_eq!(Vec::from_iter(lines.iter().map(|line| line.matches('/').count())), [5, 2]);
+    assert!(lines[0].ends_with(" and 995 more") && !lines[1].contains("more"), "{lines:?}");
 }
