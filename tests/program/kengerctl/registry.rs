@@ -483,3 +483,31 @@ async fn raising_a_node_without_a_version_warns_that_the_next_service_inherits_t
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_weight_that_the_next_version_ends_is_announced() {
+    let cluster = Cluster::start(1).await;
+    let register = async |version, weight| {
+        cluster
+            .json(&format!("node register web 127.0.0.1:1 -m version={version} --weight {weight} --ttl 600"))
+            .await
+    };
+
+    for (command, ending, next_weight) in [
+        ("weight web 127.0.0.1:1 100", Some(""), 10),
+        ("update web 127.0.0.1:1 --weight 60", Some(""), 10),
+        ("weight web 127.0.0.1:1 20", Some(" and declares a lower one"), 10),
+        ("weight web 127.0.0.1:1 101", None, 101),
+        ("weight web 127.0.0.1:1 0", None, 0),
+        ("weight web 127.0.0.1:1 50", None, 10),
+        ("weight web 127.0.0.1:1 default", None, 10),
+    ] {
+        register("v1", 50).await;
+        let (_, _, remarks) = cluster.ctl(&format!("node {command}")).await;
+        let found = remarks
+            .lines()
+            .find_map(|line| line.split_once("ends when another version registers at this address"));
+        assert_eq!(found.map(|(_, rest)| rest), ending, "{command}: {remarks}");
+        assert_eq!(register("v2", 10).await["weight"], next_weight, "{command}");
+    }
+}

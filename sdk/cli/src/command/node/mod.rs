@@ -108,22 +108,32 @@ async fn set_weight(
         };
         format!("{address} in {ns:?} has weight {weight} ({whose}, revision {}){state}", node.mod_revision)
     })?;
-    warn_if_inherited(&node, body.weight, output);
+    remark_on_next_version(&node, body.weight, output);
     Ok(())
 }
 
-/// Another version ends the raised weight of a canary. Without versions, the next canary looks like a restart.
-fn warn_if_inherited(node: &Node, weight: Option<Weight>, output: Output) {
-    let has_version = node.metadata.version().is_some_and(|version| !version.trim().is_empty());
-    let Some(weight) = weight.filter(|weight| *weight > node.registered_weight && !has_version) else {
+/// Another version ends a canary's weight, which is at most the default. Without versions, the next canary looks like a restart.
+fn remark_on_next_version(node: &Node, weight: Option<Weight>, output: Output) {
+    let Some(weight) = weight.filter(|weight| ![Weight::ZERO, node.registered_weight].contains(weight))
+    else {
         return;
     };
-    output.remark(&format!(
-        "this node has no version, so the next service at its address also gets weight {weight}, whatever it declares; \
-         before you start a new canary there, run `kengerctl node weight {} {} default`",
-        node.ns,
-        shell_word(&node.host.authority(node.port))
-    ));
+    let has_version = node.metadata.version().is_some_and(|version| !version.trim().is_empty());
+    let is_raised = weight > node.registered_weight;
+
+    if has_version && weight <= Weight::default() {
+        let condition = if is_raised { "" } else { " and declares a lower one" };
+        output.remark(&format!(
+            "weight {weight} ends when another version registers at this address{condition}"
+        ));
+    } else if !has_version && is_raised {
+        output.remark(&format!(
+            "this node has no version, so the next service at its address also gets weight {weight}, whatever it declares; \
+             before you start a new canary there, run `kengerctl node weight {} {} default`",
+            node.ns,
+            shell_word(&node.host.authority(node.port))
+        ));
+    }
 }
 
 /// Describes what a weight means beside the others, which Nacos and Consul clients register on another scale.
@@ -207,7 +217,7 @@ async fn update(client: &Client, args: NodeUpdateArgs, output: Output) -> Result
         let (address, ns) = (node.host.authority(node.port), &node.ns);
         format!("{address} in {ns:?} updated (revision {})", node.mod_revision)
     })?;
-    warn_if_inherited(&node, body.weight.flatten(), output);
+    remark_on_next_version(&node, body.weight.flatten(), output);
     Ok(())
 }
 
