@@ -1,15 +1,19 @@
-//! Asks the user before deleting a namespace or node that is in use.
+//! Asks the user before a command deletes or breaks something that is in use.
 
 use std::io::{self, IsTerminal, Write, stderr, stdin};
 
 use crate::error::CommandError;
+
+pub(crate) fn has_terminal() -> bool {
+    stdin().is_terminal() && stderr().is_terminal()
+}
 
 /// Asks a question on the terminal. Returns `None` if there is none.
 ///
 /// # Errors
 /// The terminal cannot be written to or read.
 pub fn ask(question: &str) -> io::Result<Option<bool>> {
-    if !stdin().is_terminal() || !stderr().is_terminal() {
+    if !has_terminal() {
         return Ok(None);
     }
     let mut out = stderr().lock();

@@ -336,3 +336,38 @@ async fn what_a_guard_does_to_other_routes_is_named() {
     assert!(ran.err.contains("/join.json") && ran.err.contains("X-Forwarded-Prefix"), "{}", ran.err);
     assert_eq!(cluster.json("route explain shop.test/login.css").await["guards"], json!([]));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_terminal_is_asked_before_a_serving_route_moves_to_an_unknown_namespace() {
+    let cluster = Cluster::start(1).await;
+    cluster.json("node register shop 127.0.0.1:1 --ttl 600").await;
+    cluster.json("ns add empty").await;
+    cluster.json("route set shop.test shop").await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let exported = cluster.ctl("export").await.1;
+    std::fs::write(&file, exported.replace("\"shop\"", "\"sohp\"")).unwrap();
+    let apply = format!("apply {}", file.path().display());
+
+    for (from, line, answer, is_asked, expected) in [
+        ("shop", "route set shop.test shpo", "\n", true, json!("shop")),
+        ("--redirect https://a.test", "route set shop.test shpo", "n\n", true, Value::Null),
+        ("shop", "route set shop.test shpo", "y\n", true, json!("shpo")),
+        ("shop", "route set shop.test next --yes", "n\n", false, json!("next")),
+        ("shop", "route set shop.test empty", "n\n", false, json!("empty")),
+        ("empty", "route set shop.test first", "n\n", false, json!("first")),
+        ("shop", "route set shop.test --compress", "n\n", false, json!("shop")),
+        ("shop", &apply, "n\n", true, json!("shop")),
+        ("shop", &format!("{apply} --dry-run"), "n\n", false, json!("shop")),
+        ("shop", &format!("{apply} --yes"), "n\n", false, json!("sohp")),
+        ("shop", "route set wiki.test wiki", "n\n", false, json!("shop")),
+    ] {
+        cluster.json(&format!("route set shop.test {from}")).await;
+        let (code, shown) = super::on_a_terminal(cluster.command(line), answer.as_bytes()).await;
+        assert_eq!(shown.contains("[y/N]"), is_asked, "{line}: {shown}");
+        assert_eq!(code, i32::from(is_asked && answer != "y\n"), "{line}: {shown}");
+        assert_eq!(spec(&cluster).await["namespace"], expected, "{line}");
+    }
+
+    let (code, _, remarks) = cluster.ctl("route set shop.test scripted").await;
+    assert!(code == 0 && remarks.contains("was created"), "{remarks}");
+}

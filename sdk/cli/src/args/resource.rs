@@ -50,7 +50,7 @@ pub(crate) struct ApplyOptions {
     /// Prune only in these namespaces, separated by commas
     #[arg(long, requires = "prune", value_name = "NAME,…", value_parser = parse::list::<NamespaceName>)]
     pub(crate) prune_ns: Vec<List<NamespaceName>>,
-    /// Prune without confirmation even if the file has no resources
+    /// Do not ask before pruning with an empty file, or moving a serving route to a new namespace
     #[arg(short, long)]
     pub(crate) yes: bool,
     #[command(flatten)]

@@ -121,6 +121,9 @@ pub(crate) struct RouteSetArgs {
     /// Reset all options that this command does not name
     #[arg(long)]
     pub(crate) replace: bool,
+    /// Do not ask before a serving route moves to a namespace that does not exist
+    #[arg(short, long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) condition: Condition,
     #[command(flatten)]

@@ -12,6 +12,7 @@ mod guard_reach;
 mod import;
 mod literals;
 mod member;
+mod moved_routes;
 mod namespace;
 mod node;
 mod open_routes;

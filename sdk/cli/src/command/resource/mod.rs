@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 
 use kenger_sdk::{Client, Consistency, Error, ResourceQuery};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
-use kenger_types::resource::{KindName, PublicKind, Resource, ResourceKey, Scope, Spec};
+use kenger_types::resource::{Kind, KindName, PublicKind, Resource, ResourceKey, Scope, Spec};
+use kenger_types::route::Route;
 use kenger_types::{NamespaceName, Revision};
 
 use self::diff::Diff;
 use self::manifest::Manifest;
+use super::moved_routes::confirm_move;
 use super::{consistency, expect_namespace, gateway, literals, remark_staleness, route_remarks};
 use crate::args::{ApplyOptions, ExportArgs};
 use crate::confirm::confirm;
@@ -70,6 +72,13 @@ pub(super) async fn apply(
     if wanted.is_empty() && !batch.delete.is_empty() && !args.dry_run {
         let action = format!("delete {}", count(batch.delete.len() as u64, "resource"));
         confirm(&format!("{file} has no resources"), &action, args.yes)?;
+    }
+
+    for (key, spec) in wanted.iter().filter(|(key, _)| key.kind.as_str() == Route::NAME && !args.dry_run) {
+        if let (Some(before), Ok(Some(to))) = (current.get(key), spec.reference()) {
+            let from = before.spec.reference().unwrap_or_default();
+            confirm_move(key.name.as_str(), from.as_ref(), &to, &namespaces, args.yes)?;
+        }
     }
 
     let result = if batch.put.is_empty() && batch.delete.is_empty() {

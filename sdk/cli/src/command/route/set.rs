@@ -12,6 +12,7 @@ use serde_json::json;
 use super::{loops, view};
 use crate::args::{HeaderFlags, LimitFlags, OrDefault, RouteSetArgs};
 use crate::command::literals;
+use crate::command::moved_routes::confirm_move;
 use crate::command::{gateway, retry_on_conflict, route_remarks};
 use crate::error::CommandError;
 use crate::output::Output;
@@ -31,9 +32,10 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
     reject_stray_value(args, &namespaces)?;
 
-    let Update { before, after, revision } =
-        retry_on_conflict(args.condition.if_revision, || update(client, &key, args, &edit_access, output))
-            .await?;
+    let Update { before, after, revision } = retry_on_conflict(args.condition.if_revision, || {
+        update(client, &key, args, &namespaces, &edit_access, output)
+    })
+    .await?;
 
     output.done(&json!({ "name": name, "spec": after, "revision": revision }), || {
         let (verb, earlier) = match &before {
@@ -80,6 +82,7 @@ async fn update(
     client: &Client,
     key: &RouteKey,
     args: &RouteSetArgs,
+    namespaces: &[Namespace],
     edit_access: &impl Fn(&mut Route),
     output: Output,
 ) -> Result<Update, CommandError> {
@@ -96,6 +99,10 @@ async fn update(
         let mut routes = view::specs(client, &key.group, output).await?;
         routes.insert(key.clone(), after.clone());
         loops::check(&RouteResolver::new(routes.into_iter().collect(), |route| route), key)?;
+    }
+
+    if let (Some(before), Some(to)) = (&before, &after.namespace) {
+        confirm_move(&name, before.namespace.as_ref(), to, namespaces, args.yes)?;
     }
 
     let if_revision = args.condition.if_revision.or(mod_revision).unwrap_or_default();
