@@ -187,6 +187,26 @@ async fn a_program_runs_without_the_registry_and_is_registered_when_it_returns()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_outage_of_the_registry_is_logged_at_its_start_and_end() {
+    let (mut registry, service) = (Cluster::start(1).await, Service::new());
+    service.create("ready");
+    let mut command = service.run(&registry);
+    command.env("KENGER_REGISTRY_HEARTBEAT_INTERVAL", "200ms").arg("--").args(service.command());
+    let running = Running::start(command);
+    running.line("registered");
+
+    for _ in 0..2 {
+        registry.kill(1);
+        running.line("did not confirm this node");
+        // About ten heartbeats fail.
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        registry.start_member(1);
+        let next = running.line("WARN");
+        assert!(next.contains("confirms this node again"), "{next}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_that_its_own_supervisor_restarts_is_registered_only_while_it_serves() {
     let (registry, service) = (Cluster::start(1).await, Service::new());
     service.create("ready");

@@ -133,6 +133,24 @@ def test_each_cause_of_an_outage_and_its_end_are_logged_once(
     assert [caplog.text.count(text) for text in ("is internal", "is unauthenticated", "confirms")] == [1, 1, 1]
 
 
+def test_an_outage_is_logged_at_its_start_and_end_with_a_rare_reminder(registry, start, caplog, monkeypatch):
+    def fail(*errors):
+        for status, name in errors:
+            registry.answers["heartbeat"] = error(status, name)
+            registry.requests.clear()
+            wait_until("heartbeats fail", lambda: registry.count("heartbeat") >= 2)
+        registry.answers.clear()
+        wait_until("the end is logged", lambda: "confirms" in caplog.text)
+        warnings = caplog.text.count("did not confirm")
+        caplog.clear()
+        return warnings
+
+    start(registry.url)
+    assert fail((503, "no_leader"), (503, "not_ready"), (504, "outcome_unknown")) == 1
+    monkeypatch.setattr("kengerkit._keepalive.REMINDER_INTERVAL", 0)
+    assert fail((503, "no_leader"), (503, "no_leader")) > 1
+
+
 def test_the_token_is_in_no_log(registry: FakeRegistry, start: Start, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     service = start(registry.url, "http://127.0.0.1:1")

@@ -32,6 +32,8 @@ JITTER = 0.1
 #: The shortest time in seconds between heartbeats, and after the first failure. It doubles with each failure in a row.
 WAIT_MIN = 0.2
 DOUBLINGS_MAX = 10
+#: Seconds after which a failure that lasts is logged again.
+REMINDER_INTERVAL = 300.0
 #: Seconds between two looks whether the process that sends the heartbeats has ended.
 STANDBY_INTERVAL = 1.0
 #: Seconds that the start of a service waits for the registry.
@@ -101,6 +103,8 @@ class KeepAlive:
         self._is_ending = False
         self._failures = 0
         self._last_error: Optional[Exception] = None
+        self._logged_causes: set[object] = set()
+        self._remind_at = 0.0
         self._is_abandoned = False
         self._stop_requested_at = math.inf
         #: Seconds from then until the program may end.
@@ -271,6 +275,7 @@ class KeepAlive:
             # A warning, so that every log that shows an outage also shows its end.
             log.warning("the registry confirms %s again", self._address)
         self._failures = 0
+        self._remind_at = 0
         if ttl := self._node.ttl:
             self._wait_max = max(min(self._interval, ttl / HEARTBEATS_PER_TTL), WAIT_MIN)
         return self._wait_max * random.uniform(1 - JITTER, 1)
@@ -318,11 +323,15 @@ class KeepAlive:
 
     def _wait_after(self, error: Exception) -> float:
         self._failures += 1
-        previous, self._last_error = self._last_error, error
+        self._last_error = error
         if self._failures == 1 and isinstance(error, NotFoundError):
             log.warning("the registry does not know %s any more, registering it again", self._address)
             return 0
-        if self._failures == 1 or _cause(error) != _cause(previous):
+        if time.monotonic() >= self._remind_at:
+            self._logged_causes.clear()
+            self._remind_at = time.monotonic() + REMINDER_INTERVAL
+        if _cause(error) not in self._logged_causes:
+            self._logged_causes.add(_cause(error))
             log.warning("the registry did not confirm %s, trying again: %s", self._address, error)
         wait = WAIT_MIN * 2 ** min(self._failures, DOUBLINGS_MAX)
         return min(wait, self._wait_max) * random.uniform(0.5, 1)
@@ -390,8 +399,11 @@ class KeepAlive:
             time.sleep(STOP_INTERVAL)
 
 
-def _cause(error: Optional[Exception]) -> object:
+def _cause(error: Exception) -> object:
     """Classifies an error. Most messages vary with each attempt, but only they tell why a token is rejected."""
+    if is_temporary(error):
+        # The members of one outage fail in different ways.
+        return None
     if isinstance(error, AuthenticationError):
         return error.message
     return (error.code, error.error) if isinstance(error, KengerKitError) else type(error)

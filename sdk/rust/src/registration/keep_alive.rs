@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::failure_log::FailureLog;
 use super::status::{RegistrationPhase, RegistrationStatus};
 use crate::backoff::Backoff;
 use crate::{Client, Error};
@@ -123,6 +124,7 @@ pub(super) struct KeepAlive<R> {
     registered: bool,
     /// How long the last registration or heartbeat took, whatever its result.
     last_call: Duration,
+    failure_log: FailureLog,
     status: watch::Sender<RegistrationStatus>,
 }
 
@@ -147,6 +149,7 @@ impl<R: Registry> KeepAlive<R> {
             ttl,
             registered: false,
             last_call: Duration::ZERO,
+            failure_log: FailureLog::default(),
             status,
         }
     }
@@ -270,6 +273,7 @@ impl<R: Registry> KeepAlive<R> {
 
     fn confirmed(&mut self) {
         self.retry.reset();
+        self.failure_log.succeeded(&self.address);
         let ttl = self.ttl;
         self.status.send_modify(|status| {
             status.phase = RegistrationPhase::Registered;
@@ -289,7 +293,7 @@ impl<R: Registry> KeepAlive<R> {
             // The error needs a correction by an operator, so quick retries are of no use.
             self.heartbeat_wait()
         };
-        tracing::warn!(node = %self.address, %error, retry_in = ?wait, "the registry did not confirm this node");
+        self.failure_log.failed(&self.address, &error, wait);
         self.status.send_modify(|status| {
             status.failures = status.failures.saturating_add(1);
             status.last_error = Some(error);

@@ -1,5 +1,6 @@
 //! Keeps a node registered while its service runs.
 
+mod failure_log;
 mod keep_alive;
 mod status;
 
