@@ -4,6 +4,8 @@
 mod common;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use common::feed::{FOREIGN, OURS, bookmark, bookmark_of, cut, event, open};
@@ -138,6 +140,70 @@ async fn ready_says_why_there_is_no_state() {
 
     let client = builder().endpoints([nobody()]).timeout(Duration::from_millis(100)).build().unwrap();
     assert!(matches!(discover(&client).ready().await, Err(Error::Unavailable { .. })));
+}
+
+/// Has node 1 in its stale state, and no leader.
+async fn isolated_member(revision: u64) -> Member {
+    Member::start(move |_, request| match request.target.ends_with("consistency=stale") {
+        true => open(&[snapshot(revision, &[node(1, "v1")])]),
+        false => error(ErrorCode::NoLeader, "no leader"),
+    })
+    .await
+}
+
+/// Has node 2, once the flag is set.
+async fn returning_member() -> (Member, Arc<AtomicBool>) {
+    let has_leader = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&has_leader);
+    let member = Member::start(move |_, _| match flag.load(Ordering::SeqCst) {
+        true => open(&[snapshot(9, &[node(2, "v1")])]),
+        false => error(ErrorCode::NoLeader, "no leader"),
+    });
+    (member.await, has_leader)
+}
+
+#[tokio::test]
+async fn without_a_leader_the_view_starts_stale_and_then_leaves_the_isolated_member() {
+    let isolated = isolated_member(5).await;
+    let (other, has_leader) = returning_member().await;
+    let client = builder().endpoints([isolated.url(), other.url()]).timeout(Duration::from_secs(1));
+    let discovery = discover(&client.build().unwrap());
+
+    eventually(|| picked(&discovery) == [1]).await;
+    assert_eq!(discovery.ready().await.unwrap().revision(), Revision(5));
+    assert!(discovery.error().unwrap().to_string().contains("stale state"));
+    assert!(matches!(discovery.current().await, Err(Error::Unavailable { .. })));
+
+    has_leader.store(true, Ordering::SeqCst);
+    reach(&discovery, 9).await;
+    assert_eq!(discovery.current().await.unwrap().revision(), Revision(9));
+    assert!(discovery.error().is_none());
+    assert_eq!(isolated.seen().iter().filter(|request| request.target.contains("stale")).count(), 1);
+}
+
+#[tokio::test]
+async fn ready_outwaits_a_failover_although_a_stale_state_has_arrived() {
+    let isolated = isolated_member(5).await;
+    let (other, has_leader) = returning_member().await;
+    let discovery =
+        discover(&builder().endpoints([isolated.url(), other.url()]).timeout(LIMIT).build().unwrap());
+
+    let election = async {
+        eventually(|| discovery.view().is_some()).await;
+        has_leader.store(true, Ordering::SeqCst);
+    };
+    let (view, ()) = tokio::join!(discovery.ready(), election);
+    assert_eq!(view.unwrap().revision(), Revision(9));
+}
+
+#[tokio::test]
+async fn a_member_without_any_state_is_no_fallback() {
+    let member = isolated_member(0).await;
+    let client = builder().endpoints([member.url()]).timeout(Duration::from_millis(500)).build().unwrap();
+    let discovery = discover(&client);
+
+    eventually(|| member.seen().iter().any(|request| request.target.contains("stale"))).await;
+    assert!(matches!(discovery.ready().await, Err(Error::Unavailable { .. })));
 }
 
 #[tokio::test]

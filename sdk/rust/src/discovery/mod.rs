@@ -1,20 +1,28 @@
 //! Service discovery: a task follows the feed of one namespace, and callers pick nodes from its last state.
 //!
-//! This module uses `view`, which uses `balancer`.
+//! This module uses `follow`, which uses `view`, which uses `balancer`.
 
 mod balancer;
+mod follow;
 mod view;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_types::{Extended, NamespaceName, Node};
-use tokio::sync::watch::{Receiver, Sender, channel};
+use kenger_types::{NamespaceName, Node};
+use tokio::sync::watch::{Receiver, channel};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub use view::NamespaceView;
 
-use crate::{Client, DisconnectReason, Disconnected, EndpointError, Error, Watch, WatchEvent, WatchOptions};
+use crate::{Client, Error, WatchOptions};
+use follow::{Follower, State};
+
+/// How long a new view waits for the current state. A failover takes up to three seconds, and the manual promises five.
+const PATIENCE: Duration = Duration::from_millis(4_500);
+/// Without a state after this time, the members are also asked for a stale one.
+const LATE_AFTER: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Follows a namespace in a background task, until the result and all its clones are dropped.
@@ -36,12 +44,18 @@ impl Client {
     /// Outside of a Tokio runtime.
     pub fn discover(&self, namespace: NamespaceName) -> Result<Discovery, Error> {
         let options = WatchOptions { namespaces: vec![namespace.clone()], ..WatchOptions::default() };
-        let watch = self.watch(options)?;
+        let stale = self.watch(WatchOptions { stale: true, ..options.clone() })?;
+        let feed = self.watch(options)?;
 
+        let timeout = self.timeout();
+        let late_at = Instant::now() + LATE_AFTER.min(timeout / 4);
+        let fallback_at = Instant::now() + PATIENCE.min(timeout);
         let (sender, state) = channel(State::default());
+        let follower = Follower { namespace, sender, late_at, fallback_at };
+
         let stop = CancellationToken::new();
-        tokio::spawn(stop.clone().run_until_cancelled_owned(follow(namespace, watch, sender)));
-        Ok(Discovery { state, timeout: self.timeout(), _stop: Arc::new(stop.drop_guard()) })
+        tokio::spawn(stop.clone().run_until_cancelled_owned(follower.run(feed, stale)));
+        Ok(Discovery { state, timeout, fallback_at, _stop: Arc::new(stop.drop_guard()) })
     }
 }
 
@@ -52,23 +66,48 @@ impl Client {
 pub struct Discovery {
     state: Receiver<State>,
     timeout: Duration,
+    fallback_at: Instant,
     _stop: Arc<DropGuard>,
 }
 
 impl Discovery {
     /// Waits for the first state, for at most [`Client::timeout`]. A namespace that does not exist has no nodes.
     ///
+    /// If the registry has no leader, this returns a member's stale state within five seconds, and [`Discovery::error`] says so.
+    ///
     /// # Errors
     /// [`Error::Refused`], usually because of the token, or [`Error::Unavailable`] after the timeout. The task keeps
     /// trying.
     pub async fn ready(&self) -> Result<Arc<NamespaceView>, Error> {
+        let patience = self.fallback_at.saturating_duration_since(Instant::now());
+        match self.wait_for(State::is_from_feed, patience).await {
+            Err(Error::Unavailable { .. }) => {
+                self.wait_for(|state| state.view.is_some(), self.timeout.saturating_sub(patience)).await
+            }
+            result => result,
+        }
+    }
+
+    /// As [`Discovery::ready`], but waits until a member with a leader sends the feed, and never returns a stale state.
+    ///
+    /// # Errors
+    /// As [`Discovery::ready`].
+    pub async fn current(&self) -> Result<Arc<NamespaceView>, Error> {
+        self.wait_for(|state| state.view.is_some() && !state.may_be_outdated(), self.timeout).await
+    }
+
+    async fn wait_for(
+        &self,
+        is_wanted: fn(&State) -> bool,
+        timeout: Duration,
+    ) -> Result<Arc<NamespaceView>, Error> {
         let mut receiver = self.state.clone();
-        let is_settled = |state: &State| state.view.is_some() || state.rejection().is_some();
+        let is_settled = |state: &State| is_wanted(state) || state.rejection().is_some();
         // The state below tells the outcome.
-        let _ = tokio::time::timeout(self.timeout, receiver.wait_for(is_settled)).await;
+        let _ = tokio::time::timeout(timeout, receiver.wait_for(is_settled)).await;
 
         let state = self.state.borrow();
-        state.view.clone().ok_or_else(|| state.error())
+        state.view.clone().filter(|_| is_wanted(&state)).ok_or_else(|| state.error())
     }
 
     /// Picks a node at random, by the split's shares and the nodes' weights. Does no IO.
@@ -108,63 +147,6 @@ impl Discovery {
     /// Returns why the view may be outdated, while no member sends the feed.
     pub fn error(&self) -> Option<Error> {
         let state = self.state.borrow();
-        (!state.failures.is_empty()).then(|| state.error())
-    }
-}
-
-#[derive(Debug, Default)]
-struct State {
-    view: Option<Arc<NamespaceView>>,
-    /// The last failure of each endpoint since the last stream began.
-    failures: Vec<Disconnected>,
-}
-
-impl State {
-    /// Returns a failure that needs a correction.
-    fn rejection(&self) -> Option<Error> {
-        self.failures.iter().find_map(|Disconnected { endpoint, reason }| match reason {
-            DisconnectReason::Refused(error) if !error.error.is_retryable() => {
-                Some(Error::Refused { endpoint: endpoint.clone(), error: error.clone() })
-            }
-            _ => None,
-        })
-    }
-
-    fn error(&self) -> Error {
-        let failures = self.failures.iter().map(|Disconnected { endpoint, reason }| EndpointError {
-            endpoint: endpoint.clone(),
-            code: None,
-            reason: reason.to_string(),
-        });
-        self.rejection().unwrap_or_else(|| Error::Unavailable { failures: failures.collect() })
-    }
-}
-
-async fn follow(namespace: NamespaceName, mut watch: Watch, sender: Sender<State>) {
-    // Views are built outside of the channel's lock, which each pick takes.
-    let publish = |view| sender.send_modify(|state| state.view = Some(Arc::new(view)));
-    loop {
-        let Extended { inner: event, extension } = watch.next_extended().await;
-        match event {
-            WatchEvent::Snapshot(event) => publish(NamespaceView::from_snapshot(event, extension)),
-            WatchEvent::Change(event) => {
-                let view = sender.borrow().view.clone();
-                if let Some(view) = view {
-                    publish(view.after(event, extension));
-                }
-            }
-            WatchEvent::Connected(_) => sender.send_modify(|state| state.failures.clear()),
-            WatchEvent::Disconnected(failure) => {
-                if sender.borrow().failures.is_empty() {
-                    let Disconnected { endpoint, reason } = &failure;
-                    tracing::warn!(%namespace, %endpoint, %reason, "discovery is reconnecting and keeps its last state");
-                }
-                sender.send_modify(|state| {
-                    state.failures.retain(|earlier| earlier.endpoint != failure.endpoint);
-                    state.failures.push(failure);
-                });
-            }
-            WatchEvent::Bookmark(_) | WatchEvent::ClusterReplaced { .. } => {}
-        }
+        state.may_be_outdated().then(|| state.error())
     }
 }

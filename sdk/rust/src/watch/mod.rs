@@ -162,6 +162,11 @@ impl Watch {
         self.access.prefixes.as_ref()
     }
 
+    /// Returns the time since the member had heard from a leader, as of the start of a stale stream.
+    pub(crate) fn leader_lag(&self) -> Option<Duration> {
+        self.streaming.as_ref()?.stream.leader_lag()
+    }
+
     /// Waits until an attempt has opened a stream or failed.
     fn connect(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {

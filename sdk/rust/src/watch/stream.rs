@@ -216,6 +216,11 @@ impl Stream {
         }
     }
 
+    pub(super) fn leader_lag(&self) -> Option<Duration> {
+        let ms = self.response.headers.get(header::LEADER_LAG_MS)?.to_str().ok()?;
+        ms.parse().ok().map(Duration::from_millis)
+    }
+
     /// Returns the time by which a healthy member sends something.
     pub(super) fn overdue_at(&self) -> Instant {
         self.overdue_at
