@@ -34,8 +34,6 @@ def test_services_end_in_time(cluster, tmp_path, uses_tls):
         "KENGER_REGISTRY_HOST": "127.0.0.1",
         # A heartbeat is then in flight when the service ends.
         "KENGER_REGISTRY_HEARTBEAT_INTERVAL": "0.3",
-        # Less than the default, which leaves a busy machine several seconds to spare.
-        "KENGER_REGISTRY_DRAIN_TIMEOUT": "1",
     }
 
     with Processes(tmp_path) as processes:
