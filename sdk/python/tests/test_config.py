@@ -235,3 +235,40 @@ def test_a_watch_gets_the_keys_of_a_new_token(cluster, config, tmp_path):
         file.write_text(cluster.token("wide", "read", "--read-config", "shop.", "--read-config", "rotated."))
         cluster.ctl("token", "revoke", "narrow")
         eventually(lambda: watch.values, {"rotated.limit": 5}, LIMIT)
+
+
+@pytest.mark.parametrize(
+    "number", [10**24, 2**64, 2**64 + 1, -(2**63) - 1, -(10**19), 10**400], ids=lambda n: str(n)[:25]
+)
+def test_a_wide_integer_is_stored_exactly_or_rejected(config, key, number):
+    entry = config.set(key, number)
+    assert entry["value"] == str(number)
+    assert config.set_or_update(key, number * 2)["value"] == str(number * 2)
+    assert config.update_by_key(key, number * 4)["value"] == str(number * 4)
+    assert config.update(entry["id"], number)["value"] == str(number)
+
+    config.update_by_key(key, [], "json")
+    for arguments in [(number,), (number, "int"), (number, "json"), ({"a": [1, (number,)]},)]:
+        for write in (config.set_or_update, config.update_by_key):
+            with pytest.raises(ValidationError, match="more than 64 bits"):
+                write(key, *arguments)
+    assert config.get(key) == []
+
+
+def test_an_integer_is_rounded_only_if_float_is_named(config, key):
+    entry = config.set(key, 10**24, "float")
+    assert entry["value"] == 1e24
+    for number in (10**24, 2**53 + 1):
+        with pytest.raises(ValidationError, match="too many digits"):
+            config.update_by_key(key, number)
+        with pytest.raises(ValidationError, match="too many digits"):
+            config.update(entry["id"], number)
+    assert config.update_by_key(key, 2**64)["value"] == 2**64
+
+
+def test_integers_of_64_bits_and_large_floats_are_accepted(config, key):
+    value = [2**64 - 1, -(2**63), 1e24, str(10**24)]
+    entry = config.set(key, value, "json")
+    assert stored(config, key) == ("json", repr(value))
+    config.update_by_key(key, 1, "int")
+    assert config.update(entry["id"], 2**63 - 1)["value"] == 2**63 - 1

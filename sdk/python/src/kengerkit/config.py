@@ -1,5 +1,7 @@
 """Replicated configuration."""
 
+import contextlib
+import json
 import sys
 from typing import Any, Callable, Optional
 
@@ -16,6 +18,8 @@ LOOKUP_PAGES_MAX = 100
 RESTARTS_MAX = 5
 #: With these errors, another client was faster, and the registry has done nothing.
 LOST_RACE = ("config_exists", "config_not_found", "revision_mismatch")
+#: The API reads any other integer as a float, because JavaScript writes large floats without a fraction.
+API_INTEGERS = range(-(2**63), 2**64)
 
 
 class _UnnamedType(str):
@@ -68,6 +72,8 @@ class ConfigClient:
         description: Optional[str] = None,
     ) -> dict[str, Any]:
         """Changes the given fields and returns the entry."""
+        if value_type is None and _depends_on_type(value):
+            value_type = _type_to_keep(self._by_id(config_id), value)
         given = _given(value=value, value_type=value_type, description=description)
         return self._change("update", {"id": config_id, **given})
 
@@ -79,7 +85,10 @@ class ConfigClient:
         description: Optional[str] = None,
     ) -> dict[str, Any]:
         """Changes the given fields and returns the entry. Raises ValidationError if the key does not exist."""
-        return self.update(self._id(key), value, value_type, description)
+        entry = self._by_key(key)
+        if value_type is None and _depends_on_type(value):
+            value_type = _type_to_keep(entry, value)
+        return self.update(int(entry["id"]), value, value_type, description)
 
     def delete(self, config_id: int) -> bool:
         """Deletes an entry and returns True."""
@@ -88,7 +97,7 @@ class ConfigClient:
 
     def delete_by_key(self, key: str) -> bool:
         """Deletes a key and returns True. Raises ValidationError if the key does not exist."""
-        return self.delete(self._id(key))
+        return self.delete(int(self._by_key(key)["id"]))
 
     def list(self, page: int = 1, page_size: int = 10) -> dict[str, Any]:
         """Returns one page as `items`, with `total`, `page` and `page_size`. The first page is 1."""
@@ -142,22 +151,68 @@ class ConfigClient:
         body.update(_given(description=description, if_revision=condition))
         return self._change("update", {"id": detail["id"], **body})
 
-    def _id(self, key: str) -> int:
+    def _by_id(self, config_id: int) -> dict[str, Any]:
+        """Returns an empty entry if there is none."""
+        for page in range(1, LOOKUP_PAGES_MAX + 1):
+            items = self.list(page, LOOKUP_PAGE).get("items") or []
+            for item in items:
+                if str(item["id"]) == str(config_id):
+                    return dict(item)
+            if len(items) < LOOKUP_PAGE:
+                break
+        return {}
+
+    def _by_key(self, key: str) -> dict[str, Any]:
         detail = self.get_detail(key)
         if detail is not None:
-            return int(detail["id"])
+            return detail
 
         access = Access.of(self.search(key, page_size=1))
         missing = f"there is no configuration with the key {key!r}"
         raise ValidationError(missing if access.covers(key) else access.explain(key))
 
     def _change(self, action: str, body: dict[str, Any]) -> dict[str, Any]:
+        if "value" in body:
+            body["value"] = _exact(body["value"], body.get("value_type"))
         answer = self._http.post(f"/api/config/{action}", json=body)
         return answer.get("data") or {}
 
 
 def _given(**fields: Any) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def _exact(value: Any, value_type: Optional[str]) -> Any:
+    """Returns what to send so that no integer turns into a float, unless that is the type."""
+    if value_type == "float" or (wide := _wide_integer(value)) is None:
+        return value
+    if value_type == "str" and isinstance(value, int):
+        return str(wide)
+    raise _inexact(wide, "has more than 64 bits")
+
+
+def _wide_integer(value: Any) -> Optional[int]:
+    integers: list[int] = []
+    # `requests` reports a value that is no JSON.
+    with contextlib.suppress(TypeError, ValueError):
+        json.loads(json.dumps(value), parse_int=lambda digits: integers.append(int(digits)))
+    return next((integer for integer in integers if integer not in API_INTEGERS), None)
+
+
+def _depends_on_type(value: Any) -> bool:
+    """Returns whether this is an integer that only some types hold exactly."""
+    return isinstance(value, int) and abs(value) > 2**sys.float_info.mant_dig
+
+
+def _type_to_keep(entry: dict[str, Any], value: Any) -> Optional[str]:
+    if entry.get("value_type") == "float" and not _fits(value, "float"):
+        raise _inexact(value, "has too many digits for the entry's type float")
+    return entry.get("value_type")
+
+
+def _inexact(integer: int, why: str) -> ValidationError:
+    message = f"the integer {integer:d} {why} and could be rounded; write it as a string"
+    return ValidationError(message, 400, error="invalid_argument")
 
 
 def _fits(value: Any, value_type: Optional[str]) -> bool:
