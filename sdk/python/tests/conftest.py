@@ -169,6 +169,13 @@ def fake_registry(port: int = 0) -> Iterator[FakeRegistry]:
         server.shutdown()
 
 
+@pytest.fixture(autouse=True)
+def cache_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Keeps the saved views of the tests apart."""
+    monkeypatch.setenv("KENGER_CACHE_DIR", str(tmp_path / "cache"))
+    return tmp_path / "cache" / f"kengerkit-{os.getuid()}"
+
+
 @pytest.fixture
 def registry() -> Iterator[FakeRegistry]:
     with fake_registry() as registry:

@@ -148,14 +148,14 @@ def test_asyncio(cluster):
     assert asyncio.run(asyncio.wait_for(main(), LIMIT)) == [[], [1]]
 
 
-def test_an_abandoned_view_ends_its_thread(cluster):
+def test_an_abandoned_view_ends_its_threads(cluster):
     before = set(threading.enumerate())
     connect(cluster).discover("abandoned").wait()
-    (thread,) = set(threading.enumerate()) - before
+    threads = set(threading.enumerate()) - before
+    assert threads
     gc.collect()
     register(cluster, "abandoned", 1)
-    thread.join(LIMIT)
-    assert not thread.is_alive()
+    wait_until("all have ended", lambda: not any(thread.is_alive() for thread in threads), LIMIT)
 
 
 @pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])

@@ -44,9 +44,10 @@ const STEPS: &[(&str, &str)] = &[
 ];
 
 /// Their steps are in the default tier, but they need network namespaces or nginx, or wait for timeouts.
-const CI: [&str; 4] = [
+const CI: [&str; 5] = [
     "sdk/python/tests/test_address.py",
     "sdk/python/tests/test_frozen_members.py",
+    "sdk/python/tests/test_outages.py",
     "sdk/python/tests/test_port_guard.py",
     "tests/compatibility/test_machines.py",
 ];

@@ -3,10 +3,25 @@
 import socket
 import ssl
 from collections.abc import Iterator
+from http import HTTPStatus
 from typing import Optional
+
+from .exceptions import KengerKitError, ServerError, TrustError
 
 #: Maximum number of nested errors that are examined.
 CAUSES_MAX = 8
+
+
+def is_rejection(error: Optional[Exception]) -> bool:
+    """Returns whether a retry with the same settings does not help."""
+    if isinstance(error, KengerKitError):
+        return not isinstance(error, ServerError) and error.code != HTTPStatus.TOO_MANY_REQUESTS
+    return isinstance(error, TrustError)
+
+
+def is_denial(error: Optional[Exception]) -> bool:
+    """Returns whether the registry has rejected the token. A 401 or 403 alone may come from a proxy."""
+    return isinstance(error, KengerKitError) and error.error in ("unauthenticated", "permission_denied")
 
 
 def is_timeout(error: BaseException) -> bool:

@@ -24,6 +24,9 @@ IDLE_TIMEOUT = 15.0
 EVENT_BYTES_MAX = 256 << 20
 #: Other events come from a later release, and are ignored.
 EVENTS = ("snapshot", "change", "bookmark", "leader")
+CLUSTER_HEADER = "X-Kenger-Cluster"
+#: The time since the member has heard from a leader. It is missing if the member has not since its start.
+LEADER_LAG_HEADER = "X-Kenger-Leader-Lag-Ms"
 
 
 class Feed:
@@ -41,18 +44,28 @@ class Feed:
         self._stalls = 0
         self._response: Optional[requests.Response] = None
 
-    def read(self, receive: Callable[[str, Json], bool], timeout: Optional[float] = None) -> None:
+    @property
+    def has_opened(self) -> bool:
+        """Whether a member has accepted a stream of this process."""
+        return self._response is not None
+
+    @property
+    def revision(self) -> int:
+        """All changes up to this revision have been received."""
+        return self._revision or 0
+
+    def read(self, receive: Callable[[str, Json], bool]) -> None:
         """Reads one stream until `receive` returns False. Raises why it ended otherwise.
 
         `receive` gets each snapshot, change and bookmark once, with its name.
         """
         headers = {KEEPALIVE_HEADER: str(min(KEEPALIVE_MS_MIN * max(self._stalls, 1), KEEPALIVE_MS_MAX))}
         if self._cluster is not None:
-            headers["X-Kenger-Cluster"] = self._cluster
+            headers[CLUSTER_HEADER] = self._cluster
         if self._revision is not None:
             headers["Last-Event-ID"] = str(self._revision)
 
-        with self._http.stream(self._path, self._params, headers, timeout or IDLE_TIMEOUT) as self._response:
+        with self._http.stream(self._path, self._params, headers, IDLE_TIMEOUT) as self._response:
             index = 0
             try:
                 for index, (name, event) in enumerate(parse_events(self._response.iter_content(None))):
@@ -66,6 +79,23 @@ class Feed:
                 # Resuming would bring the same event again, or skip it.
                 self._revision = None
                 raise ServerError(f"the feed has an invalid event: {error!r}") from error
+            raise ServerError("the member ended the stream")
+
+    def fetch(self, timeout: float, deadline: float, *, is_stale: bool = False) -> tuple[Json, Optional[float]]:
+        """Returns one snapshot, and the age of a stale one in seconds if it is known. The position does not move."""
+        params = {**self._params, "consistency": "stale"} if is_stale else self._params
+        headers = {CLUSTER_HEADER: self._cluster} if self._cluster else {}
+
+        with self._http.stream(self._path, params, headers, timeout, deadline=deadline) as response:
+            for name, event in parse_events(response.iter_content(None)):
+                cluster = self._check_cluster(event)
+                if name != "snapshot":
+                    break
+                # A member without a leader may be left over from an earlier cluster.
+                if not is_stale:
+                    self._cluster = cluster
+                lag_ms = response.headers.get(LEADER_LAG_HEADER, "")
+                return event, int(lag_ms) / 1000 if lag_ms.isdecimal() else None
             raise ServerError("the member ended the stream")
 
     def detach(self) -> None:
@@ -82,7 +112,7 @@ class Feed:
     def _advance(self, name: str, event: Json, is_first: bool) -> bool:
         """Checks an event against the position, and returns whether it is new."""
         if name != "change":
-            self._check_cluster(event)
+            self._cluster = self._check_cluster(event)
         elif is_first or self._revision is None:
             raise ValueError("a change arrived before a snapshot")
         if name == "leader":
@@ -103,14 +133,15 @@ class Feed:
             self._revision = max(self._revision, revision)
         return True
 
-    def _check_cluster(self, event: Json) -> None:
-        found = event["cluster_id"]
+    def _check_cluster(self, event: Json) -> str:
+        """Returns the event's cluster, if this feed may follow it."""
+        found: str = event["cluster_id"]
         if self._cluster not in (None, found, *event.get("replaces", ())):
             raise ServerError(
                 f"the member belongs to cluster {found}, not to {self._cluster}; if it replaces that one, "
                 f"run `kengerctl cluster replaces {self._cluster}` there, after the services have registered"
             )
-        self._cluster = found
+        return found
 
 
 def parse_events(chunks: Iterable[bytes]) -> Iterator[tuple[str, Json]]:

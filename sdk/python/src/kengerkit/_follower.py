@@ -1,27 +1,24 @@
-"""The thread that keeps a copy of the registry's state current.
+"""The threads that keep a replica current. Until the feed has delivered a state, two more look for a fallback.
 
 In a child process that may serve nothing, a follower is paused until its state is read.
 """
 
-import contextlib
-import logging
 import math
 import os
 import random
 import sys
 import threading
 import time
-from collections.abc import Iterator
-from typing import Any, Callable, Generic, Optional, TypeVar
+from typing import Any, Callable, Generic, Optional
 
 from . import _servers
 from ._children import Caller, find_caller, is_helper_fork
-from ._feed import Feed, Json
+from ._failures import is_denial
+from ._feed import Json
 from ._listeners import listens_here
-
-log = logging.getLogger("kengerkit")
-
-State = TypeVar("State")
+from ._replica import Replica
+from ._saver import Saver
+from ._snapshot import State
 
 #: Seconds before the first retry. The wait doubles with each failure, up to the maximum.
 BACKOFF_MIN = 0.05
@@ -32,43 +29,34 @@ STEADY_AFTER = 5.0
 POLL_INTERVAL = 1.0
 #: Seconds that such a read waits for a member, and that a new worker or a paused follower waits for the current state.
 POLL_TIMEOUT = 2.0
+#: Seconds without a response after which the search for a fallback begins, and the interval of its steps.
+LATE_AFTER = 0.25
+FALLBACK_TICK = 0.05
+#: Seconds that each member gets to send a stale state. Without a thread, the search must fit into the patience.
+STALE_TIMEOUT = 3.0
+STALE_POLL_TIMEOUT = 1.0
 
 _running: set["Follower[Any]"] = set()
 _paused: set["Follower[Any]"] = set()
 
 
 class Follower(Generic[State]):
-    """Replaces `state` after each event and never changes it in place, so that readers need no lock.
-
-    `apply` returns the state after an event; it gets None in place of the previous state for a snapshot. `on_change`
-    gets the previous and the new state.
-    """
-
-    def __init__(
-        self,
-        subject: str,
-        feed: Feed,
-        apply: Callable[[Optional[State], Json], State],
-        on_change: Optional[Callable[[Optional[State], State], None]],
-    ) -> None:
-        self.subject = subject
-        self._state: Optional[State] = None
-        self.error: Optional[Exception] = None
-        self.is_closed = False
-        self._feed = feed
-        self._apply = apply
-        self._on_change = on_change
-        self._wakers: set[Callable[[], None]] = set()
+    def __init__(self, replica: Replica[State]) -> None:
+        self._replica = replica
         self._next_poll = math.inf
 
     @property
     def state(self) -> Optional[State]:
+        self.advance()
+        return self._replica.read()
+
+    def advance(self) -> None:
+        """A follower without a thread works only in this call."""
         if self in _paused:
             # Nobody may ever read those that have a callback.
-            _resume([self, *(other for other in _paused.copy() if other._on_change)])
-        elif time.monotonic() >= self._next_poll and not self.is_closed:
+            _resume([self, *(other for other in _paused.copy() if other._replica.on_change)])
+        elif time.monotonic() >= self._next_poll and not self._replica.is_closed:
             self._poll()
-        return self._state
 
     def start(self) -> None:
         _running.add(self)
@@ -78,48 +66,43 @@ class Follower(Generic[State]):
         is_import = called_by in (Caller.STARTUP_IMPORT, Caller.TARGET_IMPORT)
         if _servers.forbids_threads():
             self._poll()
-        elif called_by is Caller.POOL_IMPORT or (is_import and not self._on_change):
+        elif called_by is Caller.POOL_IMPORT or (is_import and not self._replica.on_change):
             _paused.add(self)
         else:
-            self._start_thread()
+            self._start_threads()
 
     def close(self) -> None:
-        """The thread ends at its next event or failure."""
-        self.is_closed = True
+        """The threads end at the next event or failure."""
         if self._unpause():
             _running.discard(self)
-        self._wake()
-
-    @contextlib.contextmanager
-    def waking(self, wake: Callable[[], None]) -> Iterator[None]:
-        """Calls `wake`, in any thread, whenever the state, the error or `is_closed` changes."""
-        self._wakers.add(wake)
-        try:
-            yield
-        finally:
-            self._wakers.discard(wake)
+        self._replica.close()
 
     def restart_after_fork(self) -> None:
-        self._wakers.clear()
-        self._feed.detach()
-        if self.is_closed:
+        self._replica.detach()
+        if self._replica.is_closed:
             _running.discard(self)
         elif _servers.forbids_threads():
             self._next_poll = 0
-        elif self._on_change and not is_helper_fork() and listens_here():
+        elif self._replica.on_change and not is_helper_fork() and listens_here():
             # This may be the worker of an unknown server, which relies on the callback.
             self._unpause()
-            self._start_thread()
+            self._start_threads()
         else:
             _paused.add(self)
 
     def resume(self, deadline: float) -> None:
         """Replaces polling or a pause with a thread, and waits for it: the inherited state may be very old."""
-        if (self._unpause() or self._next_poll != math.inf) and not self.is_closed:
-            self._feed.detach()
+        replica = self._replica
+        if (self._unpause() or self._next_poll != math.inf) and not replica.is_closed:
+            replica.feed.detach()
             woken = threading.Event()
-            with self.waking(woken.set):
-                self._start_thread()
+
+            def wake() -> None:
+                if replica.current or replica.failure or replica.fallback.patience_left() <= 0:
+                    woken.set()
+
+            with replica.waking(wake):
+                self._start_threads()
                 woken.wait(max(deadline - time.monotonic(), 0))
 
     def _unpause(self) -> bool:
@@ -130,65 +113,106 @@ class Follower(Generic[State]):
             return False
         return True
 
-    def _start_thread(self) -> None:
+    def _start_threads(self) -> None:
         self._next_poll = math.inf
-        threading.Thread(target=self._run, args=(os.getpid(),), name="kengerkit-watch", daemon=True).start()
+        self._replica.start_over()
+
+        saver = Saver(self._replica.cache, self._replica.subject)
+        saver.start()
+        _spawn("watch", self._follow, saver)
+        _spawn("fallback", self._find_fallback, saver)
 
     def _poll(self) -> None:
         # The callback may read the state.
         self._next_poll = sys.maxsize
-        self._feed.detach()
-        try:
-            self._feed.read(lambda name, event: self._receive(name, event) and name != "snapshot", POLL_TIMEOUT)
-        except Exception as error:
-            self.error = error
-        self._next_poll = time.monotonic() + POLL_INTERVAL
+        replica = self._replica
 
-    def _run(self, pid: int) -> None:
+        def deadline(limit: float) -> float:
+            left = 0 if replica.current else replica.fallback.patience_left()
+            return time.monotonic() + (min(left, limit) if left > 0 else limit)
+
+        file_name = replica.file_name()
+        try:
+            event, _ = replica.feed.fetch(POLL_TIMEOUT, deadline(POLL_TIMEOUT))
+            # The program may close the view before any worker has saved it.
+            Saver(replica.cache, replica.subject).save_now(file_name, replica.receive("snapshot", event))
+        except Exception as error:
+            replica.fail(error, file_name)
+            if not (replica.current or replica.fallback.has_member_state or replica.rejection):
+                replica.fallback.ask_members(STALE_POLL_TIMEOUT, deadline(STALE_TIMEOUT))
+            replica.review_fallback()
+
+        replica.publish(is_late=True)
+        self._next_poll = deadline(POLL_INTERVAL)
+
+    def _follow(self, pid: int, saver: Saver[State]) -> None:
+        replica = self._replica
+
+        def receive(name: str, event: Json) -> bool:
+            if replica.is_closed:
+                return False
+            saver.save(file_name, replica.receive(name, event))
+            replica.publish()
+            return True
+
         backoff = BACKOFF_MIN
-        while not self.is_closed:
-            # A greenlet survives a fork.
-            if os.getpid() != pid:
-                return
+        while self._runs_in(pid):
             started = time.monotonic()
+            file_name = replica.file_name()
             try:
-                self._feed.read(self._receive)
+                replica.feed.read(receive)
             except Exception as error:
                 if os.getpid() != pid:
                     return
-                level = logging.DEBUG if self.error or self.is_closed else logging.WARNING
-                log.log(level, "the watch of %s is reconnecting and keeps its last state: %s", self.subject, error)
-                was_steady = self.error is None and time.monotonic() - started >= STEADY_AFTER
-                self.error = error
-                self._wake()
+                if is_denial(error):
+                    saver.discard()
+                elif replica.failure is None:
+                    saver.flush()
 
+                was_steady = replica.failure is None and time.monotonic() - started >= STEADY_AFTER
+                replica.fail(error, file_name)
+                replica.publish()
                 backoff = BACKOFF_MIN if was_steady else min(backoff * 2, BACKOFF_MAX)
                 time.sleep(backoff * random.SystemRandom().uniform(0.5, 1))
-        _running.discard(self)
 
-    def _receive(self, name: str, event: Json) -> bool:
-        if self.is_closed:
-            return False
+        if os.getpid() == pid:
+            saver.stop()
+            _running.discard(self)
 
-        previous = self.state
-        if name != "bookmark":
-            self._state = self._apply(None if name == "snapshot" else previous, event)
-        if self.error:
-            log.info("the watch of %s is connected again", self.subject)
-            self.error = None
+    def _find_fallback(self, pid: int, saver: Saver[State]) -> None:
+        replica = self._replica
+        fallback = replica.fallback
+        is_late = False
+        # Lets the program begin its wait.
+        time.sleep(FALLBACK_TICK)
+        while self._runs_in(pid) and not replica.current:
+            if not is_late and (replica.failure or (fallback.waited() >= LATE_AFTER and not replica.feed.has_opened)):
+                is_late = True
+                # Members that hang must not delay the saved state.
+                _spawn("stale", self._ask_members, saver)
+                fallback.load_file()
 
-        if self.state is not None and self.state is not previous:
-            self._wake()
-            try:
-                if self._on_change:
-                    self._on_change(previous, self.state)
-            except Exception:
-                log.exception("the callback of the watch of %s failed", self.subject)
-        return True
+            is_due = replica.review_fallback()
+            replica.publish(is_late=is_late)
+            time.sleep(POLL_INTERVAL if is_due else FALLBACK_TICK)
 
-    def _wake(self) -> None:
-        for wake in self._wakers.copy():
-            wake()
+    def _ask_members(self, pid: int, saver: Saver[State]) -> None:
+        replica = self._replica
+        fallback = replica.fallback
+        while self._runs_in(pid) and not (replica.current or fallback.has_member_state):
+            file_name = replica.file_name()
+            if not replica.rejection and (snapshot := fallback.ask_members(STALE_TIMEOUT)) and not replica.current:
+                # That member may fail next.
+                saver.save(file_name, snapshot)
+            time.sleep(POLL_INTERVAL)
+
+    def _runs_in(self, pid: int) -> bool:
+        # A greenlet survives a fork.
+        return os.getpid() == pid and not self._replica.is_closed
+
+
+def _spawn(name: str, target: Callable[[int, Saver[State]], None], saver: Saver[State]) -> None:
+    threading.Thread(target=target, args=(os.getpid(), saver), name=f"kengerkit-{name}", daemon=True).start()
 
 
 def _restart_all() -> None:

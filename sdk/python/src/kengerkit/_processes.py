@@ -12,12 +12,13 @@ import logging
 import multiprocessing
 import os
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Callable, Optional, TypeVar
 
+from ._files import open_private
+from ._files import private_folder as _folder
 from ._servers import is_gunicorn_worker
 
 try:
@@ -156,18 +157,8 @@ class Processes:
             return change({})
 
 
-def _folder() -> Path:
-    """Returns a folder that only this user can write to."""
-    folder = Path(tempfile.gettempdir()) / f"kengerkit-{os.getuid()}"
-    folder.mkdir(mode=0o700, exist_ok=True)
-    status = folder.lstat()
-    if status.st_uid != os.getuid() or status.st_mode & 0o077 or folder.is_symlink():
-        raise PermissionError(f"{folder} belongs to another user, or others can write to it")
-    return folder
-
-
 def _open(path: str, flags: int) -> int:
-    return os.open(path, flags | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    return open_private(path, flags | os.O_CREAT)
 
 
 def _parse(text: str) -> Table:

@@ -9,13 +9,15 @@ import ssl
 import sys
 import threading
 import traceback
-from typing import Any, Callable
+from typing import Any, Callable, TypeVar, Union
 
 from urllib3.util import ssl_ as urllib3_ssl
 
 from . import _uwsgi
 
 log = logging.getLogger("kengerkit")
+
+T = TypeVar("T")
 
 GREEN_WORKERS = ("gunicorn.workers.ggevent", "gunicorn.workers.geventlet")
 
@@ -43,6 +45,24 @@ def forbids_threads() -> bool:
     run greenlets, and a monkey patch that is yet to come would break running threads.
     """
     return bool(_handovers and (_uwsgi.module() or _is_monkey_patched() or any(map(sys.modules.get, GREEN_WORKERS))))
+
+
+def call_blocking(function: Callable[[], T]) -> T:
+    """Under gevent, calls it in a real thread, because a greenlet that waits for the disk stops all others."""
+    if not (_is_monkey_patched() and "gevent" in sys.modules):
+        return function()
+
+    def outcome() -> Union[T, OSError]:
+        # gevent would print the exception.
+        try:
+            return function()
+        except OSError as error:
+            return error
+
+    result: Union[T, OSError] = sys.modules["gevent"].get_hub().threadpool.apply(outcome)
+    if isinstance(result, OSError):
+        raise result
+    return result
 
 
 def check_options(registers: bool) -> bool:

@@ -9,12 +9,16 @@ import time
 import weakref
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
-from typing import Any, Callable, Generic, Optional, TypeVar
+from typing import Any, Callable, Generic, NoReturn, Optional, TypeVar
 
-from ._feed import Feed, Json
-from ._follower import POLL_INTERVAL, Follower, State
-from .exceptions import KengerKitError, ServerError, TrustError
-from .http import NOTHING_DONE
+from ._cache import OFF, Cache
+from ._feed import Feed
+from ._follower import Follower
+from ._replica import Replica
+from ._snapshot import State, Subject
+
+#: Seconds between two looks of a wait at the follower. One without a thread advances only then.
+LOOK_INTERVAL = 0.25
 
 Update = TypeVar("Update")
 Self = TypeVar("Self", bound="Watch[Any, Any]")
@@ -28,10 +32,10 @@ class Watch(Generic[State, Update]):
 
     def __init__(
         self,
-        subject: str,
+        subject: Subject[State],
         feed: Feed,
+        cache: Optional[Cache],
         timeout: Optional[float],
-        apply: Callable[[Optional[State], Json], State],
         compare: Callable[[Optional[State], State], Optional[Update]],
         on_change: Optional[Callable[[Update], object]],
     ) -> None:
@@ -42,9 +46,11 @@ class Watch(Generic[State, Update]):
             if on_change is not None and (update := compare(previous, state)) is not None:
                 on_change(update)
 
+        cache = cache or Cache(lambda: subject.key, OFF)
         self._timeout = timeout
         self._compare = compare
-        self._follower = Follower(subject, feed, apply, None if on_change is None else notify)
+        self._replica = Replica(subject, feed, cache, None if on_change is None else notify)
+        self._follower = Follower(self._replica)
         if on_change is None:
             weakref.finalize(self, self._follower.close)
         self._follower.start()
@@ -52,21 +58,29 @@ class Watch(Generic[State, Update]):
     @property
     def error(self) -> Optional[Exception]:
         """Why the view may be outdated, while no member sends the feed."""
-        return self._follower.error
+        return self._replica.error
 
-    def wait(self: Self, timeout: Optional[float] = None) -> Self:
-        """Waits for the first state, by default for the client's timeout, and returns this view.
+    def wait(self: Self, timeout: Optional[float] = None, *, allow_stale: bool = True) -> Self:
+        """Waits for the current state, and returns this view.
+
+        If the registry is down, it falls back on an older state after `timeout`, or else within 5 seconds. `error` then
+        says why. Without such a state, or without `allow_stale`, it waits for the client's timeout by default.
 
         Raises TimeoutError, or the error of a rejected request. The view keeps trying.
         """
-        self._wait_for(self._is_settled, self._timeout if timeout is None else timeout)
-        self._loaded()
+        insists = timeout is not None or not allow_stale
+        self._wait_for(
+            partial(self._is_settled, timeout, allow_stale), self._timeout if timeout is None else timeout, insists
+        )
+        self._end_wait(allow_stale)
         return self
 
-    async def wait_async(self: Self, timeout: Optional[float] = None) -> Self:
+    async def wait_async(self: Self, timeout: Optional[float] = None, *, allow_stale: bool = True) -> Self:
         """As `wait`, without blocking the event loop."""
-        await self._wait_for_async(self._is_settled, self._timeout if timeout is None else timeout)
-        self._loaded()
+        insists = timeout is not None or not allow_stale
+        limit = self._timeout if timeout is None else timeout
+        await self._wait_for_async(partial(self._is_settled, timeout, allow_stale), limit, insists)
+        self._end_wait(allow_stale)
         return self
 
     def close(self) -> None:
@@ -98,7 +112,7 @@ class Watch(Generic[State, Update]):
         seen: Optional[State] = None
         while True:
             self._wait_for(partial(self._has_news, seen), None)
-            if self._follower.is_closed:
+            if self._replica.is_closed:
                 return
             previous, seen = seen, self._loaded()
             if (update := self._compare(previous, seen)) is not None:
@@ -108,38 +122,54 @@ class Watch(Generic[State, Update]):
         seen: Optional[State] = None
         while True:
             await self._wait_for_async(partial(self._has_news, seen), None)
-            if self._follower.is_closed:
+            if self._replica.is_closed:
                 return
             previous, seen = seen, self._loaded()
             if (update := self._compare(previous, seen)) is not None:
                 yield update
 
-    def _loaded(self) -> State:
-        """Returns the state, or raises why there is none."""
-        error = self.error
-        if (state := self._follower.state) is not None:
-            return state
-        if error and _is_rejection(error):
-            raise error.with_traceback(None)
-        reason = "the watch is closed" if self._follower.is_closed else error or "no member has responded"
-        raise TimeoutError(f"cannot load {self._follower.subject}: {reason}") from error
+    def _end_wait(self, allow_stale: bool) -> None:
+        if allow_stale:
+            self._replica.fall_back()
+            self._loaded()
+        elif not self._replica.is_current:
+            self._raise_reason()
 
-    def _is_settled(self) -> bool:
-        return self._has_news(None)
+    def _loaded(self) -> State:
+        if (state := self._replica.accepted_state()) is None:
+            self._raise_reason()
+        return state
+
+    def _raise_reason(self) -> NoReturn:
+        if rejection := self._replica.rejection:
+            raise rejection.with_traceback(None)
+        error = self.error
+        reason = "the watch is closed" if self._replica.is_closed else error or "no member has responded"
+        raise TimeoutError(f"cannot load {self._replica.subject.name}: {reason}") from error
+
+    def _is_settled(self, timeout: Optional[float], allow_stale: bool) -> bool:
+        self._follower.advance()
+        replica = self._replica
+        # A caller's timeout also applies if the view has fallen back before the call.
+        if allow_stale and (timeout is None or replica.was_current):
+            return self._has_news(None)
+        return replica.is_closed or replica.is_current or replica.rejection is not None
 
     def _has_news(self, seen: Optional[State]) -> bool:
-        follower = self._follower
-        return follower.is_closed or follower.state is not seen or (seen is None and _is_rejection(follower.error))
+        self._follower.advance()
+        replica = self._replica
+        return replica.is_closed or replica.accepted_state() is not seen or (seen is None and bool(replica.rejection))
 
-    def _wait_for(self, is_true: Callable[[], bool], timeout: Optional[float]) -> None:
+    def _wait_for(self, is_true: Callable[[], bool], timeout: Optional[float], insists: bool = False) -> None:
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         woken = threading.Event()
-        with self._follower.waking(lambda: woken.set() if is_true() else None):
-            # A follower without a thread advances only when its state is read.
+        with self._replica.waking(lambda: woken.set() if is_true() else None, insists=insists):
             while not (woken.is_set() or is_true()) and (left := deadline - time.monotonic()) > 0:
-                woken.wait(min(left, POLL_INTERVAL))
+                woken.wait(min(left, LOOK_INTERVAL))
 
-    async def _wait_for_async(self, is_true: Callable[[], bool], timeout: Optional[float]) -> None:
+    async def _wait_for_async(
+        self, is_true: Callable[[], bool], timeout: Optional[float], insists: bool = False
+    ) -> None:
         loop = asyncio.get_running_loop()
         woken = asyncio.Event()
 
@@ -149,13 +179,6 @@ class Watch(Generic[State, Update]):
                 with contextlib.suppress(RuntimeError):
                     loop.call_soon_threadsafe(woken.set)
 
-        with self._follower.waking(wake), contextlib.suppress(asyncio.TimeoutError):
+        with self._replica.waking(wake, insists=insists), contextlib.suppress(asyncio.TimeoutError):
             if not is_true():
                 await asyncio.wait_for(woken.wait(), timeout)
-
-
-def _is_rejection(error: Optional[Exception]) -> bool:
-    """Returns whether the error needs a correction, so that waiting is pointless."""
-    if isinstance(error, KengerKitError):
-        return not isinstance(error, ServerError) and error.code not in NOTHING_DONE
-    return isinstance(error, TrustError)

@@ -5,6 +5,7 @@ from urllib.parse import quote
 
 from . import _settings
 from ._balancer import Node
+from ._cache import Cache
 from ._credentials import FilePath, Pins
 from .config import ConfigClient
 from .discovery import Discovery
@@ -26,6 +27,9 @@ class KengerClient:
     before each request.
 
     `reason` appears in the audit log with each configuration change of this client.
+
+    Views save their state below `cache_dir`, so that a new process can start while the registry is down. The default is
+    KENGER_CACHE_DIR, systemd's CACHE_DIRECTORY or the temporary directory. With "off", they save nothing.
     """
 
     def __init__(
@@ -40,13 +44,15 @@ class KengerClient:
         pin_file: Optional[FilePath] = None,
         ca_file: Optional[FilePath] = None,
         reason: Optional[str] = None,
+        cache_dir: Optional[FilePath] = None,
     ) -> None:
         self._http = HttpClient(
             base_url, token, timeout, token_file=token_file, pin=pin, pin_file=pin_file, ca_file=ca_file
         )
         if reason:
             self._http.session.headers["X-Kenger-Reason"] = quote(reason, safe="")
-        self.config = ConfigClient(self._http)
+        self._cache = Cache(self._http._identify, cache_dir)
+        self.config = ConfigClient(self._http, cache=self._cache)
         self.email = EmailClient(self._http, email_token)
 
     @classmethod
@@ -56,7 +62,7 @@ class KengerClient:
 
     def discover(self, namespace: str, on_change: Optional[Callable[[list[Node]], object]] = None) -> Discovery:
         """Follows a namespace in a background thread, which also calls `on_change`. Keep and share the result."""
-        return Discovery(self._http, namespace, on_change)
+        return Discovery(self._http, namespace, on_change, cache=self._cache)
 
     @property
     def base_url(self) -> str:

@@ -6,6 +6,7 @@ import sys
 from typing import Any, Callable, Optional
 
 from ._access import Access
+from ._cache import Cache
 from .config_watch import ConfigUpdate, ConfigWatch
 from .exceptions import KengerKitError, ValidationError
 from .http import HttpClient
@@ -32,8 +33,9 @@ _UNNAMED_TYPE = _UnnamedType("str")
 class ConfigClient:
     """Reads and writes configuration. Values have one of the types `str`, `int`, `float`, `bool` and `json`."""
 
-    def __init__(self, http_client: HttpClient) -> None:
+    def __init__(self, http_client: HttpClient, *, cache: Optional[Cache] = None) -> None:
         self._http = http_client
+        self._cache = cache
 
     def get(self, key: str) -> Optional[Any]:
         """Returns the value of the key, or None if it does not exist.
@@ -131,7 +133,7 @@ class ConfigClient:
 
     def watch(self, prefix: str = "", on_change: Optional[Callable[[ConfigUpdate], object]] = None) -> ConfigWatch:
         """Follows the keys that start with `prefix` in a background thread, which also calls `on_change`."""
-        return ConfigWatch(self._http, prefix, on_change)
+        return ConfigWatch(self._http, prefix, on_change, cache=self._cache or Cache(self._http._identify))
 
     def _put(
         self, key: str, value: Any, value_type: str, description: Optional[str], *, is_conditional: bool

@@ -1,11 +1,14 @@
 """A live view of the configuration."""
 
 import json
+from collections.abc import Iterator
 from functools import partial
 from typing import Any, Callable, NamedTuple, Optional
 
 from ._access import Access
+from ._cache import Cache
 from ._feed import Feed, Json
+from ._snapshot import Subject
 from ._watch import Watch
 from .http import HttpClient
 
@@ -28,18 +31,26 @@ class ConfigUpdate(NamedTuple):
 class ConfigWatch(Watch[_State, ConfigUpdate]):
     """A live view of the keys with a prefix. While the registry is down, it keeps the last values."""
 
-    def __init__(self, http: HttpClient, prefix: str, on_change: Optional[Callable[[ConfigUpdate], object]]) -> None:
+    def __init__(
+        self,
+        http: HttpClient,
+        prefix: str,
+        on_change: Optional[Callable[[ConfigUpdate], object]],
+        *,
+        cache: Optional[Cache] = None,
+    ) -> None:
         feed = Feed(http, "/api/config/watch", {})
-        super().__init__("the configuration", feed, http.timeout, partial(_apply, prefix), _compare, on_change)
+        subject = Subject("the configuration", f"config {prefix}", partial(_apply, prefix), _to_rows, _from_rows)
+        super().__init__(subject, feed, cache, http.timeout, _compare, on_change)
 
     @property
     def values(self) -> dict[str, Any]:
-        """All watched keys with their values. Empty before the first state."""
+        """All watched keys with their values. Before the first state, the saved ones or none."""
         state = self._follower.state
         return _values(state.texts) if state else {}
 
     def get(self, key: str, default: Any = None) -> Any:
-        """Returns the value of a key, or `default` if it is missing or nothing is loaded yet.
+        """Returns the value of a key, or `default` if it is missing or nothing is loaded or saved yet.
 
         A key that the token does not cover reads as missing, too. That is logged once.
 
@@ -67,6 +78,16 @@ def _apply(prefix: str, previous: Optional[_State], event: Json) -> _State:
         elif change["entry"]["key"].startswith(prefix):
             texts[change["entry"]["key"]] = json.dumps(change["entry"]["value"])
     return _State(texts, previous.access)
+
+
+def _to_rows(state: _State) -> Iterator[Any]:
+    yield state.access.prefixes
+    yield from state.texts.items()
+
+
+def _from_rows(rows: Iterator[Any]) -> _State:
+    prefixes = next(rows)
+    return _State(dict(rows), Access(None if prefixes is None else tuple(prefixes)))
 
 
 def _compare(previous: Optional[_State], state: _State) -> Optional[ConfigUpdate]:

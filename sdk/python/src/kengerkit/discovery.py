@@ -1,11 +1,13 @@
 """Service discovery: a live view of a namespace."""
 
 import random
-from collections.abc import Iterable
-from typing import Callable, NamedTuple, Optional
+from collections.abc import Iterable, Iterator
+from typing import Any, Callable, NamedTuple, Optional
 
 from ._balancer import Balancer, Node, parse_node
+from ._cache import Cache
 from ._feed import Feed, Json
+from ._snapshot import Subject
 from ._watch import Watch
 from .exceptions import NoNodeError
 from .http import HttpClient
@@ -27,17 +29,25 @@ class Discovery(Watch[_View, list[Node]]):
     Iteration and the callback give the list of all nodes, first the current one and then after each change.
     """
 
-    def __init__(self, http: HttpClient, namespace: str, on_change: Optional[Callable[[list[Node]], object]]) -> None:
+    def __init__(
+        self,
+        http: HttpClient,
+        namespace: str,
+        on_change: Optional[Callable[[list[Node]], object]],
+        *,
+        cache: Optional[Cache] = None,
+    ) -> None:
         # The feed would take these for all namespaces, or for several.
         if not namespace.strip() or "," in namespace:
             raise ValueError(f"expected the name of one namespace, not {namespace!r}")
         self.namespace = namespace
         feed = Feed(http, "/api/upstream/watch", {"ns": namespace})
-        super().__init__(f"the namespace {namespace!r}", feed, http.timeout, _apply, _compare, on_change)
+        subject = Subject(f"the namespace {namespace!r}", f"namespace {namespace}", _apply, _to_rows, _from_rows)
+        super().__init__(subject, feed, cache, http.timeout, _compare, on_change)
 
     @property
     def nodes(self) -> list[Node]:
-        """All nodes, including those that are offline, draining or held. Empty before the first state."""
+        """All nodes, including those that are offline, draining or held. Empty until a state is known."""
         view = self._follower.state
         return list(view.nodes.values()) if view else []
 
@@ -93,6 +103,19 @@ def _apply(view: Optional[_View], event: Json) -> _View:
 def _extended(namespace: Json, event: Json) -> Json:
     """Adds the properties that the feed sends beside the namespace."""
     return {**namespace, **event.get("namespace_extensions", {}).get(namespace.get("name"), {})}
+
+
+def _to_rows(view: _View) -> Iterator[Any]:
+    yield view.namespace
+    for node_id, node in view.nodes.items():
+        fields = node.host, node.port, node.weight, node.version, node.zone, node.metadata
+        yield node_id, *fields, node.is_online, node.is_draining
+
+
+def _from_rows(rows: Iterator[Any]) -> _View:
+    namespace = next(rows)
+    nodes = {node_id: Node(*fields) for node_id, *fields in rows}
+    return _View(namespace, nodes, Balancer(namespace, nodes.values()))
 
 
 def _compare(previous: Optional[_View], view: _View) -> Optional[list[Node]]:

@@ -124,12 +124,19 @@ class HttpClient:
 
     @contextlib.contextmanager
     def stream(
-        self, path: str, params: dict[str, str], headers: dict[str, str], timeout: float
+        self, path: str, params: dict[str, str], headers: dict[str, str], timeout: float, *, deadline: float = math.inf
     ) -> Iterator[requests.Response]:
         """Opens a stream of server-sent events. After any error, the next request goes to another member."""
         headers = {"Accept": "text/event-stream", "Accept-Encoding": "identity", **headers}
         member, response = self._send(
-            "GET", path, repeatable=True, timeout=timeout, params=params, headers=headers, stream=True
+            "GET",
+            path,
+            repeatable=True,
+            timeout=timeout,
+            deadline=deadline,
+            params=params,
+            headers=headers,
+            stream=True,
         )
         with response:
             try:
@@ -142,6 +149,13 @@ class HttpClient:
                 _failures.reword(error, member)
                 self._leave(member)
                 raise
+
+    def _identify(self) -> str:
+        """Describes the registry and the credentials, including the secret. The order of members does not matter."""
+        self._refresh_credentials()
+        trust = self.session.tls.trust if self.session.tls else None
+        roots = [sorted(trust.pins), trust.roots.hex()] if trust else None
+        return repr([sorted(self._order()), self.session.headers.get("Authorization"), roots])
 
     def _request(self, method: str, path: str, *, repeatable: bool, timeout: float, **body: Any) -> dict[str, Any]:
         _, response = self._send(method, path, repeatable=repeatable, timeout=timeout, **body)

@@ -1,0 +1,90 @@
+"""The folder in which the processes of a user share what they know about a registry."""
+
+import contextlib
+import hashlib
+import os
+import time
+from pathlib import Path
+from typing import Callable, Optional
+
+from ._credentials import FilePath
+from ._files import private_folder
+from ._settings import trim, variable
+
+OFF = "off"
+#: A file that was last known to be current this many seconds ago is ignored, and deleted.
+AGE_MAX = 86_400
+#: Seconds for which the outage that one view has observed shortens the waits of others.
+OUTAGE_KNOWN_FOR = 30
+#: The SDK's other files in the folder have other names.
+PREFIX = "view-"
+
+#: The time of each scope's outage file. It also works without a usable folder.
+_outages: dict[str, float] = {}
+
+
+class Cache:
+    """`identify` describes the registry and the credentials, which may change with each call."""
+
+    def __init__(self, identify: Callable[[], str], directory: Optional[FilePath] = None) -> None:
+        # systemd separates several directories by colons.
+        of_systemd = (variable("CACHE_DIRECTORY") or "").partition(":")[0]
+        chosen = ("" if directory is None else trim(os.fspath(directory))) or variable("KENGER_CACHE_DIR") or of_systemd
+
+        self._identify = identify
+        #: On Windows, the mode of a file does not make it private.
+        self.is_on = chosen.lower() != OFF and os.name == "posix"
+        # Daemons change their working directory.
+        self._parent = Path(os.path.expanduser(chosen)).absolute() if chosen and self.is_on else None
+
+    def scope(self) -> str:
+        """Returns the start of the names of all files for this registry and the current credentials."""
+        return PREFIX + _digest(self._identify())
+
+    def file_name(self, subject_key: str) -> str:
+        return f"{self.scope()}-{_digest(subject_key)}"
+
+    def folder(self) -> Path:
+        """Raises OSError if there is no usable one. A server may change its user at any time."""
+        if not self.is_on:
+            raise FileNotFoundError("the cache is off")
+        return private_folder(self._parent)
+
+    def delete(self, name: str) -> None:
+        with contextlib.suppress(OSError):
+            (self.folder() / name).unlink()
+
+    def delete_expired(self) -> None:
+        """Removes the secrets of earlier tokens, and of subjects that nobody follows any more."""
+        for path in self.folder().glob(f"{PREFIX}*"):
+            with contextlib.suppress(OSError):
+                if is_expired(path.lstat().st_mtime):
+                    path.unlink()
+
+    def note_outage(self) -> None:
+        _outages[self.scope()] = time.time()
+        with contextlib.suppress(OSError):
+            self._outage_file().touch(0o600)
+
+    def end_outage(self) -> None:
+        _outages.pop(self.scope(), None)
+        with contextlib.suppress(OSError):
+            self._outage_file().unlink()
+
+    def knows_outage(self) -> bool:
+        noted_at = _outages.get(self.scope(), 0)
+        with contextlib.suppress(OSError):
+            noted_at = max(noted_at, self._outage_file().lstat().st_mtime)
+        return abs(time.time() - noted_at) < OUTAGE_KNOWN_FOR
+
+    def _outage_file(self) -> Path:
+        return self.folder() / f"{self.scope()}.outage"
+
+
+def is_expired(current_at: float) -> bool:
+    """A time in the future means that the clock was set back."""
+    return abs(time.time() - current_at) > AGE_MAX
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode(errors="backslashreplace")).hexdigest()[:32]

@@ -1,0 +1,164 @@
+"""Saves the state of a view in a separate thread, so that a slow disk delays neither requests nor updates."""
+
+import atexit
+import contextlib
+import logging
+import os
+import threading
+import time
+from functools import partial
+from pathlib import Path
+from typing import Any, Generic, Optional
+
+from . import _cache_file
+from ._cache import Cache
+from ._cache_file import Stored
+from ._servers import call_blocking
+from ._snapshot import Snapshot, State, Subject
+
+log = logging.getLogger("kengerkit")
+
+#: Minimum number of seconds between two looks at the file.
+PAUSE_MIN = 0.2
+#: All processes together rewrite a file at this rate at most: about every 5 seconds with 10,000 nodes.
+BYTES_PER_SECOND = 150_000
+#: Seconds before a failed write is retried.
+RETRY_AFTER = 5.0
+#: A file with a later revision is replaced if no process has confirmed it for this many seconds. The registry has then
+#: gone back in time, as when its machine was restored from an image.
+ABANDONED_AFTER = 60.0
+#: Seconds between two searches for expired files.
+CLEANUP_INTERVAL = 3_600.0
+#: Seconds that an exiting process waits for the last writes of all views.
+EXIT_TIMEOUT = 1.0
+
+_running: set["Saver[Any]"] = set()
+
+
+class Saver(Generic[State]):
+    """Belongs to one process. Of several states that wait, it writes only the last."""
+
+    def __init__(self, cache: Cache, subject: Subject[State]) -> None:
+        self._cache = cache
+        self._subject = subject
+        self._pid = os.getpid()
+        #: With the name of its file.
+        self._latest: Optional[tuple[str, Snapshot[State]]] = None
+        self._has_work = threading.Event()
+        self._is_urgent = threading.Event()
+        self._is_stopped = False
+        self._has_warned = False
+        self._next_cleanup = 0.0
+        self._thread = threading.Thread(target=self._run, name="kengerkit-cache", daemon=True)
+
+    def start(self) -> None:
+        if self._cache.is_on:
+            self._thread.start()
+            _running.add(self)
+
+    def save(self, name: str, snapshot: Snapshot[State]) -> None:
+        self._latest = name, snapshot
+        self._has_work.set()
+
+    def save_now(self, name: str, snapshot: Snapshot[State]) -> None:
+        """For a master, which serves no requests and may start no thread. Its workers report errors."""
+        self._latest = name, snapshot
+        with contextlib.suppress(OSError):
+            self._save(is_urgent=True)
+
+    def flush(self) -> None:
+        """Lifts the rate limit once, because no further change may follow."""
+        self._is_urgent.set()
+        self._has_work.set()
+
+    def discard(self) -> None:
+        """Forgets a state that the user may no longer read."""
+        self._latest = None
+
+    def stop(self) -> None:
+        """The thread ends after a last write."""
+        self._is_stopped = True
+        self.flush()
+
+    def _run(self) -> None:
+        # A greenlet survives a fork.
+        while self._has_work.wait() and os.getpid() == self._pid:
+            self._has_work.clear()
+            is_urgent = self._is_urgent.is_set()
+            self._is_urgent.clear()
+            is_last = self._is_stopped
+
+            try:
+                delay = call_blocking(partial(self._save, is_urgent or is_last))
+            except BlockingIOError:
+                # The other writer may have an older state.
+                time.sleep(PAUSE_MIN)
+                (self.flush if is_urgent else self._has_work.set)()
+                continue
+            except OSError as error:
+                self._warn(error)
+                delay = RETRY_AFTER
+
+            if is_last:
+                break
+            if delay:
+                self._has_work.set()
+            self._is_urgent.wait(max(delay, PAUSE_MIN))
+        _running.discard(self)
+
+    def _save(self, is_urgent: bool) -> float:
+        """Returns the seconds until the file may be rewritten, or 0 if nothing is left to do."""
+        if (latest := self._latest) is None:
+            return 0
+        name, snapshot = latest
+        path = self._cache.folder() / name
+        if time.monotonic() >= self._next_cleanup:
+            self._next_cleanup = time.monotonic() + CLEANUP_INTERVAL
+            self._cache.delete_expired()
+
+        with _cache_file.lock(path):
+            stored = _cache_file.read(path)
+            if stored and _has_state(stored, snapshot):
+                _cache_file.confirm(path, max(stored.current_at, snapshot.current_at))
+            elif stored is None or _is_outdated(stored, snapshot):
+                if stored and not is_urgent and (delay := _time_to_rewrite(stored)):
+                    return delay
+                self._write(path, snapshot)
+        return 0
+
+    def _write(self, path: Path, snapshot: Snapshot[State]) -> None:
+        _cache_file.write(path, self._subject, snapshot)
+        if self._latest is None:
+            # The token was rejected meanwhile.
+            self._cache.delete(path.name)
+
+    def _warn(self, error: OSError) -> None:
+        if not self._has_warned:
+            remedy = "set KENGER_CACHE_DIR to another folder, or to off"
+            log.warning("cannot save %s for an outage of the registry: %s; %s", self._subject.name, error, remedy)
+        self._has_warned = True
+
+
+def _has_state(stored: Stored, snapshot: Snapshot[Any]) -> bool:
+    return stored.cluster == snapshot.cluster and snapshot.first_revision <= stored.revision <= snapshot.revision
+
+
+def _is_outdated(stored: Stored, snapshot: Snapshot[Any]) -> bool:
+    if stored.cluster != snapshot.cluster:
+        return stored.current_at < snapshot.current_at
+    return stored.revision < snapshot.revision or stored.current_at + ABANDONED_AFTER < snapshot.current_at
+
+
+def _time_to_rewrite(stored: Stored) -> float:
+    interval = max(len(stored.lines) / BYTES_PER_SECOND, PAUSE_MIN)
+    return max(interval - abs(time.time() - stored.written_at), 0)
+
+
+@atexit.register
+def _stop_all() -> None:
+    deadline = time.monotonic() + EXIT_TIMEOUT
+    savers = [saver for saver in _running.copy() if saver._pid == os.getpid()]
+    for saver in savers:
+        saver.stop()
+    for saver in savers:
+        saver._thread.join(max(deadline - time.monotonic(), 0))

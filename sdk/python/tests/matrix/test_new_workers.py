@@ -1,0 +1,55 @@
+"""Servers replace their workers while the registry is down."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+from conftest import LIMIT, TOKEN
+from launcher import Cluster
+from outages import OUTAGES, assert_new_workers_serve
+
+GUNICORN = "gunicorn reader:wsgi --bind ADDRESS --workers 2 --max-requests 5"
+# Its master may ping a worker that is exiting, and then waits for this timeout.
+UVICORN = "uvicorn reader:asgi --port PORT --workers 2 --limit-max-requests 5 --timeout-worker-healthcheck 15"
+UWSGI = (
+    "uwsgi --module reader:wsgi --need-app --http-socket ADDRESS --add-header Connection:close --master --die-on-term "
+    "--processes 2 --max-requests 5 --min-worker-lifetime 1"
+)
+SERVERS = {
+    "gunicorn": (GUNICORN, "register reload"),
+    "gunicorn without wait": (GUNICORN, "no-wait"),
+    "gunicorn preload": (f"{GUNICORN} --preload", ""),
+    "uvicorn": (UVICORN, ""),
+    "uwsgi": (UWSGI, "register"),
+    "uwsgi reloads": (UWSGI, "reload"),
+    "uwsgi lazy": (f"{UWSGI} --lazy-apps", ""),
+    "gunicorn gevent preload": (f"{GUNICORN} -k gevent --preload", ""),
+}
+
+
+@pytest.mark.parametrize("outage", OUTAGES)
+@pytest.mark.parametrize("server", SERVERS)
+def test_no_request_fails_and_each_uses_the_stored_state(tmp_path, server, outage):
+    command, traits = SERVERS[server]
+    with Cluster(tmp_path) as cluster:
+        assert_new_workers_serve(cluster, command, outage, traits)
+
+
+HUNG_DISK = """
+from gevent import monkey
+monkey.patch_all()
+import os, time, kengerkit
+
+writes = []
+kengerkit._cache_file.write = lambda *_: writes.append(1) or os.read(os.pipe()[0], 1)
+view = kengerkit.KengerClient.from_env().config.watch().wait()
+while not writes:
+    time.sleep(0.01)
+"""
+
+
+def test_a_disk_that_hangs_stops_no_greenlet(tmp_path):
+    with Cluster(tmp_path, size=1) as cluster:
+        environment = {**os.environ, "KENGER_ENDPOINTS": cluster.api, "KENGER_TOKEN": TOKEN}
+        subprocess.run([sys.executable, "-c", HUNG_DISK], env=environment, timeout=LIMIT, check=True)

@@ -1,0 +1,137 @@
+"""Views that start while real members are down. `matrix/test_new_workers.py` has more servers."""
+
+import asyncio
+import queue
+import signal
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+import requests
+from conftest import LIMIT, TOKEN
+from launcher import Cluster, eventually
+from outages import OUTAGES, assert_new_workers_serve, failing, saved, store
+
+from kengerkit import KengerClient, ServerError, _fallback, _servers
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with Cluster(tmp_path, "--election-timeout-min=", "--election-timeout-max=") as cluster:
+        yield cluster
+
+
+def watch(cluster, on_change=None, **options):
+    # A wait that does not fall back outlasts the test.
+    return closing(KengerClient(cluster.urls, TOKEN, 10 * LIMIT, **options).config.watch("shop.", on_change))
+
+
+def save(cluster, port):
+    store(cluster, port)
+    with watch(cluster) as view:
+        view.wait(allow_stale=False)
+        eventually(lambda: any(f'"{port}"' in path.read_text() for path in saved(cluster.directory)))
+
+
+@pytest.mark.parametrize("traits", ["", "no-wait"])
+def test_gunicorn_replaces_its_workers(cluster, traits):
+    assert_new_workers_serve(cluster, "gunicorn reader:wsgi --bind ADDRESS --max-requests 5", "killed", traits)
+
+
+@pytest.mark.parametrize(("outage", "source", "port"), [("frozen", "saved state", 1), ("two killed", "stale state", 2)])
+def test_a_view_starts_from_the_newer_state_and_catches_up(cluster, caplog, outage, source, port):
+    save(cluster, 1)
+    store(cluster, 2)
+    ports = queue.Queue()
+
+    with failing(cluster, *OUTAGES[outage]):
+        caplog.clear()
+        view = cluster.enter_context(watch(cluster, lambda update: ports.put(update.values["shop.port"])))
+        assert asyncio.run(asyncio.wait_for(view.wait_async(), LIMIT)).get("shop.port") == port
+        assert ports.get(timeout=LIMIT) == port
+        assert view.error
+
+        with pytest.raises(TimeoutError):
+            view.wait(0.1, allow_stale=False)
+        with pytest.raises((ServerError, requests.RequestException)):
+            KengerClient(cluster.urls, TOKEN, 0.2).config.get("shop.port")
+
+    store(cluster, 3)
+    later = list(iter(lambda: ports.get(timeout=LIMIT), 3))
+    assert all(seen > port for seen in later)
+    assert view.wait(allow_stale=False).error is None
+    (warning,) = [message for message in caplog.messages if " uses " in message]
+    assert source in warning
+    assert " s old" in warning
+
+
+def test_a_member_that_is_behind_yields_to_the_file_and_to_the_majority(cluster):
+    store(cluster, 1)
+    cluster.stop_member(0)
+    save(cluster, 2)
+    cluster.kill_member(1)
+    cluster.kill_member(2)
+    # The others cannot reach it at this port, nor it them.
+    cluster.flags += (f"--listen-peer={cluster.hosts[0]}:15002",)
+    cluster.start_member(0)
+    cluster.flags = cluster.flags[:-1]
+
+    with watch(cluster, cache_dir="off") as without_file:
+        assert without_file.wait().get("shop.port") == 1
+        with watch(cluster) as with_file:
+            eventually(lambda: with_file._replica.fallback.has_member_state)
+            assert with_file.wait().get("shop.port") == 2
+
+        cluster.start_member(1)
+        cluster.start_member(2)
+        eventually(lambda: without_file.get("shop.port"), 2)
+        assert not requests.get(f"{cluster.urls[0]}/readyz", timeout=LIMIT).ok
+
+
+@pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGSTOP])
+def test_no_error_of_a_failover_makes_a_view_fall_back(cluster, caplog, monkeypatch, signum):
+    # A busy machine may need several elections.
+    monkeypatch.setattr(_fallback, "PATIENCE", LIMIT)
+    save(cluster, 1)
+    store(cluster, 2)
+    updates = queue.Queue()
+
+    with failing(cluster, [cluster.leader()], signum), watch(cluster, updates.put) as view:
+        assert view.wait().values == updates.get(timeout=LIMIT).values == {"shop.port": 2}
+        assert " uses " not in caplog.text
+
+
+def test_a_timeout_of_the_caller_replaces_the_default_patience(cluster, monkeypatch):
+    monkeypatch.setattr(_fallback, "PATIENCE", 0.5)
+    save(cluster, 1)
+    store(cluster, 2)
+
+    with ThreadPoolExecutor() as pool:
+        with failing(cluster, *OUTAGES["killed"]):
+            view = cluster.enter_context(watch(cluster))
+            port = pool.submit(lambda: view.wait(LIMIT).get("shop.port"))
+            time.sleep(1.5)
+        assert port.result() == 2
+
+
+def test_only_the_first_view_of_an_outage_waits_long(cluster, cache_folder, monkeypatch):
+    save(cluster, 1)
+    with failing(cluster, *OUTAGES["killed"]):
+        first = cluster.enter_context(watch(cluster)).wait()
+        eventually(lambda: list(cache_folder.glob("*.outage")))
+
+        monkeypatch.setattr(_fallback, "PATIENCE", 10 * LIMIT)
+        with watch(cluster) as second:
+            assert asyncio.run(asyncio.wait_for(second.wait_async(), LIMIT)).get("shop.port") == 1
+
+    first.wait(allow_stale=False)
+    eventually(lambda: list(cache_folder.glob("*.outage")), [])
+
+
+def test_a_master_without_threads_starts_from_a_member(cluster, monkeypatch):
+    store(cluster, 1)
+    monkeypatch.setattr(_servers, "forbids_threads", lambda: True)
+    with failing(cluster, *OUTAGES["two frozen"]), watch(cluster) as view:
+        assert view.wait().get("shop.port") == 1
+        assert view.error
