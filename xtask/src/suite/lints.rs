@@ -40,7 +40,7 @@ pub(super) fn doc_tests() -> Command {
     cargo(&[&["test", "--doc"], &packages(Tier::Ci)[..]].concat())
 }
 
-/// The nightly workflow checks advisories. They need a network, and would fail a commit that has not changed.
+/// Advisories are left to the scheduled workflow. They need a network, and would fail a commit that has not changed.
 pub(super) fn licenses_and_bans(target: &Path) -> Result<Command, Outcome> {
     let mut command = Command::new(downloaded("cargo-deny", || tools::cargo_deny(target))?);
     command.args(["--locked", "--workspace", "check", "licenses", "bans"]);

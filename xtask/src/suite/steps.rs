@@ -13,7 +13,7 @@ pub(super) enum Tier {
     Default,
     /// Runs for each push.
     Ci,
-    /// Runs nightly.
+    /// Takes hours, and is run by hand.
     All,
 }
 
