@@ -58,6 +58,6 @@ pub use member::{DirectoryLoss, Member, MemberStats, OwnReport};
 pub use membership::Diagnosis;
 pub use outcome::{Committed, HeartbeatOutcome, NodeAges};
 pub use peer::{ClusterOutline, JoinClient, MemberChange};
-pub use rollout::{RolloutPlan, has_auto_rollouts};
+pub use rollout::{Crash, RecentCrashes, RolloutPlan, has_auto_rollouts};
 pub use secret::PeerSecret;
 pub use trust::{AppSettings, GENERATED_SECRET_FILE, Inheritance, PIN_FILE, app_settings, inheritance};

@@ -250,6 +250,7 @@ fn spawn_health_tasks(parts: &Arc<Parts>) {
 fn spawn_rollout_tasks(parts: &Parts) {
     let Parts { gateways, proposer, replica, changes, .. } = parts;
     let driver = RolloutDriver {
+        authorities: Arc::clone(&replica.authorities),
         queries: Arc::clone(&parts.queries),
         gateways: Arc::clone(gateways),
         proposer: Arc::clone(proposer),

@@ -18,16 +18,20 @@ use tokio::sync::watch::Receiver;
 use tokio_util::sync::CancellationToken;
 
 use super::advice::Advice;
+use super::crashes::RecentCrashes;
 use super::query_runner::QueryRunner;
+use super::start_timeout;
 use super::veto::QueryVeto;
 use crate::gateways::GatewayKeeper;
 use crate::leader::{LeadTerm, Proposer};
 use crate::raft::StateHandle;
+use crate::trust::Authorities;
 
 /// Interval between two looks at the figures.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct RolloutDriver {
+    pub(crate) authorities: Arc<Authorities>,
     pub(crate) gateways: Arc<GatewayKeeper>,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) queries: Arc<QueryRunner>,
@@ -85,6 +89,11 @@ impl RolloutDriver {
                     &policy,
                     &reports,
                 );
+                let settings =
+                    self.authorities.vault(&state).app_settings(&namespace.name).unwrap_or_default();
+                let crashes = RecentCrashes::of(&state, &namespace.name);
+                let start_seconds =
+                    |version| start_timeout::seconds(&settings, &crashes, version, rollout.started_at);
                 let mut assessment = watch.look(Observation {
                     name: &namespace.name,
                     rollout,
@@ -94,6 +103,8 @@ impl RolloutDriver {
                     reports,
                     canary: nodes(&state, namespace, rollout.to.as_str()),
                     stable,
+                    canary_start_seconds: start_seconds(&rollout.to),
+                    stable_start_seconds: start_seconds(&rollout.from),
                 });
                 veto.look(&self.queries, namespace, has_way_back, &mut assessment);
 

@@ -13,6 +13,7 @@ use crate::{CommandError, Result, driver};
 /// Unlike dash, it replaces itself with a simple command, which then gets the stop signal.
 pub(super) const SHELL: &str = "/bin/bash";
 const WORKERS_MAX: usize = 32;
+/// The leader assumes the same, in `rollout/start_timeout.rs`.
 const START_SECONDS: u64 = 60;
 const HANG_SECONDS: u64 = 60;
 const DRAIN_SECONDS: u64 = 300;

@@ -3,13 +3,13 @@
 use kenger_cluster::state::{
     Command, NamespaceKey, ResourceWrite, RolloutAction, RolloutReason, SeenRollout, State,
 };
+use kenger_cluster::{Crash, RecentCrashes};
 use kenger_types::inventory::{CrashReport, ROLLBACK, worker_name};
 use kenger_types::{Revision, reason};
 
 use super::{Authorized, Result, current_state, inventory, propose, role};
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::problems::crashes::{Crash, RecentCrashes};
 
 pub(crate) async fn report(
     api: &Api,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kenger_cluster::state::{Command, Rejection, ResourceWrite, Schema, State, Typed};
-use kenger_cluster::{AppSettings, ProposeError};
+use kenger_cluster::{AppSettings, ProposeError, RecentCrashes};
 use kenger_types::inventory::{
     CommandRecord, DeployCommands, DeploymentRecord, SettingsDifference, TokenClaim,
 };
@@ -17,7 +17,6 @@ use crate::access::Caller;
 use crate::access::issued::IssuedToken;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::problems::crashes::RecentCrashes;
 use crate::restore::versions_in_use;
 use crate::token::{Role, TOKENS_MAX, TokenHash};
 

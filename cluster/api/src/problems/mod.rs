@@ -8,7 +8,7 @@
 //! `tracker` (when one starts and ends) ← `watcher`.
 
 pub(crate) mod containers;
-pub(crate) mod crashes;
+mod crashes;
 mod groups;
 mod heartbeats;
 mod list;

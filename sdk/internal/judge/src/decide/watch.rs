@@ -59,6 +59,8 @@ pub struct Watch {
     unreported: u32,
     /// Looks at which only the stable version could serve, less later ones at which both could, so that a crash loop adds up.
     down: u32,
+    /// Looks that are not in `down` because the canary may have been starting, since it could last serve.
+    starting: u32,
     /// Looks at which the canary was healthy.
     up: u32,
     /// Those of them at which it had all requests, and gateways reported.
@@ -145,7 +147,10 @@ impl Watch {
         let is_down = self.downtime(seen).is_some();
         let counts =
             self.has_had_nodes && !seen.stable.is_empty() && seen.rollout.state != RolloutState::Paused;
+        let is_starting = counts && self.is_canary_absent(seen) && self.starting < seen.canary_start_seconds;
+        self.starting = if is_down { self.starting + u32::from(is_starting) } else { 0 };
         self.down = match is_down && counts {
+            true if is_starting => self.down,
             true => self.down + 1,
             false if seen.rollout.step == 0 => 0,
             false => self.down.saturating_sub(1),
@@ -171,6 +176,12 @@ impl Watch {
         } else if !steps.is_empty() {
             self.stable_gone = if self.stable_problem.is_some() { self.stable_gone + 1 } else { 0 };
         }
+    }
+
+    /// After a power cut, a node stays online until its lease expires, but nothing listens on its port.
+    fn is_canary_absent(&self, seen: &Observation<'_>) -> bool {
+        seen.canary.is_empty()
+            || self.canary_problem.as_ref().is_some_and(|problem| problem.has(code::connection_refused))
     }
 
     fn is_stable_in_trouble(&self, seen: &Observation<'_>) -> bool {
@@ -287,7 +298,7 @@ impl Watch {
         };
         let downtime = self.downtime(seen).filter(|_| self.down >= limit)?;
 
-        let reason = reason::down_too_long(downtime, limit);
+        let reason = reason::down_too_long(downtime, limit.saturating_add(self.starting));
         match self.last_canary_problem.as_ref().filter(|_| seen.canary.is_empty()) {
             Some(problem) => Some(reason::last_health_problem(reason, problem.clone())),
             None => Some(reason),
@@ -301,7 +312,7 @@ impl Watch {
         let is_known = self.unreported == 0 && seen.reports.silent == 0;
         let works =
             self.canary_problem.is_none() && !promotion::fails_checks(&self.analysis.ledger, seen.options);
-        is_unattended && is_known && works && self.stable_gone >= DEAD_SECONDS
+        is_unattended && is_known && works && self.stable_gone >= DEAD_SECONDS + seen.stable_start_seconds
     }
 
     /// Returns why the versions cannot be compared.

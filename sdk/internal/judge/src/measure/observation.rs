@@ -48,6 +48,9 @@ pub struct Observation<'a> {
     pub reports: StepReports,
     pub canary: Vec<OnlineNode>,
     pub stable: Vec<OnlineNode>,
+    /// For this long, a version that is absent counts as starting, as after a reboot. Zero if it may have crashed.
+    pub canary_start_seconds: u32,
+    pub stable_start_seconds: u32,
 }
 
 impl Observation<'_> {

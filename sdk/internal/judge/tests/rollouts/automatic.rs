@@ -2,6 +2,7 @@
 
 use kenger_judge::{Arm, Client, DEAD_SECONDS};
 use kenger_types::outcome::Outcome;
+use kenger_types::reason;
 use kenger_types::rollout::RolloutState::{Blocked, Done, RolledBack};
 use kenger_types::rollout_plan::{Checks, estimate};
 use kenger_types::step_report::VersionHealth;
@@ -174,4 +175,52 @@ fn a_hold_for_rare_paths_withdraws_all_clients() {
         assert_eq!(world.run(80), Blocked, "{world}");
         assert_eq!(world.route(Some(0)), (Arm::Stable, Client::Withdrawn), "{world}");
     }
+}
+
+/// Returns a rollout in its first step, whose versions have a minute to start.
+fn with_start_timeout() -> World {
+    let mut world = quiet_site(200, Defect::None, 1);
+    world.start_seconds = 60;
+    world.run(12);
+    world
+}
+
+#[test]
+fn a_canary_without_nodes_gets_its_start_timeout() {
+    for (absent_seconds, end) in [(30, Done), (60, Done), (60 + DEAD_SECONDS, RolledBack)] {
+        let mut world = with_start_timeout();
+        let nodes = std::mem::take(&mut world.canary_nodes);
+        world.run(absent_seconds);
+        world.canary_nodes = nodes;
+        assert_eq!(world.run(600), end, "{world}");
+        assert_eq!(world.rollout.reason.contains("80s in total"), end == RolledBack, "{world}");
+    }
+}
+
+#[test]
+fn a_canary_whose_node_has_outlived_a_power_cut_gets_its_start_timeout() {
+    let mut world = with_start_timeout();
+    world.edit_reports = |reports| {
+        for (_, report) in &mut reports.steps {
+            report.canary_health = VersionHealth::new(0, Some(reason::connection_refused().to_string()));
+            report.canary_health.coded_problem = Some(reason::connection_refused());
+        }
+    };
+    assert!(world.run(60).is_active(), "{world}");
+    assert_eq!(world.run(DEAD_SECONDS), RolledBack, "{world}");
+}
+
+#[test]
+fn the_start_timeout_does_not_excuse_an_unhealthy_canary() {
+    let mut world = with_start_timeout();
+    world.unhealthy = (0..world.canary_nodes).collect();
+    assert_eq!(world.run(DEAD_SECONDS), RolledBack, "{world}");
+}
+
+#[test]
+fn a_stable_version_gets_its_start_timeout_before_the_canary_replaces_it() {
+    let mut world = with_start_timeout();
+    world.stable_nodes = 0;
+    assert_eq!(world.run(60), Blocked, "{world}");
+    assert_eq!(world.run(DEAD_SECONDS + 10), Done, "{world}");
 }

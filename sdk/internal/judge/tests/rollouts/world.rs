@@ -49,6 +49,8 @@ pub(crate) struct World<T> {
     pub(crate) is_auto: bool,
     pub(crate) canary_nodes: u64,
     pub(crate) stable_nodes: u64,
+    /// The start timeout of both versions.
+    pub(crate) start_seconds: u32,
     /// The numbers of the nodes that fail their health checks. Those of the stable version begin at [`FIRST_STABLE_NODE`].
     pub(crate) unhealthy: Vec<u64>,
     /// Changes the reports on their way to the leader.
@@ -105,6 +107,7 @@ impl<T: Traffic> World<T> {
             is_auto: false,
             canary_nodes: 10,
             stable_nodes: 10,
+            start_seconds: 0,
             unhealthy: Vec::new(),
             edit_reports: |_| (),
             watch: Watch::default(),
@@ -236,6 +239,8 @@ impl<T: Traffic> World<T> {
             reports,
             canary: canary.map(node).collect(),
             stable: stable.map(node).collect(),
+            canary_start_seconds: self.start_seconds,
+            stable_start_seconds: self.start_seconds,
         });
         self.verdict = assessment.verdict.to_string();
         self.changed_paths = assessment.changed_paths;
