@@ -100,7 +100,7 @@ impl Restore<'_> {
         let config = format!("--config={}", layout.settings(Service::Member).display());
         let arguments = ["restore", "--yes", &config, "--", &self.file.to_string_lossy()];
         let output =
-            systemd::run(&std::env::current_exe()?.to_string_lossy(), &arguments).await.map_err(|error| {
+            systemd::run(&systemd::own_path()?.to_string_lossy(), &arguments).await.map_err(|error| {
                 let remedy =
                     "The member is stopped. Run this command again, or `kenger init` to start it as it was.";
                 CommandError::Other(format!("{}\n{remedy}", error.describe().0))

@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::OnceLock;
 
 use tokio::process::Command;
 
@@ -46,12 +47,29 @@ pub fn require(otherwise: &str) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         return Err(CommandError::Usage(format!("this needs root: use sudo, or {otherwise}")));
     }
-    Ok(())
+
+    // Before the command waits for anything.
+    own_path().map(drop)
+}
+
+/// Returns where this program was at the first call. An upgrade may move or replace the file while a command waits.
+pub fn own_path() -> Result<PathBuf> {
+    static PATH: OnceLock<PathBuf> = OnceLock::new();
+    let current = std::env::current_exe()?;
+    Ok(PATH.get_or_init(|| without_deletion_mark(current)).clone())
+}
+
+/// See `proc_pid_exe(5)`.
+fn without_deletion_mark(path: PathBuf) -> PathBuf {
+    match path.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
+        Some(original) if !path.exists() => OsStr::from_bytes(original).into(),
+        _ => path,
+    }
 }
 
 /// Returns the path by which units start this program.
 pub fn program() -> Result<PathBuf> {
-    let program = std::env::current_exe()?;
+    let program = own_path()?;
     if HIDDEN_DIRECTORIES.iter().any(|directory| program.starts_with(directory)) {
         let path = kenger_types::text::shell_word(&program.to_string_lossy());
         return Err(CommandError::Usage(format!(
@@ -169,6 +187,13 @@ fn escape_bytes(text: &mut String, bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replaced_program_keeps_its_path() {
+        for path in ["/usr/bin/kenger", "/usr/bin/kenger (deleted)"] {
+            assert_eq!(without_deletion_mark(path.into()), Path::new(PACKAGED_PROGRAM));
+        }
+    }
 
     #[test]
     fn no_argument_can_end_its_line_or_be_substituted() {
