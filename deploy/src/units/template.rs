@@ -187,6 +187,8 @@ CacheDirectory={home}
 Environment=KENGER_TOKEN_FILE={token}
 # By default, gunicorn and uvicorn believe X-Forwarded-Proto only from 127.0.0.1, and not from other machines' gateways.
 Environment=FORWARDED_ALLOW_IPS=*
+# Python would keep what a program prints in a buffer, and lose it at SIGTERM.
+Environment=PYTHONUNBUFFERED=1
 Environment={endpoints}
 Environment={path}
 EnvironmentFile={variables}
