@@ -23,6 +23,11 @@ pub(super) struct History {
 #[derive(Debug, PartialEq)]
 pub(super) enum Plan {
     Start(ServiceVersion),
+    /// Starts the version that a rollback has just left. The operator may have meant the `earlier` one.
+    Undo {
+        version: ServiceVersion,
+        earlier: Option<ServiceVersion>,
+    },
     EndCanary(Box<Rollout>),
     /// This version is the result of a rollback already.
     Stay(ServiceVersion),
@@ -153,7 +158,9 @@ impl History {
         let previous =
             earlier.iter().find(|release| release.outcome.is_good()).map(|release| release.version.clone());
         Some(match &latest.outcome {
-            Outcome::Restored(Some(undo)) if is_immediate(undo) => Plan::Start(undo.version.clone()),
+            Outcome::Restored(Some(undo)) if is_immediate(undo) => {
+                Plan::Undo { version: undo.version.clone(), earlier: previous }
+            }
             Outcome::Restored(_) => Plan::Stay(latest.version.clone()),
             Outcome::Kept { at_ms } if is_recent(*at_ms) => Plan::Offer(previous?),
             // It may have been deployed on another machine.

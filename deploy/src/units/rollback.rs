@@ -5,6 +5,7 @@
 use kenger_types::ServiceVersion;
 use kenger_types::inventory::SettingsDifference;
 use kenger_types::rollout::Rollout;
+use kenger_types::text::shell_word;
 use tokio_util::sync::CancellationToken;
 
 use super::DeployCommand;
@@ -44,6 +45,10 @@ pub(super) async fn begin<'a>(
                 return Ok(None);
             }
             Plan::Start(version) => version,
+            Plan::Undo { version, earlier } => {
+                warn_of_undo(registry, &version, earlier.as_ref());
+                version
+            }
             Plan::EndCanary(rollout) => match end_canary(registry, &rollout).await? {
                 Some(version) => version,
                 None => return Ok(None),
@@ -83,6 +88,18 @@ pub(super) async fn begin<'a>(
         show_difference(registry, &latest.version, &version);
     }
     Units::deploy(registry, definition, release, Options::ROLLBACK, interrupt).await.map(Some)
+}
+
+fn warn_of_undo(registry: &Registry, version: &ServiceVersion, earlier: Option<&ServiceVersion>) {
+    let advice = match earlier {
+        Some(earlier) => format!(
+            "To go further back: kenger deploy {} --rollback --version {}",
+            registry.namespace,
+            shell_word(earlier.as_str())
+        ),
+        None => "No earlier version has worked here; to go further back, deploy one".to_owned(),
+    };
+    warn(&format!("this undoes the last rollback, and returns to {version}. {advice}"));
 }
 
 /// A key that was replaced must not return unnoticed. A version that cannot be read does not prevent the rollback.

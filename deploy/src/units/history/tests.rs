@@ -57,7 +57,7 @@ impl History {
     fn roll_back(&mut self) {
         self.settle();
         match self.plan() {
-            Some(Plan::Start(version)) => {
+            Some(Plan::Start(version) | Plan::Undo { version, .. }) => {
                 self.roll_out(&version, RolloutState::Done);
                 self.confirm(&version, true);
             }
@@ -139,4 +139,17 @@ fn a_rollback_of_an_earlier_release_or_another_machine_is_not_undone() {
     skipped.roll_out(&v2, RolloutState::RolledBack);
     skipped.now_ms = skipped.rollouts[0].changed_at.unix_ms();
     assert_eq!(skipped.plan(), Some(Plan::Offer(v1)));
+}
+
+#[test]
+fn a_second_rollback_is_an_undo_that_knows_the_way_further_back() {
+    let [v1, v2, v3]: [ServiceVersion; 3] = ["v1", "v2", "v3"].map(|version| version.parse().unwrap());
+    let mut history = History::empty();
+    for version in [&v1, &v2, &v3] {
+        history.deploy(version, Some(RolloutState::Done), true);
+    }
+    assert_eq!(history.plan(), Some(Plan::Start(v2)));
+
+    history.roll_back();
+    assert_eq!(history.plan(), Some(Plan::Undo { version: v3, earlier: Some(v1) }));
 }
