@@ -20,10 +20,10 @@ use kengerctl::shared::retry_on_conflict;
 use crate::machine::layout::Layout;
 use crate::process::terminal::warn;
 use crate::run::standing::{defeat, serves_assets};
-use crate::{CommandError, Result};
+use crate::{CommandError, Result, eventually};
 
 /// How long gateways get to check a new node, and to apply a change.
-pub(super) const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Registry {
     pub(crate) client: Client,
@@ -294,6 +294,25 @@ impl Registry {
         Ok(())
     }
 
+    /// Waits until the gateways use a node, if one is online. One that keeps failing its check only delays the caller.
+    pub(crate) async fn await_first_check(&self) {
+        let check = async || {
+            let mut nodes = self.online_nodes().await?;
+            if nodes.is_empty() {
+                return Ok(());
+            }
+
+            self.await_gateways().await?;
+            for gateway in self.client.refreshed_gateways().await? {
+                nodes.retain(|node| {
+                    !gateway.nodes.iter().any(|used| used.id == node.id && used.problem.is_some())
+                });
+            }
+            nodes.first().map(drop).ok_or_else(|| CommandError::Unavailable("no node is healthy".to_owned()))
+        };
+        let _ = eventually(GATEWAY_TIMEOUT, check).await;
+    }
+
     /// Returns true if a newer version replaces this rollout, as the leader would let it.
     pub(crate) async fn gives_way(&self, rollout: &Rollout) -> Result<bool> {
         if rollout.state != RolloutState::Blocked || rollout.settings.manual || !rollout.with.is_empty() {
@@ -420,6 +439,12 @@ impl Registry {
     pub(crate) async fn abort(&self) -> Result<()> {
         self.client.abort_rollout(&RolloutSelect { ns: self.namespace.clone(), full: false }).await?;
         Ok(())
+    }
+
+    /// Aborts the rollout of a version, unless that runs somewhere.
+    pub(crate) async fn abort_if_orphaned(&self, version: &ServiceVersion) -> Result<()> {
+        let is_own = self.active_rollout().await?.is_some_and(|active| active.to == *version);
+        if is_own && !self.has_online_node(version).await? { self.abort().await } else { Ok(()) }
     }
 
     /// Gives a version all requests, without a rollout.

@@ -393,3 +393,22 @@ async fn a_failure_that_needs_the_operator_is_undecided() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn only_the_rollout_of_a_version_that_runs_nowhere_is_aborted_as_an_orphan() {
+    in_each_mode(async |fresh| {
+        for (step, version, is_aborted) in
+            [("run_jobs", NEW, true), ("run_jobs", "other", false), ("start", NEW, false)]
+        {
+            let machine = fresh().machine().await;
+            machine.deploy(&[(step, Fault::Kill)]).await;
+            machine.registry.abort_if_orphaned(&version.parse().unwrap()).await.unwrap();
+            assert_eq!(
+                machine.registry.active_rollout().await.unwrap().is_none(),
+                is_aborted,
+                "{step} {version}"
+            );
+        }
+    })
+    .await;
+}

@@ -7,6 +7,7 @@ use std::time::Duration;
 use kenger_types::{Host, Node, ServiceVersion};
 use tokio_util::sync::CancellationToken;
 
+use super::attempt::Attempt;
 use super::cleanup::{stop_losers, warn_of_overwritten_files};
 use super::definition::Definition;
 use super::history::History;
@@ -56,6 +57,10 @@ impl<'a> Units<'a> {
             )));
         }
 
+        if snapshot.is_some() {
+            Attempt::record(registry, &release, options).await?;
+        }
+
         let log_since = unix_seconds();
         let units =
             Self { registry, definition, release, options, snapshot, suspended: Vec::new(), log_since };
@@ -67,6 +72,11 @@ impl<'a> Units<'a> {
     /// Only this process would check them.
     pub(super) fn has_new_workers(&self) -> bool {
         self.is_new() && !self.release.lifecycle.workers.is_empty()
+    }
+
+    /// Records that the outcome no longer depends on this process.
+    pub(super) fn hand_over(&self) -> Result<()> {
+        if self.is_new() { Attempt::forget(&self.definition.unit) } else { Ok(()) }
     }
 
     fn version(&self) -> &ServiceVersion {

@@ -1,8 +1,11 @@
 //! Looks after the other versions on this machine when a rollout has ended.
 
+use std::collections::BTreeSet;
+
 use kenger_types::{ServiceVersion, Share, text};
 use tokio::time::{Instant, sleep};
 
+use super::attempt::Attempt;
 use super::release::Release;
 use super::unit::{DRAIN_PATIENCE, STATE_INTERVAL, Unit};
 use crate::driver::registry::Registry;
@@ -58,12 +61,29 @@ pub(super) async fn stop_losers(registry: &Registry, deployed: Option<&ServiceVe
     Ok(())
 }
 
-/// Removes what SIGKILL or a power cut has left of a deployment. Needs the application's lock. Returns true if there was one.
-pub(super) async fn withdraw_pending(registry: &Registry) -> Result<bool> {
+/// The versions whose commands were cut off.
+#[derive(Default)]
+pub(super) struct Withdrawn {
+    pub(super) deployments: BTreeSet<ServiceVersion>,
+    pub(super) rollback: Option<ServiceVersion>,
+}
+
+/// Removes what SIGKILL, a reboot or a power cut has left of a deployment. Needs the application's lock.
+pub(super) async fn withdraw_pending(registry: &Registry) -> Result<Withdrawn> {
+    withdraw(registry, true).await
+}
+
+/// As [`withdraw_pending`], but completes no switch.
+pub(super) async fn withdraw_before_rollback(registry: &Registry) -> Result<Withdrawn> {
+    withdraw(registry, false).await
+}
+
+async fn withdraw(registry: &Registry, may_switch: bool) -> Result<Withdrawn> {
     let namespace = &registry.namespace;
     let mut pending = Release::all(namespace)?;
     pending.retain(|release| release.is_pending);
 
+    let mut withdrawn = Withdrawn::default();
     for release in &pending {
         let version = &release.version;
         if release.unit().before().is_running().await? {
@@ -72,15 +92,22 @@ pub(super) async fn withdraw_pending(registry: &Registry) -> Result<bool> {
                  the application with `kenger app stop {namespace}`"
             )));
         }
-        say(&format!("withdrawing {version}, whose deployment was cut off"));
-        if registry.active_rollout().await?.is_some_and(|active| active.to == *version)
-            && !registry.has_online_node(version).await?
-        {
-            registry.abort().await?;
-        }
+        registry.abort_if_orphaned(version).await?;
         release.remove().await?;
+        withdrawn.deployments.insert(version.clone());
     }
-    Ok(!pending.is_empty())
+
+    for attempt in Attempt::settle_all(registry, may_switch).await? {
+        if attempt.is_rollback {
+            withdrawn.rollback = Some(attempt.version);
+        } else {
+            withdrawn.deployments.insert(attempt.version);
+        }
+    }
+    for version in withdrawn.deployments.iter().chain(&withdrawn.rollback) {
+        say(&format!("withdrawing {version}, whose deployment was cut off"));
+    }
+    Ok(withdrawn)
 }
 
 /// Waits for a unit that is stopping, but not for long downloads and streams.

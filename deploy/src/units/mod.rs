@@ -4,12 +4,13 @@
 //! itself once it serves and disables itself once it has lost. Wherever the outcome depends on this process, stop signals wait.
 //!
 //! Modules use each other in one direction: [`files`], [`lifecycle`], [`names`], [`resolve`] ← [`environment`], [`unit`](mod@unit) ←
-//! [`definition`], [`expansion`], [`recovery`] ← [`account`], [`release`] ← [`history`], [`template`] ← [`legacy`], [`turn`] ←
-//! [`cleanup`], [`installed`], [`startup`] ← [`one_off`], [`repair`], [`settings`] ← [`backend`] ← [`rollback`] ← [`app`].
+//! [`definition`], [`expansion`], [`recovery`] ← [`account`], [`release`] ← [`attempt`], [`history`], [`template`] ← [`legacy`] ←
+//! [`cleanup`], [`installed`], [`startup`] ← [`turn`] ← [`one_off`], [`repair`], [`settings`] ← [`backend`] ← [`rollback`] ← [`app`].
 //! The [`driver`] has the sequence of a deployment, and [`backend`] is its back end.
 
 mod account;
 pub mod app;
+mod attempt;
 mod backend;
 mod cleanup;
 mod definition;
@@ -50,6 +51,7 @@ use crate::machine::systemd;
 use crate::process::signals::StopSignals;
 use crate::process::terminal::remark;
 use crate::{CommandError, Result, block_on};
+use attempt::Attempt;
 use backend::Units;
 use definition::Definition;
 use files::Files;
@@ -159,7 +161,12 @@ fn listen_for_interrupt() -> Result<CancellationToken> {
 
 async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Result<()> {
     let registry = if command.rollback { registry.for_rollback()? } else { registry };
-    let result = Box::pin(start_and_follow(command, &registry, lock)).await;
+    let mut lock = Some(lock);
+    let result = Box::pin(start_and_follow(command, &registry, &mut lock)).await;
+    if lock.is_some() {
+        // If this fails, as during a shutdown, the next command repeats it.
+        let _ = Attempt::settle_all(&registry, false).await;
+    }
     if !command.rollback && matches!(result, Err(CommandError::RolloutFailed(_) | CommandError::Usage(_))) {
         // The deployment's error is the one to report.
         let _ = History::update(&registry, History::record_failure).await;
@@ -167,7 +174,12 @@ async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Resu
     result
 }
 
-async fn start_and_follow(command: &DeployCommand, registry: &Registry, lock: File) -> Result<()> {
+/// Releases the lock once the outcome no longer depends on this process.
+async fn start_and_follow(
+    command: &DeployCommand,
+    registry: &Registry,
+    lock: &mut Option<File>,
+) -> Result<()> {
     let mut stop = StopSignals::listen()?;
     let interrupt = listen_for_interrupt()?;
 
@@ -198,7 +210,8 @@ async fn start_and_follow(command: &DeployCommand, registry: &Registry, lock: Fi
         stage = Some(established);
     }
 
-    drop(lock);
+    deployment.backend.hand_over()?;
+    *lock = None;
     let follow = async {
         let stage = match stage {
             Some(stage) => stage,
@@ -218,7 +231,7 @@ async fn prepare(
     registry: &Registry,
     version: &ServiceVersion,
 ) -> Result<(Definition, Release, Options)> {
-    cleanup::withdraw_pending(registry).await?;
+    let withdrawn = cleanup::withdraw_pending(registry).await?;
     let history = History::update(registry, History::begin_change).await?;
     let unit = Unit::new(&command.namespace, version);
     let is_running = unit.is_running_after_drain().await?;
@@ -227,6 +240,7 @@ async fn prepare(
     let definition = command.settings.resolve(unit, previous.as_ref(), registry).await?;
 
     let RolloutFlags { now, again, replace, .. } = command.rollout;
+    let again = again || withdrawn.deployments.contains(version);
     let replace = conflict::may_replace(registry, version, Tool::Deploy, replace).await?;
     // It has no rollout yet, which would reject this deployment.
     if let Some(other) = history.releases.first().filter(|other| other.version != *version)

@@ -16,7 +16,7 @@ use crate::Result;
 use crate::machine::layout::{Access, Layout, failed};
 use crate::machine::systemd;
 
-const DIRECTORY: &str = "/var/lib/kenger-deploy";
+pub(super) const DIRECTORY: &str = "/var/lib/kenger-deploy";
 
 /// Stored as JSON. A field that is added later needs a default.
 #[derive(Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::DeployCommand;
 use super::backend::Units;
-use super::cleanup::{stop_losers, warn_of_overwritten_files, withdraw_pending};
+use super::cleanup::{stop_losers, warn_of_overwritten_files, withdraw_before_rollback};
 use super::history::{History, Plan};
 use super::installed;
 use super::release::Release;
@@ -26,11 +26,11 @@ pub(super) async fn begin<'a>(
     registry: &'a Registry,
     interrupt: &CancellationToken,
 ) -> Result<Option<Deployment<'a, Units<'a>>>> {
-    let was_cut_off = withdraw_pending(registry).await?;
+    let withdrawn = withdraw_before_rollback(registry).await?;
     let history = History::update(registry, History::settle).await?;
-    let version = match &command.version {
+    let version = match command.version.as_ref().or(withdrawn.rollback.as_ref()) {
         Some(version) => version.clone(),
-        None if was_cut_off => installed::current(registry).await?.version,
+        None if !withdrawn.deployments.is_empty() => installed::current(registry).await?.version,
         None => match plan(registry, &history).await? {
             Plan::Stay(version) => {
                 say(&format!(

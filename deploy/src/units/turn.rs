@@ -7,6 +7,8 @@ use kenger_types::NamespaceName;
 use kenger_types::rollout::Rollout;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::attempt::Attempt;
+use super::cleanup::withdraw_pending;
 use super::history::History;
 use super::release::{Outcome, Release};
 use super::unit::files_in;
@@ -76,6 +78,13 @@ pub(super) async fn take(
                 && is_free(registry, &joins, &mut unblocked_at).await.unwrap_or(false)
             {
                 return Ok(lock);
+            }
+            // The rollout of a command that was cut off would never end.
+            if !Attempt::files(namespace).is_empty()
+                && let Ok(_lock) = lock(namespace)
+            {
+                // Fails while its --before still runs.
+                let _ = withdraw_pending(registry).await;
             }
             if !std::mem::replace(&mut is_announced, true) {
                 say(&format!("waiting for an earlier deployment; see `kenger app status {namespace}`"));

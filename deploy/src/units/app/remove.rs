@@ -19,6 +19,7 @@ use crate::machine::token::{client_with, is_rejected};
 use crate::machine::{inventory, systemd};
 use crate::process::signals::StopSignals;
 use crate::process::terminal::{confirm, say};
+use crate::units::attempt::Attempt;
 use crate::units::recovery::Recovery;
 use crate::units::release::Release;
 use crate::units::{installed, lock, names};
@@ -61,7 +62,7 @@ pub(super) async fn remove(command: &RemoveCommand) -> Result<()> {
     for release in &releases {
         release.remove().await?;
     }
-    for path in &recovered {
+    for path in recovered.iter().chain(&Attempt::files(namespace)) {
         fs::remove_file(path).map_err(failed(path))?;
     }
     if token.exists() {

@@ -11,7 +11,7 @@ use crate::units::lifecycle::LifecycleFlags;
 use crate::units::release::Release;
 use crate::units::settings::{Settings, VariableFlags};
 use crate::units::unit::Unit;
-use crate::units::{DeployCommand, RolloutFlags, deploy, installed, turn};
+use crate::units::{DeployCommand, RolloutFlags, cleanup, deploy, installed, turn};
 use crate::{CommandError, Result};
 
 /// Precedes the number in a generated version.
@@ -39,13 +39,15 @@ pub struct SetCommand {
 }
 
 pub(super) async fn release(command: SetCommand) -> Result<()> {
-    let SetCommand { namespace, env, variables, version, migrate, lifecycle, rollout } = command;
+    let SetCommand { namespace, env, variables, version, migrate, lifecycle, mut rollout } = command;
     let registry = Registry::new(&namespace)?;
     let joins = |active: &Rollout| match &version {
         Some(version) => active.to == *version,
         None => split(&active.to).1 > 0 && !Unit::new(&namespace, &active.to).file().exists(),
     };
     let lock = turn::take(&registry, rollout.wait, joins).await?;
+    let withdrawn = cleanup::withdraw_pending(&registry).await?;
+    rollout.again |= version.as_ref().is_some_and(|version| withdrawn.deployments.contains(version));
 
     let current = installed::current(&registry).await?;
     let definition = installed::definition(&current, &registry)?;
